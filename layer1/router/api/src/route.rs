@@ -209,12 +209,15 @@ impl Route {
         Some(Certificate { id: given.id.clone(), ..pair })
     }
 
-    /// The route without certificate and key, as routers report it.
+    /// The route without certificate, key and users, as routers report it.
     pub fn without_certificate(&self) -> Self {
         let mut route = self.clone();
         route.certificate = None;
         route.tls_cert = String::new();
         route.tls_key = PrivateKeyPem::default();
+        if let Some(settings) = &mut route.settings {
+            settings.users.clear();
+        }
         route
     }
 
@@ -416,5 +419,9 @@ mod tests {
         assert_eq!(route.wanted_certificate(), Some(Certificate::new("B", "secret-b")));
         assert!(!format!("{route:?}").contains("secret"), "{route:?}");
         assert_eq!(route.without_certificate(), Route::http("d", "s"));
+        let users = vec![crate::BasicUser::new("ann", "secret", [7; 16])];
+        route.settings = Some(HttpSettings { users, ..HttpSettings::default() });
+        let reported = serde_json::to_string(&route.without_certificate()).unwrap();
+        assert!(!reported.contains("ann"), "{reported}");
     }
 }
