@@ -64,6 +64,18 @@ pub(crate) async fn observe<C: Cluster>(
     Ok(())
 }
 
+/// Asks the registered hosts for their jobs. Saves nothing and removes no host.
+pub(crate) async fn query_registered<C: Cluster>(
+    cluster: &C,
+    cache: &mut Cache,
+    now: Mono,
+) -> Result<(), Unavailable> {
+    let listed = cluster.hosts().await?;
+    merge_sources(cache, &View::default(), listed, now);
+    query_hosts(cluster, cache, now).await;
+    Ok(())
+}
+
 /// The planner's form of a host.
 pub(crate) fn planned_host(host: &KnownHost, cache: &Cache) -> Host {
     let state = match host.unresponsive_since {

@@ -1,6 +1,7 @@
 //! One round: report the hosts' job states to the controller, plan, carry the plan out, and complete scale
 //! requests. Every step may be repeated, and the process may die after any of them.
 
+mod control_plane;
 mod outage;
 mod starting;
 

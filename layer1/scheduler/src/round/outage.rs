@@ -27,9 +27,15 @@ const MAX_UNCONFIRMED: usize = 64;
 type TypeKey = (FormationKey, ProcessName);
 
 impl<C: Cluster> Scheduler<C> {
-    /// A round without the controller. A scheduler that has not reached the controller before does nothing.
+    /// A round without the controller. A scheduler that has not reached the controller before replaces no jobs of
+    /// lost hosts.
     pub(super) async fn round_without_controller(&mut self, now: Mono, wall: Wall) {
-        let Some(mut view) = self.cache.last_view.take() else { return };
+        let Some(mut view) = self.cache.last_view.take() else {
+            if hosts::query_registered(&*self.cluster, &mut self.cache, now).await.is_ok() {
+                self.restart_control_plane().await;
+            }
+            return;
+        };
         if let Err(error) = self.replace_lost(&mut view, now, wall).await {
             tracing::warn!(%error, "neither controller nor discoverd can be reached, nothing is started");
         }
@@ -44,6 +50,7 @@ impl<C: Cluster> Scheduler<C> {
     ) -> Result<(), Unavailable> {
         hosts::refresh(&*self.cluster, &mut self.cache, view, &self.policy, now).await?;
         self.has_unresponsive_hosts = hosts::has_unresponsive(&self.cache, &self.policy, now);
+        self.restart_control_plane().await;
         view.add_offline_orders(&self.cache);
         view::read_jobs(&*self.cluster, &self.cache, view).await?;
         let snapshot = view.snapshot(&self.cache, wall);

@@ -9,7 +9,7 @@ use controller_api::JobState;
 
 use super::SEEDS;
 use super::handle::Simulated;
-use super::world::World;
+use super::world::{World, stopped_controller};
 use crate::round::Scheduler;
 
 /// A host that does not answer for this time is lost. Each round takes one second.
@@ -346,6 +346,23 @@ async fn a_new_leader_does_not_start_an_earlier_release() {
     cluster.run(&mut standby, LOST_AFTER + ELSEWHERE_WITHIN).await;
     let world = cluster.world();
     assert_eq!((world.running(0), world.running(1)), (0, 2));
+}
+
+/// An operator stops the only job of the controller. Whichever scheduler notices, one job takes its place.
+#[tokio::test]
+async fn the_controllers_last_job_is_started_again() {
+    let cluster = Simulated::new(&["a", "b"], 0, 26);
+    let stopped = stopped_controller("a");
+    cluster.world().host("a").jobs.insert(stopped.job.id.clone(), stopped);
+    cluster.run(&mut cluster.scheduler(), 3).await;
+    assert_eq!(cluster.world().alive(), 0, "the controller says what should run");
+    cluster.world().controller_unavailable = true;
+    let mut both = [cluster.scheduler(), cluster.scheduler()];
+    for scheduler in &mut both {
+        cluster.run(scheduler, 3).await;
+    }
+    assert_eq!(alive(&cluster.world()), [1, 0]);
+    assert_eq!(cluster.world().host("a").jobs.len(), 2);
 }
 
 /// Calls get lost, leaders change, and the controller comes and goes after a host has lost power. Orders sent

@@ -380,6 +380,19 @@ impl World {
     }
 }
 
+/// A job of the controller that an operator has stopped, as its host lists it.
+pub(super) fn stopped_controller(host: &str) -> ActiveJob {
+    let json = format!(
+        r#"{{"job":{{"id":"{host}-0d000000-0000-4000-8000-0000000000ff","resurrect":true,"partition":"system",
+        "metadata":{{"flynn-controller.app":"0a000000-0000-4000-8000-00000000000f",
+        "flynn-controller.release":"0b000000-0000-4000-8000-00000000000f","flynn-controller.type":"web",
+        "flynn-controller.formation":"true","flynn-system-critical":"true"}}}},
+        "host_id":"{host}","force_stop":true}}"#
+    );
+    let active: ActiveJob = serde_json::from_str(&json).expect("an active job");
+    ActiveJob { status: JobStatus::Done, ..active }
+}
+
 fn platform() -> ExpandedFormation {
     let json = r#"{"app":{"id":"0a000000-0000-4000-8000-00000000000f","name":"controller"},
         "release":{"id":"0b000000-0000-4000-8000-00000000000f"}}"#;
