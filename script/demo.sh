@@ -1,4 +1,4 @@
-# The example app of script/up, and waiting for what has to answer; sourced by it.
+# The example app of script/up; sourced by it.
 
 # Pushes the example app as a user would. Later runs do not restore it after the user changed or deleted it.
 demo_app() {
@@ -30,20 +30,5 @@ await_page() {
   done
   printf '%s does not answer; the app has these processes:\n' "$page" >&2
   "$bin/flynn" -c "$(cat "$data_dir/cluster")" -a hello ps >&2
-  return 1
-}
-
-# After a crash, router, controller and database take a moment to answer.
-await_controller() {
-  local key
-  key=$(cluster_line | sed 's/.* //')
-  for _ in $(seq 600); do
-    # The key comes from a pipe, so that no process list shows it.
-    curl -skf -o /dev/null --max-time 5 --config <(printf 'user = ":%s"\n' "$key") \
-      --connect-to '::127.0.0.1:' "https://controller.$domain:$https_port/apps" && return 0
-    sleep 0.2
-  done
-  printf 'the controller does not answer; the host has these jobs:\n' >&2
-  "$bin/flynn-host" --host-url http://127.0.0.1:1113 ps >&2
   return 1
 }

@@ -1,12 +1,12 @@
-# Settings of script/up, and checks of what would make it fail, before anything is changed; sourced by it.
-# Uses only programs that a fresh Debian has.
+# Checks of what would make a platform fail, before anything is changed. Sourced by script/up, and run by
+# `flynn-host install`, which contains this file. Uses only programs that a fresh Debian has.
+#
+# The callers set: domain http_port https_port external_ip data_dir, and purge, a command that removes a platform.
+# flynn-host also sets program, its own path.
 
 fail() { printf 'ERROR: %s\n' "$1" >&2; exit 1; }
 
-preflight() {
-  need_root
-  check_options
-  check_programs
+check_machine() {
   check_kernel
   check_memory
   check_disk
@@ -32,32 +32,14 @@ check_options() {
   check_kept https-port "$https_port"
 }
 
-# The value given now, else the one the platform was made with, else the default.
-setting() { local kept; kept=$(kept "$1"); printf '%s\n' "${given[--$1]:-${kept:-$2}}"; }
 kept() { sed -n "s/^$1=//p" "$data_dir/up.conf" 2>/dev/null || true; }
-
-# Saves the settings for later runs.
-keep_settings() {
-  printf '%s\n' "domain=$domain" "http-port=$http_port" "https-port=$https_port" "no-demo=$no_demo" \
-    "hosts-file=$hosts_file" "external-ip=$external_ip" >"$data_dir/up.conf.new"
-  mv "$data_dir/up.conf.new" "$data_dir/up.conf"
-}
 
 # Refuses another value than the one the platform was made with.
 check_kept() {
   local kept
   kept=$(kept "$1")
   [ -z "$kept" ] || [ "$kept" = "$2" ] ||
-    fail "the platform in $data_dir was made with --$1 $kept: leave --$1 out, or remove that platform first (script/down --purge --data-dir $data_dir)"
-}
-
-check_programs() {
-  local version
-  [ "$(dpkg --print-architecture 2>/dev/null)" = amd64 ] || fail 'this needs Debian (or a derivative) on amd64'
-  need_rust
-  version=$(cargo --version) || fail 'cargo does not run: install a Rust toolchain (rustup default stable)'
-  version=$(sed -n 's/^cargo 1\.\([0-9]*\)\..*/\1/p' <<<"$version")
-  [ "${version:-95}" -ge 95 ] || fail "cargo is of Rust 1.$version, and 1.95 or newer is needed: run rustup update"
+    fail "the platform in $data_dir was made with --$1 $kept: leave --$1 out, or remove that platform first ($purge)"
 }
 
 # These files list loaded modules; modprobe finds those that can be loaded.
@@ -95,14 +77,7 @@ check_memory() {
   [ "$memory" -ge 1900 ] || fail "this machine has $memory MB of memory; 2 GB are needed"
 }
 
-# Builds and images take 9 GB, the platform's data 3 GB, unless an earlier run made them.
-check_disk() {
-  local dirs=() free dir wanted=0 build=$FLYNN_CACHE
-  [ -d "$data_dir/layers" ] || { dirs+=("$data_dir"); wanted=3000; need_space "$data_dir" 3000 --data-dir; }
-  [ -d "$bin_dir" ] || need_space "$build" 9000 FLYNN_CACHE
-  [ -d "$bin_dir" ] || [ "$wanted" = 0 ] || [ "$(stat -c %d "$(existing "$build")")" != "$(stat -c %d "$(existing "$data_dir")")" ] ||
-    need_space "$data_dir" 12000 --data-dir
-}
+check_disk() { [ -d "$data_dir/layers" ] || need_space "$data_dir" 3000 --data-dir; }
 
 need_space() {
   local free
@@ -145,7 +120,7 @@ holder() {
 # Whether a process belongs to the platform in the data directory: its daemon, or one of its jobs.
 is_ours() {
   [ "$1" != - ] || return 1
-  case $(readlink "/proc/$1/exe" || true) in "$data_dir"/*) return 0 ;; esac
+  case $(readlink "/proc/$1/exe" || true) in "$data_dir"/* | "${program:-$data_dir/}"*) return 0 ;; esac
   [ -e "$data_dir/host.redb" ] && grep -q ':/flynn/' "/proc/$1/cgroup" 2>/dev/null
 }
 

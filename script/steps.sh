@@ -101,16 +101,5 @@ packages() {
   apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 }
 
-# Builds use this machine's settings for package registries.
-registry_settings() {
-  local name
-  BUILD_CA_BUNDLE=$(cat /usr/local/share/ca-certificates/*.crt 2>/dev/null || true)
-  export BUILD_CA_BUNDLE
-  for name in HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy no_proxy PIP_INDEX_URL PIP_EXTRA_INDEX_URL \
-    UV_INDEX_URL UV_DEFAULT_INDEX npm_config_registry NPM_CONFIG_REGISTRY GOPROXY GOSUMDB GOFLAGS MAVEN_OPTS BUNDLE_MIRROR__ALL; do
-    [ -z "${!name:-}" ] || export "BUILD_ENV_$name=${!name}"
-  done
-}
-
 packages_up=(mmdebstrap squashfs-tools erofs-utils e2fsprogs nftables iproute2 util-linux git curl ca-certificates gcc libc6-dev)
 packages_test=("${packages_up[@]}" procps slirp4netns dnsutils postgresql jq nodejs openssh-client python3)

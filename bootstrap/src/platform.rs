@@ -24,6 +24,8 @@ const IMAGE_SCRATCH: i64 = 24 << 30;
 const IMAGE_NEEDS: i64 = 128 << 20;
 const IMAGE_LIMIT: i64 = 2 << 30;
 const ROUTER_FILES: i64 = 65_536;
+/// Three tolerate the loss of any one of them.
+const ONE_OR_THREE: Count = Count::Jobs { singleton: 1, cluster: 3 };
 const DATABASE_NEEDS: i64 = 256 << 20;
 const DATABASE_LIMIT: i64 = 4 << 30;
 /// Five minutes, in nanoseconds.
@@ -191,7 +193,6 @@ fn postgres() -> AppSpec {
         env: vec![
             ("FLYNN_POSTGRES", Value::text("postgres")),
             ("SIRENIA_PROCESS", Value::text("postgres")),
-            ("SINGLETON", Value::text("true")),
             ("PGHOST", Value::text("leader.postgres.discoverd")),
             ("PGUSER", Value::text("flynn")),
             ("PGDATABASE", Value::text("postgres")),
@@ -200,7 +201,7 @@ fn postgres() -> AppSpec {
         processes: vec![
             process(
                 "postgres",
-                ONE,
+                ONE_OR_THREE,
                 ProcessType {
                     args: args(&["/bin/flynn-core", "postgres"]),
                     ports: vec![tcp(5432)],

@@ -286,7 +286,8 @@ fn discoverd() -> AppSpec {
 /// The overlay; the seeds and every client know it as flannel.
 fn flannel() -> AppSpec {
     AppSpec {
-        strategy: Strategy::OneByOne,
+        // Two overlays cannot listen on one port; packets need none.
+        strategy: Strategy::OneDownOneUp,
         env: vec![
             ("DISCOVERD", Value::text("none")),
             ("BACKEND", Value::Env("FLANNEL_BACKEND")),

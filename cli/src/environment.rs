@@ -68,7 +68,7 @@ impl Environment {
     }
 
     /// The program of that name on the search path.
-    pub(crate) fn find_program(&self, name: &str) -> Option<PathBuf> {
+    pub fn find_program(&self, name: &str) -> Option<PathBuf> {
         let folders = std::env::split_paths(self.path.as_ref()?);
         folders.map(|folder| folder.join(name)).find(|program| program.is_file())
     }

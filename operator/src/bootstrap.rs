@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bootstrap::{Options, StepEvent, StepState};
+use bootstrap::{Options, Outcome, StepEvent, StepState};
 use clap::Args;
 
 use crate::{Target, say};
@@ -68,7 +68,16 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     if let Some(url) = &target.host_url {
         options.local_host_url.clone_from(url);
     }
-    let json = args.json;
+    if let Some(command) = bootstrap(options, args.json, target).await?.cluster_add {
+        say(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
+    }
+    Ok(())
+}
+
+/// Runs the steps that are not done yet, and prints what happens.
+pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow::Result<Outcome> {
+    // Components of an earlier version may have no credential.
+    let is_new = !bootstrap::has_platform(&options)?;
     let mut done_before = 0_u32;
     let mut sink = |event: &StepEvent| match (json, event.is_news()) {
         (true, _) => say(&format!("{}\n", event.json_line())),
@@ -81,8 +90,8 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     if done_before > 0 {
         say(&format!("{done_before} steps were done before\n"));
     }
-    if let Some(command) = outcome.cluster_add {
-        say(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
+    if is_new && outcome.cluster_add.is_some() {
+        crate::credential::require_from_start(target).await?;
     }
-    Ok(())
+    Ok(outcome)
 }

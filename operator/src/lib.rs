@@ -6,6 +6,7 @@
 
 mod bootstrap;
 mod cluster;
+mod credential;
 mod discover;
 mod doctor;
 mod drain;
@@ -16,6 +17,7 @@ mod jobs;
 mod members;
 mod run;
 pub mod table;
+mod update;
 mod volumes;
 
 use std::io::Write as _;
@@ -24,7 +26,10 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-pub use self::bootstrap::NoDiscoveryServer;
+pub use ::bootstrap::{Options as BootstrapOptions, UpdateMode, has_platform};
+
+pub use self::bootstrap::{NoDiscoveryServer, bootstrap};
+pub use self::update::update;
 
 /// Where the cluster is found.
 #[derive(Clone, Debug, Default)]
@@ -74,6 +79,8 @@ pub enum Command {
     Promote(members::PromoteArgs),
     /// Let a discoverd vote no longer.
     Demote(members::DemoteArgs),
+    /// Show or change what hosts ask callers from other machines for.
+    Credential(credential::CredentialArgs),
     /// List, create or delete volumes.
     Volume(volumes::VolumeArgs),
 }
@@ -100,6 +107,7 @@ pub async fn run(command: Command, target: &Target) -> anyhow::Result<ExitCode> 
         Command::Drain(args) => drain::run(args, &hosts, target).await?,
         Command::Promote(args) => members::promote(args).await?,
         Command::Demote(args) => members::demote(args).await?,
+        Command::Credential(args) => credential::run(args, &hosts, target).await?,
         Command::Volume(args) => volumes::run(args, &hosts).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -45,14 +45,14 @@ pub(crate) struct DaemonArgs {
     #[arg(long)]
     force: bool,
     /// Where state, layers, volumes and scratch disks are.
-    #[arg(long, default_value = "/var/lib/flynn")]
+    #[arg(long, default_value = crate::start::DATA_DIR)]
     data_dir: PathBuf,
     /// Where logs of jobs are; <data-dir>/logs if empty.
     #[arg(long)]
     log_dir: Option<PathBuf>,
-    /// The supervisor's program.
-    #[arg(long, default_value = "/usr/local/bin/flynn-init")]
-    flynn_init: PathBuf,
+    /// The supervisor's program; the flynn-init of this program's installation if empty.
+    #[arg(long)]
+    flynn_init: Option<PathBuf>,
     /// The bridge jobs are on.
     #[arg(long, default_value = "flynnbr0")]
     bridge_name: String,
@@ -71,6 +71,12 @@ pub(crate) struct DaemonArgs {
     /// Networks that apps and builds must not reach, as in 10.0.0.0/8,192.168.0.0/16.
     #[arg(long, value_delimiter = ',')]
     closed_networks: Vec<host_network::Block>,
+    /// Let jobs reach those of other apps through the router only. The same on all hosts.
+    #[arg(long)]
+    isolate_apps: bool,
+    /// TCP ports of the platform's databases that apps may reach.
+    #[arg(long, value_delimiter = ',')]
+    database_ports: Vec<u16>,
     /// How many jobs may be in the making at one time.
     #[arg(long, default_value_t = 4)]
     max_job_concurrency: usize,
@@ -126,6 +132,7 @@ async fn serve(
     }
     // After SIGTERM jobs go on and the next daemon adopts them; Ctrl-C ends them too.
     tokio::select! {
+        never = crate::service::report_alive() => match never {},
         ended = terminate() => ended?,
         ended = tokio::signal::ctrl_c() => {
             ended?;
@@ -193,16 +200,25 @@ fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
         listen,
         log_dir: args.log_dir.clone().unwrap_or_else(|| args.data_dir.join("logs")),
         cgroup_prefix: args.cgroup_prefix.clone(),
-        init_binary: args.flynn_init.clone(),
+        init_binary: args.flynn_init.clone().map_or_else(supervisor, Ok)?,
         partitions: host::parse_partitions(&args.partitions)?,
         max_job_concurrency: args.max_job_concurrency,
         peer_ips: args.peer_ips.clone(),
         tags: host_api::parse_tags(&args.tags),
         version: crate::version(false).to_owned(),
         resurrect: !args.no_resurrect,
+        isolate_apps: args.isolate_apps,
         background_services: BUILD_SERVICES.map(str::to_owned).into(),
         ..defaults
     })
+}
+
+/// The supervisor's program: beside this one, or where a package or an operator puts it.
+fn supervisor() -> anyhow::Result<PathBuf> {
+    let beside = std::env::current_exe()?.with_file_name("flynn-init");
+    let places = [beside, "/usr/lib/flynn/flynn-init".into(), "/usr/local/bin/flynn-init".into()];
+    let found = places.into_iter().find(|path| path.exists());
+    found.context("there is no flynn-init beside this program: name it with --flynn-init")
 }
 
 fn host_id(args: &DaemonArgs) -> anyhow::Result<HostId> {
@@ -227,6 +243,11 @@ fn network_config(
         guarded_ports: defaults.guarded_ports.iter().copied().chain([args.http_port]).collect(),
         fast_path: !args.no_fast_path,
         closed_networks: args.closed_networks.clone(),
+        isolate_apps: args.isolate_apps,
+        database_ports: match args.database_ports.as_slice() {
+            [] => defaults.database_ports.clone(),
+            ports => ports.iter().copied().collect(),
+        },
         ..defaults
     })
 }

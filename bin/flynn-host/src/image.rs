@@ -2,7 +2,7 @@
 
 mod built;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use host_image::{Form, Image, Images, LayerStore, import};
@@ -10,14 +10,17 @@ use host_image::{Form, Image, Images, LayerStore, import};
 use operator::say;
 use operator::table::{render, row};
 
+/// Where the daemon's API is for those who get an image's artifact.
+pub(crate) const LOCAL_URL: &str = "http://127.0.0.1:1113";
+
 /// Arguments of `image`.
 #[derive(Debug, Args)]
 pub(crate) struct ImageArgs {
     /// The daemon's data directory.
-    #[arg(long, default_value = "/var/lib/flynn")]
+    #[arg(long, default_value = crate::start::DATA_DIR)]
     data_dir: PathBuf,
     /// Where the daemon's API is for those who get the image's artifact.
-    #[arg(long, default_value = "http://127.0.0.1:1113")]
+    #[arg(long, default_value = LOCAL_URL)]
     url: String,
     #[command(subcommand)]
     command: ImageCommand,
@@ -51,11 +54,7 @@ pub(crate) async fn run(args: ImageArgs) -> anyhow::Result<()> {
             say(&format!("imported {name} {}\n", image.manifest_id().unwrap_or_default()));
             images.put(image)?;
         }
-        ImageCommand::ImportAll { dir } => {
-            let store = LayerStore::open(args.data_dir.join("layers"), Form::Squashfs)?;
-            let record = args.data_dir.join("imported.json");
-            built::import_all(&dir, &record, &store, &images, &args.url).await?;
-        }
+        ImageCommand::ImportAll { dir } => import_all(&args.data_dir, &dir, &args.url).await?,
         ImageCommand::List => {
             let mut rows = vec![row(["NAME", "ID"])];
             let all = images.all()?;
@@ -67,4 +66,11 @@ pub(crate) async fn run(args: ImageArgs) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Imports the images that a build has described in a directory, as far as they changed.
+pub(crate) async fn import_all(data_dir: &Path, from: &Path, url: &str) -> anyhow::Result<()> {
+    let images = Images::open(data_dir.join("images.json"));
+    let store = LayerStore::open(data_dir.join("layers"), Form::Squashfs)?;
+    built::import_all(from, &data_dir.join("imported.json"), &store, &images, url).await
 }

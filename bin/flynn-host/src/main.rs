@@ -2,10 +2,14 @@
 //! the whole cluster are in the crate `operator`.
 
 mod daemon;
+mod disk;
 mod image;
 mod init;
+mod install;
+mod service;
 mod start;
 mod teardown;
+mod update;
 mod watch;
 
 use std::io::Write as _;
@@ -14,8 +18,14 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use operator::{Target, say};
 
+/// That of the package, or of the source if it is built without one.
+const VERSION: &str = match option_env!("FLYNN_VERSION") {
+    Some(version) => version,
+    None => env!("CARGO_PKG_VERSION"),
+};
+
 #[derive(Debug, Parser)]
-#[command(name = "flynn-host", about = "The host daemon and the operator's commands.", version)]
+#[command(name = "flynn-host", about = "The host daemon and the operator's commands.", version = VERSION)]
 struct Cli {
     /// Talk to this host only, without service discovery, as in http://192.0.2.10:1113.
     #[arg(long, global = true, env = "FLYNN_HOST_URL", value_name = "URL")]
@@ -26,6 +36,10 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Make this machine a server with a platform: check it, start the daemon at every boot, bootstrap.
+    Install(install::InstallArgs),
+    /// Update this host and the platform, one component after the other.
+    Update(update::UpdateArgs),
     /// Write the daemon's configuration file.
     Init(init::InitArgs),
     /// Run the daemon of this host.
@@ -38,7 +52,9 @@ enum Command {
     Operator(operator::Command),
     /// Import or list images of this host.
     Image(image::ImageArgs),
-    /// Remove what an ended host left on this machine, except its data.
+    /// Show what takes the space of this host's disk.
+    Disk(disk::DiskArgs),
+    /// End the daemon and its jobs, and remove everything of it from this machine except its data.
     Teardown(teardown::TeardownArgs),
     /// Show the version.
     Version(VersionArgs),
@@ -92,10 +108,13 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             return operator::run(command, &Target { host_url: cli.host_url, configured_hosts })
                 .await;
         }
+        Command::Install(args) => install::run(args).await?,
+        Command::Update(args) => update::run(args).await?,
         Command::Init(args) => init::run(&args)?,
         Command::Watch(args) => return watch::run(args).await,
         Command::Start(args) => start::run(args).await?,
         Command::Image(args) => image::run(args).await?,
+        Command::Disk(args) => disk::run(args).await?,
         Command::Teardown(args) => teardown::run(args).await?,
         Command::Version(args) => say(&format!("{}\n", version(args.release))),
     }
@@ -103,6 +122,6 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 }
 
 fn version(release: bool) -> &'static str {
-    let full = env!("CARGO_PKG_VERSION");
-    if release { full.split('-').next().unwrap_or(full) } else { full }
+    let full = VERSION;
+    if release { full.split(['-', '+']).next().unwrap_or(full) } else { full }
 }

@@ -1,5 +1,6 @@
-//! `flynn-host start`: starts the daemon under `flynn-host watch` in the background. A daemon with the same
-//! program and arguments is left alone; another one is replaced while its jobs go on.
+//! `flynn-host start`: starts the daemon in the background, as a service of systemd where there is systemd, else
+//! under `flynn-host watch`. A daemon with the same program and arguments is left alone; another one is replaced while
+//! its jobs go on.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,8 +14,14 @@ use rustix::process::{Pid, Signal};
 
 use operator::say;
 
+use crate::service;
+
+/// Where a daemon has its data unless it is told another place.
+pub(crate) const DATA_DIR: &str = "/var/lib/flynn";
 /// How long a daemon may take to answer or to end.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a daemon may take to end its jobs and itself: databases write what they have.
+const STOP_TIMEOUT: Duration = Duration::from_secs(360);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Lines of the log that are shown when the daemon does not start.
 const SHOWN_LINES: usize = 20;
@@ -23,7 +30,7 @@ const SHOWN_LINES: usize = 20;
 #[derive(Debug, Args)]
 pub(crate) struct StartArgs {
     /// Where state, layers, volumes and scratch disks are.
-    #[arg(long, default_value = "/var/lib/flynn")]
+    #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
     /// More arguments of the daemon.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -32,29 +39,69 @@ pub(crate) struct StartArgs {
 
 /// Returns once the daemon answers.
 pub(crate) async fn run(args: StartArgs) -> anyhow::Result<()> {
-    fs::create_dir_all(&args.data_dir).context("cannot make the data directory")?;
-    let program = std::env::current_exe()?;
-    let dir = DaemonDir { pid_file: args.data_dir.join("watch.pid"), data_dir: args.data_dir };
-    let flags = dir.flags(args.args);
-    let client = HostClient::new(&format!("http://127.0.0.1:{}", host_api::PORT))?;
-    let running = client.status().await.ok();
+    if service::is_enabled() && args.args.is_empty() {
+        return service::start().await;
+    }
+    with_args(args.data_dir, args.args).await
+}
+
+/// Starts the daemon, or replaces one with other arguments. Where there is systemd, it starts the daemon at boot, too.
+pub(crate) async fn with_args(data_dir: PathBuf, args: Vec<String>) -> anyhow::Result<()> {
+    let dir = DaemonDir::new(data_dir)?;
+    if service::has_systemd() { dir.serve(args).await } else { dir.watch(args).await }
+}
+
+/// Replaces a running daemon by one of this program with the same arguments; jobs go on.
+pub(crate) async fn replace(data_dir: &Path) -> anyhow::Result<()> {
+    let dir = DaemonDir::new(data_dir.to_owned())?;
+    let Ok(status) = client()?.status().await else {
+        bail!("no daemon runs on this machine: start it with flynn-host start")
+    };
+    dir.check_owner(&status)?;
+    let is_current = pid_of(status.pid)
+        .is_some_and(|pid| std::env::current_exe().is_ok_and(|program| runs(pid, &program)));
+    if is_current {
+        return Ok(());
+    }
+    if service::is_enabled() {
+        return service::restart().await;
+    }
+    let Some(watcher) = dir.watcher() else {
+        bail!("the daemon was started by hand: end it, and start the new one in the same way")
+    };
+    dir.watch(args_of_watcher(watcher)?).await
+}
+
+/// Ends the daemon with its jobs, if one runs, and no longer starts it at boot.
+pub(crate) async fn stop(data_dir: &Path) -> anyhow::Result<()> {
+    let dir = DaemonDir::of(data_dir.to_owned());
+    let running = client()?.status().await.ok();
     if let Some(status) = &running {
         dir.check_owner(status)?;
     }
-    let watcher = dir.watcher();
-    if let (Some(watcher), Some(status)) = (watcher, &running)
-        && runs(watcher, &program)
-        && status.flags.as_deref() == Some(&flags[..])
-    {
-        say("the host runs already\n");
-        return Ok(());
+    // A watcher passes the signal on and waits for its daemon.
+    let daemon = running.and_then(|status| pid_of(status.pid));
+    if let Some(pid) = dir.watcher().or(daemon) {
+        end(pid, Signal::INT, STOP_TIMEOUT).await?;
     }
-    // The watcher ends first, since it would restart its daemon.
-    for pid in watcher.into_iter().chain(running.and_then(|status| pid_of(status.pid))) {
-        end(pid).await?;
+    if service::is_enabled() {
+        service::disable().await?;
     }
-    let mut child = dir.spawn(&program, &flags)?;
-    dir.until_it_answers(&client, &mut child).await
+    match fs::remove_file(&dir.pid_file) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+fn client() -> anyhow::Result<HostClient> {
+    Ok(HostClient::new(&format!("http://127.0.0.1:{}", host_api::PORT))?)
+}
+
+/// The daemon's arguments without the first two, which name the data directory.
+fn args_of_watcher(pid: Pid) -> anyhow::Result<Vec<String>> {
+    let line = fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))?;
+    let words = line.trim_end_matches('\0').split('\0').skip_while(|word| *word != "--");
+    Ok(words.skip(3).map(str::to_owned).collect())
 }
 
 /// Whether the process runs this program file.
@@ -70,13 +117,13 @@ fn pid_of(number: u32) -> Option<Pid> {
     Pid::from_raw(i32::try_from(number).ok()?)
 }
 
-/// Sends SIGTERM and waits until the process has ended. Jobs of a daemon go on.
-async fn end(pid: Pid) -> anyhow::Result<()> {
-    let give_up = Instant::now() + TIMEOUT;
+/// Sends a signal and waits until the process has ended. After SIGTERM, jobs of a daemon go on.
+async fn end(pid: Pid, signal: Signal, timeout: Duration) -> anyhow::Result<()> {
+    let give_up = Instant::now() + timeout;
     let mut asked = false;
     while exe(pid).read_link().is_ok() {
         if !asked {
-            rustix::process::kill_process(pid, Signal::TERM).context("cannot end the daemon")?;
+            rustix::process::kill_process(pid, signal).context("cannot end the daemon")?;
             asked = true;
         }
         if Instant::now() >= give_up {
@@ -94,6 +141,54 @@ struct DaemonDir {
 }
 
 impl DaemonDir {
+    fn new(data_dir: PathBuf) -> anyhow::Result<Self> {
+        fs::create_dir_all(&data_dir).context("cannot make the data directory")?;
+        Ok(Self::of(data_dir))
+    }
+
+    fn of(data_dir: PathBuf) -> Self {
+        Self { pid_file: data_dir.join("watch.pid"), data_dir }
+    }
+
+    /// Runs the daemon under `flynn-host watch`.
+    async fn watch(&self, args: Vec<String>) -> anyhow::Result<()> {
+        let program = std::env::current_exe()?;
+        let flags = self.flags(args);
+        let client = client()?;
+        let running = client.status().await.ok();
+        if let Some(status) = &running {
+            self.check_owner(status)?;
+        }
+        let watcher = self.watcher();
+        if let (Some(watcher), Some(status)) = (watcher, &running)
+            && runs(watcher, &program)
+            && status.flags.as_deref() == Some(&flags[..])
+        {
+            say("the host runs already\n");
+            return Ok(());
+        }
+        // The watcher ends first, since it would restart its daemon.
+        for pid in watcher.into_iter().chain(running.and_then(|status| pid_of(status.pid))) {
+            end(pid, Signal::TERM, TIMEOUT).await?;
+        }
+        let mut child = self.spawn(&program, &flags)?;
+        self.until_it_answers(&client, &mut child).await
+    }
+
+    /// Runs the daemon as a service of systemd.
+    async fn serve(&self, args: Vec<String>) -> anyhow::Result<()> {
+        if let Ok(status) = client()?.status().await {
+            self.check_owner(&status)?;
+        }
+        if let Some(watcher) = self.watcher() {
+            end(watcher, Signal::TERM, TIMEOUT).await?;
+            fs::remove_file(&self.pid_file)?;
+        }
+        let is_default = self.data_dir == Path::new(DATA_DIR);
+        let flags = if is_default { args } else { self.flags(args) };
+        service::enable(&std::env::current_exe()?, &flags).await
+    }
+
     fn flags(&self, more: Vec<String>) -> Vec<String> {
         let own = ["--data-dir".to_owned(), self.data_dir.to_string_lossy().into_owned()];
         own.into_iter().chain(more).collect()
@@ -103,15 +198,18 @@ impl DaemonDir {
     fn watcher(&self) -> Option<Pid> {
         let text = fs::read_to_string(&self.pid_file).ok()?;
         let pid = pid_of(text.trim().parse().ok()?)?;
-        let program = fs::read_link(exe(pid)).ok()?;
-        program.starts_with(self.data_dir.join("bin")).then_some(pid)
+        // Not the program's file, which an update may have replaced.
+        let line = fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).ok()?;
+        let mut words = line.split(|byte| *byte == 0);
+        let is_ours = words.next().is_some_and(|program| program.ends_with(b"/flynn-host"));
+        (is_ours && words.next() == Some(b"watch")).then_some(pid)
     }
 
     /// Refuses to replace a daemon with another data directory.
     fn check_owner(&self, status: &HostStatus) -> anyhow::Result<()> {
         let flags = status.flags.iter().flatten();
         let mut folder = flags.skip_while(|flag| *flag != "--data-dir").skip(1);
-        let folder = folder.next().map_or("/var/lib/flynn", String::as_str);
+        let folder = folder.next().map_or(DATA_DIR, String::as_str);
         if Path::new(folder) == self.data_dir {
             return Ok(());
         }
@@ -160,7 +258,7 @@ mod tests {
     use super::*;
 
     fn daemon_dir(dir: &Path) -> DaemonDir {
-        DaemonDir { data_dir: dir.to_owned(), pid_file: dir.join("watch.pid") }
+        DaemonDir::of(dir.to_owned())
     }
 
     fn status(flags: &[&str]) -> HostStatus {

@@ -1,4 +1,4 @@
-//! `flynn-host teardown`: removes what an ended host left on this machine, except its data.
+//! `flynn-host teardown`: ends the daemon and its jobs, and removes everything of it from this machine except its data.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub(crate) struct TeardownArgs {
     /// Where state, layers, volumes and scratch disks are.
-    #[arg(long, default_value = "/var/lib/flynn")]
+    #[arg(long, default_value = crate::start::DATA_DIR)]
     data_dir: PathBuf,
     /// The bridge jobs are on.
     #[arg(long, default_value = "flynnbr0")]
@@ -27,9 +27,9 @@ pub(crate) struct TeardownArgs {
     cgroup_prefix: String,
 }
 
-/// Ends remaining processes, then removes cgroups, links, firewall rules and mounts. The daemon must have
-/// ended.
+/// Ends the daemon and remaining processes, then removes cgroups, links, firewall rules and mounts.
 pub(crate) async fn run(args: TeardownArgs) -> anyhow::Result<()> {
+    crate::start::stop(&args.data_dir).await?;
     let cgroups = host_container::Cgroups::detect().context("cannot find the control groups")?;
     let prefix = args.cgroup_prefix.clone();
     let sweep = tokio::task::spawn_blocking(move || cgroups.sweep(&prefix, TIMEOUT)).await?;

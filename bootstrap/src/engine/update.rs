@@ -6,10 +6,11 @@ use kit_errors::with_causes;
 
 use super::{BootstrapError, find_hosts, run_step, tell};
 use crate::actions::{self, Change, Context};
+use crate::cluster::Host;
 use crate::options::Options;
 use crate::output::{Sink, StepState};
 use crate::record::Record;
-use crate::steps;
+use crate::steps::{self, Action, Step};
 
 /// Whether a run changes anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,9 @@ pub async fn update(
     let mut record = Record::open(&options.data_dir)?;
     let hosts = find_hosts(options, sink).await?;
     let mut updated = Updated::default();
-    for step in &steps::all() {
+    let all = steps::all();
+    until_it_answers(&all, &hosts, options, &mut record).await?;
+    for step in &all {
         if !record.is_done(step.id) {
             if mode == UpdateMode::Apply {
                 run_step(step, (&hosts, None), options, &mut record, sink).await?;
@@ -64,6 +67,23 @@ pub async fn update(
         }
     }
     Ok(updated)
+}
+
+/// After a boot, database, controller and router take a moment to answer.
+async fn until_it_answers(
+    all: &[Step],
+    hosts: &[Host],
+    options: &Options,
+    record: &mut Record,
+) -> Result<(), BootstrapError> {
+    for step in all.iter().filter(|step| matches!(step.action, Action::Wait(_))) {
+        if record.is_done(step.id) {
+            let context = Context { step: step.id, hosts, options, record, backup: None };
+            let waited = actions::perform(&step.action, context).await;
+            waited.map_err(|source| BootstrapError::Step { step: step.id, source })?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether a platform was made from this data directory that people can push to.

@@ -21,6 +21,7 @@ const CONCURRENT_IMPORTS: usize = 2;
 #[derive(Debug, Deserialize)]
 struct Built {
     name: String,
+    /// Relative to the description's directory, or absolute.
     layers: Vec<PathBuf>,
 }
 
@@ -97,8 +98,11 @@ fn list(dir: &Path) -> anyhow::Result<Vec<Built>> {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "json") {
             let text = fs::read(&path).with_context(|| path.display().to_string())?;
-            let built = serde_json::from_slice(&text);
-            all.push(built.with_context(|| format!("{} describes no image", path.display()))?);
+            let built: Result<Built, _> = serde_json::from_slice(&text);
+            let mut built =
+                built.with_context(|| format!("{} describes no image", path.display()))?;
+            built.layers.iter_mut().for_each(|layer| *layer = dir.join(&*layer));
+            all.push(built);
         }
     }
     all.sort_by(|a: &Built, b: &Built| a.name.cmp(&b.name));
@@ -139,7 +143,7 @@ mod tests {
         let (layer, built) = (dir.path().join("a.squashfs"), dir.path().join("built"));
         fs::write(&layer, "one").unwrap();
         fs::create_dir(&built).unwrap();
-        let text = serde_json::json!({"name": "a", "layers": [&layer]}).to_string();
+        let text = serde_json::json!({"name": "a", "layers": ["../a.squashfs"]}).to_string();
         fs::write(built.join("a.json"), text).unwrap();
         let store = LayerStore::open(dir.path().join("layers"), Form::Squashfs).unwrap();
         let images = Images::open(dir.path().join("images.json"));

@@ -25,6 +25,8 @@ use crate::values::{Value, resolve_env};
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a deployment that is under way may take before another one begins.
 const OTHERS: Duration = Duration::from_secs(600);
+/// Database servers of which one can be replaced while the others go on.
+const CHAIN: u32 = 3;
 
 /// What came of a step that an earlier run has done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +114,7 @@ async fn refresh_app(
     if next == current && runs_image(&current, &artifact, &client).await? {
         return Ok(Change::None);
     }
-    if let Some(reason) = cannot_be_replaced(spec.strategy) {
+    if let Some(reason) = cannot_be_replaced(spec.name, spec.strategy, &current, &client).await? {
         return Ok(Change::Kept(reason.to_owned()));
     }
     if mode == UpdateMode::Check {
@@ -129,22 +131,44 @@ async fn refresh_app(
     plan.release.processes = processes;
     plan.release.id.clone_from(&next.id);
     plan.artifacts = vec![artifact];
-    start_new_types(spec, &mut plan, &current, &client, &context).await?;
+    start_new_types(spec, &mut plan, (&current, &next), &client, &context).await?;
     context.record.keep(context.step, &plan)?;
     Ok(Change::Made)
 }
 
 /// Why an app keeps its release while the platform runs.
-fn cannot_be_replaced(strategy: Strategy) -> Option<&'static str> {
-    match strategy {
+async fn cannot_be_replaced(
+    app: &str,
+    strategy: Strategy,
+    current: &Release,
+    client: &Client,
+) -> Result<Option<&'static str>, ActionError> {
+    let one_server = "a single database server is not replaced while the platform runs";
+    Ok(match strategy {
         Strategy::DiscoverdMeta => {
             Some("everything depends on it, so it is not replaced while the platform runs")
         }
-        Strategy::Sirenia => Some("a database server is not replaced while the platform runs"),
+        Strategy::Sirenia => {
+            let servers = current.env.get("SIRENIA_PROCESS").cloned().unwrap_or_default();
+            let counts = counts(app, current, client).await?;
+            counts.get(&servers).is_none_or(|count| *count < CHAIN).then_some(one_server)
+        }
         Strategy::AllAtOnce | Strategy::OneByOne | Strategy::OneDownOneUp | Strategy::InBatches => {
             None
         }
-    }
+    })
+}
+
+/// How many jobs of each process type an app's release has.
+async fn counts(
+    app: &str,
+    release: &Release,
+    client: &Client,
+) -> Result<BTreeMap<String, u32>, ActionError> {
+    let id = release.id.as_ref().ok_or(ActionError::NotRun("release"))?;
+    let formation = client.formation(app, id).await;
+    let formation = formation.map_err(call(format!("asking how {app} is scaled")))?;
+    Ok(formation.processes.unwrap_or_default())
 }
 
 async fn runs_image(
@@ -265,7 +289,7 @@ async fn reason(app: &str, deployment: &Deployment, client: &Client) -> String {
 async fn start_new_types(
     spec: &AppSpec,
     plan: &mut Plan,
-    before: &Release,
+    (before, now): (&Release, &Release),
     client: &Client,
     context: &Context<'_>,
 ) -> Result<(), ActionError> {
@@ -277,10 +301,7 @@ async fn start_new_types(
     if new.is_empty() {
         return Ok(());
     }
-    let release = plan.release.id.as_ref().ok_or(ActionError::NotRun("release"))?;
-    let present = client.formation(spec.name, release).await;
-    let present = present.map_err(call(format!("asking how {} is scaled", spec.name)))?;
-    let mut counts = present.processes.unwrap_or_default();
+    let mut counts = counts(spec.name, now, client).await?;
     counts.extend(new.clone());
     plan.processes.extend(new.clone());
     formation(plan, counts, client).await?;

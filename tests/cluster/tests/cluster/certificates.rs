@@ -25,7 +25,7 @@ fn a_route_ends_with_https() {
         let directory = format!("ACME_DIRECTORY={}", authority.directory());
         platform.flynn(&["-a", "controller", "env", "set", &directory])?;
         let page = certified_page(&platform, &authority, https).await;
-        platform.flynn(&["-a", "controller", "env", "unset", "ACME_DIRECTORY"])?;
+        // The setting stays: other tests have domains below localhost, for which nothing is ordered.
         tasks.stop();
         page
     });
@@ -41,7 +41,9 @@ async fn certified_page(
     let web = json!({"args": ["/bin/test-apps", "hello"], "ports": [port]});
     platform.app(APP, &json!({ "web": web })).await?;
     platform.flynn(&["-a", APP, "scale", "web=1"])?;
-    let done = platform.flynn_command(&["-a", APP, "route", "add", "http", SITE])?.output()?;
+    let mut command = platform.flynn_command(&["-a", APP, "route", "add", "http", SITE])?;
+    // The authority answers from this thread meanwhile.
+    let done = tokio::task::spawn_blocking(move || command.output()).await??;
     let said = String::from_utf8_lossy(&done.stderr);
     ensure!(said.contains("https://shop.test has its certificate, valid until"), "{said}");
     let client = Client::builder(&format!("https://{SITE}"))

@@ -5,6 +5,7 @@
 //! `script/test` has each fault once and short; `LONG=1`, set by `script/soak hosts`, has the full text.
 
 mod crowd;
+mod databases;
 mod faults;
 mod members;
 mod sharing;
@@ -64,6 +65,42 @@ impl Times {
     }
 }
 
+/// What happens to the cluster, in this order. `STAGE=NAME` selects one that three hosts suffice for.
+const STAGES: [&str; 13] = [
+    "leader",
+    "database",
+    "flapping",
+    "frozen",
+    "control-plane",
+    "clocks",
+    "disk",
+    "schedulers",
+    "five",
+    "crowd",
+    "leaving",
+    "power",
+    "chain",
+];
+
+async fn stage(name: &str, cluster: &mut Cluster, times: Times) -> anyhow::Result<()> {
+    match name {
+        "leader" => faults::leaders_host_is_cut_off(cluster, times).await,
+        "database" => faults::databases_host_is_lost(cluster, times).await,
+        "flapping" => faults::host_comes_and_goes(cluster, times).await,
+        "frozen" => faults::processes_stand_still(cluster, times).await,
+        "control-plane" => faults::control_plane_stands_still(cluster, times).await,
+        "clocks" => faults::clocks_are_wrong(cluster, times).await,
+        "disk" => faults::disk_is_full(cluster).await,
+        "schedulers" => sharing::schedulers_share_hosts(cluster, times).await,
+        "five" => members::come_and_vote(cluster, 5).await,
+        "crowd" => crowd::comes_and_goes(cluster, times).await,
+        "leaving" => members::one_is_replaced_and_two_leave(cluster).await,
+        "power" => faults::power_fails(cluster, times).await,
+        "chain" => databases::chain_fails_over(cluster, times).await,
+        _ => anyhow::bail!("STAGE is one of {STAGES:?}"),
+    }
+}
+
 #[test]
 fn several_hosts_are_one_platform_that_outlives_what_happens_to_them() {
     on_cluster("several", 1, async |mut cluster| {
@@ -73,32 +110,11 @@ fn several_hosts_are_one_platform_that_outlives_what_happens_to_them() {
         app(&cluster).await?;
         members::one_becomes_three(&mut cluster).await.context("three hosts")?;
         told("one host became three");
-        faults::leaders_host_is_cut_off(&cluster, times)
-            .await
-            .context("a leader's host cut off")?;
-        told("the host of discoverd's leader was cut off");
-        faults::databases_host_is_lost(&mut cluster, times).await.context("the database's host")?;
-        told("the database's host was lost");
-        faults::host_comes_and_goes(&cluster, times).await.context("a host that comes and goes")?;
-        told("a host came and went");
-        faults::processes_stand_still(&cluster, times).await.context("standing processes")?;
-        told("processes stood still");
-        faults::control_plane_stands_still(&cluster, times).await.context("the control plane")?;
-        told("the control plane stood still everywhere");
-        faults::clocks_are_wrong(&cluster, times).await.context("wrong clocks")?;
-        told("clocks were wrong");
-        faults::disk_is_full(&mut cluster).await.context("a full disk")?;
-        told("a disk was full");
-        sharing::schedulers_share_hosts(&cluster, times).await.context("several schedulers")?;
-        told("schedulers shared the hosts");
-        members::come_and_vote(&mut cluster, 5).await.context("two more hosts")?;
-        told("three hosts became five");
-        crowd::comes_and_goes(&cluster, times).await.context("many jobs")?;
-        told("many jobs came and went");
-        members::one_is_replaced_and_two_leave(&mut cluster).await.context("leaving hosts")?;
-        told("a host was replaced, two left");
-        faults::power_fails(&mut cluster, times).await.context("a power cut of all")?;
-        told("the power failed");
+        let only = std::env::var("STAGE").ok();
+        for name in only.as_deref().map_or(STAGES.to_vec(), |name| vec![name]) {
+            stage(name, &mut cluster, times).await.with_context(|| name.to_owned())?;
+            told(name);
+        }
         Ok(())
     });
 }

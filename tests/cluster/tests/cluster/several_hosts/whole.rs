@@ -71,9 +71,18 @@ pub(super) async fn job_of(cluster: &Cluster, on: &Node, program: &[&str]) -> an
 
 /// Waits until the cluster [is whole](is_whole).
 pub(super) async fn until_whole(cluster: &Cluster, after: &str) -> anyhow::Result<()> {
+    until_whole_with(cluster, 1, after).await
+}
+
+/// The same with this number of database servers.
+pub(super) async fn until_whole_with(
+    cluster: &Cluster,
+    databases: usize,
+    after: &str,
+) -> anyhow::Result<()> {
     let mut last = Ok(());
     let whole = until("the cluster is whole", async || {
-        last = is_whole(cluster);
+        last = is_whole(cluster, databases);
         last.is_ok()
     });
     let whole = whole.await;
@@ -82,7 +91,7 @@ pub(super) async fn until_whole(cluster: &Cluster, after: &str) -> anyhow::Resul
 
 /// As many jobs as wanted, each with an address of its own; every host's discoverd and the controller say
 /// the same; every host's router answers; no job of the platform runs twice where it may run once.
-fn is_whole(cluster: &Cluster) -> anyhow::Result<()> {
+fn is_whole(cluster: &Cluster, databases: usize) -> anyhow::Result<()> {
     let web = web_on(cluster.nodes())?;
     ensure!(web.len() == WANTED, "not {WANTED} jobs: {web:?}");
     let mut addresses = BTreeSet::new();
@@ -107,7 +116,7 @@ fn is_whole(cluster: &Cluster) -> anyhow::Result<()> {
         ensure!(registered == web, "{} knows {registered:?}, not {web:?}", node.host.id);
         ensure!(page_on(node)?.contains("Hello from Flynn"), "not the page");
     }
-    ensure!(postgres == 1, "{postgres} databases");
+    ensure!(postgres == databases, "{postgres} databases");
     let listed = cluster.platform.flynn(&["-a", "hello", "ps"])?;
     let up = listed.lines().filter(|line| line.split_whitespace().any(|word| word == "up")).count();
     ensure!(up == WANTED, "not {WANTED} jobs: {listed}");

@@ -1,0 +1,153 @@
+//! `flynn-host disk`: what takes the space in this host's data directory, and what of it can be removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use host_api::{ActiveJob, HostClient};
+use host_image::{Form, Images, LayerStore, Watermark};
+use kit_units::Bytes;
+use operator::say;
+use operator::table::{render, row};
+
+/// Metadata of jobs: the app's name.
+const APP_NAME: &str = "flynn-controller.app_name";
+const PROCESS_TYPE: &str = "flynn-controller.type";
+/// Volumes that are listed one by one.
+const SHOWN: usize = 20;
+
+/// Arguments of `disk`.
+#[derive(Debug, Args)]
+pub(crate) struct DiskArgs {
+    /// The daemon's data directory.
+    #[arg(long, default_value = crate::start::DATA_DIR)]
+    data_dir: PathBuf,
+}
+
+/// One line of the table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Use {
+    size: u64,
+    what: String,
+}
+
+pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
+    let dir = args.data_dir;
+    let disk =
+        rustix::fs::statvfs(&dir).with_context(|| format!("cannot read {}", dir.display()))?;
+    let jobs = jobs().await;
+    let (layers, unused) = layers(&dir, &jobs)?;
+    let mut uses = volumes(&dir.join("volumes"), &jobs);
+    uses.push(layers);
+    for (name, what) in [
+        ("scratch", "writable layers of jobs; each goes with its job"),
+        ("logs", "logs of jobs; old lines are removed"),
+        ("bin", "programs of script/up"),
+    ] {
+        uses.push(Use { size: size_of(&dir.join(name)), what: what.to_owned() });
+    }
+    say(&table(uses));
+    let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+    let Watermark { low, high } = Watermark::default();
+    say(&format!(
+        "\n{} of {} free. Below {low} %, layers that no job uses ({} now) are removed until {high} % are free.\n",
+        Bytes(free).rounded(),
+        Bytes(total).rounded(),
+        Bytes(unused).rounded(),
+    ));
+    Ok(())
+}
+
+/// The host's jobs; none while its daemon does not run.
+async fn jobs() -> Vec<ActiveJob> {
+    let Ok(client) = HostClient::new(crate::image::LOCAL_URL) else { return Vec::new() };
+    client.jobs().await.map(|jobs| jobs.into_values().collect()).unwrap_or_default()
+}
+
+/// All layers, and the size of those that neither a running job nor a system image needs.
+fn layers(dir: &Path, jobs: &[ActiveJob]) -> anyhow::Result<(Use, u64)> {
+    let layers = LayerStore::open(dir.join("layers"), Form::Squashfs)?.list()?;
+    let running = jobs.iter().filter(|job| !job.status.has_ended());
+    let mounted = running.flat_map(|job| &job.job.mountspecs);
+    let mut needed: BTreeSet<String> =
+        mounted.filter_map(|mount| mount.hashes.get("sha512_256").cloned()).collect();
+    for image in Images::open(dir.join("images.json")).all()? {
+        let keys = image.layers()?.into_iter().filter_map(|layer| layer.key().ok());
+        needed.extend(keys.map(|key| key.to_string()));
+    }
+    let unused = layers.iter().filter(|layer| !needed.contains(layer.key.as_str()));
+    let unused = unused.map(|layer| layer.size).sum();
+    let size = layers.iter().map(|layer| layer.size).sum();
+    Ok((Use { size, what: format!("{} layers of images and slugs", layers.len()) }, unused))
+}
+
+/// The largest volumes with the process type that uses each, and the sum of the others.
+fn volumes(dir: &Path, jobs: &[ActiveJob]) -> Vec<Use> {
+    let mut users = BTreeMap::new();
+    for job in jobs {
+        let meta = |name| job.job.meta(name).unwrap_or_default();
+        for volume in &job.job.config.volumes {
+            users.insert(&volume.volume, format!("{} {}", meta(APP_NAME), meta(PROCESS_TYPE)));
+        }
+    }
+    let mut uses: Vec<_> = entries(dir)
+        .map(|path| {
+            let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let user = users.get(&id).map_or("no job now", String::as_str);
+            Use { size: size_of(&path), what: format!("volume {id}: {user}") }
+        })
+        .collect();
+    uses.sort_by_key(|used| std::cmp::Reverse(used.size));
+    let others = uses.split_off(uses.len().min(SHOWN));
+    if !others.is_empty() {
+        let size = others.iter().map(|used| used.size).sum();
+        uses.push(Use { size, what: format!("{} smaller volumes", others.len()) });
+    }
+    uses
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// The space that files take, which for sparse ones is less than their length. What cannot be read counts nothing.
+fn size_of(path: &Path) -> u64 {
+    let Ok(about) = fs::symlink_metadata(path) else { return 0 };
+    let own = about.blocks() * 512;
+    if about.is_dir() { own + entries(path).map(|path| size_of(&path)).sum::<u64>() } else { own }
+}
+
+/// The largest first; what takes less than a megabyte is left out.
+fn table(mut uses: Vec<Use>) -> String {
+    uses.retain(|used| used.size >= 1 << 20);
+    uses.sort_by_key(|used| std::cmp::Reverse(used.size));
+    let mut rows = vec![row(["SIZE", "WHAT"])];
+    rows.extend(uses.iter().map(|used| row([&Bytes(used.size).rounded().to_string(), &used.what])));
+    render(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_volumes_are_listed_and_the_others_summed_up() {
+        let dir = tempfile::tempdir().unwrap();
+        for number in 0..22 {
+            let volume = dir.path().join(format!("volume{number:02}"));
+            fs::create_dir(&volume).unwrap();
+            fs::write(volume.join("file"), vec![1; if number == 3 { 3 << 20 } else { 1 << 20 }])
+                .unwrap();
+        }
+        let uses = volumes(dir.path(), &[]);
+        assert_eq!(uses.len(), SHOWN + 1);
+        assert_eq!(uses[0].what, "volume volume03: no job now");
+        assert_eq!(uses[SHOWN].what, "2 smaller volumes");
+        let text = table(uses);
+        assert!(text.starts_with("SIZE  WHAT"), "{text}");
+        assert!(text.lines().nth(1).unwrap().starts_with("3MB"), "{text}");
+    }
+}

@@ -1,0 +1,50 @@
+//! Whether this machine can run a platform. The checks are those of `script/up`, which needs them before any program
+//! is built, and therefore shell functions.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context as _, bail};
+use tokio::process::Command;
+
+use super::settings::Settings;
+
+const FUNCTIONS: &str = include_str!("../../../../script/preflight.sh");
+
+/// Fails with the first thing that is in the way, and what to do about it.
+pub(super) async fn run(settings: &Settings, data_dir: &Path) -> anyhow::Result<()> {
+    let script = format!("set -euo pipefail\n{FUNCTIONS}\ncheck_options\ncheck_machine\n");
+    let done = Command::new("bash")
+        .args(["-c", &script])
+        .env("domain", settings.domain.to_string())
+        .env("http_port", settings.http_port.to_string())
+        .env("https_port", settings.https_port.to_string())
+        .env("external_ip", settings.external_ip.to_string())
+        .env("data_dir", data_dir)
+        .env("program", std::env::current_exe()?)
+        .env("purge", format!("flynn-host teardown; rm -r {}", data_dir.display()))
+        .stdin(Stdio::null())
+        .output()
+        .await
+        .context("cannot start bash")?;
+    if done.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&done.stderr);
+    bail!("{}", said.trim().trim_start_matches("ERROR: "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_setting_that_cannot_work_is_refused_with_what_to_do() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut settings = Settings::load(dir.path()).unwrap();
+        settings.external_ip.replace_with(Some("192.0.2.1".to_owned()));
+        settings.http_port.replace_with(Some("443".to_owned()));
+        let refused = run(&settings, dir.path()).await.unwrap_err().to_string();
+        assert_eq!(refused, "--http-port and --https-port are both 443: choose two ports");
+    }
+}

@@ -1,0 +1,122 @@
+//! What an operator chose for the platform: kept in `up.conf` as lines of `name=value`, so that later runs need no
+//! options.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use anyhow::Context as _;
+
+const FILE: &str = "up.conf";
+
+/// The choices, with defaults for what was not chosen.
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    pub(super) domain: Choice,
+    pub(super) http_port: Choice,
+    pub(super) https_port: Choice,
+    pub(super) external_ip: Choice,
+    /// Whom the certificate authority may write to.
+    pub(super) email: Choice,
+    /// Whether there is no platform yet.
+    pub(super) is_new: bool,
+    /// Lines of `script/up`.
+    others: BTreeMap<String, String>,
+}
+
+/// A value that options, answers and the file replace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Choice(String);
+
+impl Choice {
+    /// Takes a value, if there is one.
+    pub(super) fn replace_with(&mut self, value: Option<String>) {
+        if let Some(value) = value {
+            self.0 = value;
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl fmt::Display for Choice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Settings {
+    /// The choices of the platform in a data directory, or the defaults.
+    pub(super) fn load(data_dir: &Path) -> anyhow::Result<Self> {
+        let path = data_dir.join(FILE);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        Ok(Self::of_text(&text))
+    }
+
+    fn of_text(text: &str) -> Self {
+        let lines = text.lines().filter_map(|line| line.split_once('='));
+        let mut others: BTreeMap<_, _> =
+            lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let is_new = !others.contains_key("domain");
+        let mut take = |name: &str, default: &str| {
+            let kept = others.remove(name).filter(|value| !value.is_empty());
+            Choice(kept.unwrap_or_else(|| default.to_owned()))
+        };
+        Self {
+            domain: take("domain", "flynn.localhost"),
+            http_port: take("http-port", "80"),
+            https_port: take("https-port", "443"),
+            external_ip: take("external-ip", ""),
+            email: take("email", ""),
+            is_new,
+            others,
+        }
+    }
+
+    /// Keeps them for later runs.
+    pub(super) fn save(&self, data_dir: &Path) -> anyhow::Result<()> {
+        fs::create_dir_all(data_dir).context("cannot make the data directory")?;
+        kit_atomic_file::replace(&data_dir.join(FILE), self.text().as_bytes(), 0o600)
+            .context("cannot keep the settings")
+    }
+
+    fn text(&self) -> String {
+        let own = [
+            ("domain", &self.domain.0),
+            ("http-port", &self.http_port.0),
+            ("https-port", &self.https_port.0),
+            ("external-ip", &self.external_ip.0),
+            ("email", &self.email.0),
+        ];
+        let others = self.others.iter().map(|(name, value)| (name.as_str(), value));
+        own.into_iter().chain(others).map(|(name, value)| format!("{name}={value}\n")).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_kept_with_those_of_other_programs() {
+        let mut settings = Settings::of_text("domain=a.example\nhttp-port=\nno-demo=yes\n");
+        assert!(!settings.is_new);
+        assert_eq!(settings.http_port.to_string(), "80");
+        settings.https_port.replace_with(Some("8443".to_owned()));
+        settings.domain.replace_with(None);
+        let text = settings.text();
+        assert_eq!(
+            text,
+            "domain=a.example\nhttp-port=80\nhttps-port=8443\nexternal-ip=\nemail=\nno-demo=yes\n"
+        );
+        assert_eq!(Settings::of_text(&text).text(), text);
+        assert!(Settings::of_text("").is_new);
+    }
+}

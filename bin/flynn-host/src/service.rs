@@ -1,0 +1,146 @@
+//! The daemon as a service of systemd, on machines that run it: started at boot and again when it fails.
+
+use std::convert::Infallible;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use sd_notify::NotifyState;
+use tokio::process::Command;
+
+const NAME: &str = "flynn-host.service";
+/// The unit as the package has it.
+const UNIT: &str = include_str!("../flynn-host.service");
+/// The command line in the unit of the package.
+const PACKAGED_COMMAND: &str = "/usr/bin/flynn-host daemon";
+const PACKAGED_FILE: &str = "/usr/lib/systemd/system/flynn-host.service";
+/// A unit with another command line, which takes precedence.
+const FILE: &str = "/etc/systemd/system/flynn-host.service";
+const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants/flynn-host.service";
+
+/// Whether this machine runs systemd.
+pub(crate) fn has_systemd() -> bool {
+    sd_notify::booted().unwrap_or(false)
+}
+
+/// Whether systemd starts the daemon at boot.
+pub(crate) fn is_enabled() -> bool {
+    has_systemd() && fs::symlink_metadata(ENABLED).is_ok()
+}
+
+/// Starts the daemon with this command line, now and at every boot. Returns once it serves.
+pub(crate) async fn enable(program: &Path, args: &[String]) -> anyhow::Result<()> {
+    let is_changed = write_unit(&unit(program, args))?;
+    if is_changed {
+        systemctl(&["daemon-reload"]).await?;
+    }
+    systemctl(&["enable", "--quiet", NAME]).await?;
+    systemctl(&[if is_changed { "restart" } else { "start" }, NAME]).await
+}
+
+/// Starts the daemon as it is configured.
+pub(crate) async fn start() -> anyhow::Result<()> {
+    systemctl(&["start", NAME]).await
+}
+
+/// Replaces the daemon by one of the program that is installed now.
+pub(crate) async fn restart() -> anyhow::Result<()> {
+    systemctl(&["restart", NAME]).await
+}
+
+/// Ends the daemon, and no longer starts it at boot.
+pub(crate) async fn disable() -> anyhow::Result<()> {
+    systemctl(&["disable", "--quiet", "--now", NAME]).await?;
+    if remove(FILE)? {
+        systemctl(&["daemon-reload"]).await?;
+    }
+    Ok(())
+}
+
+/// The unit with another command line.
+fn unit(program: &Path, args: &[String]) -> String {
+    let words = [program.to_string_lossy().into_owned(), "daemon".to_owned()];
+    let words: Vec<_> = words.iter().chain(args).map(|word| quoted(word)).collect();
+    UNIT.replace(PACKAGED_COMMAND, &words.join(" "))
+}
+
+/// A word as systemd reads it: in quotes if it has other characters than paths and options usually have.
+fn quoted(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+,:=@".contains(&byte);
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        return word.to_owned();
+    }
+    let escaped = word.replace('\\', "\\\\").replace('"', "\\\"");
+    format!("\"{}\"", escaped.replace('%', "%%").replace('$', "$$"))
+}
+
+/// Returns whether the unit has changed. The package's own is not repeated.
+fn write_unit(text: &str) -> anyhow::Result<bool> {
+    if text == UNIT && Path::new(PACKAGED_FILE).exists() {
+        return remove(FILE);
+    }
+    if fs::read_to_string(FILE).is_ok_and(|known| known == text) {
+        return Ok(false);
+    }
+    kit_atomic_file::replace(Path::new(FILE), text.as_bytes(), 0o644)
+        .with_context(|| format!("cannot write {FILE}"))?;
+    Ok(true)
+}
+
+fn remove(file: &str) -> anyhow::Result<bool> {
+    match fs::remove_file(file) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error).with_context(|| format!("cannot remove {file}")),
+    }
+}
+
+/// Fails with what the command says, or with the daemon's last messages if that did not start.
+async fn systemctl(args: &[&str]) -> anyhow::Result<()> {
+    let done = Command::new("systemctl").args(args).output().await;
+    let done = done.context("cannot start systemctl")?;
+    if done.status.success() {
+        return Ok(());
+    }
+    let journal = ["--unit", NAME, "--lines=5", "--output=cat", "--no-pager"];
+    let said = match args {
+        ["start" | "restart", ..] => {
+            Command::new("journalctl").args(journal).output().await?.stdout
+        }
+        _ => done.stderr,
+    };
+    bail!("systemctl {} failed:\n{}", args.join(" "), String::from_utf8_lossy(&said).trim())
+}
+
+/// Tells systemd, if it started this process, that the daemon serves, and from then on that it is alive.
+pub(crate) async fn report_alive() -> Infallible {
+    report(NotifyState::Ready);
+    let Some(limit) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
+    let mut timer = tokio::time::interval(limit / 3);
+    loop {
+        timer.tick().await;
+        report(NotifyState::Watchdog);
+    }
+}
+
+fn report(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot tell systemd how the daemon is");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_starts_another_program_with_its_arguments() {
+        assert_eq!(unit(Path::new("/usr/bin/flynn-host"), &[]), UNIT);
+        let args = ["--data-dir", "/srv/50% of \"it\""].map(str::to_owned);
+        let text = unit(Path::new("/opt/flynn-host"), &args);
+        let line = r#"ExecStart=/opt/flynn-host daemon --data-dir "/srv/50%% of \"it\"""#;
+        assert!(text.lines().any(|found| found == line), "{text}");
+        assert_eq!(text.lines().count(), UNIT.lines().count());
+    }
+}

@@ -1,0 +1,26 @@
+//! Updates the platform's components to the system images on this host, one after the other.
+
+use anyhow::Context as _;
+use bootstrap::{Options, StepEvent, UpdateMode};
+
+use crate::say;
+
+/// Updates what is of another version, or only lists it, and prints what happens. Returns whether there was anything.
+pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<bool> {
+    let mut sink = |event: &StepEvent| {
+        if event.is_news() {
+            say(&format!("{}\n", event.text_line()));
+        }
+    };
+    let updated = bootstrap::update(options, mode, &mut sink).await;
+    let updated = updated.context("the update has stopped; what was updated before goes on")?;
+    for (name, reason) in &updated.kept {
+        say(&format!("{name} keeps its release: {reason}\n"));
+    }
+    if updated.changed.is_empty() {
+        say("all other components are of this version\n");
+    } else if mode == UpdateMode::Check {
+        say(&format!("of another version: {}\n", updated.changed.join(", ")));
+    }
+    Ok(!updated.changed.is_empty())
+}

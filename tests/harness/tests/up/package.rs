@@ -1,0 +1,73 @@
+//! What `script/package` makes, with small stand-ins for programs and layers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+/// Programs that only print their help, and a tool that writes one image.
+const PROGRAMS: [(&str, &str); 4] = [
+    ("flynn", "printf 'Commands:\\n    apps  list all apps\\n\\n'"),
+    ("flynn-host", "printf 'Commands:\\n  install  Make this machine a server\\n\\n'"),
+    ("flynn-init", "exit 1"),
+    (
+        "flynn-dev",
+        r#"mkdir -p "$FLYNN_CACHE/images" "$FLYNN_CACHE/layers"
+        echo content >"$FLYNN_CACHE/layers/bin-1.squashfs"
+        for file in images/*.toml; do
+          name=$(basename "$file" .toml)
+          printf '{"name": "%s", "layers": ["%s/layers/bin-1.squashfs"]}\n' "$name" "$FLYNN_CACHE" >"$FLYNN_CACHE/images/$name.json"
+        done"#,
+    ),
+];
+
+fn pack(dir: &Path, out: &str) -> String {
+    let bin = dir.join("bin");
+    fs::create_dir_all(&bin).unwrap();
+    for (name, text) in PROGRAMS {
+        let path = bin.join(name);
+        fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut script = Command::new("bash");
+    script.arg(root.join("script/package")).arg("--bin").arg(&bin).arg("--out").arg(dir.join(out));
+    // Git refuses repositories of other users, as a checkout in a sandbox may be.
+    script.env("GIT_CONFIG_COUNT", "1").env("GIT_CONFIG_KEY_0", "safe.directory");
+    let done = script.env("GIT_CONFIG_VALUE_0", "*").env("FLYNN_CACHE", dir.join("cache")).output();
+    let done = done.unwrap();
+    assert!(done.status.success(), "{done:?}");
+    fs::read_to_string(dir.join(out).join("SHA256SUMS")).unwrap()
+}
+
+#[test]
+fn a_package_has_what_a_server_needs_and_is_made_again_byte_by_byte() {
+    let dir = tempfile::tempdir().unwrap();
+    let sums = pack(dir.path(), "one");
+    // Made at another time, and read from a directory that was made anew.
+    fs::remove_dir_all(dir.path().join("bin")).unwrap();
+    fs::remove_dir_all(dir.path().join("cache")).unwrap();
+    assert_eq!(pack(dir.path(), "two"), sums);
+    assert_eq!(sums.lines().count(), 3, "{sums}");
+
+    let package = sums.split_whitespace().find(|word| word.ends_with(".deb")).unwrap();
+    let root = dir.path().join("root");
+    let mut unpack = Command::new("dpkg-deb");
+    unpack.arg("--extract").arg(dir.path().join("one").join(package)).arg(&root);
+    assert!(unpack.status().unwrap().success());
+    for file in [
+        "usr/bin/flynn",
+        "usr/bin/flynn-host",
+        "usr/lib/flynn/flynn-init",
+        "usr/lib/systemd/system/flynn-host.service",
+        "usr/share/bash-completion/completions/flynn-host",
+        "usr/share/man/man1/flynn-host.1.gz",
+    ] {
+        assert!(root.join(file).exists(), "{file} is missing");
+    }
+    let images = root.join("usr/share/flynn/images");
+    let image = fs::read_to_string(images.join("core.json")).unwrap();
+    assert!(image.contains(r#"["../layers/bin-1.squashfs"]"#), "{image}");
+    assert!(images.join("../layers/bin-1.squashfs").exists());
+    assert!(!images.join("test-apps.json").exists(), "an image of tests");
+}
