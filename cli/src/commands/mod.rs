@@ -1,8 +1,36 @@
 //! All commands by name. One file is one command: its arguments and what it does.
 
+mod apps;
 mod archive;
+mod cluster;
+mod create;
+mod delete;
 mod deploy;
+mod deploy_command;
+mod deployment;
+mod docker;
+mod env;
+mod export;
+mod git_credentials;
 pub(crate) mod help;
+mod help_command;
+mod import;
+mod info;
+mod kill;
+mod limit;
+mod log;
+mod meta;
+mod pg;
+mod provider;
+mod ps;
+mod release;
+mod remote;
+mod resource;
+mod route;
+mod run;
+mod scale;
+mod version;
+mod volume;
 
 use crate::arguments::{self, Answer};
 use crate::context::Context;
@@ -13,8 +41,6 @@ use crate::similar;
 /// `Args` (what clap reads) and `run(Args, &mut Context)`.
 macro_rules! commands {
     ($($variant:ident $module:ident $name:literal $summary:literal $listed:literal;)*) => {
-        $(mod $module;)*
-
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Command {
             $($variant,)*

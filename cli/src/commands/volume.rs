@@ -71,8 +71,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
 /// The app's volumes that hold data, those too that were removed and are kept.
 async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>, Failure> {
     let mut volumes = controller.api().app_volumes(app).await?;
-    volumes
-        .retain(|volume| volume.state != Some(VolumeState::Destroyed) && !volume.delete_on_stop);
+    volumes.retain(|volume| volume.state != Some(VolumeState::Destroyed) && !volume.delete_on_stop);
     volumes.sort_by(|a, b| {
         (&a.job_type, &a.path, a.created_at).cmp(&(&b.job_type, &b.path, b.created_at))
     });

@@ -112,7 +112,9 @@ async fn receive(controller: &Controller, output: &mut dyn Write, quiet: bool) -
         (_, Ok(ClusterBackup { error, .. })) if !error.is_empty() => {
             Err(Failure::said(format!("no backup was made: {error}")))
         }
-        (Ok(sum), Ok(said)) if said.status == Some(BackupStatus::Complete) && said.sha512 == sum => {
+        (Ok(sum), Ok(said))
+            if said.status == Some(BackupStatus::Complete) && said.sha512 == sum =>
+        {
             Ok(())
         }
         (Err(failure), _) | (Ok(_), Err(failure)) => Err(failure),
@@ -150,7 +152,8 @@ async fn volumes(controller: &Controller) -> Result<Option<String>, Failure> {
         let app = apps.get(volume.app.as_ref()?)?;
         Some(format!("{app} {}:{}", volume.job_type, volume.path))
     };
-    let mut names: Vec<_> = volumes.iter().filter(|volume| is_kept(volume)).filter_map(name).collect();
+    let mut names: Vec<_> =
+        volumes.iter().filter(|volume| is_kept(volume)).filter_map(name).collect();
     names.sort();
     names.dedup();
     Ok((!names.is_empty()).then(|| names.join(", ")))

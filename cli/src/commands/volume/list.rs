@@ -24,15 +24,16 @@ pub(super) async fn current(context: &mut Context<'_>) -> Outcome {
     for volume in &volumes {
         table.row(row(volume, &jobs));
     }
-    for wanted in requested(&release).filter(|wanted| !volumes.iter().any(|known| wanted.is_of(known))) {
+    for wanted in
+        requested(&release).filter(|wanted| !volumes.iter().any(|known| wanted.is_of(known)))
+    {
         let Name { process_type, path } = &wanted;
         table.row([NONE, process_type, path, NONE, NONE, NONE]);
     }
     context.print(&table.render())?;
-    let mut unused = volumes.iter().map(|volume| Name {
-        process_type: volume.job_type.clone(),
-        path: volume.path.clone(),
-    });
+    let mut unused = volumes
+        .iter()
+        .map(|volume| Name { process_type: volume.job_type.clone(), path: volume.path.clone() });
     match unused.find(|name| !name.is_in(&release)) {
         Some(name) => context.tell(format!(
             "The current release does not use {name}. To use it again: flynn -a {app} volume add {name}"

@@ -107,7 +107,9 @@ pub(super) fn parse_size(text: &str) -> Result<i64, Failure> {
         Some(_) => {
             Err(Failure::said(format!("no volume fits into {text}: write 16MB or more, as in 5GB")))
         }
-        None => Err(Failure::said(format!("invalid size {text:?}: write a number and a unit, as in 5GB"))),
+        None => Err(Failure::said(format!(
+            "invalid size {text:?}: write a number and a unit, as in 5GB"
+        ))),
     }
 }
 
@@ -120,7 +122,9 @@ pub(in crate::commands) fn not_shared(release: &Release, counts: &ProcessCounts)
         Some((name, &kept.path))
     });
     let (process_type, path) = with_volumes.next()?;
-    Some(format!("Each job of {process_type} has a volume of its own at {path}: they share no files."))
+    Some(format!(
+        "Each job of {process_type} has a volume of its own at {path}: they share no files."
+    ))
 }
 
 #[cfg(test)]

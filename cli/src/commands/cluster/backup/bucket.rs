@@ -49,7 +49,8 @@ impl Bucket {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Failure> {
         let needed = |name: &str| {
-            variable(name).ok_or_else(|| Failure::said(format!("{name} is needed for s3://{place}")))
+            variable(name)
+                .ok_or_else(|| Failure::said(format!("{name} is needed for s3://{place}")))
         };
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         let prefix = prefix.trim_matches('/');
@@ -188,7 +189,8 @@ impl Bucket {
 
 /// The address is signed, so it must not be shown.
 fn unreachable(error: &kit_http::ClientError) -> Failure {
-    let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    let cause =
+        std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     let cause = cause.last().map(ToString::to_string).unwrap_or_default();
     Failure::said(format!("the storage could not be reached: {cause}"))
 }

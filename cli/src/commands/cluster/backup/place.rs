@@ -24,7 +24,8 @@ impl Place {
         match text.strip_prefix(BUCKETS) {
             None => Ok(Self::Folder(directory.join(text))),
             Some(bucket) => {
-                let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+                let variable =
+                    |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
                 Ok(Self::Bucket(Box::new(Bucket::new(bucket, variable)?)))
             }
         }
