@@ -32,6 +32,8 @@ pub struct Options {
     pub manifest: Option<PathBuf>,
     /// A backup to start from.
     pub from_backup: Option<PathBuf>,
+    /// Whether an update may restart a database that has no server to go on meanwhile.
+    pub restart_database: bool,
 }
 
 /// Why the options cannot be followed.
@@ -73,6 +75,7 @@ impl Options {
             env: BTreeMap::new(),
             manifest: None,
             from_backup: None,
+            restart_database: false,
         }
     }
 

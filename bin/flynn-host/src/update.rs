@@ -21,12 +21,15 @@ pub(crate) struct UpdateArgs {
     /// Only say which components are of another version than this host's programs.
     #[arg(long)]
     check: bool,
+    /// Also update a database with fewer than three servers. Apps have no database for some seconds.
+    #[arg(long)]
+    restart_database: bool,
     /// The daemon's data directory.
     #[arg(long, default_value = start::DATA_DIR)]
     data_dir: PathBuf,
-    /// The system images.
-    #[arg(long, default_value = IMAGES)]
-    images: PathBuf,
+    /// The system images; by default those of the package, or those that the host has.
+    #[arg(long)]
+    images: Option<PathBuf>,
 }
 
 pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
@@ -37,8 +40,12 @@ pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
         start::replace(&args.data_dir).await?;
     }
     // They replace nothing by themselves, and the check compares with them.
-    image::import_all(&args.data_dir, &args.images, image::LOCAL_URL).await?;
-    let options = platform_options(&args.data_dir)?;
+    let packaged = Some(PathBuf::from(IMAGES)).filter(|images| images.is_dir());
+    if let Some(images) = args.images.or(packaged) {
+        image::import_all(&args.data_dir, &images, image::LOCAL_URL).await?;
+    }
+    let mut options = platform_options(&args.data_dir)?;
+    options.restart_database = args.restart_database;
     if !operator::has_platform(&options)? {
         say(
             "this host is updated; the platform's components are updated on the host where it was bootstrapped\n",
@@ -59,6 +66,10 @@ fn install(package: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
         bail!("{} was not installed: see above", package.display());
     }
     let mut next = Command::new("/usr/bin/flynn-host");
-    next.args(["update", "--data-dir"]).arg(&args.data_dir).arg("--images").arg(&args.images);
+    next.args(["update", "--data-dir"]).arg(&args.data_dir);
+    if let Some(images) = &args.images {
+        next.arg("--images").arg(images);
+    }
+    next.args(args.restart_database.then_some("--restart-database"));
     Err(next.exec()).context("cannot start the new flynn-host")
 }

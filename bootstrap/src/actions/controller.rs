@@ -1,6 +1,7 @@
 //! Steps that are done through the controller: telling it of apps that run already, having it run the
 //! others, routes to them. Each may be done again: what exists already is taken as it is.
 
+mod in_place;
 mod update;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use super::run_app::{Plan, image, planned};
 use super::{ActionError, Context, call};
 use crate::steps::{AppSpec, RouteSpec};
 
+pub(crate) use self::in_place::recover;
 pub(crate) use self::update::{Change, refresh};
 
 /// Where the controller is, as discoverd knows it.

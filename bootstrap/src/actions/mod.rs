@@ -14,7 +14,7 @@ use discoverd_api::{DiscoverdResolver, Servers};
 use kit_backup::Backup;
 use kit_http::ClientError;
 
-pub(crate) use self::controller::{Change, refresh};
+pub(crate) use self::controller::{Change, recover, refresh};
 use crate::cluster::Host;
 use crate::options::Options;
 use crate::record::{Record, RecordError};

@@ -369,7 +369,7 @@ async fn until_running(
     }
 }
 
-fn reason(active: &ActiveJob) -> String {
+pub(super) fn reason(active: &ActiveJob) -> String {
     match (&active.error, active.exit_status) {
         (Some(error), _) => error.clone(),
         (None, Some(status)) => format!("its program ended with status {status}"),

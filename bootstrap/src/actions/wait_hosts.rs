@@ -9,7 +9,7 @@ use crate::cluster::Host;
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// The service every host daemon registers in.
-const SERVICE: &str = "flynn-host";
+pub(super) const SERVICE: &str = "flynn-host";
 
 /// Until all hosts have a subnet, know discoverd and are in it.
 pub(super) async fn wait(context: &Context<'_>) -> Result<(), ActionError> {

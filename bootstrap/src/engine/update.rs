@@ -1,4 +1,4 @@
-//! From a platform of an earlier version to this one, by the same steps as a bootstrap and in the same order. Steps that
+//! From a platform of an earlier version to this one, by the same steps as a bootstrap. Steps that
 //! the earlier version did not have are done. Apps that it made are deployed again where this version has another image,
 //! other processes or other variables for them.
 
@@ -11,6 +11,9 @@ use crate::options::Options;
 use crate::output::{Sink, StepState};
 use crate::record::Record;
 use crate::steps::{self, Action, Step};
+
+/// Their update needs the scheduler and the worker of this version.
+const LAST: [&str; 2] = ["discoverd", "postgres"];
 
 /// Whether a run changes anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +43,14 @@ pub async fn update(
     let mut record = Record::open(&options.data_dir)?;
     let hosts = find_hosts(options, sink).await?;
     let mut updated = Updated::default();
-    let all = steps::all();
+    let mut all = steps::all();
+    all.sort_by_key(|step| LAST.contains(&step.id));
+    if mode == UpdateMode::Apply {
+        let (step, record) = ("recover", &mut record);
+        let mut context = Context { step, hosts: &hosts, options, record, backup: None };
+        let recovered = actions::recover(&mut context).await;
+        recovered.map_err(|source| BootstrapError::Step { step, source })?;
+    }
     until_it_answers(&all, &hosts, options, &mut record).await?;
     for step in &all {
         if !record.is_done(step.id) {

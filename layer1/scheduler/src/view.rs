@@ -232,7 +232,7 @@ impl View {
     /// Builds the planner's input.
     pub(crate) fn snapshot(&self, cache: &Cache, wall: Wall) -> Snapshot {
         let mut snapshot = Snapshot {
-            formations: self.desired.clone(),
+            formations: self.scheduled_formations(),
             retries: cache.retries.clone(),
             refusals: cache.refusals.iter().map(|known| known.refusal.clone()).collect(),
             generation: cache.generation,
@@ -250,6 +250,16 @@ impl View {
         snapshot.jobs.extend(unlisted.filter_map(|(id, job)| self.planned_record(id, job)));
         snapshot.volumes = self.planned_volumes(&self.holders(cache, wall));
         snapshot
+    }
+
+    /// All formations but those of apps that are being updated. The planner leaves jobs without a formation alone.
+    fn scheduled_formations(&self) -> BTreeMap<FormationKey, placement::Formation> {
+        let apps = self.formations.values().filter_map(|formation| formation.app.as_ref());
+        let updating: BTreeSet<_> =
+            apps.filter(|app| app.is_updating()).filter_map(|app| app.id.as_ref()).collect();
+        let mut formations = self.desired.clone();
+        formations.retain(|key, _| !updating.contains(&key.app));
+        formations
     }
 
     /// The job that uses each volume, or used it and is about to restart. A job's own volumes are the truth:

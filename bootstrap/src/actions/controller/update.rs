@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
-use super::{client, create_artifact, formation, until_up};
+use super::{client, create_artifact, formation, in_place, until_up};
 use crate::cluster::Host;
 use crate::engine::UpdateMode;
 use crate::steps::{Action, AppSpec};
@@ -27,6 +27,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const OTHERS: Duration = Duration::from_secs(600);
 /// Database servers of which one can be replaced while the others go on.
 const CHAIN: u32 = 3;
+const NEEDS_RESTART: &str = "with fewer than three servers, all databases are unavailable for some seconds \
+     during its update. At a quiet time, run: flynn-host update --restart-database";
 
 /// What came of a step that an earlier run has done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +39,7 @@ pub(crate) enum Change {
     Differs,
     /// It was done as this version does it.
     Made,
-    /// It cannot be changed while the platform runs.
+    /// It was left as it is, for this reason.
     Kept(String),
 }
 
@@ -97,7 +99,7 @@ async fn refresh_image(
 
 async fn refresh_app(
     spec: &AppSpec,
-    context: Context<'_>,
+    mut context: Context<'_>,
     mode: UpdateMode,
 ) -> Result<Change, ActionError> {
     let mut plan: Plan =
@@ -112,20 +114,29 @@ async fn refresh_app(
     change_env(&mut next.env, &plan.release.env, &env);
     change_processes(&mut next.processes, &plan.release.processes, &processes);
     if next == current && runs_image(&current, &artifact, &client).await? {
+        if mode == UpdateMode::Apply {
+            in_place::finish(spec.name, &client).await?;
+        }
         return Ok(Change::None);
     }
-    if let Some(reason) = cannot_be_replaced(spec.name, spec.strategy, &current, &client).await? {
-        return Ok(Change::Kept(reason.to_owned()));
+    let restarts_database = has_too_few_servers(spec, &current, &client).await?;
+    let was_begun = client.app(spec.name).await.map_err(asking())?.is_updating();
+    if restarts_database && !context.options.restart_database && !was_begun {
+        return Ok(Change::Kept(NEEDS_RESTART.to_owned()));
     }
     if mode == UpdateMode::Check {
         return Ok(Change::Differs);
     }
     let known = client.create_artifact(&artifact).await.map_err(asking())?;
-    next.artifacts = known.id.into_iter().collect();
+    next.artifacts = known.id.iter().cloned().collect();
     (next.id, next.artifact, next.created_at) = (Some(ReleaseId::random()), None, None);
     let strategy = AppUpdate { strategy: Some(spec.strategy), ..AppUpdate::default() };
     client.update_app(spec.name, &strategy).await.map_err(asking())?;
-    deploy(spec.name, &next, &current, &client).await?;
+    if restarts_database || spec.strategy == Strategy::DiscoverdMeta {
+        in_place::deploy(spec.name, (&current, &next), &[known], &client, &mut context).await?;
+    } else {
+        deploy(spec.name, &next, &current, &client).await?;
+    }
     // From now on, this is what the next version compares with.
     plan.release.env.extend(env);
     plan.release.processes = processes;
@@ -136,27 +147,17 @@ async fn refresh_app(
     Ok(Change::Made)
 }
 
-/// Why an app keeps its release while the platform runs.
-async fn cannot_be_replaced(
-    app: &str,
-    strategy: Strategy,
+/// Whether the app is a database that has no server to go on while another one is replaced.
+async fn has_too_few_servers(
+    spec: &AppSpec,
     current: &Release,
     client: &Client,
-) -> Result<Option<&'static str>, ActionError> {
-    let one_server = "a single database server is not replaced while the platform runs";
-    Ok(match strategy {
-        Strategy::DiscoverdMeta => {
-            Some("everything depends on it, so it is not replaced while the platform runs")
-        }
-        Strategy::Sirenia => {
-            let servers = current.env.get("SIRENIA_PROCESS").cloned().unwrap_or_default();
-            let counts = counts(app, current, client).await?;
-            counts.get(&servers).is_none_or(|count| *count < CHAIN).then_some(one_server)
-        }
-        Strategy::AllAtOnce | Strategy::OneByOne | Strategy::OneDownOneUp | Strategy::InBatches => {
-            None
-        }
-    })
+) -> Result<bool, ActionError> {
+    if spec.strategy != Strategy::Sirenia {
+        return Ok(false);
+    }
+    let servers = current.env.get("SIRENIA_PROCESS").cloned().unwrap_or_default();
+    Ok(counts(spec.name, current, client).await?.get(&servers).is_none_or(|count| *count < CHAIN))
 }
 
 /// How many jobs of each process type an app's release has.

@@ -74,6 +74,9 @@ async fn start_successor(
     record: &Record,
     quick_ends: u32,
 ) -> Result<(), AddError> {
+    if host.jobs.get(&record.active.job.id).await?.is_some_and(|now| now.active.force_stop) {
+        return Ok(());
+    }
     let job = successor(host, &record.active.job);
     let id = job.id.clone();
     tracing::info!(job = %id, predecessor = %record.active.job.id, quick_ends, "restarting a job");

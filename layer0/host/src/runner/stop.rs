@@ -36,6 +36,10 @@ pub(crate) enum StopError {
 pub(crate) async fn stop(host: &Arc<Host>, job: &JobId) -> Result<(), StopError> {
     let record = host.jobs.get(job).await?.ok_or(StopError::Unknown)?;
     if record.active.status.has_ended() {
+        // A job that crashes at once spends nearly all of its time waiting for its restart.
+        if record.active.job.resurrect && !record.active.force_stop {
+            host.jobs.update(job, |active| active.force_stop = true).await?;
+        }
         return Err(StopError::AlreadyStopped);
     }
     let change = host.jobs.apply(job, host_job::Event::StopRequested).await?;

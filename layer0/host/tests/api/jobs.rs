@@ -111,6 +111,36 @@ async fn a_job_of_the_host_is_restarted_with_the_id_of_its_predecessor() {
 }
 
 #[tokio::test]
+async fn a_stop_between_two_crashes_ends_the_restarts() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let mut events = host.client.events(None).await.unwrap();
+    let add = async |id| {
+        let mut job = machine.job(id, &["exit", "1"]).await;
+        job.resurrect = true;
+        job.metadata.insert("origin".to_owned(), id.to_owned());
+        host.client.add_job(&job).await.unwrap();
+    };
+    add("host1-stopped").await;
+    add("host1-witness").await;
+    // The witness has the same delays: after two more of its restarts, one of the other job would have come.
+    let mut restarts = (0, 0);
+    while restarts.1 < restarts.0 + 2 {
+        let event =
+            tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap().unwrap().unwrap();
+        let Some(job) = event.job.filter(|_| event.event == EventKind::Stop) else { continue };
+        if job.job.meta("origin") == Some("host1-stopped") {
+            restarts.0 += 1;
+            assert!(restarts.0 < 6, "the stopped job is restarted again and again");
+            assert!(host.client.stop_job(&job.job.id).await.unwrap_err().is_conflict());
+        } else {
+            restarts.1 += 1;
+        }
+    }
+    host.stop().await;
+}
+
+#[tokio::test]
 async fn after_a_shutdown_a_host_restarts_only_its_own_jobs() {
     let machine = Machine::new();
     let host = machine.start().await;

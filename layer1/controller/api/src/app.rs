@@ -13,6 +13,8 @@ use crate::wire::{absent, blank_as_none, lenient, texts};
 pub const META_SYSTEM_APP: &str = "flynn-system-app";
 /// Metadata that keeps the scheduler from taking the last process of an app away: `"true"`.
 pub const META_SYSTEM_CRITICAL: &str = "flynn-system-critical";
+/// Meta of a system app: `"true"` while an update replaces its jobs. The scheduler starts and stops none of them.
+pub const META_SYSTEM_UPDATING: &str = "flynn-system-updating";
 /// Metadata: how many jobs a deployment with the strategy `in-batches` replaces at a time.
 pub const META_DEPLOY_BATCH_SIZE: &str = "flynn-deploy-batch-size";
 /// Metadata: how many inactive releases made by a push are kept, or `"false"`.
@@ -61,6 +63,11 @@ impl App {
     /// Whether the scheduler must not take its last process away.
     pub fn is_critical(&self) -> bool {
         self.meta.get(META_SYSTEM_CRITICAL).is_some_and(|value| value == "true")
+    }
+
+    /// Whether an update is replacing its jobs.
+    pub fn is_updating(&self) -> bool {
+        self.is_system() && self.meta.get(META_SYSTEM_UPDATING).is_some_and(|value| value == "true")
     }
 }
 

@@ -28,7 +28,7 @@ mod wire;
 pub use app::{
     App, AppDeletion, AppDeletionEvent, AppGarbageCollection, AppGarbageCollectionEvent,
     AppRelease, AppUpdate, META_DEPLOY_BATCH_SIZE, META_GC_MAX_INACTIVE, META_SYSTEM_APP,
-    META_SYSTEM_CRITICAL, Strategy,
+    META_SYSTEM_CRITICAL, META_SYSTEM_UPDATING, Strategy,
 };
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
 pub use backup::{BackupStatus, ClusterBackup};

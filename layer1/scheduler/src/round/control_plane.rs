@@ -3,9 +3,11 @@
 //! started again on the same host, with the same release and volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use controller_api::META_SYSTEM_CRITICAL;
 use host_api::{ActiveJob, META_PREDECESSOR};
+use kit_clock::Wall;
 use kit_ids::{AppId, JobId};
 use placement::ProcessName;
 
@@ -13,12 +15,15 @@ use super::Scheduler;
 use crate::cluster::{Cluster, HostInfo};
 use crate::records;
 
+/// How long whoever stopped a job has to start another one, as an update does.
+const GRACE: Duration = Duration::from_secs(10);
+
 type TypeKey = (AppId, ProcessName);
 
 impl<C: Cluster> Scheduler<C> {
     /// Starts the last stopped job of each critical process type that no host runs.
-    pub(super) async fn restart_control_plane(&self) {
-        for (host, job) in self.stopped_critical_jobs() {
+    pub(super) async fn restart_control_plane(&self, wall: Wall) {
+        for (host, job) in self.stopped_critical_jobs(wall) {
             let Some(job) = successor(&job.job) else { continue };
             match self.cluster.add(host, &job).await {
                 Ok(()) => tracing::warn!(
@@ -32,27 +37,31 @@ impl<C: Cluster> Scheduler<C> {
         }
     }
 
-    fn stopped_critical_jobs(&self) -> Vec<(&HostInfo, &ActiveJob)> {
+    /// Only the job that ended last counts: earlier ones may be of old releases.
+    fn stopped_critical_jobs(&self, wall: Wall) -> Vec<(&HostInfo, &ActiveJob)> {
         let mut running = BTreeSet::new();
-        let mut stopped = BTreeMap::<TypeKey, (&HostInfo, &ActiveJob)>::new();
-        let answering = self.cache.hosts.values().filter(|host| host.unresponsive_since.is_none());
-        for host in answering {
-            let critical = host.report.jobs.iter().filter(|active| is_critical(active));
-            for active in critical {
+        let mut ended = BTreeMap::<TypeKey, _>::new();
+        for host in self.cache.hosts.values() {
+            for active in host.report.jobs.iter().filter(|active| is_critical(active)) {
                 let Some(key) = records::owner(&active.job) else { continue };
                 let key = (key.app, records::process_type(&active.job));
-                if !active.status.has_ended() {
-                    running.insert(key);
-                } else if active.force_stop && !host.info.draining {
-                    let last = stopped.entry(key).or_insert((&host.info, active));
+                if active.status.has_ended() {
+                    let last = ended.entry(key).or_insert((host, active));
                     if last.1.ended_at < active.ended_at {
-                        *last = (&host.info, active);
+                        *last = (host, active);
                     }
+                } else {
+                    running.insert(key);
                 }
             }
         }
-        stopped.retain(|key, _| !running.contains(key));
-        stopped.into_values().collect()
+        let is_over = |at: Wall| wall.since_epoch().saturating_sub(at.since_epoch()) >= GRACE;
+        ended.retain(|key, (host, active)| {
+            let is_stopped = active.force_stop && active.ended_at.wall().is_none_or(is_over);
+            let takes_jobs = host.unresponsive_since.is_none() && !host.info.draining;
+            is_stopped && takes_jobs && !running.contains(key)
+        });
+        ended.into_values().map(|(host, active)| (&host.info, active)).collect()
     }
 }
 

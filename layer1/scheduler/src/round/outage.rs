@@ -32,7 +32,7 @@ impl<C: Cluster> Scheduler<C> {
     pub(super) async fn round_without_controller(&mut self, now: Mono, wall: Wall) {
         let Some(mut view) = self.cache.last_view.take() else {
             if hosts::query_registered(&*self.cluster, &mut self.cache, now).await.is_ok() {
-                self.restart_control_plane().await;
+                self.restart_control_plane(wall).await;
             }
             return;
         };
@@ -50,7 +50,7 @@ impl<C: Cluster> Scheduler<C> {
     ) -> Result<(), Unavailable> {
         hosts::refresh(&*self.cluster, &mut self.cache, view, &self.policy, now).await?;
         self.has_unresponsive_hosts = hosts::has_unresponsive(&self.cache, &self.policy, now);
-        self.restart_control_plane().await;
+        self.restart_control_plane(wall).await;
         view.add_offline_orders(&self.cache);
         view::read_jobs(&*self.cluster, &self.cache, view).await?;
         let snapshot = view.snapshot(&self.cache, wall);

@@ -365,6 +365,21 @@ async fn the_controllers_last_job_is_started_again() {
     assert_eq!(cluster.world().host("a").jobs.len(), 2);
 }
 
+/// The controller has crashed, and its host is about to restart it. The job of the release before must not come back.
+#[tokio::test]
+async fn a_job_that_a_deployment_stopped_is_not_started_again() {
+    let cluster = Simulated::new(&["a"], 0, 27);
+    let (stopped, mut crashed) = (stopped_controller("a"), stopped_controller("a"));
+    crashed.job.id = "a-0d000000-0000-4000-8000-000000000001".parse().unwrap();
+    (crashed.force_stop, crashed.ended_at) = (false, cluster.world().now().unwrap());
+    for job in [stopped, crashed] {
+        cluster.world().host("a").jobs.insert(job.job.id.clone(), job);
+    }
+    cluster.world().controller_unavailable = true;
+    cluster.run(&mut cluster.scheduler(), 15).await;
+    assert_eq!(cluster.world().alive(), 0);
+}
+
 /// Calls get lost, leaders change, and the controller comes and goes after a host has lost power. Orders sent
 /// without the controller are never sent a second time.
 #[tokio::test]
