@@ -105,4 +105,10 @@ impl Failure {
     }
 }
 
+impl From<kit_storage::StorageError> for Failure {
+    fn from(error: kit_storage::StorageError) -> Self {
+        Self::Said(with_causes(&error))
+    }
+}
+
 pub(crate) type Outcome = Result<(), Failure>;

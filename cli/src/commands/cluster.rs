@@ -15,7 +15,7 @@ use crate::render::Table;
 [--docker-push-url <url>] [-p <tlspin>] <cluster-name> <domain> <key>\n\
     flynn cluster remove <cluster-name>\n\
     flynn cluster default [<cluster-name>]\n\
-    flynn cluster backup [-q] [--file <file>]\n\
+    flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
     flynn cluster backup [-q] --to <folder>|s3://<bucket> [--keep <count> | --list]")]
 pub(crate) struct Args {
     #[command(subcommand)]

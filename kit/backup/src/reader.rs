@@ -22,7 +22,7 @@ pub enum BackupError {
     #[error("cannot read {}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} is no backup of `flynn cluster backup`, or was packed afterwards: give it as it was written",
+        "{} is no backup of `flynn cluster backup`, or is packed or encrypted: unpack or decrypt it first",
         .0.display()
     )]
     NoTar(PathBuf),

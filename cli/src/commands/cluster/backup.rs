@@ -1,6 +1,6 @@
 //! `flynn cluster backup`: all that a new cluster needs to go on as this one, in one file that the controller makes.
 
-mod bucket;
+mod encryption;
 mod place;
 mod progress;
 
@@ -15,8 +15,10 @@ use controller_api::{
 use futures_util::StreamExt as _;
 use http::HeaderName;
 use kit_http::Response;
+use kit_storage::Storage;
 use sha2::{Digest as _, Sha512};
 
+use self::encryption::Encryption;
 use self::place::Place;
 use self::progress::Progress;
 use crate::attached::Output;
@@ -42,6 +44,9 @@ pub(super) struct Args {
     /// Show the backups that are there, and make none
     #[arg(long, requires = "to", conflicts_with = "keep")]
     list: bool,
+    /// Encrypt the backup for this public key of age or SSH; needs the program age
+    #[arg(long, value_name = "KEY", conflicts_with = "list")]
+    encrypt_to: Vec<String>,
     /// Say nothing unless it fails
     #[arg(short, long)]
     quiet: bool,
@@ -58,21 +63,25 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     if place.is_none() && file.is_none() && std::io::stdout().is_terminal() {
         return Err(Failure::said("a backup is no text for a terminal: use --file"));
     }
+    if place.is_none() && file.is_none() && !args.encrypt_to.is_empty() {
+        return Err(Failure::said("--encrypt-to needs --file or --to; in a pipe, use age itself"));
+    }
     let controller = context.controller()?;
     let say = |line: &str, context: &mut Context<'_>| {
         if args.quiet { Ok(()) } else { context.tell(line) }
     };
     say("Creating cluster backup...", context)?;
-    let name = place::file_name(Utc::now());
+    let suffix = if args.encrypt_to.is_empty() { "" } else { place::ENCRYPTED };
+    let name = place::file_name(Utc::now()) + suffix;
     match &place {
-        None => make(&controller, file.as_deref(), args.quiet, context).await?,
-        Some(Place::Folder(folder)) => {
-            make(&controller, Some(&folder.join(name)), args.quiet, context).await?;
+        None => make(&controller, file.as_deref(), &args, context).await?,
+        Some(Place(Storage::Folder(folder))) => {
+            make(&controller, Some(&folder.join(name)), &args, context).await?;
         }
-        Some(Place::Bucket(bucket)) => {
+        Some(Place(bucket)) => {
             let folder = tempfile::tempdir().map_err(Failure::io("no folder for the backup"))?;
             let file = folder.path().join(&name);
-            make(&controller, Some(&file), args.quiet, context).await?;
+            make(&controller, Some(&file), &args, context).await?;
             bucket.store(&name, &file).await?;
         }
     }
@@ -89,14 +98,22 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
 async fn make(
     controller: &Controller,
     file: Option<&Path>,
-    quiet: bool,
+    args: &Args,
     context: &mut Context<'_>,
 ) -> Outcome {
     let Some(file) = file else {
-        return receive(controller, &mut *context.streams.out, quiet).await;
+        return receive(controller, &mut *context.streams.out, args.quiet).await;
     };
     let mut output = Output::begin_private(file)?;
-    receive(controller, &mut output, quiet).await?;
+    if args.encrypt_to.is_empty() {
+        receive(controller, &mut output, args.quiet).await?;
+        return output.finish();
+    }
+    let mut encryption = Encryption::begin(&args.encrypt_to, output)?;
+    let received = receive(controller, &mut encryption.input, args.quiet).await;
+    // When age has failed, its reason says more than the broken pipe.
+    let output = encryption.finish()?;
+    received?;
     output.finish()
 }
 

@@ -1,43 +1,30 @@
 //! Where backups are collected under names with their time: a folder or a bucket.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use chrono::{DateTime, NaiveDateTime, Utc};
+use kit_storage::Storage;
 
-use super::bucket::Bucket;
 use super::name_of;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::render::{Table, show_size};
 
 const END: &str = ".tar";
-const BUCKETS: &str = "s3://";
+/// What follows the name of an encrypted backup.
+pub(super) const ENCRYPTED: &str = ".age";
 
-pub(super) enum Place {
-    Folder(PathBuf),
-    Bucket(Box<Bucket>),
-}
+pub(super) struct Place(pub(super) Storage);
 
 impl Place {
     /// A folder, or a bucket written as `s3://BUCKET/PREFIX`.
     pub(super) fn new(text: &str, directory: &Path) -> Result<Self, Failure> {
-        match text.strip_prefix(BUCKETS) {
-            None => Ok(Self::Folder(directory.join(text))),
-            Some(bucket) => {
-                let variable =
-                    |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-                Ok(Self::Bucket(Box::new(Bucket::new(bucket, variable)?)))
-            }
-        }
+        Ok(Self(Storage::new(text, directory, |name| std::env::var(name).ok())?))
     }
 
     /// Names and sizes of the backups, the oldest first. Other files are left out.
     async fn backups(&self) -> Result<Vec<(String, u64)>, Failure> {
-        let mut found = match self {
-            Self::Folder(folder) => files(folder)
-                .map_err(Failure::io(format!("could not read folder {}", folder.display())))?,
-            Self::Bucket(bucket) => bucket.list().await?,
-        };
+        let mut found = self.0.list().await?;
         found.retain(|(name, _)| is_backup(name));
         found.sort_unstable();
         Ok(found)
@@ -47,13 +34,7 @@ impl Place {
     pub(super) async fn delete_all_but(&self, count: usize) -> Outcome {
         let found = self.backups().await?;
         for (name, _) in &found[..found.len().saturating_sub(count)] {
-            match self {
-                Self::Folder(folder) => {
-                    let failed = Failure::io(format!("could not delete the old backup {name}"));
-                    std::fs::remove_file(folder.join(name)).map_err(failed)?;
-                }
-                Self::Bucket(bucket) => bucket.delete(name).await?,
-            }
+            self.0.delete(name).await?;
         }
         Ok(())
     }
@@ -73,19 +54,9 @@ pub(super) fn file_name(time: DateTime<Utc>) -> String {
 }
 
 fn is_backup(name: &str) -> bool {
+    let name = name.strip_suffix(ENCRYPTED).unwrap_or(name);
     let time = name.strip_suffix(END).and_then(|name| name.strip_prefix("flynn-backup-"));
     time.is_some_and(|time| NaiveDateTime::parse_from_str(time, "%Y-%m-%d_%H%M%S").is_ok())
-}
-
-fn files(folder: &Path) -> std::io::Result<Vec<(String, u64)>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        if let Ok(name) = entry.file_name().into_string() {
-            found.push((name, entry.metadata()?.len()));
-        }
-    }
-    Ok(found)
 }
 
 #[cfg(test)]
@@ -111,7 +82,7 @@ mod tests {
         };
         let kept = ["flynn-backup-1970-01-04_000000.tar", "flynn-backup-1970-01-05_000000.tar"];
         assert_eq!(names(place.backups().await.unwrap()), kept);
-        let all = names(files(folder.path()).unwrap());
+        let all = names(place.0.list().await.unwrap());
         assert!(others.iter().all(|other| all.iter().any(|name| name == other)), "{all:?}");
     }
 }

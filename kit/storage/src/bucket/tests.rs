@@ -70,6 +70,9 @@ async fn answer(State(storage): State<Shared>, request: Request) -> Response {
             storage.objects.remove(&object);
             StatusCode::NO_CONTENT.into_response()
         }
+        ("GET", _) if storage.objects.contains_key(&object) => {
+            storage.objects[&object].clone().into_response()
+        }
         _ => {
             let contents = storage.objects.iter().map(|(name, content)| {
                 format!("<Contents><Key>{name}</Key><Size>{}</Size></Contents>", content.len())
@@ -107,7 +110,7 @@ fn file(size: usize) -> tempfile::NamedTempFile {
 }
 
 #[tokio::test]
-async fn a_long_file_is_stored_listed_and_deleted() {
+async fn a_long_file_is_stored_listed_fetched_and_deleted() {
     let (storage, bucket) = storage().await;
     let file = file(17 << 20);
     storage.lock().unwrap().refusals = ATTEMPTS - 1;
@@ -115,6 +118,9 @@ async fn a_long_file_is_stored_listed_and_deleted() {
     let stored = storage.lock().unwrap().objects["flynn/one.tar"].clone();
     assert!(stored == std::fs::read(file.path()).unwrap(), "{} bytes", stored.len());
     assert_eq!(bucket.list().await.unwrap(), [("one.tar".to_owned(), 17 << 20)]);
+    let fetched = tempfile::NamedTempFile::new().unwrap();
+    bucket.fetch("one.tar", fetched.path()).await.unwrap();
+    assert!(stored == std::fs::read(fetched.path()).unwrap(), "another content was fetched");
     bucket.delete("one.tar").await.unwrap();
     assert_eq!(bucket.list().await.unwrap(), []);
 }

@@ -1,11 +1,12 @@
 //! A bucket of S3-compatible storage. The account is in the variables that other programs use for it.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use http::Method;
 use http::header::ETAG;
 use kit_http::{Client, Request, Response};
@@ -14,13 +15,14 @@ use rusty_s3::actions::{
 };
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 
-use crate::connection::public_trust;
-use crate::failure::{Failure, Outcome};
+use crate::{StorageError, file_error};
 
 /// How long a signed address is good for.
 const SIGNED_FOR: Duration = Duration::from_secs(3600);
 /// How long one request may take: a part of a backup over a slow line.
 const TIMEOUT: Duration = Duration::from_secs(1800);
+/// How long a download may make no progress.
+const SILENCE: Duration = Duration::from_secs(120);
 /// How often a part is sent: connections over the Internet break.
 const ATTEMPTS: u32 = 4;
 /// Bytes of a part. Storage takes 10,000 parts, so those of large backups are larger.
@@ -34,7 +36,12 @@ const TOKEN: &str = "AWS_SESSION_TOKEN";
 const REGION: &str = "AWS_REGION";
 const ENDPOINT: &str = "AWS_ENDPOINT_URL";
 
-pub(super) struct Bucket {
+/// All variables that describe the account of a bucket.
+pub const BUCKET_VARIABLES: [&str; 5] = [KEY, SECRET, TOKEN, REGION, ENDPOINT];
+
+/// A prefix in a bucket, with the account for it.
+#[derive(Debug)]
+pub struct Bucket {
     bucket: rusty_s3::Bucket,
     account: Credentials,
     /// What all names begin with: nothing, or a folder with its slash.
@@ -47,10 +54,9 @@ impl Bucket {
     pub(super) fn new(
         place: &str,
         variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, Failure> {
-        let needed = |name: &str| {
-            variable(name)
-                .ok_or_else(|| Failure::said(format!("{name} is needed for s3://{place}")))
+    ) -> Result<Self, StorageError> {
+        let needed = |name| {
+            variable(name).ok_or_else(|| StorageError::Missing { variable: name, place: place.into() })
         };
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         let prefix = prefix.trim_matches('/');
@@ -59,10 +65,14 @@ impl Bucket {
         // Other storage has no names in DNS for its buckets.
         let style = if endpoint.is_some() { UrlStyle::Path } else { UrlStyle::VirtualHost };
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-        let http = Client::builder(&endpoint).request_timeout(TIMEOUT);
-        let http = if endpoint.starts_with("https:") { http.tls(public_trust()?) } else { http };
-        let http = http.build()?;
-        let wrong = || Failure::said(format!("s3://{place} at {endpoint} is no bucket"));
+        let mut http = Client::builder(&endpoint).request_timeout(TIMEOUT);
+        if endpoint.starts_with("https:") {
+            let bundle = variable("SSL_CERT_FILE");
+            let roots = kit_tls::system_roots(bundle.as_deref().map(Path::new))?;
+            http = http.tls(kit_tls::client_config(roots));
+        }
+        let wrong = || StorageError::NoBucket { place: place.into(), endpoint: endpoint.clone() };
+        let http = http.build().map_err(|_| wrong())?;
         let endpoint = endpoint.parse().map_err(|_| wrong())?;
         let bucket = rusty_s3::Bucket::new(endpoint, style, name.to_owned(), region);
         let (key, secret) = (needed(KEY)?, needed(SECRET)?);
@@ -75,7 +85,7 @@ impl Bucket {
     }
 
     /// Stores a file. Its name is there once all of it is.
-    pub(super) async fn store(&self, name: &str, file: &Path) -> Outcome {
+    pub(super) async fn store(&self, name: &str, file: &Path) -> Result<(), StorageError> {
         let object = self.prefix.clone() + name;
         let begin = self.bucket.create_multipart_upload(Some(&self.account), &object);
         let answer = self.send(&begin, Bytes::new()).await?;
@@ -91,8 +101,8 @@ impl Bucket {
         stored
     }
 
-    async fn parts(&self, object: &str, upload: &str, file: &Path) -> Outcome {
-        let failed = || Failure::io(format!("could not read {}", file.display()));
+    async fn parts(&self, object: &str, upload: &str, file: &Path) -> Result<(), StorageError> {
+        let failed = || file_error("read", file);
         let mut file = File::open(file).map_err(failed())?;
         let size = file.metadata().map_err(failed())?.len();
         let part = PART.max(size.div_ceil(MAX_PARTS));
@@ -102,7 +112,7 @@ impl Bucket {
             (&mut file).take(part).read_to_end(&mut content).map_err(failed())?;
             tags.push(self.part(object, upload, number, content.into()).await?);
         }
-        let tags = tags.iter().map(String::as_str);
+        let tags = tags.iter().map(String::as_str).collect::<Vec<_>>().into_iter();
         let account = Some(&self.account);
         let end = CompleteMultipartUpload::new(&self.bucket, account, object, upload, tags);
         let answer = self.send(&end, end.clone().body()).await?;
@@ -117,14 +127,14 @@ impl Bucket {
         upload: &str,
         number: u16,
         content: Bytes,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, StorageError> {
         let action = self.bucket.upload_part(Some(&self.account), object, number, upload);
         let mut attempt = 1;
         loop {
             match self.send(&action, content.clone()).await {
                 Ok(answer) => {
                     let tag = answer.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
-                    let none = || Failure::said("the storage took a part without a word about it");
+                    let none = || unreadable("a part has no ETag");
                     return tag.map(str::to_owned).ok_or_else(none);
                 }
                 Err(failure) if attempt == ATTEMPTS => return Err(failure),
@@ -133,8 +143,21 @@ impl Bucket {
         }
     }
 
+    pub(super) async fn fetch(&self, name: &str, path: &Path) -> Result<(), StorageError> {
+        let object = self.prefix.clone() + name;
+        let get = self.bucket.get_object(Some(&self.account), &object);
+        let answer = self.send(&get, Bytes::new()).await?;
+        let mut file = File::create(path).map_err(file_error("write", path))?;
+        let mut pieces = std::pin::pin!(answer.into_stream(Some(SILENCE)));
+        while let Some(piece) = pieces.next().await {
+            let piece = piece.map_err(|error| unreachable(&error))?;
+            file.write_all(&piece).map_err(file_error("write", path))?;
+        }
+        Ok(())
+    }
+
     /// Names and sizes of what is stored directly below the prefix.
-    pub(super) async fn list(&self) -> Result<Vec<(String, u64)>, Failure> {
+    pub(super) async fn list(&self) -> Result<Vec<(String, u64)>, StorageError> {
         let (mut found, mut next) = (Vec::new(), None::<String>);
         loop {
             let mut list = self.bucket.list_objects_v2(Some(&self.account));
@@ -156,7 +179,7 @@ impl Bucket {
         }
     }
 
-    pub(super) async fn delete(&self, name: &str) -> Outcome {
+    pub(super) async fn delete(&self, name: &str) -> Result<(), StorageError> {
         let object = self.prefix.clone() + name;
         let delete = self.bucket.delete_object(Some(&self.account), &object);
         self.send(&delete, Bytes::new()).await.map(drop)
@@ -166,7 +189,7 @@ impl Bucket {
         &self,
         action: &A,
         body: impl Into<Bytes>,
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, StorageError> {
         let url = action.sign(SIGNED_FOR);
         let method = match A::METHOD {
             rusty_s3::Method::Head => Method::HEAD,
@@ -183,23 +206,23 @@ impl Bucket {
         let status = answer.status();
         let said = text(answer).await.unwrap_or_default();
         let reason = between(&said, "<Message>", "</Message>").unwrap_or_default();
-        Err(Failure::said(format!("the storage answered {status}: {reason}")))
+        Err(StorageError::Refused { status, reason: reason.to_owned() })
     }
 }
 
 /// The address is signed, so it must not be shown.
-fn unreachable(error: &kit_http::ClientError) -> Failure {
+fn unreachable(error: &kit_http::ClientError) -> StorageError {
     let cause =
         std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     let cause = cause.last().map(ToString::to_string).unwrap_or_default();
-    Failure::said(format!("the storage could not be reached: {cause}"))
+    StorageError::Unreachable(cause)
 }
 
-fn unreadable(error: impl std::fmt::Display) -> Failure {
-    Failure::said(format!("the storage's answer is not readable: {error}"))
+fn unreadable(error: impl std::fmt::Display) -> StorageError {
+    StorageError::Unreadable(error.to_string())
 }
 
-async fn text(answer: Response) -> Result<String, Failure> {
+async fn text(answer: Response) -> Result<String, StorageError> {
     let bytes = answer.bytes().await.map_err(|error| unreachable(&error))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
