@@ -107,6 +107,7 @@ fn edge() -> Vec<Step> {
         },
         Step { id: "logaggregator", action: Action::DeployApp(Box::new(logaggregator())) },
         Step { id: "blobstore", action: Action::DeployApp(Box::new(blobstore())) },
+        Step { id: "postgres-backup", action: Action::DeployApp(Box::new(postgres_backup())) },
     ]
 }
 
@@ -224,6 +225,28 @@ fn postgres() -> AppSpec {
             ),
         ],
         ..app("postgres", "postgres")
+    }
+}
+
+/// It has no job until `flynn pg backups enable` names a storage. An app of its own, so that its settings change
+/// without a restart of the database.
+fn postgres_backup() -> AppSpec {
+    let work_dir = controller_api::VolumeReq { delete_on_stop: true, ..data_volume() };
+    AppSpec {
+        // The primary has one replication slot for it.
+        strategy: Strategy::OneDownOneUp,
+        env: vec![("PGPASSWORD", made("pg-password", "Data"))],
+        processes: vec![process(
+            "backup",
+            Count::Jobs { singleton: 0, cluster: 0 },
+            ProcessType {
+                args: args(&["/bin/flynn-core", "postgres-backup"]),
+                ports: vec![served(80, "postgres-backup")],
+                volumes: vec![work_dir],
+                ..ProcessType::default()
+            },
+        )],
+        ..app("postgres-backup", "postgres")
     }
 }
 

@@ -18,7 +18,8 @@ pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<bool>
         say(&format!("{name} keeps its release: {reason}\n"));
     }
     if updated.changed.is_empty() {
-        say("all other components are of this version\n");
+        let other = if updated.kept.is_empty() { "" } else { "other " };
+        say(&format!("all {other}components are of this version\n"));
     } else if mode == UpdateMode::Check {
         say(&format!("of another version: {}\n", updated.changed.join(", ")));
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use appliance_postgres::{peer, provision};
+use appliance_postgres::{backup, peer, provision};
 use clap::{Parser, Subcommand};
 use kit_tasks::{Running, Tasks};
 
@@ -33,6 +33,8 @@ enum Component {
     Postgres,
     /// The API that creates databases for apps. Configured by environment variables.
     PostgresApi,
+    /// Continuous backup of all databases. Configured by environment variables.
+    PostgresBackup,
 }
 
 /// Time limit for the shutdown of a component.
@@ -74,6 +76,10 @@ pub(crate) async fn start(arguments: Arguments, tasks: &Tasks) -> anyhow::Result
             let discoverd = discoverd_api::Client::from_env()?;
             let running = peer::start(peer::Config::from_env(env)?, discoverd, tasks).await;
             ("postgres", running.context("cannot start PostgreSQL")?)
+        }
+        Component::PostgresBackup => {
+            let running = backup::start(backup::Config::from_env(env)?, tasks).await;
+            ("postgres-backup", running.context("cannot start the database's backup")?)
         }
         Component::PostgresApi => {
             let running = provision::start(provision::Config::from_env(env)?, tasks).await;

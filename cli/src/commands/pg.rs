@@ -1,6 +1,9 @@
 //! `flynn pg`: PostgreSQL's own tools, run beside the database in a job of the app, and its servers.
 
+mod backups;
 mod chain;
+mod credentials;
+mod fork;
 mod format;
 mod restore;
 mod script;
@@ -9,7 +12,7 @@ mod statement;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use controller_api::{NewJob, Release, ResourceReq};
+use controller_api::{NewJob, Release, Resource, ResourceReq};
 
 use super::deploy;
 use crate::attached::{self, Ends, Source};
@@ -36,7 +39,10 @@ const PLAIN: &str =
 #[command(
     override_usage = "flynn pg psql [--] [<argument>...]\nflynn pg dump [-q] [--format <format>] [-f <file>]\n\
     flynn pg restore [-q] [--clean] [-f <file>]\nflynn pg status\n\
-    flynn pg failover [--to <server>]\nflynn pg failover --alone [--to <server>] [--accept-loss]"
+    flynn pg failover [--to <server>]\nflynn pg failover --alone [--to <server>] [--accept-loss]\n\
+    flynn pg fork [-y] [--at <time>] <app>\nflynn pg credentials rotate\nflynn pg backups\n\
+    flynn pg backups enable [--keep-days <days>] <folder>|s3://<bucket>\nflynn pg backups disable\n\
+    flynn pg backups restore [-y] <time>"
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -51,6 +57,13 @@ enum Action {
     Status,
     /// Make another server the primary
     Failover(chain::Failover),
+    /// Give the app a new database that is a copy of another app's
+    Fork(fork::Args),
+    /// Manage the password of the app's database
+    #[command(subcommand)]
+    Credentials(credentials::Action),
+    /// Show or manage the continuous backup of all databases
+    Backups(backups::Args),
 }
 
 /// What concerns the app's own database.
@@ -97,6 +110,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     match args.action {
         Action::Status => chain::status(context).await,
         Action::Failover(args) => chain::fail_over(args, context).await,
+        Action::Fork(args) => fork::run(args, context).await,
+        Action::Credentials(credentials::Action::Rotate) => credentials::rotate(context).await,
+        Action::Backups(args) => backups::run(args, context).await,
         Action::Tool(tool) => run_tool(tool, context).await,
     }
 }
@@ -209,6 +225,16 @@ impl Database {
             Failure::said("error getting postgres release: controller: resource not found")
         })?;
         Ok(Self { release, env })
+    }
+
+    /// The app's resource that this database is. None if somebody has set the variables by hand.
+    async fn resource(
+        &self,
+        controller: &Controller,
+        app: &str,
+    ) -> Result<Option<Resource>, Failure> {
+        let all = controller.api().app_resources(app).await?;
+        Ok(all.into_iter().find(|one| one.env.get("PGDATABASE") == self.env.get("PGDATABASE")))
     }
 
     /// A job of the database's image that sees this database alone.

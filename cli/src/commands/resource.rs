@@ -1,15 +1,20 @@
 //! `flynn resource`: databases and the like for an app.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use controller_api::{Provider, RemovedResource, Resource, ResourceReq};
+use controller_api::{Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
 use kit_ids::ReleaseId;
+use tokio::time::timeout;
 
 use super::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::render::{Table, ago, show_size};
+
+/// How long the list waits for the size of a resource.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Manage the app's resources
 #[derive(Debug, clap::Parser)]
@@ -69,8 +74,10 @@ async fn list(context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
     let resources: Vec<Resource> = controller.get(Path::of(&["apps", &app, "resources"])).await?;
     let mut names = BTreeMap::new();
-    let mut table = Table::with_header(&["ID", "Provider ID", "Provider Name"]);
+    let mut table = Table::with_header(&["ID", "Provider ID", "Provider Name", "Size"]);
+    let mut problems = Vec::new();
     for resource in resources {
+        let id = id_of(&resource);
         let provider = resource.provider.map(|id| id.to_string()).unwrap_or_default();
         let name = match names.get(&provider) {
             Some(name) => String::clone(name),
@@ -79,9 +86,18 @@ async fn list(context: &mut Context<'_>) -> Outcome {
                 names.entry(provider.clone()).or_insert(found.name).clone()
             }
         };
-        table.row([resource.id.map(|id| id.to_string()).unwrap_or_default(), provider, name]);
+        // Not every provider and controller tells sizes.
+        let usage = controller.get(Path::of(&["providers", &provider, "resources", &id, "usage"]));
+        let usage: Option<ResourceUsage> =
+            timeout(USAGE_TIMEOUT, usage).await.ok().and_then(Result::ok);
+        let size = usage.as_ref().map_or("-".to_owned(), |usage| show_size(usage.bytes));
+        problems.extend(
+            usage.and_then(|usage| usage.problem).map(|why| format!("Resource {id}: {why}.")),
+        );
+        table.row([id, provider, name, size]);
     }
-    context.print(&table.render())
+    context.print(&table.render())?;
+    problems.iter().try_for_each(|problem| context.tell(problem))
 }
 
 async fn add(provider: &str, context: &mut Context<'_>) -> Outcome {
@@ -172,10 +188,12 @@ async fn remove(
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
+    let all = controller.find::<Vec<Resource>>(Path::of(&["apps", &app, "resources"])).await?;
+    let staying: Vec<_> =
+        all.into_iter().flatten().filter(|other| other.id != resource.id).collect();
     // First the release without it: when that fails, the app goes on with its data.
     let release = deploy::change(&controller, &app, context, |release| {
-        // A variable a person has changed since is theirs.
-        release.env.retain(|key, value| resource.env.get(key) != Some(value));
+        remove_variables(&mut release.env, &resource, &staying);
         Ok(())
     });
     let release = release.await?;
@@ -183,6 +201,21 @@ async fn remove(
         controller.delete_for(Path::of(&["providers", provider, "resources", &id])).await?;
     context.tell(format!("Deleted resource {id}, created release {release}."))?;
     tell_way_back(&controller, &app, provider, &resource, context).await
+}
+
+/// A variable that a person has changed since is theirs. Those that another resource in use has too, such as the
+/// host of two databases, stay.
+fn remove_variables(env: &mut BTreeMap<String, String>, resource: &Resource, staying: &[Resource]) {
+    let has = |env: &BTreeMap<String, String>, (key, value): (&String, &String)| {
+        env.get(key) == Some(value)
+    };
+    let is_used = |other: &&Resource| {
+        other.env.iter().any(|pair| has(env, pair) && !has(&resource.env, pair))
+    };
+    let used: Vec<_> = staying.iter().filter(is_used).collect();
+    env.retain(|key, value| {
+        !has(&resource.env, (key, value)) || used.iter().any(|other| has(&other.env, (key, value)))
+    });
 }
 
 /// Says until when the data can be had back, where the provider keeps it.
@@ -273,6 +306,6 @@ async fn no_provider(controller: &Controller, name: &str, failure: Failure) -> F
     })
 }
 
-fn id_of(resource: &Resource) -> String {
+pub(super) fn id_of(resource: &Resource) -> String {
     resource.id.as_ref().map(ToString::to_string).unwrap_or_default()
 }

@@ -56,7 +56,8 @@ impl Bucket {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, StorageError> {
         let needed = |name| {
-            variable(name).ok_or_else(|| StorageError::Missing { variable: name, place: place.into() })
+            variable(name)
+                .ok_or_else(|| StorageError::Missing { variable: name, place: place.into() })
         };
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         let prefix = prefix.trim_matches('/');

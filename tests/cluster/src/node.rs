@@ -206,12 +206,17 @@ impl Node {
 
     /// Imports a system image.
     pub async fn import(&self, name: &str) -> anyhow::Result<()> {
+        self.import_with(name, &[])
+    }
+
+    /// Imports a system image with more layers on top.
+    pub fn import_with(&self, name: &str, more: &[&Path]) -> anyhow::Result<()> {
         let cache = std::env::var("FLYNN_CACHE").unwrap_or_else(|_| "/var/cache/flynn".to_owned());
         let image = harness::images::built(Path::new(&cache), name)?;
         let data = self.data_dir();
         let data = data.to_string_lossy();
         let mut command = self.flynn_host(&["image", "--data-dir", &data, "import", name])?;
-        self.success(command.args(&image.layers))
+        self.success(command.args(&image.layers).args(more))
     }
 
     pub fn network(&self) -> anyhow::Result<File> {

@@ -68,7 +68,8 @@ pub(super) async fn deploy(
         finish(name, client).await?;
         return Err(ActionError::RolledBack { app: name.to_owned(), reason: with_causes(&error) });
     }
-    let Formation { processes, tags, .. } = client.formation(name, old_id).await.map_err(asking())?;
+    let Formation { processes, tags, .. } =
+        client.formation(name, old_id).await.map_err(asking())?;
     let formation = Formation { processes, tags, ..Formation::default() };
     client.put_formation(name, new_id, &formation).await.map_err(asking())?;
     client.set_app_release(name, new_id).await.map_err(asking())?;
@@ -133,7 +134,8 @@ impl OldJob {
         let within = context.options.wait_timeout;
         let (started, mut works_since) = (Instant::now(), None);
         loop {
-            let active = host.client.job(&id).await.map_err(call(format!("asking for job {id}")))?;
+            let active =
+                host.client.job(&id).await.map_err(call(format!("asking for job {id}")))?;
             if active.status.has_ended() {
                 let (job, process) = (id.to_string(), service.to_owned());
                 return Err(ActionError::JobEnded { job, process, reason: reason(&active) });
@@ -155,7 +157,11 @@ impl OldJob {
     }
 
     /// Starts `job` under a new id, once this one's volumes are free.
-    async fn start(&self, mut job: Job, context: &Context<'_>) -> Result<(Host, JobId), ActionError> {
+    async fn start(
+        &self,
+        mut job: Job,
+        context: &Context<'_>,
+    ) -> Result<(Host, JobId), ActionError> {
         let asking = || call(format!("asking host {}", self.host));
         let client = HostClient::new(&format!("http://{}", self.host)).map_err(asking())?;
         let id = client.status().await.map_err(asking())?.id;

@@ -228,7 +228,7 @@ fn change_env(
     env.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// Replaces the process types that this version describes differently; an operator's limits stay.
+/// Replaces the process types that this version describes differently; an operator's limits and mounts stay.
 fn change_processes(
     processes: &mut BTreeMap<String, ProcessType>,
     before: &BTreeMap<String, ProcessType>,
@@ -240,10 +240,13 @@ fn change_processes(
             continue;
         }
         let mut next = wanted.clone();
-        if let (Some(current), Some(planned)) = (processes.get(name), planned)
-            && planned.resources == wanted.resources
-        {
-            next.resources = current.resources.clone();
+        if let (Some(current), Some(planned)) = (processes.get(name), planned) {
+            if planned.resources == wanted.resources {
+                next.resources = current.resources.clone();
+            }
+            if planned.mounts == wanted.mounts {
+                next.mounts.clone_from(&current.mounts);
+            }
         }
         processes.insert(name.clone(), next);
     }

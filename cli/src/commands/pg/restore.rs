@@ -17,6 +17,10 @@ use crate::failure::{Failure, Outcome};
 /// Restores archives, which need pg_restore of the database's version.
 const ARCHIVE: &str = include_str!("restore.sh");
 
+/// Dumps the database of the variables `FROM_…` into the script `$1`.
+const COPY: &str = "set -o pipefail; PGHOST=$FROM_PGHOST PGUSER=$FROM_PGUSER PGPASSWORD=$FROM_PGPASSWORD \
+    PGDATABASE=$FROM_PGDATABASE pg_dump --format=custom --compress=1 | bash -c \"$1\" restore ''";
+
 /// Takes away everything that is in the database.
 const EMPTY: &str = "DO $flynn$ DECLARE name text; BEGIN \
     FOR name IN SELECT nspname FROM pg_catalog.pg_namespace \
@@ -70,6 +74,13 @@ fn plan(
             (database.job("psql", &PSQL), Box::new(move |job| transaction(first, input, job)))
         }
     })
+}
+
+/// The job that copies one database into another, without a detour through this machine.
+pub(super) fn copy(from: &Database, to: &Database) -> NewJob {
+    let mut job = to.job("bash", &["-c", COPY, "copy", ARCHIVE]);
+    job.env.extend(from.env.iter().map(|(name, value)| (format!("FROM_{name}"), value.clone())));
+    NewJob { data: true, ..job }
 }
 
 fn archive(database: &Database, first: &str) -> NewJob {
@@ -207,6 +218,16 @@ mod tests {
             assert_eq!(other.restore(&dump, false), Ok(()), "{format}");
             assert_eq!(other.psql(LOOK), SEEN, "{format}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_copy_has_everything() {
+        let (live, staging) = (Shop::new("live").await, Shop::new("staging").await);
+        live.psql(FILL);
+        let output =
+            staging.run(&copy(&live.database(), &staging.database()), Box::new(|_| Ok(())));
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(staging.psql(LOOK), SEEN);
     }
 
     #[tokio::test]

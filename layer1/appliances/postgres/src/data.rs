@@ -177,7 +177,7 @@ fn remove_if_there(path: &Path) -> Result<(), ServerError> {
     }
 }
 
-fn remove_tree_if_there(path: &Path) -> Result<(), ServerError> {
+pub(crate) fn remove_tree_if_there(path: &Path) -> Result<(), ServerError> {
     match fs::remove_dir_all(path) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
             Err(file_error("remove", path)(source))

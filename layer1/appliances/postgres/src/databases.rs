@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use controller_api::ResourceUsage;
 use kit_http::ApiError;
 use kit_tasks::Tasks;
 use rand::RngCore as _;
 use sha2::{Digest as _, Sha256};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, NoTls, Row};
+
+use crate::disk_guard::IS_STOPPED;
 
 /// Timeout for an answer. Deleting a large database takes a while.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -111,7 +114,7 @@ pub(crate) async fn create(
     let password = crate::sql::literal(&password.0);
     let question = "SELECT 1 FROM pg_database WHERE datname = $1";
     if !rows(&client, question, &[name]).await?.is_empty() {
-        return order(&client, &format!("ALTER ROLE \"{user}\" PASSWORD {password}")).await;
+        return set_password(&client, database).await;
     }
     // An interrupted request may have left the owner.
     order(&client, &format!("DROP ROLE IF EXISTS \"{user}\"")).await?;
@@ -136,6 +139,22 @@ pub(crate) async fn create(
         drop(destroy(&client, user, name).await);
     }
     made
+}
+
+pub(crate) async fn set_password(client: &Client, database: &Database) -> Result<(), ApiError> {
+    let password = crate::sql::literal(&database.password.0);
+    order(client, &format!("ALTER ROLE \"{}\" PASSWORD {password}", database.user)).await
+}
+
+pub(crate) async fn usage(client: &Client, name: &str) -> Result<ResourceUsage, ApiError> {
+    let question =
+        format!("SELECT pg_database_size(oid), {IS_STOPPED} FROM pg_database WHERE datname = $1");
+    let found = rows(client, &question, &[&name]).await?;
+    let row = found.first().ok_or_else(|| ApiError::not_found("database not found"))?;
+    let stopped = "it is read-only, because it grew while the server's disk was nearly full. Make room on the \
+                   host, or drop or truncate tables after BEGIN READ WRITE";
+    let problem = row.get::<_, bool>(1).then(|| stopped.to_owned());
+    Ok(ResourceUsage { bytes: row.try_get(0).unwrap_or(0), problem })
 }
 
 /// Before PostgreSQL 16, reserved connections were for superusers only.

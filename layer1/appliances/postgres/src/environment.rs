@@ -1,11 +1,13 @@
-//! Reads the settings of both servers from their environment.
+//! Reads the settings of the servers from their environment.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::peer;
+use kit_storage::{Storage, StorageError};
+
 use crate::provision::{self, Connection, Secret};
+use crate::{backup, peer};
 
 const DATABASE_PORT: u16 = 5432;
 const API_PORT: u16 = 3000;
@@ -13,6 +15,8 @@ const SERVICE: &str = "postgres";
 /// A quarter of all connections, so that a few apps may leak connections at the same time.
 const APP_CONNECTIONS: u16 = 100;
 const KEEP_REMOVED_DAYS: u16 = 7;
+const BACKUP_KEEP_DAYS: u16 = 7;
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Variables with the job's identity, which become metadata of the instance.
 const JOB_VARIABLES: [&str; 5] =
@@ -27,6 +31,8 @@ pub enum EnvironmentError {
     /// A value is not a number, or too large.
     #[error("{name}={value:?} is not a number from 0 to 65535")]
     Number { name: &'static str, value: String },
+    #[error(transparent)]
+    Storage(#[from] StorageError),
 }
 
 struct Environment<F>(F);
@@ -38,6 +44,15 @@ impl<F: Fn(&str) -> Option<String>> Environment<F> {
 
     fn need(&self, name: &'static str) -> Result<String, EnvironmentError> {
         self.get(name).ok_or(EnvironmentError::Missing(name))
+    }
+
+    fn connection(&self, service: &str) -> Result<Connection, EnvironmentError> {
+        Ok(Connection {
+            host: self.get("PGHOST").unwrap_or_else(|| format!("leader.{service}.discoverd")),
+            port: self.number("PGPORT", DATABASE_PORT)?,
+            user: self.get("PGUSER").unwrap_or_else(|| "flynn".to_owned()),
+            password: Secret(self.need("PGPASSWORD")?),
+        })
     }
 
     fn number(&self, name: &'static str, default: u16) -> Result<u16, EnvironmentError> {
@@ -80,19 +95,32 @@ impl provision::Config {
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Environment(get);
         let service = env.get("FLYNN_POSTGRES").unwrap_or_else(|| SERVICE.to_owned());
-        let leader = || format!("leader.{service}.discoverd");
         Ok(Self {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, env.number("PORT", API_PORT)?)),
-            connection: Connection {
-                host: env.get("PGHOST").unwrap_or_else(leader),
-                port: env.number("PGPORT", DATABASE_PORT)?,
-                user: env.get("PGUSER").unwrap_or_else(|| "flynn".to_owned()),
-                password: Secret(env.need("PGPASSWORD")?),
-            },
+            connection: env.connection(&service)?,
             service,
             app_connections: env.number("APP_CONNECTIONS", APP_CONNECTIONS)?,
             keep_removed: DAY * u32::from(env.number("KEEP_REMOVED_DAYS", KEEP_REMOVED_DAYS)?),
             version: "dev".to_owned(),
+        })
+    }
+}
+
+impl backup::Config {
+    /// Reads PORT, PGHOST, PGPORT, PGUSER, PGPASSWORD, BACKUP_TO, BACKUP_KEEP_DAYS and the account of a bucket.
+    ///
+    /// # Errors
+    /// When something is missing or malformed.
+    pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
+        let env = Environment(get);
+        Ok(Self {
+            listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, env.number("PORT", API_PORT)?)),
+            connection: env.connection(SERVICE)?,
+            storage: Storage::new(&env.need("BACKUP_TO")?, Path::new("/"), &env.0)?,
+            work_dir: PathBuf::from("/data"),
+            keep: DAY * u32::from(env.number("BACKUP_KEEP_DAYS", BACKUP_KEEP_DAYS)?),
+            base_interval: DAY,
+            archive_interval: ARCHIVE_INTERVAL,
         })
     }
 }

@@ -7,10 +7,11 @@ use std::path::Path;
 
 /// Extensions that give an app no access beyond its own database. `dblink` and `postgres_fdw` are excluded,
 /// because they open connections from the server's network.
-const SAFE_EXTENSIONS: [&str; 9] = [
+const SAFE_EXTENSIONS: [&str; 10] = [
     "earthdistance",
     "pg_prewarm",
     "pg_stat_statements",
+    "pgrouting",
     "pgrowlocks",
     "pgstattuple",
     "postgis",

@@ -1,14 +1,16 @@
 //! PostgreSQL as an appliance.
 //!
-//! Two servers that share an image: the *peer* ([`peer::start`]) runs one PostgreSQL server on a data volume as a
-//! peer of a cluster; the *provisioner* ([`provision::start`]) creates and deletes databases for apps. What a
-//! cluster does when a peer fails is decided by `sirenia` and carried out by `appliance-driver`, for which
-//! [`engine::Postgres`] runs the server.
+//! Three servers share an image: the *peer* ([`peer::start`]) runs one PostgreSQL server on a data volume as a
+//! peer of a cluster; the *provisioner* ([`provision::start`]) creates and deletes databases for apps;
+//! [`backup::start`] archives and restores them. What a cluster does when a peer fails is decided by `sirenia` and
+//! carried out by `appliance-driver`, for which [`engine::Postgres`] runs the server.
 
 mod accounts;
+pub mod backup;
 mod certificate;
 mod data;
 mod databases;
+mod disk_guard;
 pub mod engine;
 mod environment;
 mod extensions;

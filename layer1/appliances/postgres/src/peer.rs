@@ -10,7 +10,7 @@ use kit_tasks::{Running, Tasks};
 use crate::accounts::Account;
 use crate::databases::Secret;
 use crate::engine::{self, Postgres};
-use crate::orphans;
+use crate::{disk_guard, orphans};
 
 /// The metadata key of a peer's persistent id.
 pub const ID_KEY: &str = "POSTGRES_ID";
@@ -47,6 +47,9 @@ pub struct Config {
 pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io::Result<Running> {
     orphans::become_subreaper()?;
     let volume = Volume::open(&config.volume)?;
+    let socket_dir = config.socket_dir.to_string_lossy().into_owned();
+    let guard = disk_guard::run(tasks.clone(), config.volume.clone(), socket_dir, config.port);
+    tasks.spawn_until_stop("disk guard", guard);
     let server = engine::Config {
         id: volume.id().to_owned(),
         service: config.service.clone(),

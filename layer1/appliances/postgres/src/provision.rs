@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
+use controller_api::ResourceUsage;
 use kit_http::{ApiError, Json, Query, Status, finish, serve, status_router};
 use kit_tasks::{Running, Tasks};
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,8 @@ pub async fn start(config: Config, tasks: &Tasks) -> std::io::Result<Running> {
         .route("/databases", post(create).delete(delete))
         .route("/databases/removed", get(removed))
         .route("/databases/restore", post(restore))
+        .route("/databases/usage", get(usage))
+        .route("/databases/credentials", post(rotate_credentials))
         .route("/ping", get(ping))
         .with_state(state)
         .merge(status_router(&version, health));
@@ -188,15 +191,34 @@ async fn removed(
 }
 
 #[derive(Debug, Deserialize)]
-struct RestoreRequest {
+struct ResourceId {
     id: String,
 }
 
 async fn restore(
     State(state): State<Arc<Provisioner>>,
-    Json(RestoreRequest { id }): Json<RestoreRequest>,
+    Json(ResourceId { id }): Json<ResourceId>,
 ) -> Result<Json<Resource>, ApiError> {
     state.restore(&id).await
+}
+
+async fn usage(
+    State(state): State<Arc<Provisioner>>,
+    Query(ResourceId { id }): Query<ResourceId>,
+) -> Result<Json<ResourceUsage>, ApiError> {
+    let (_, name) = databases::parse_id(&id)?;
+    databases::usage(&state.connect().await?, &name).await.map(Json)
+}
+
+/// Gives the owner a new password. Open connections stay.
+async fn rotate_credentials(
+    State(state): State<Arc<Provisioner>>,
+    Query(ResourceId { id }): Query<ResourceId>,
+) -> Result<Json<Resource>, ApiError> {
+    let (user, name) = databases::parse_id(&id)?;
+    let database = Database { user, password: Database::random_password(), name };
+    databases::set_password(&state.connect().await?, &database).await?;
+    Ok(Json(state.resource(&database)))
 }
 
 async fn ping(State(state): State<Arc<Provisioner>>) -> Result<impl IntoResponse, ApiError> {

@@ -43,8 +43,7 @@ impl Installation {
     /// One of PostgreSQL's programs, to be run as `account`.
     pub(crate) fn command(self, name: &str, account: Account) -> Program {
         let path = PathBuf::from(format!("/usr/lib/postgresql/{}/bin/{name}", self.version));
-        let command = command_as(&path, account);
-        Program { name: name.to_owned(), command }
+        Program::new(name, &path, account)
     }
 }
 
@@ -94,6 +93,10 @@ pub(crate) struct Program {
 const SAID: usize = 2000;
 
 impl Program {
+    pub(crate) fn new(name: &str, path: &Path, account: Account) -> Self {
+        Self { name: name.to_owned(), command: command_as(path, account) }
+    }
+
     pub(crate) fn args<I: IntoIterator<Item = S>, S: AsRef<std::ffi::OsStr>>(
         mut self,
         args: I,

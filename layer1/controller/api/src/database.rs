@@ -1,4 +1,6 @@
-//! The servers of a replicated database, in the order of replication.
+//! The servers of a replicated database, in the order of replication, and its backups.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -56,4 +58,57 @@ pub struct DatabaseServer {
     /// What is wrong with it, or what it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+}
+
+/// The state of a database's continuous backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DatabaseBackups {
+    /// The base backups, the oldest first.
+    pub bases: Vec<BaseBackup>,
+    /// The size of the WAL archive.
+    pub wal_bytes: u64,
+    /// Every write before this time is in the WAL archive.
+    pub archived_until: Option<Timestamp>,
+    /// The last restore drill.
+    pub drill: Option<RestoreDrill>,
+    /// What fails at present.
+    pub problems: Vec<String>,
+}
+
+/// A copy of all databases' files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BaseBackup {
+    /// The earliest time that it restores.
+    pub finished_at: Timestamp,
+    pub bytes: u64,
+}
+
+/// A restore of all databases whose only purpose is to see that it works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreDrill {
+    pub at: Timestamp,
+    pub seconds: u64,
+    /// How many databases were read to their end.
+    pub databases: usize,
+    pub error: Option<String>,
+}
+
+/// Asks for the contents that a database had at some time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseRestoreRequest {
+    /// The name of the database in the backup.
+    pub database: String,
+    pub at: Timestamp,
+    /// The variables of the empty resource that gets the contents.
+    pub into: BTreeMap<String, String>,
+}
+
+/// How far a restore is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseRestore {
+    /// The name of the database that gets the contents.
+    pub id: String,
+    pub is_finished: bool,
+    pub error: Option<String>,
 }

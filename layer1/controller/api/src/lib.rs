@@ -33,7 +33,10 @@ pub use app::{
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
 pub use backup::{BackupStatus, ClusterBackup};
 pub use client::{Client, DeployRefusal, EventStream, EventsFrom, FormationStream};
-pub use database::{DatabaseChange, DatabaseCluster, DatabaseServer};
+pub use database::{
+    BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
+    DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
+};
 pub use deployment::{Deployment, DeploymentEvent, DeploymentStatus};
 pub use event::{Event, EventFilter, EventType};
 pub use formation::{
@@ -48,7 +51,7 @@ pub use job_builder::{
 pub use limits::{LimitTooLow, limits_too_low};
 pub use names::UnknownName;
 pub use release::{Port, ProcessType, Release, ReleaseDeletion, ReleaseDeletionEvent, VolumeReq};
-pub use resource::{Provider, RemovedResource, Resource, ResourceReq};
+pub use resource::{Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
 pub use service::{free_service_name, service_name, taken_service};
 pub use volume::{Volume, VolumeState, VolumeType};
 

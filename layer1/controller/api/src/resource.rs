@@ -80,3 +80,14 @@ pub struct RemovedResource {
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub apps: Vec<String>,
 }
+
+/// What a resource takes of its provider.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResourceUsage {
+    /// Its size on disk.
+    pub bytes: i64,
+    /// Why it does not work as usual.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}

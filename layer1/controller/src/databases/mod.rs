@@ -1,6 +1,7 @@
 //! The servers of a replicated database: their condition, and requests of operators. These routes need no database,
 //! because they matter most while there is none.
 
+pub(crate) mod backups;
 mod servers;
 
 use axum::extract::{Path, State};

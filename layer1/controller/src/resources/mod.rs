@@ -5,7 +5,7 @@ pub(crate) mod provisioning;
 pub(crate) mod requests;
 
 use axum::extract::{Path, State};
-use controller_api::{EventType, Provider, RemovedResource, Resource, ResourceReq};
+use controller_api::{EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
 use kit_http::{Json, Query};
 use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::{GenericClient, Json as Jsonb, Row};
@@ -100,6 +100,55 @@ pub(crate) async fn list_removed(
     }
     removed.sort_by_key(|resource| std::cmp::Reverse(resource.removed_at));
     Ok(Json(removed))
+}
+
+/// `GET /providers/P/resources/:id/usage`
+pub(crate) async fn usage(
+    State(controller): State<Controller>,
+    Path((provider, id)): Path<(String, String)>,
+) -> Answer<Json<ResourceUsage>> {
+    let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
+    let usage = provisioning::usage(controller.http(), &provider, &resource.external_id).await?;
+    usage.map(Json).ok_or(Failure::NotFound)
+}
+
+/// `POST /providers/P/resources/:id/credentials`: the caller gives the new ones to the resource's apps.
+pub(crate) async fn rotate(
+    State(controller): State<Controller>,
+    Path((provider, id)): Path<(String, String)>,
+) -> Answer<Json<Resource>> {
+    let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
+    for app in &resource.apps {
+        if apps::find(&controller.client().await?, app.as_str()).await?.is_system() {
+            let why = "the credentials of the platform's own resources stay: it needs them to deploy new ones";
+            return Err(Failure::invalid(why));
+        }
+    }
+    let made = provisioning::rotate(controller.http(), &provider, &resource.external_id).await?;
+    let refused = format!(
+        "provider {} did not rotate the credentials: it is unavailable, or too old",
+        provider.name
+    );
+    let made = made.filter(|made| made.id == resource.external_id);
+    let resource = Resource { env: made.ok_or_else(|| Failure::invalid(refused))?.env, ..resource };
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let query = "UPDATE resources SET env = $2 WHERE id = $1::text::uuid AND deleted_at IS NULL";
+    change.tx().execute(query, &[&id, &Jsonb(&resource.env)]).await?;
+    announce(&mut change, EventType::Resource, &resource)?;
+    change.commit().await?;
+    Ok(Json(resource))
+}
+
+async fn find_of_provider(
+    controller: &Controller,
+    provider: &str,
+    id: &str,
+) -> Answer<(Provider, Resource)> {
+    let client = controller.client().await?;
+    let provider = providers::find(&client, provider).await?;
+    let resource = find(&client, &parse(id)?).await?;
+    if resource.provider == provider.id { Ok((provider, resource)) } else { Err(Failure::NotFound) }
 }
 
 /// `PUT /providers/P/resources/:id`: stores a resource that was created elsewhere.

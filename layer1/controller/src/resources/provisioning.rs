@@ -1,12 +1,13 @@
-//! Calls to a provider's own API: create a resource, remove one, list removed ones whose data is kept.
+//! Calls to a provider's own API: create and remove resources, and what only some providers offer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use controller_api::{Provider, RemovedResource};
+use controller_api::{Provider, RemovedResource, ResourceUsage};
 use http::{HeaderName, Method, StatusCode};
 use kit_http::{ApiError, Client, ClientError, Request, encode_component};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::failure::Answer;
@@ -103,11 +104,40 @@ pub(crate) async fn deprovision(
 
 /// Removed resources whose data the provider still has; none if it keeps no data.
 pub(crate) async fn removed(http: &Client, provider: &Provider) -> Answer<Vec<RemovedResource>> {
+    Ok(optional(http, provider, (Method::GET, "removed"), None).await?.unwrap_or_default())
+}
+
+/// The size of a resource, if the provider tells it.
+pub(crate) async fn usage(
+    http: &Client,
+    provider: &Provider,
+    external_id: &str,
+) -> Answer<Option<ResourceUsage>> {
+    optional(http, provider, (Method::GET, "usage"), Some(external_id)).await
+}
+
+/// Has the provider replace a resource's credentials, if it can.
+pub(crate) async fn rotate(
+    http: &Client,
+    provider: &Provider,
+    external_id: &str,
+) -> Answer<Option<Provisioned>> {
+    optional(http, provider, (Method::POST, "credentials"), Some(external_id)).await
+}
+
+/// Calls a path below the provider's address; none if the provider refuses it.
+async fn optional<T: DeserializeOwned>(
+    http: &Client,
+    provider: &Provider,
+    (method, path): (Method, &str),
+    external_id: Option<&str>,
+) -> Answer<Option<T>> {
     let (base, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
-    let url = format!("{}/removed?{query}", base.trim_end_matches('/'));
-    let body = match call(http, provider, Ok(Request::get(&url))).await {
+    let id = external_id.map(|id| format!("id={}&", encode_component(id))).unwrap_or_default();
+    let url = format!("{}/{path}?{id}{query}", base.trim_end_matches('/'));
+    let body = match call(http, provider, Ok(Request::new(method, &url))).await {
         Ok(body) => body,
-        Err(error) if error.is_refusal() => return Ok(Vec::new()),
+        Err(error) if error.is_refusal() => return Ok(None),
         Err(error) => return Err(failed(&error).into()),
     };
     let unusable = |_| failed(&ProviderError::Answer { name: provider.name.clone() });

@@ -151,6 +151,8 @@ fn object_routes() -> Router<Controller> {
             "/providers/{provider}/resources/{id}/apps/{app}",
             put(resources::add_app).merge(delete(resources::remove_app)),
         )
+        .route("/providers/{provider}/resources/{id}/usage", get(resources::usage))
+        .route("/providers/{provider}/resources/{id}/credentials", post(resources::rotate))
         .route("/providers/{provider}/removed-resources", get(resources::list_removed))
         .route("/resources", get(resources::list))
         .route("/volumes", get(volumes::list))
@@ -158,6 +160,9 @@ fn object_routes() -> Router<Controller> {
         .route("/databases/{service}", get(databases::get))
         .route("/databases/{service}/failover", post(databases::fail_over))
         .route("/databases/{service}/alone", post(databases::go_on_alone))
+        .route("/databases/{service}/backups", get(databases::backups::get))
+        .route("/databases/{service}/restores", post(databases::backups::begin_restore))
+        .route("/databases/{service}/restores/{id}", get(databases::backups::get_restore))
         .route("/ca-cert", get(ca_cert))
         .route("/backup", get(backup::get))
 }

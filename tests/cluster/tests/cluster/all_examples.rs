@@ -26,7 +26,6 @@ const DOCKERFILE: (&str, &str) = ("dockerfile", "Hello from an image of");
 const DOCKER_HUB: &str = "docker.io";
 
 #[test]
-#[expect(clippy::print_stdout, reason = "times are what a run is read for")]
 fn every_example_builds_again_from_its_cache() {
     if std::env::var_os("ALL_EXAMPLES").is_none() {
         return;

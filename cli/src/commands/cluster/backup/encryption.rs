@@ -21,8 +21,10 @@ impl<W: Write + Send + 'static> Encryption<W> {
         let recipients = public_keys.iter().map(|key| format!("--recipient={key}"));
         let mut age = Command::new("age");
         let age = age.args(recipients).stdin(plain).stdout(of_age).stderr(Stdio::piped()).spawn();
-        let age = age.map_err(Failure::io("--encrypt-to needs the program age (apt install age)"))?;
-        let writing = std::thread::spawn(move || io::copy(&mut encrypted, &mut output).map(|_| output));
+        let age =
+            age.map_err(Failure::io("--encrypt-to needs the program age (apt install age)"))?;
+        let writing =
+            std::thread::spawn(move || io::copy(&mut encrypted, &mut output).map(|_| output));
         Ok(Self { input, age, writing })
     }
 

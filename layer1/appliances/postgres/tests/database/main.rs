@@ -1,7 +1,9 @@
 //! Tests with real servers: a single one, the promises of the engine, and a cluster of three.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod backup;
 mod cluster;
 mod engine;
+mod full_disk;
 mod single_server;
 mod support;

@@ -10,34 +10,27 @@ use kit_tasks::Tasks;
 use serde_json::Value;
 
 use crate::support::{
-    PASSWORD, PATIENCE, config, free_port, kill, postmaster, query, superuser, volume,
+    PATIENCE, config, connection, free_port, kill, postmaster, query, superuser, until_answer,
+    volume,
 };
 
 const APP_CONNECTIONS: u16 = 2;
 
 /// A volume whose server may start without discoverd, which does not run here.
-fn known_volume() -> tempfile::TempDir {
+pub(crate) fn known_volume() -> tempfile::TempDir {
     let volume = volume();
     std::fs::write(volume.path().join("was_primary"), "").unwrap();
     volume
 }
 
-async fn start(volume: &Path, port: u16, tasks: &Tasks) -> kit_http::Client {
+pub(crate) async fn start(volume: &Path, port: u16, tasks: &Tasks) -> kit_http::Client {
     let discoverd = Client::new(&Servers::parse("127.0.0.1:1")).unwrap();
     let running = peer::start(config(volume, port), discoverd, tasks).await.unwrap();
     kit_http::Client::new(&format!("http://{}", running.addr())).unwrap()
 }
 
-async fn until_running(peer: &kit_http::Client) -> Value {
-    let started = Instant::now();
-    loop {
-        let status: Value = peer.get_json("/status").await.unwrap();
-        if status["database"]["running"] == true {
-            return status;
-        }
-        assert!(started.elapsed() < PATIENCE, "the database does not run: {status}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+pub(crate) async fn until_running(peer: &kit_http::Client) -> Value {
+    until_answer(peer, "/status", |status| status["database"]["running"] == true).await
 }
 
 /// Waits for the server that replaces `killed`, and returns its answer to a query.
@@ -116,6 +109,11 @@ async fn an_app_gets_a_database_of_its_own() {
     assert!(query(&foreign, "SELECT 1").await.is_err());
 
     let id = first["id"].as_str().unwrap();
+    let path = format!("/databases/credentials?id={id}");
+    let rotated: Value = api.post_json(&path, &Value::Null).await.unwrap();
+    assert!(query(url, "SELECT 1").await.is_err(), "the password is replaced");
+    let url = rotated["env"]["DATABASE_URL"].as_str().unwrap();
+    query(url, "SELECT 1").await.unwrap();
     for _ in 0..2 {
         api.delete(&format!("/databases?id={id}")).await.unwrap();
     }
@@ -178,16 +176,11 @@ async fn a_client_may_ask_for_an_encrypted_connection() {
     tasks.shutdown(PATIENCE).await;
 }
 
-async fn provisioner(port: u16, tasks: &Tasks) -> kit_http::Client {
+pub(crate) async fn provisioner(port: u16, tasks: &Tasks) -> kit_http::Client {
     let config = provision::Config {
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         service: "postgres".to_owned(),
-        connection: provision::Connection {
-            host: "127.0.0.1".to_owned(),
-            port,
-            user: "flynn".to_owned(),
-            password: provision::Secret(PASSWORD.to_owned()),
-        },
+        connection: connection(port),
         app_connections: APP_CONNECTIONS,
         keep_removed: Duration::from_secs(3600),
         version: "test".to_owned(),

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_postgres::{peer, provision};
 use rustix::process::{Pid, Signal, kill_process};
@@ -44,6 +44,28 @@ pub(crate) fn config(volume: &Path, port: u16) -> peer::Config {
     }
 }
 
+pub(crate) fn connection(port: u16) -> provision::Connection {
+    let password = provision::Secret(PASSWORD.to_owned());
+    provision::Connection { host: "127.0.0.1".to_owned(), port, user: "flynn".to_owned(), password }
+}
+
+/// Asks an API until its answer is as wanted.
+pub(crate) async fn until_answer(
+    api: &kit_http::Client,
+    path: &str,
+    is_wanted: impl Fn(&serde_json::Value) -> bool,
+) -> serde_json::Value {
+    let started = Instant::now();
+    loop {
+        let answer = api.get_json(path).await.unwrap();
+        if is_wanted(&answer) {
+            return answer;
+        }
+        assert!(started.elapsed() < PATIENCE, "{path}: {answer}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 pub(crate) fn superuser(port: u16) -> String {
     let password = PASSWORD.replace('\'', "%27");
     format!("postgres://flynn:{password}@127.0.0.1:{port}/postgres?connect_timeout=2")
@@ -63,7 +85,8 @@ pub(crate) async fn query(url: &str, sql: &str) -> Result<Vec<String>, tokio_pos
     };
     tokio::select! {
         rows = questions => rows,
-        end = connection => { end?; unreachable!("the connection outlives its question") }
+        // The query fails too, with the reason that the server gave.
+        never = async { drop(connection.await); std::future::pending().await } => never,
     }
 }
 

@@ -1,0 +1,175 @@
+//! `flynn pg fork`: a new database for the app, with the contents that another one has now or had at some time.
+
+use std::time::Duration;
+
+use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
+use controller_api::{
+    DatabaseRestore, DatabaseRestoreRequest, DeploymentStatus, ResourceReq, Timestamp,
+};
+
+use super::{Database, PROVIDER, backups, has_database, restore};
+use crate::attached::{self, Ends, Source};
+use crate::commands::deploy;
+use crate::commands::resource::id_of;
+use crate::connection::{Controller, Path};
+use crate::context::Context;
+use crate::failure::{Failure, Outcome};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Do not ask if the app has a database already
+    #[arg(short, long)]
+    pub(super) yes: bool,
+    /// Copy the database as it was then, from the backup: "2026-03-01 14:30" in UTC, or "20 minutes ago"
+    #[arg(long, value_name = "time", value_parser = parse_time)]
+    pub(super) at: Option<DateTime<Utc>>,
+    /// The app whose database is copied
+    #[arg(value_name = "app")]
+    pub(super) from: String,
+}
+
+pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+    let (controller, app) = context.controller_and_app()?;
+    let from = match args.at {
+        None => Database::of(&controller, &args.from).await?,
+        Some(at) => {
+            backups::require_enabled(&controller).await?;
+            database_at(&controller, &args.from, at).await?
+        }
+    };
+    let mut old = None;
+    if let Some(release) = deploy::current(&controller, &app).await?.filter(has_database) {
+        let question = format!("{app} will use the copy; its present database is kept. Go on?");
+        if !args.yes && !context.confirm(&question)? {
+            return Ok(());
+        }
+        old = Database::named_in(&controller, &release.env)
+            .await?
+            .resource(&controller, &app)
+            .await?;
+    }
+    let request = ResourceReq { apps: vec![app.clone()], ..ResourceReq::default() };
+    let made = controller.api().provision_resource(PROVIDER, &request).await?;
+    let to = Database::named_in(&controller, &made.env).await?;
+    context.tell(format!(
+        "Copying the database of {} into resource {}...",
+        args.from,
+        id_of(&made)
+    ))?;
+    let copied = match args.at {
+        Some(at) => from_backup(&controller, &from, &to, at).await,
+        None => {
+            let ends = Ends { input: Source::Nothing, output: None };
+            attached::run(&controller, &app, &restore::copy(&from, &to), ends, context).await
+        }
+    };
+    if let (Err(_), Some(id)) = (&copied, &made.id)
+        && controller.api().destroy_resource(PROVIDER, id).await.is_ok()
+    {
+        context.tell(format!("Nothing was copied, {app} is as it was."))?;
+    }
+    copied?;
+    let release = deploy::change(&controller, &app, context, |release| {
+        release.env.extend(made.env.clone());
+        Ok(())
+    });
+    let release = release.await?;
+    context.tell(format!("Created resource {} and release {release}.", id_of(&made)))?;
+    let Some(old) = old else { return Ok(()) };
+    context.tell(format!(
+        "To return to the old database: flynn -a {app} release rollback\n\
+         To remove it: flynn -a {app} resource remove {PROVIDER} {}",
+        id_of(&old)
+    ))
+}
+
+/// The database that an app used at some time. After a restore, that is not its present one.
+async fn database_at(
+    controller: &Controller,
+    app: &str,
+    at: DateTime<Utc>,
+) -> Result<Database, Failure> {
+    let mut deployments = controller.api().deployments(app).await?;
+    deployments.retain(|deployment| {
+        deployment.status == Some(DeploymentStatus::Complete)
+            && deployment.finished_at > Some(Timestamp(at))
+    });
+    let next = deployments.into_iter().min_by_key(|deployment| deployment.finished_at);
+    let release = match next.and_then(|deployment| deployment.old_release) {
+        Some(id) => controller.find(Path::of(&["releases", id.as_str()])).await?,
+        None => None,
+    };
+    match release.filter(has_database) {
+        Some(release) => Database::named_in(controller, &release.env).await,
+        None => Database::of(controller, app).await,
+    }
+}
+
+async fn from_backup(
+    controller: &Controller,
+    from: &Database,
+    to: &Database,
+    at: DateTime<Utc>,
+) -> Outcome {
+    let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
+    let request = DatabaseRestoreRequest { database, at: Timestamp(at), into: to.env.clone() };
+    let mut restore: DatabaseRestore =
+        controller.post(Path::of(&["databases", PROVIDER, "restores"]), &request).await?;
+    while !restore.is_finished {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        restore =
+            controller.get(Path::of(&["databases", PROVIDER, "restores", &restore.id])).await?;
+    }
+    restore.error.map_or(Ok(()), |error| Err(Failure::said(error)))
+}
+
+pub(super) fn parse_time(text: &str) -> Result<DateTime<Utc>, String> {
+    let forms =
+        r#"write "2026-03-01 14:30" (UTC), "2026-03-01T14:30:00+01:00" or "20 minutes ago""#;
+    time_of(text.trim(), Utc::now()).ok_or_else(|| forms.to_owned())
+}
+
+fn time_of(text: &str, now: DateTime<Utc>) -> Option<DateTime<Utc>> {
+    if let [count, unit, "ago"] = text.split_whitespace().collect::<Vec<_>>()[..] {
+        let units = [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
+        let (_, seconds) =
+            units.into_iter().find(|(name, _)| *name == unit.trim_end_matches('s'))?;
+        let seconds = i64::from(count.parse::<u32>().ok()?) * seconds;
+        return now.checked_sub_signed(TimeDelta::try_seconds(seconds)?);
+    }
+    let text = text.trim_end_matches("UTC").trim_end().replace('T', " ");
+    ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"].into_iter().find_map(|form| {
+        let zoned =
+            DateTime::parse_from_str(&text, &format!("{form} %#z")).map(|time| time.to_utc());
+        zoned
+            .or_else(|_| NaiveDateTime::parse_from_str(&text, form).map(|time| time.and_utc()))
+            .ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_logs_and_psql_write_them() {
+        let now = "2026-03-01T15:30:00Z".parse().unwrap();
+        for text in [
+            "2026-03-01 14:30",
+            "2026-03-01 14:30:00 UTC",
+            "2026-03-01T14:30:00.000Z",
+            "2026-03-01 14:30:00+00",
+            "2026-03-01T15:30:00+01:00",
+            "2026-03-01 09:30 -0500",
+            "60 minutes ago",
+            "1 hour ago",
+        ] {
+            assert_eq!(time_of(text, now), "2026-03-01T14:30:00Z".parse().ok(), "{text}");
+        }
+        for text in ["", "14:30", "2026-03-01", "2026-03-01 14:30 CET", "4000000000 days ago"] {
+            assert_eq!(time_of(text, now), None, "{text}");
+        }
+    }
+}

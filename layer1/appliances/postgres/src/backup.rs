@@ -1,0 +1,104 @@
+//! Continuous backup of all databases, and restores at a point in time: the service `postgres-backup`.
+//!
+//! It is a client of the primary and keeps no state but the files in its storage. So the database servers need no
+//! settings for it, and never wait for it.
+
+mod archiver;
+mod catalog;
+mod context;
+mod recovery;
+mod schedule;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::routing::{get, post};
+use controller_api::{
+    BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Timestamp,
+};
+use kit_errors::with_causes;
+use kit_http::{ApiError, Json, finish, serve};
+use kit_tasks::{Running, Tasks};
+use tokio::net::TcpListener;
+
+use self::context::Context;
+pub use self::context::{BackupError, Config};
+
+/// How many restores may wait, and how many results are kept.
+const RESTORES: usize = 16;
+
+/// Starts the service. It listens even if the database or the storage is not available, and reports that.
+pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, BackupError> {
+    let listener = TcpListener::bind(config.listen).await?;
+    let node = tasks.child("postgres-backup");
+    let context = Arc::new(Context::new(config, node.clone())?);
+    node.spawn("archiver", archiver::run(context.clone()));
+    node.spawn_until_stop("schedule", schedule::run(context.clone()));
+    let router = Router::new()
+        .route("/backups", get(backups))
+        .route("/restores", post(begin_restore))
+        .route("/restores/{id}", get(restore))
+        .with_state(context);
+    Ok(serve(&node, listener, finish(router))?)
+}
+
+async fn backups(State(context): State<Arc<Context>>) -> Json<DatabaseBackups> {
+    let catalog = context.catalog().await;
+    let status = context.status.lock();
+    let mut problems: Vec<_> =
+        status.problems.iter().map(|(what, why)| format!("{what}: {why}")).collect();
+    problems.extend(catalog.as_ref().err().map(|error| with_causes(error)));
+    let catalog = catalog.unwrap_or_default();
+    let bases = catalog.bases().iter();
+    let bases = bases
+        .map(|(base, bytes)| BaseBackup { finished_at: Timestamp(base.finished), bytes: *bytes });
+    Json(DatabaseBackups {
+        bases: bases.collect(),
+        wal_bytes: catalog.wal_bytes(),
+        archived_until: context.archived_until.borrow().map(Timestamp),
+        drill: status.drill.clone(),
+        problems,
+    })
+}
+
+/// A repeated request starts nothing twice.
+async fn begin_restore(
+    State(context): State<Arc<Context>>,
+    Json(request): Json<DatabaseRestoreRequest>,
+) -> Result<Json<DatabaseRestore>, ApiError> {
+    let id = request.into.get("PGDATABASE").cloned();
+    let id = id.ok_or_else(|| ApiError::validation("into", "names no database"))?;
+    let restores = &mut context.status.lock().restores;
+    if let Some(known) = restores.iter().find(|restore| restore.id == id) {
+        return Ok(Json(known.clone()));
+    }
+    if restores.len() >= RESTORES {
+        let oldest = restores.iter().position(|restore| restore.is_finished);
+        let busy = || ApiError::conflict(format!("{RESTORES} restores wait already: try later"));
+        restores.remove(oldest.ok_or_else(busy)?);
+    }
+    let begun = DatabaseRestore { id: id.clone(), is_finished: false, error: None };
+    restores.push(begun.clone());
+    let owned = context.clone();
+    context.tasks.spawn_until_stop("restore", async move {
+        let error =
+            recovery::restore(&owned, &request).await.err().map(|error| with_causes(&error));
+        tracing::info!(database = %request.database, into = %id, error, "a restore has ended");
+        let restores = &mut owned.status.lock().restores;
+        if let Some(restore) = restores.iter_mut().find(|restore| restore.id == id) {
+            (restore.is_finished, restore.error) = (true, error);
+        }
+    });
+    Ok(Json(begun))
+}
+
+async fn restore(
+    State(context): State<Arc<Context>>,
+    Path(id): Path<String>,
+) -> Result<Json<DatabaseRestore>, ApiError> {
+    let found = context.status.lock().restores.iter().find(|restore| restore.id == id).cloned();
+    let lost =
+        || ApiError::conflict("the backup service was restarted during the restore: try again");
+    found.map(Json).ok_or_else(lost)
+}

@@ -1,0 +1,91 @@
+//! The regular work: base backups, the deletion of expired files, and the restore drill.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use controller_api::{RestoreDrill, Timestamp};
+
+use super::catalog::Base;
+use super::context::{BackupError, Context};
+use super::recovery;
+
+/// How often the storage is checked for work that is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+const DRILL_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The same after a drill that failed.
+const DRILL_RETRY: Duration = Duration::from_secs(6 * 3600);
+/// The file in the storage with the result of the last drill.
+const DRILL_FILE: &str = "restore-drill.json";
+
+pub(super) async fn run(context: Arc<Context>) {
+    // A base backup is of no use without the WAL that is written meanwhile.
+    context.resumed.notified().await;
+    loop {
+        let renewed = renew(&context).await;
+        context.report("base backup", &renewed);
+        if renewed.is_ok() {
+            context.report("restore drill", &drill_if_due(&context).await);
+        }
+        let _resumed = tokio::time::timeout(CHECK_INTERVAL, context.resumed.notified()).await;
+    }
+}
+
+/// Nothing expires while base backups fail.
+async fn renew(context: &Context) -> Result<(), BackupError> {
+    let (config, head) = (&context.config, context.head().await?);
+    if context.catalog().await?.needs_base(head.segment, head.time - config.base_interval) {
+        context.in_workspace(|dir| take_base(context, dir)).await?;
+    }
+    let _no_restore = context.workspace.lock().await;
+    for name in context.catalog().await?.expired(head.time - config.keep) {
+        config.storage.delete(&name).await?;
+    }
+    Ok(())
+}
+
+async fn take_base(context: &Context, dir: PathBuf) -> Result<(), BackupError> {
+    let start = context.head().await?.segment;
+    let options = ["--format=tar", "--compress=1", "--wal-method=none", "--checkpoint=fast"];
+    // Without keepalives, the loss of the primary's host would be noticed after hours.
+    let more = ["--dbname=keepalives_idle=30", "--no-manifest", "--no-sync", "--pgdata"];
+    context.client("pg_basebackup").args(options).args(more).args([&dir]).run().await?;
+    let base = Base { finished: context.head().await?.time, start };
+    context.wait_for_archive(base.finished).await?;
+    context.config.storage.store(&base.stored_name(), &dir.join("base.tar.gz")).await?;
+    tracing::info!(file = base.stored_name(), "a base backup is stored");
+    Ok(())
+}
+
+async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
+    let (storage, file) = (&context.config.storage, context.config.work_dir.join(DRILL_FILE));
+    let is_known = context.status.lock().drill.is_some();
+    // Without a readable result, a drill is due.
+    if !is_known && storage.fetch(DRILL_FILE, &file).await.is_ok() {
+        context.status.lock().drill = serde_json::from_slice(&std::fs::read(&file)?).ok();
+    }
+    let now = context.head().await?.time;
+    let is_recent = |last: &RestoreDrill| {
+        now < last.at.0 + if last.error.is_some() { DRILL_RETRY } else { DRILL_INTERVAL }
+    };
+    if context.status.lock().drill.as_ref().is_some_and(is_recent) {
+        return Ok(());
+    }
+    let started = Instant::now();
+    let read = recovery::drill(context, now).await.map_err(|error| kit_errors::with_causes(&error));
+    match &read {
+        Ok(databases) => tracing::info!(databases, "the restore drill has passed"),
+        Err(error) => tracing::error!(error, "the restore drill has failed"),
+    }
+    let drill = RestoreDrill {
+        at: Timestamp(now),
+        seconds: started.elapsed().as_secs(),
+        databases: *read.as_ref().unwrap_or(&0),
+        error: read.err(),
+    };
+    std::fs::write(&file, serde_json::to_vec(&drill).map_err(io::Error::from)?)?;
+    let stored = storage.store(DRILL_FILE, &file).await;
+    context.status.lock().drill = Some(drill);
+    Ok(stored?)
+}

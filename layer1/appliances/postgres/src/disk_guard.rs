@@ -1,0 +1,113 @@
+//! Keeps one app from filling the server's disk, which would stop all databases and the platform.
+//!
+//! When only the reserve is left, each app's database that goes on growing becomes read-only, until there is room
+//! again. The app can override that for a transaction, in order to drop or truncate tables.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kit_tasks::Tasks;
+use kit_units::Bytes;
+use tokio_postgres::Client;
+
+use crate::sql::{self, SqlError, with_timeout};
+
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// While there is room, the server is asked after this many checks: it may have become the primary.
+const IDLE_CHECKS: u32 = 60;
+/// How many bytes of the reserve one database may take.
+const ALLOWANCE: i64 = 16 << 20;
+/// Whether a row of `pg_database` was made read-only here, and not by its owner.
+pub(crate) const IS_STOPPED: &str = "EXISTS (SELECT 1 FROM pg_db_role_setting \
+     WHERE setdatabase = pg_database.oid AND 'flynn.disk_full=on' = ANY (setconfig))";
+
+/// The free space of a disk, compared with its reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Space {
+    Enough,
+    /// Nothing changes in this range, so that databases do not switch back and forth.
+    Little,
+    Reserve,
+}
+
+impl Space {
+    pub(crate) fn of(path: &Path) -> std::io::Result<Self> {
+        let disk = rustix::fs::statvfs(path)?;
+        let (free, size) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+        let reserve = (size / 20).clamp(Bytes::mib(512).0, Bytes::gib(4).0);
+        Ok(match free {
+            _ if free < reserve => Self::Reserve,
+            _ if free < reserve + reserve / 4 => Self::Little,
+            _ => Self::Enough,
+        })
+    }
+}
+
+/// Watches the disk of the server on `volume`.
+pub(crate) async fn run(tasks: Tasks, volume: PathBuf, socket_dir: String, port: u16) {
+    let (mut sizes, mut idle) = (BTreeMap::new(), 0);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Ok(space) = Space::of(&volume) else { continue };
+        idle = (idle + 1) % IDLE_CHECKS;
+        if space == Space::Little || (space == Space::Enough && sizes.is_empty() && idle > 0) {
+            continue;
+        }
+        let checked = async {
+            check(&sql::connect_local(&tasks, &socket_dir, port).await?, space, &mut sizes).await
+        };
+        if let Err(error) = checked.await {
+            tracing::debug!(%error, "the sizes of databases cannot be checked");
+        }
+    }
+}
+
+/// `sizes` has the size of each database at the time when the reserve was reached.
+async fn check(
+    client: &Client,
+    space: Space,
+    sizes: &mut BTreeMap<String, i64>,
+) -> Result<(), SqlError> {
+    // The platform's own databases have no limit of connections.
+    let question = format!(
+        "SELECT quote_ident(datname), CASE WHEN $1 THEN pg_database_size(pg_database.oid) ELSE 0 END, \
+         {IS_STOPPED} FROM pg_database JOIN pg_roles ON pg_roles.oid = datdba \
+         WHERE rolconnlimit >= 0 AND NOT pg_is_in_recovery()"
+    );
+    let is_full = space == Space::Reserve;
+    for row in with_timeout(client.query(&question, &[&is_full])).await? {
+        let (name, size, is_stopped): (String, Option<i64>, bool) =
+            (row.get(0), row.get(1), row.get(2));
+        let Some(size) = size else { continue };
+        let growth = size - *sizes.entry(name.clone()).or_insert(size);
+        if is_full && !is_stopped && growth > ALLOWANCE {
+            tracing::warn!(
+                database = name,
+                size,
+                "the disk is nearly full: a database that grows becomes read-only"
+            );
+            set_read_only(client, &name, "on").await?;
+        } else if !is_full && is_stopped {
+            tracing::info!(database = name, "the disk has room: a database accepts writes again");
+            set_read_only(client, &name, "DEFAULT").await?;
+        }
+    }
+    if !is_full {
+        sizes.clear();
+    }
+    Ok(())
+}
+
+/// Ends the connections of the database's owner, because only new ones get the setting.
+async fn set_read_only(client: &Client, quoted_name: &str, value: &str) -> Result<(), SqlError> {
+    let order = format!(
+        "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
+         ALTER DATABASE {quoted_name} SET default_transaction_read_only TO {value}; \
+         ALTER DATABASE {quoted_name} SET flynn.disk_full TO {value}; COMMIT"
+    );
+    with_timeout(client.batch_execute(&order)).await?;
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+               WHERE quote_ident(datname) = $1 AND usename <> 'flynn'";
+    with_timeout(client.query(end, &[&quoted_name])).await.map(drop)
+}

@@ -1,0 +1,125 @@
+//! The continuous backup: any time comes back, whatever was interrupted meanwhile, and damage is reported.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use appliance_postgres::backup;
+use chrono::{DateTime, Utc};
+use kit_storage::Storage;
+use kit_tasks::{Running, Tasks};
+use serde_json::{Value, json};
+
+use crate::single_server::{known_volume, provisioner, start, until_running};
+use crate::support::{PATIENCE, connection, free_port, query, superuser, until_answer, volume};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_comes_back_as_it_was_at_any_time() {
+    let (data, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    until_running(&start(data.path(), port, &tasks).await).await;
+    let provider = provisioner(port, &tasks).await;
+    let create = async || provider.post_json::<_, Value>("/databases", &Value::Null).await.unwrap();
+    let (shop, storage, too_early) = (create().await, volume(), Utc::now());
+    run(&shop, "CREATE EXTENSION citext; CREATE TABLE orders AS SELECT 'in base'::citext").await;
+    let service = Service::start(port, storage.path(), &tasks).await;
+    let drill = service.until(|status| status["drill"].is_object()).await["drill"].take();
+    assert_eq!((&drill["databases"], &drill["error"]), (&json!(1), &Value::Null));
+
+    service.running.stop(PATIENCE).await;
+    let admin = async |sql| query(&superuser(port), sql).await.unwrap();
+    assert_eq!(admin("SELECT count(*) FROM pg_replication_slots").await, ["0"]);
+    run(&shop, "INSERT INTO orders VALUES ('service down')").await;
+    admin("SELECT pg_switch_wal(); CHECKPOINT").await;
+    let service = Service::start(port, storage.path(), &tasks).await;
+    service.until(|status| status["archived_until"].is_string()).await;
+
+    let away = storage.path().with_extension("away");
+    std::fs::rename(storage.path(), &away).unwrap();
+    service.until(|status| status["problems"].to_string().contains("WAL archive")).await;
+    run(&shop, "INSERT INTO orders VALUES ('storage down')").await;
+    admin("SELECT pg_switch_wal()").await;
+    std::fs::rename(&away, storage.path()).unwrap();
+    let before_mistake = Utc::now();
+    run(&shop, "DROP TABLE orders").await;
+
+    let copy = create().await;
+    assert_eq!(service.restore(&shop, before_mistake, &copy).await, "");
+    assert_eq!(run(&copy, "TABLE orders").await, ["in base", "service down", "storage down"]);
+    let status = service.until(|status| status["problems"] == json!([])).await;
+    assert_eq!(status["bases"].as_array().unwrap().len(), 1, "the archive has no gap");
+    for (source, time, reason) in [
+        (&shop, too_early, "no backup is as old as"),
+        (&shop, Utc::now() + 2 * PATIENCE, "is in the future"),
+        (&copy, before_mistake, "did not exist"),
+    ] {
+        let said = service.restore(source, time, &create().await).await;
+        assert!(said.contains(reason), "{said}");
+    }
+
+    let files = std::fs::read_dir(storage.path()).unwrap().map(|entry| entry.unwrap().path());
+    let complete = files.filter(|path| !path.to_string_lossy().contains(".partial")).max().unwrap();
+    let mut bytes = std::fs::read(&complete).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(complete, bytes).unwrap();
+    let said = service.restore(&shop, before_mistake, &create().await).await;
+    assert!(said.contains("WAL is missing or damaged"), "{said}");
+    tasks.shutdown(PATIENCE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_base_backup_follows_a_gap_in_the_archive() {
+    let (data, port, tasks, storage) = (known_volume(), free_port(), Tasks::root("test"), volume());
+    until_running(&start(data.path(), port, &tasks).await).await;
+    let service = Service::start(port, storage.path(), &tasks).await;
+    service.until(|status| status["drill"].is_object()).await;
+    service.running.stop(PATIENCE).await;
+    let forget = ["ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()"];
+    for sql in forget.into_iter().chain(["SELECT pg_switch_wal(); CHECKPOINT"; 3]) {
+        query(&superuser(port), sql).await.unwrap();
+    }
+    let service = Service::start(port, storage.path(), &tasks).await;
+    service.until(|status| status["bases"][1].is_object() && status["problems"] == json!([])).await;
+    tasks.shutdown(PATIENCE).await;
+}
+
+async fn run(resource: &Value, sql: &str) -> Vec<String> {
+    query(resource["env"]["DATABASE_URL"].as_str().unwrap(), sql).await.unwrap()
+}
+
+struct Service {
+    running: Running,
+    api: kit_http::Client,
+    _work_dir: tempfile::TempDir,
+}
+
+impl Service {
+    async fn start(port: u16, storage: &Path, tasks: &Tasks) -> Self {
+        let work_dir = volume();
+        let config = backup::Config {
+            listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+            connection: connection(port),
+            storage: Storage::Folder(storage.to_owned()),
+            work_dir: work_dir.path().to_owned(),
+            keep: Duration::from_secs(3600),
+            base_interval: Duration::from_secs(3600),
+            archive_interval: Duration::from_secs(2),
+        };
+        let running = backup::start(config, tasks).await.unwrap();
+        let api = kit_http::Client::new(&format!("http://{}", running.addr())).unwrap();
+        Self { running, api, _work_dir: work_dir }
+    }
+
+    async fn until(&self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        until_answer(&self.api, "/backups", is_wanted).await
+    }
+
+    /// Returns the error, or an empty text.
+    async fn restore(&self, source: &Value, at: DateTime<Utc>, into: &Value) -> String {
+        let request =
+            json!({"database": source["env"]["PGDATABASE"], "at": at, "into": into["env"]});
+        let begun: Value = self.api.post_json("/restores", &request).await.unwrap();
+        let path = format!("/restores/{}", begun["id"].as_str().unwrap());
+        let ended = until_answer(&self.api, &path, |restore| restore["is_finished"] == true).await;
+        ended["error"].as_str().unwrap_or_default().to_owned()
+    }
+}

@@ -1,0 +1,49 @@
+//! An app that writes without end is stopped before the disk is full; other apps go on.
+
+use std::time::Instant;
+
+use kit_tasks::Tasks;
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use serde_json::Value;
+use tokio_postgres::error::SqlState;
+
+use crate::single_server::{provisioner, start, until_running};
+use crate::support::{PATIENCE, free_port, query, until_answer, volume};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_database_that_grows_becomes_read_only() {
+    let (volume, port, tasks) = (volume(), free_port(), Tasks::root("test"));
+    mount("tmpfs", volume.path(), "tmpfs", MountFlags::empty(), Some(c"size=1100m")).unwrap();
+    std::fs::write(volume.path().join("was_primary"), "").unwrap();
+    until_running(&start(volume.path(), port, &tasks).await).await;
+    let api = provisioner(port, &tasks).await;
+    let greedy: Value = api.post_json("/databases", &Value::Null).await.unwrap();
+    let other: Value = api.post_json("/databases", &Value::Null).await.unwrap();
+    let run =
+        async |app: &Value, sql| query(app["env"]["DATABASE_URL"].as_str().unwrap(), sql).await;
+    run(&greedy, "CREATE TABLE big (line text)").await.unwrap();
+    let ballast = tempfile::tempfile_in(volume.path()).unwrap();
+    rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, 540 << 20).unwrap();
+
+    let fill = "INSERT INTO big SELECT repeat('x', 1000) FROM generate_series(1, 500)";
+    let is_refusal =
+        |error: tokio_postgres::Error| error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
+    let started = Instant::now();
+    while !run(&greedy, fill).await.is_err_and(is_refusal) {
+        assert!(started.elapsed() < PATIENCE, "it is not stopped");
+    }
+    run(&other, "CREATE TABLE small AS SELECT 1").await.unwrap();
+    let usage = format!("/databases/usage?id={}", greedy["id"].as_str().unwrap());
+    let found: Value = api.get_json(&usage).await.unwrap();
+    assert!(found["bytes"].as_i64() > Some(16 << 20) && found["problem"].is_string(), "{found}");
+
+    run(&greedy, "BEGIN READ WRITE; TRUNCATE big; COMMIT").await.unwrap();
+    drop(ballast);
+    until_answer(&api, &usage, |usage| usage["problem"].is_null()).await;
+    // Its connections are ended once more.
+    while run(&greedy, fill).await.is_err() {
+        assert!(started.elapsed() < PATIENCE, "it stays read-only");
+    }
+    tasks.shutdown(PATIENCE).await;
+    unmount(volume.path(), UnmountFlags::DETACH).unwrap();
+}

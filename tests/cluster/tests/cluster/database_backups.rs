@@ -1,0 +1,51 @@
+//! What people do with their database: undo a mistake from the backup, copy it for staging, change its password.
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::{Platform, on_shared_platform, until};
+
+pub(crate) fn sql(platform: &Platform, app: &str, text: &str) -> anyhow::Result<String> {
+    Ok(platform.flynn(&["-a", app, "pg", "psql", "--", "-At", "-c", text])?.trim().to_owned())
+}
+
+#[test]
+fn a_dropped_table_comes_back_and_is_copied_for_staging() {
+    on_shared_platform(async |platform| {
+        let flynn = |line: &str| platform.flynn(&line.split(' ').collect::<Vec<_>>());
+        flynn("create --remote= ledger")?;
+        flynn("-a ledger resource add postgres")?;
+        let listed = flynn("-a ledger resource")?;
+        ensure!(listed.trim_end().ends_with('B'), "no size: {listed}");
+        let first =
+            listed.lines().nth(1).and_then(|line| line.split(' ').next()).context("no id")?;
+
+        let folder = platform.node.host.dir.join("pg-backups");
+        let enable = format!("pg backups enable {}", folder.display());
+        let refused = flynn(&enable).err().context("the folder does not exist")?.to_string();
+        ensure!(refused.contains("the settings are as they were"), "{refused}");
+        std::fs::create_dir(&folder)?;
+        flynn(&enable)?;
+        let is_drilled =
+            async || flynn("pg backups").is_ok_and(|said| said.contains("databases read"));
+        until("the restore drill has passed", is_drilled)
+            .await
+            .with_context(|| format!("{:?}", flynn("pg backups")))?;
+
+        sql(&platform, "ledger", "CREATE TABLE entries AS SELECT 42")?;
+        let time = sql(&platform, "ledger", "SELECT now()")?;
+        sql(&platform, "ledger", "DROP TABLE entries")?;
+        platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
+        flynn("pg backups disable")?;
+        flynn(&format!("-a ledger resource remove -y postgres {first}"))?;
+
+        let password = flynn("-a ledger env get PGPASSWORD")?;
+        flynn("-a ledger pg credentials rotate")?;
+        ensure!(!flynn("-a ledger env")?.contains(password.trim()), "the old password is left");
+        ensure!(flynn("-a controller pg credentials rotate").is_err(), "the platform would stop");
+
+        flynn("create --remote= ledger-staging")?;
+        flynn("-a ledger-staging pg fork ledger")?;
+        ensure!(sql(&platform, "ledger-staging", "DELETE FROM entries")? == "DELETE 1");
+        ensure!(sql(&platform, "ledger", "TABLE entries")? == "42");
+        Ok(())
+    });
+}
