@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
+use host::disk_use;
 use host_api::{ActiveJob, HostClient};
 use host_image::{Form, Images, LayerStore, Watermark};
 use kit_units::Bytes;
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
         ("logs", "logs of jobs; old lines are removed"),
         ("bin", "programs of script/up"),
     ] {
-        uses.push(Use { size: size_of(&dir.join(name)), what: what.to_owned() });
+        uses.push(Use { size: disk_use(&dir.join(name)), what: what.to_owned() });
     }
     say(&table(uses));
     let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
@@ -97,7 +97,7 @@ fn volumes(dir: &Path, jobs: &[ActiveJob]) -> Vec<Use> {
         .map(|path| {
             let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let user = users.get(&id).map_or("no job now", String::as_str);
-            Use { size: size_of(&path), what: format!("volume {id}: {user}") }
+            Use { size: disk_use(&path), what: format!("volume {id}: {user}") }
         })
         .collect();
     uses.sort_by_key(|used| std::cmp::Reverse(used.size));
@@ -111,13 +111,6 @@ fn volumes(dir: &Path, jobs: &[ActiveJob]) -> Vec<Use> {
 
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
-}
-
-/// The space that files take, which for sparse ones is less than their length. What cannot be read counts nothing.
-fn size_of(path: &Path) -> u64 {
-    let Ok(about) = fs::symlink_metadata(path) else { return 0 };
-    let own = about.blocks() * 512;
-    if about.is_dir() { own + entries(path).map(|path| size_of(&path)).sum::<u64>() } else { own }
 }
 
 /// The largest first; what takes less than a megabyte is left out.

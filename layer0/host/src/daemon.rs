@@ -143,6 +143,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("follow the tunnel", follow_tunnel(host.clone()));
     tasks.spawn_until_stop("keep the firewall", keep_firewall(host.clone()));
     tasks.spawn_until_stop("disk reserve", crate::disk_reserve::keep(host.clone()));
+    tasks.spawn_until_stop("growing volumes", crate::disk_reserve::volumes::keep(host.clone()));
     if host.config.isolate_apps {
         tasks.spawn_until_stop("remote apps", crate::remote_apps::follow(host.clone()));
     }

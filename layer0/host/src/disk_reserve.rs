@@ -1,10 +1,12 @@
 //! Keeps a part of the host's disk for the platform: when less is free, jobs of apps and builds
 //! cannot write to their scratch disks until there is room again.
 
+pub(crate) mod volumes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use host_api::JobStatus;
+use host_api::{Job, JobStatus};
 use host_network::Partition;
 use kit_ids::JobId;
 
@@ -50,32 +52,42 @@ pub(crate) async fn keep(host: Arc<Host>) {
     let mut held = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Ok(disk) = rustix::fs::statvfs(&host.config.data_dir) else { continue };
-        match decide(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize) {
+        let Some((free, total)) = space(&host) else { continue };
+        match decide(free, total) {
             Action::Hold => {
                 if held.replace(true) != Some(true) {
                     tracing::warn!(
                         "the disk is nearly full: apps cannot write outside of volumes until there is room"
                     );
                 }
-                host.scratch.hold(jobs(&host).await).await;
+                host.scratch.hold(job_ids(&host).await).await;
             }
             Action::Release if held != Some(false) => {
                 held = Some(false);
-                host.scratch.release(jobs(&host).await).await;
+                host.scratch.release(job_ids(&host).await).await;
             }
             Action::Release | Action::Nothing => {}
         }
     }
 }
 
+/// The free and the total bytes of the host's disk.
+fn space(host: &Host) -> Option<(u64, u64)> {
+    let disk = rustix::fs::statvfs(&host.config.data_dir).ok()?;
+    Some((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
+}
+
+async fn job_ids(host: &Host) -> Vec<JobId> {
+    jobs(host).await.into_iter().map(|job| job.id).collect()
+}
+
 /// The running jobs of apps and builds. One that is being prepared needs its disk.
-async fn jobs(host: &Host) -> Vec<JobId> {
+async fn jobs(host: &Host) -> Vec<Job> {
     let jobs = host.jobs.list().await.into_iter().map(|record| record.active);
     let others = jobs.filter(|active| {
         active.status == JobStatus::Running && active.job.partition.parse() != Ok(Partition::System)
     });
-    others.map(|active| active.job.id).collect()
+    others.map(|active| active.job).collect()
 }
 
 #[cfg(test)]

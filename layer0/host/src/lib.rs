@@ -37,3 +37,4 @@ pub use network_driver::NetworkDriver;
 pub use probe::probe;
 pub use store::StoreError;
 pub use supervisor::{ExecLauncher, Launcher};
+pub use volumes::disk_use;

@@ -22,6 +22,8 @@ pub(crate) const PROVIDER: &str = "default";
 /// Prefix of directories of destroyed volumes that are not removed completely. Ids of volumes
 /// contain no dot.
 const REMOVED_PREFIX: &str = ".removed-";
+/// Prefix of the empty files that mark volumes as read-only.
+const READ_ONLY_PREFIX: &str = ".read-only-";
 /// How many events a slow subscriber may miss before its stream ends with an error.
 const EVENT_QUEUE: usize = 256;
 
@@ -115,6 +117,7 @@ impl Volumes {
             return Err(error.into());
         }
         known.remove(id);
+        self.set_read_only(id, false);
         drop(known);
         let dir = self.dir.clone();
         let removed = tokio::task::spawn_blocking(move || remove_aside(&dir)).await;
@@ -128,6 +131,28 @@ impl Volumes {
 
     pub(crate) async fn list(&self) -> Vec<VolumeInfo> {
         self.known.lock().await.values().cloned().collect()
+    }
+
+    /// The space that a volume takes, if it has no size.
+    pub(crate) async fn unlimited_use(&self, id: &str) -> Option<u64> {
+        self.get(id).await.filter(|info| info.size == 0)?;
+        let path = self.dir.join(id);
+        tokio::task::spawn_blocking(move || disk_use(&path)).await.ok()
+    }
+
+    /// Whether jobs that start cannot write to the volume.
+    pub(crate) fn is_read_only(&self, id: &str) -> bool {
+        self.dir.join(format!("{READ_ONLY_PREFIX}{id}")).exists()
+    }
+
+    pub(crate) fn set_read_only(&self, id: &str, is_read_only: bool) {
+        let mark = self.dir.join(format!("{READ_ONLY_PREFIX}{id}"));
+        if mark.exists() != is_read_only
+            && let Err(error) =
+                if is_read_only { fs::write(mark, "") } else { fs::remove_file(mark) }
+        {
+            tracing::warn!(volume = id, %error, "cannot change whether the volume is read-only");
+        }
     }
 
     /// The directory of a volume, if it exists. Its owner becomes the job's user, who could not
@@ -159,6 +184,22 @@ impl Volumes {
         // Fails only when nobody has subscribed.
         drop(self.events.send(VolumeEvent { kind, volume: volume.clone() }));
     }
+}
+
+/// The space that the files below `path` take, without those of other file systems. What cannot be read counts nothing.
+pub fn disk_use(path: &Path) -> u64 {
+    let Ok(top) = fs::symlink_metadata(path) else { return 0 };
+    let (mut blocks, mut dirs) = (top.blocks(), vec![path.to_owned()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let Some(about) = entry.metadata().ok().filter(|about| about.dev() == top.dev()) else {
+                continue;
+            };
+            blocks += about.blocks();
+            dirs.extend(about.is_dir().then(|| entry.path()));
+        }
+    }
+    blocks * 512
 }
 
 /// Works on a volume's disk, outside of the runtime's threads.

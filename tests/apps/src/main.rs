@@ -39,6 +39,9 @@ fn main() -> ExitCode {
         "crowd" => process::busy_crowd(),
         "flood" => process::flood(),
         "fill" => process::fill_disk(&rest),
+        "grow" => process::grow(&rest),
+        "connections" => network::connect_to_itself(),
+        "lookups" => network::look_up(),
         "probe" => confined::probe(),
         "status" => confined::status(),
         other => {

@@ -1,9 +1,13 @@
 //! Programs that listen or dial.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
+use std::net::{TcpListener, TcpStream, ToSocketAddrs as _, UdpSocket};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// Programs that cause load end by themselves, after this time or this many rounds.
+const LOAD_TIME: Duration = Duration::from_secs(60);
+const LOAD_ROUNDS: usize = 2_000_000;
 
 pub(crate) fn port() -> u16 {
     std::env::var("PORT").ok().and_then(|port| port.parse().ok()).unwrap_or(8080)
@@ -125,5 +129,38 @@ pub(crate) fn dial(addresses: &[String]) -> ExitCode {
             println!("{address} {}", if open { "open" } else { "closed" });
         }
     });
+    ExitCode::SUCCESS
+}
+
+/// Opens connections to the job's own address as fast as it can.
+pub(crate) fn connect_to_itself() -> ExitCode {
+    let Ok(listener) = TcpListener::bind((variable("EXTERNAL_IP"), 0)) else {
+        return ExitCode::from(1);
+    };
+    repeat(|| {
+        let _open = TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_secs(1))?;
+        listener.accept().map(drop)
+    })
+}
+
+/// Asks the job's name server for a name that it answers itself, without waiting for the answers.
+pub(crate) fn look_up() -> ExitCode {
+    const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x08postgres\x09discoverd\0\0\x01\0\x01";
+    let settings = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    let server = settings.lines().find_map(|line| line.strip_prefix("nameserver "));
+    // Only the host's own server, which is in the job's subnet.
+    let (own, subnet) =
+        (variable("EXTERNAL_IP"), |ip: &str| ip.rsplit_once('.').map(|parts| parts.0.to_owned()));
+    let server = server.filter(|server| subnet(server) == subnet(&own));
+    let (Some(server), Ok(socket)) = (server, UdpSocket::bind("0.0.0.0:0")) else {
+        return ExitCode::from(1);
+    };
+    repeat(|| socket.send_to(QUERY, (server, 53)).map(drop))
+}
+
+fn repeat(round: impl Fn() -> std::io::Result<()>) -> ExitCode {
+    let started = Instant::now();
+    let rounds = (0..LOAD_ROUNDS).take_while(|_| started.elapsed() < LOAD_TIME);
+    println!("{} rounds succeeded", rounds.filter(|_| round().is_ok()).count());
     ExitCode::SUCCESS
 }

@@ -199,6 +199,21 @@ pub(crate) fn fill_disk(args: &[String]) -> ExitCode {
     }
 }
 
+/// `grow FILE`: appends 10 MB a second; when that fails, says why and waits.
+pub(crate) fn grow(args: &[String]) -> ExitCode {
+    let append = || -> std::io::Result<()> {
+        let path = args.first().map_or("/grow", String::as_str);
+        let mut file = std::fs::File::options().create(true).append(true).open(path)?;
+        println!("growing");
+        loop {
+            file.write_all(&vec![7_u8; 1 << 20])?;
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+    };
+    println!("{:?}", append());
+    say_signal()
+}
+
 /// Prints the clock all processes of a machine share, in nanoseconds: its own first instruction, nearly.
 pub(crate) fn stamp() -> ExitCode {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };

@@ -191,7 +191,7 @@ async fn volumes(host: &Host, job: &Job) -> Result<Vec<BindMount>, PrepareError>
         mounts.push(BindMount {
             source,
             target: binding.target.clone(),
-            writeable: binding.writeable,
+            writeable: binding.writeable && !host.volumes.is_read_only(&binding.volume),
         });
     }
     Ok(mounts)

@@ -7,7 +7,7 @@ use discoverd_api::{Client, Instance, Servers, ServiceConfig};
 use serde_json::json;
 
 /// Room for the images and a platform, and little more, so that it is full soon.
-const DISK: &str = "1800m";
+const DISK: &str = "2200m";
 /// Apps or registrations that are tried while there is no room: some still find a hole in their file.
 const TRIES: u16 = 2000;
 
@@ -26,6 +26,7 @@ fn a_full_disk_costs_no_request_and_loses_nothing() {
         registry.ensure_service("many", ServiceConfig::default()).await?;
 
         let load = Load::start(&format!("hello.{DOMAIN}"));
+        a_growing_volume_is_stopped(&platform).await.with_context(|| platform.node.log())?;
         fill(&platform)?;
         let apps = apps_until_refused(&platform)?;
         jobs_until_refused(&platform).await?;
@@ -46,6 +47,32 @@ fn a_full_disk_costs_no_request_and_loses_nothing() {
         ensure!(counted.answered > 0 && counted.failed.is_empty(), "{counted:?}");
         Ok(())
     });
+}
+
+/// An app that writes to a volume without a size does not get the last of the disk.
+async fn a_growing_volume_is_stopped(platform: &Platform) -> anyhow::Result<()> {
+    let writer =
+        json!({"args": ["/bin/test-apps", "grow", "/data/file"], "volumes": [{"path": "/data"}]});
+    platform.app("hoarder", &json!({ "writer": writer })).await?;
+    let mut df = platform.node.host.command("df");
+    let free = df.args(["--output=avail", "-m"]).arg(platform.node.data_dir()).output()?.stdout;
+    let free: u64 =
+        String::from_utf8(free)?.split_whitespace().last().context("no size")?.parse()?;
+    let mut ballast = platform.node.host.command("fallocate");
+    ballast.arg(format!("--length={}M", free - 140)).arg(platform.node.data_dir().join("filler"));
+    platform.node.success(&mut ballast)?;
+    platform.flynn(&["-a", "hoarder", "scale", "writer=1"])?;
+    let log = || platform.flynn(&["-a", "hoarder", "log"]).unwrap_or_default();
+    until("it is told why", async || log().contains("read-only until there is room"))
+        .await
+        .with_context(log)?;
+    platform.flynn(&["create", "--remote", "", "meanwhile"])?;
+    ensure!(!log().contains("No space left"), "{}", log());
+    empty(platform)?;
+    until("it writes again", async || log().matches("growing").count() > 1)
+        .await
+        .with_context(log)?;
+    platform.flynn(&["-a", "hoarder", "scale", "writer=0"]).map(drop)
 }
 
 /// Not a byte is left.

@@ -1,11 +1,13 @@
 //! Apps and visitors that take all they can get: the page of another app answers, and not much slower.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use host_api::JobStatus;
 use kit_ids::AppId;
 use serde_json::json;
 
@@ -19,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Visitors of each kind: they connect, send this much of a request, and do nothing more.
 const VISITORS: usize = 150;
+/// Megabytes that the platform may need for all of them.
+const MORE_MEMORY: u64 = 300;
 
 #[test]
 fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
@@ -31,41 +35,75 @@ fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
             platform.flynn(&["-a", app, "scale", "web=1"])?;
         }
         until("the page is there", async || fetch("quiet").is_ok()).await?;
-        let before = measure()?;
+        let (before, (system_jobs, memory_before)) = (measure()?, platform_state(&platform).await?);
 
         let jobs = start_jobs(&platform).await?;
         let visitors = visitors()?;
         let during = measure();
+        let (still_running, memory) = platform_state(&platform).await?;
         drop(visitors);
         for job in &jobs {
-            platform.node.client.stop_job(job).await?;
+            // Some have ended by themselves.
+            platform
+                .node
+                .client
+                .stop_job(job)
+                .await
+                .or_else(|error| error.is_conflict().then_some(()).ok_or(error))?;
         }
         for app in ["quiet", "large", "sockets"] {
             platform.flynn(&["-a", app, "scale", "-n", "web=0"])?;
         }
         let during = during?;
+        println!("p99: {before:?}, then {during:?}; memory: {memory_before} MB, then {memory} MB");
+        ensure!(still_running.is_subset(&system_jobs), "a job of the platform was restarted");
+        ensure!(memory < memory_before + MORE_MEMORY, "{memory_before} MB became {memory} MB");
         ensure!(during < FAST.max(before * 2), "p99 was {before:?} and became {during:?}");
         Ok(())
     });
 }
 
-/// Jobs that use processors, processes, disk and log as much as they may, each of an app of its own.
+/// The platform's jobs, and the megabytes that its own programs have allocated.
+async fn platform_state(platform: &Platform) -> anyhow::Result<(BTreeSet<kit_ids::JobId>, u64)> {
+    let mut jobs = platform.node.client.active_jobs().await?;
+    jobs.retain(|_, active| active.job.partition == "system");
+    let kilobytes = platform.node.host.everything().into_iter().filter_map(|pid| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let (_, memory) = status.strip_prefix("Name:\tflynn-")?.split_once("RssAnon:")?;
+        memory.split_whitespace().next()?.parse::<u64>().ok()
+    });
+    Ok((jobs.into_keys().collect(), kilobytes.sum::<u64>() >> 10))
+}
+
+/// Jobs that use processors, processes, log, connections, DNS and disk as much as they may, each of an app of its own.
+/// Builds run in the partition `background`.
 async fn start_jobs(platform: &Platform) -> anyhow::Result<Vec<kit_ids::JobId>> {
     let mut jobs = Vec::new();
-    for args in [&["crowd"][..], &["flood"], &["fill", "/tmp/fill"]] {
+    for (partition, args) in [
+        ("user", &["fill", "/tmp/fill"][..]),
+        ("user", &["flood"]),
+        ("user", &["connections"]),
+        ("user", &["lookups"]),
+        ("background", &["crowd"]),
+        ("user", &["crowd"]),
+    ] {
         let mut run = platform.node.job(args).await?;
+        run.job.partition = partition.to_owned();
+        run.job.config.env.remove("DISCOVERD");
         run.job.config.disable_log = false;
         let app = AppId::random().to_string();
         run.job.metadata.insert("flynn-controller.app".to_owned(), app);
         platform.node.client.add_job(&run.job).await?;
+        let has_started = |job: host_api::ActiveJob| {
+            job.status == JobStatus::Running || job.exit_status == Some(0)
+        };
+        until("it runs", async || {
+            platform.node.client.job(&run.job.id).await.is_ok_and(has_started)
+        })
+        .await
+        .context(args[0])?;
         jobs.push(run.job.id);
     }
-    until("they run", async || {
-        let running = platform.node.client.active_jobs().await.unwrap_or_default();
-        // The disk may be full already.
-        jobs[..2].iter().all(|job| running.get(job).is_some_and(|job| job.pid.is_some()))
-    })
-    .await?;
     Ok(jobs)
 }
 

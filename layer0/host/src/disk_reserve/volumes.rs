@@ -1,0 +1,85 @@
+//! Volumes without a size are directories, which nothing limits. One that grows into the platform's reserve is mounted
+//! read-only until there is room again. Its job is ended for that, and started again by its scheduler.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use host_api::Job;
+use host_api::frame::Stream;
+use host_container::protocol::Order;
+
+use super::{Action, decide, jobs, reserve, space};
+use crate::host::Host;
+use crate::runner;
+use crate::supervisor::order;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+/// The pause is this many times as long as the last measurement, because a volume may have millions of files.
+const REST: u32 = 4;
+/// How much a volume may grow once space is short.
+const ALLOWANCE: u64 = 16 << 20;
+const SIGKILL: i32 = 9;
+const STOPPED: &str = "the host's disk is nearly full, and this job's volume has no size and grows: the job is ended, \
+     and the volume is read-only until there is room. `flynn-host disk` shows what takes the space";
+const RESUMED: &str =
+    "the host's disk has room: this job is ended, so that the next one can write to its volume";
+
+/// Watches the volumes of apps for as long as the daemon runs.
+pub(crate) async fn keep(host: Arc<Host>) {
+    // The size of each volume when space became short. An earlier daemon may have left read-only ones.
+    let mut sizes = Some(BTreeMap::new());
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some((free, total)) = space(&host) else { continue };
+        if decide(free, total) != Action::Release {
+            let started = tokio::time::Instant::now();
+            stop_growing(&host, sizes.get_or_insert_default(), free < reserve(total)).await;
+            tokio::time::sleep(started.elapsed() * REST).await;
+        } else if sizes.take().is_some() {
+            resume(&host).await;
+        }
+    }
+}
+
+async fn stop_growing(host: &Host, sizes: &mut BTreeMap<String, u64>, is_in_reserve: bool) {
+    for job in jobs(host).await {
+        for id in job.config.volumes.iter().map(|binding| &binding.volume) {
+            if host.volumes.is_read_only(id) || (!is_in_reserve && sizes.contains_key(id)) {
+                continue;
+            }
+            let Some(size) = host.volumes.unlimited_use(id).await else { continue };
+            if size > *sizes.entry(id.clone()).or_insert(size) + ALLOWANCE {
+                host.volumes.set_read_only(id, true);
+                explain(host, &job, STOPPED);
+                // With time to stop, it would fill the rest.
+                if let Err(error) =
+                    order(&host.job_dir(&job.id), Order::Signal { signal: SIGKILL }).await
+                {
+                    tracing::warn!(job = %job.id, %error, "cannot end the job");
+                }
+            }
+        }
+    }
+}
+
+async fn resume(host: &Arc<Host>) {
+    let mut volumes = host.volumes.list().await;
+    volumes.retain(|volume| host.volumes.is_read_only(&volume.id));
+    volumes.iter().for_each(|volume| host.volumes.set_read_only(&volume.id, false));
+    for job in jobs(host).await {
+        if job.config.volumes.iter().any(|bound| volumes.iter().any(|one| one.id == bound.volume)) {
+            explain(host, &job, RESUMED);
+            if let Err(error) = runner::stop(host, &job.id).await {
+                tracing::warn!(job = %job.id, %error, "cannot stop the job");
+            }
+        }
+    }
+}
+
+/// Writes to the daemon's log and to the app's.
+fn explain(host: &Host, job: &Job, text: &str) {
+    tracing::warn!(job = %job.id, "{text}");
+    let now = host_api::Timestamp::from(host.clock.wall()).0;
+    drop(host.logs.append(&host.origin(job), now, Stream::Init, (0, text.into())));
+}
