@@ -101,6 +101,13 @@ impl Controller {
     pub(crate) async fn raw(&self, path: Path) -> Result<Response, Failure> {
         Ok(self.http.send(Request::get(path.as_str())).await?)
     }
+
+    /// GET of a tar, from a path that describes it to those who accept JSON.
+    pub(crate) async fn tar(&self, path: Path) -> Result<Response, Failure> {
+        let request =
+            Request::get(path.as_str()).header(http::header::ACCEPT, "application/tar")?;
+        Ok(self.http.send(request).await?)
+    }
 }
 
 /// Whether the object asked for is not there, in either of the forms a controller has for it.

@@ -51,7 +51,7 @@ struct Place {
     size: u64,
 }
 
-/// A whole backup.
+/// A backup whose checksums are right.
 #[derive(Debug)]
 pub struct Backup {
     path: PathBuf,
@@ -87,7 +87,7 @@ impl Backup {
         Ok(backup)
     }
 
-    /// A short entry.
+    /// Reads an entry that is short enough for memory.
     pub fn read(&self, name: &str) -> Result<Vec<u8>, BackupError> {
         let place = self.entries.get(name).filter(|place| place.size <= MAX_READ);
         let place = place.ok_or_else(|| BackupError::Missing(name.to_owned()))?;

@@ -30,7 +30,7 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// Adds an entry.
+    /// Adds an entry and notes its checksum.
     pub fn add(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
         self.sums += &format!("{}  {name}\n", hex::encode(Sha256::digest(content)));
         self.entry(name, content)

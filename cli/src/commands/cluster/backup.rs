@@ -118,7 +118,7 @@ async fn make(
 }
 
 async fn receive(controller: &Controller, output: &mut dyn Write, quiet: bool) -> Outcome {
-    let answer = controller.raw(ApiPath::of(&["backup"])).await?;
+    let answer = controller.tar(ApiPath::of(&["backup"])).await?;
     let id = answer.headers().get(ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
     let id = id.to_owned();
     let sum = copy(answer, output, quiet).await;

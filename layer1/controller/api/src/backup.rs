@@ -16,7 +16,7 @@ pub struct ClusterBackup {
     /// The digest of the whole file in hex.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub sha512: String,
-    /// Its bytes.
+    /// The length of the file in bytes.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub size: i64,
     /// Why there is none.

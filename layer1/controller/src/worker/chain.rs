@@ -65,7 +65,7 @@ pub(super) enum ChainReadiness {
     Ready,
     /// Not yet, for this reason.
     Waiting(String),
-    /// It never may.
+    /// It never may, for this reason.
     Refused(String),
 }
 
