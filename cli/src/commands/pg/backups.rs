@@ -20,6 +20,8 @@ const PROCESS: &str = "backup";
 const MOUNTED: &str = "/backups";
 /// How long the service may take to store its first file.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a problem must last to count: the job before may still have the replication slot.
+const FAILING_FOR: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
@@ -164,6 +166,7 @@ async fn switch_to(
 async fn until_archiving(controller: &Controller) -> Outcome {
     let (release, started) = (release(controller).await?.id, Instant::now());
     let hint = format!("`flynn -a {APP} log` says why");
+    let mut failing_since = None;
     while started.elapsed() < START_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         let mut jobs = controller.api().jobs(APP).await?;
@@ -175,9 +178,10 @@ async fn until_archiving(controller: &Controller) -> Outcome {
         if jobs.iter().any(|job| job.state == Some(JobState::Up)) {
             let mut backups = read(controller).await?;
             if let Some(problem) = backups.problems.pop() {
-                return Err(Failure::said(problem));
-            }
-            if backups.archived_until.is_some() {
+                if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
+                    return Err(Failure::said(problem));
+                }
+            } else if backups.archived_until.is_some() {
                 return Ok(());
             }
         }

@@ -40,7 +40,8 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, BackupError
         .route("/restores", post(begin_restore))
         .route("/restores/{id}", get(restore))
         .with_state(context);
-    Ok(serve(&node, listener, finish(router))?)
+    let Running { addrs, .. } = serve(&node, listener, finish(router))?;
+    Ok(Running { addrs, tasks: node })
 }
 
 async fn backups(State(context): State<Arc<Context>>) -> Json<DatabaseBackups> {

@@ -168,7 +168,7 @@ pub(crate) fn create_owned(path: &Path, mode: u32, account: Account) -> Result<(
     fs::set_permissions(path, mode).map_err(file_error("protect", path))
 }
 
-fn remove_if_there(path: &Path) -> Result<(), ServerError> {
+pub(crate) fn remove_if_there(path: &Path) -> Result<(), ServerError> {
     match fs::remove_file(path) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
             Err(file_error("remove", path)(source))

@@ -9,7 +9,7 @@ use kit_units::Bytes;
 use tokio_postgres::Client;
 
 use crate::accounts::{Account, AccountError};
-use crate::data::{DataDirectory, create_owned};
+use crate::data::{DataDirectory, create_owned, remove_if_there};
 use crate::databases::Secret;
 use crate::replication::{NAMELESS, Replication, replica_id, replica_name, slot_name};
 use crate::server::{Installation, STOP_GRACE, Server, ServerError};
@@ -182,6 +182,10 @@ impl Postgres {
             extensions::trust(&installation.extensions())?;
         }
         create_owned(&self.config.socket_dir, 0o750, data.account())?;
+        // The lock of a killed server may name a process that exists: a zombie, or another one with its id.
+        remove_if_there(
+            &self.config.socket_dir.join(format!(".s.PGSQL.{}.lock", self.config.port)),
+        )?;
         self.local = None;
         self.server = Some(Server::start(installation, &data).await?);
         Ok(())

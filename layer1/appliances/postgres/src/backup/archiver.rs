@@ -28,6 +28,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the receiver may get nothing although the primary has more.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a slot may stay active after the end of its receiver.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a primary says when it does not have the WAL that follows the archive.
 const GAP_MESSAGES: [&str; 4] = [
     "has already been removed",
@@ -190,9 +192,14 @@ async fn drop_slot(context: &Context) -> Result<(), SqlError> {
     // The service's own tasks have stopped.
     let tasks = Tasks::root("drop-slot");
     let primary = context.connect(&tasks).await?;
-    for call in ["pg_terminate_backend(active_pid, 3000)", "pg_drop_replication_slot(slot_name)"] {
-        let order = format!("SELECT {call} FROM pg_replication_slots WHERE slot_name = $1");
-        with_timeout(primary.query(&order, &[&SLOT])).await?;
+    let order = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+                 WHERE slot_name = $1 AND NOT active";
+    // The primary notices the receiver's end a moment later. A slot that stays active has another receiver.
+    let started = Instant::now();
+    while with_timeout(primary.query(order, &[&SLOT])).await?.is_empty()
+        && started.elapsed() < RELEASE_TIMEOUT
+    {
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
