@@ -81,5 +81,10 @@ async fn resume(host: &Arc<Host>) {
 fn explain(host: &Host, job: &Job, text: &str) {
     tracing::warn!(job = %job.id, "{text}");
     let now = host_api::Timestamp::from(host.clock.wall()).0;
-    drop(host.logs.append(&host.origin(job), now, Stream::Init, (0, text.into())));
+    drop(host.logs.append(
+        &host.origin(job),
+        now,
+        Stream::Stderr,
+        (0, format!("flynn: {text}").into()),
+    ));
 }

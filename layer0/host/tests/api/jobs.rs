@@ -113,7 +113,8 @@ async fn a_job_of_the_host_is_restarted_with_the_id_of_its_predecessor() {
 #[tokio::test]
 async fn a_stop_between_two_crashes_ends_the_restarts() {
     let machine = Machine::new();
-    let host = machine.start().await;
+    let base = std::time::Duration::from_millis(300);
+    let host = machine.start_with(|config| config.restart.base = base).await;
     let mut events = host.client.events(None).await.unwrap();
     let add = async |id| {
         let mut job = machine.job(id, &["exit", "1"]).await;
@@ -292,6 +293,13 @@ async fn a_job_survives_a_lost_connection_to_its_supervisor() {
     host.client.add_job(&job).await.unwrap();
     while early.greeting().await.unwrap() == Greeting::Waiting {}
     kinds_until(&mut events, EventKind::Start).await;
+    // The mock keeps no output on disk, so the job must not end before the daemon has connected again.
+    let log = host.client.attach(&AttachReq::new(&job.id, ALL)).await.unwrap();
+    let (mut log, _writer) = log.established().await.unwrap().split();
+    let is_last = |frame| matches!(frame, ServerFrame::Data(_, text) if text.ends_with(b"two\n"));
+    while !is_last(tokio::time::timeout(TIMEOUT, log.next_frame()).await.unwrap().unwrap().unwrap())
+    {
+    }
     host.client.stop_job(&job.id).await.unwrap();
     assert_eq!(read_all(early).await, ("one\ntwo\n".to_owned(), Some(ServerFrame::Exit(0))));
     host.stop().await;

@@ -275,7 +275,8 @@ impl Supervisor {
             if state != reported || has_problem {
                 reported = state;
                 self.report(writer);
-                shared.lock().unwrap().problem.1 = true;
+                // A problem that came during this report has not been reported.
+                shared.lock().unwrap().problem.1 |= has_problem;
                 changed.notify_all();
             }
             if reported.has_ended() {
