@@ -140,7 +140,8 @@ impl OldJob {
                 let (job, process) = (id.to_string(), service.to_owned());
                 return Err(ActionError::JobEnded { job, process, reason: reason(&active) });
             }
-            let checked = timeout(CHECK_TIMEOUT, check(&id, service, client, context)).await;
+            let checked =
+                timeout(CHECK_TIMEOUT, check((&host, &id), service, client, context)).await;
             match checked.unwrap_or_else(|_| Err("no answer".to_owned())) {
                 Ok(()) if works_since.get_or_insert_with(Instant::now).elapsed() >= STABLE => {
                     return Ok(context.record.keep(UNDER_WAY, &())?);
@@ -200,7 +201,7 @@ impl OldJob {
 
 /// The job is registered, and the controller is found and reads its database.
 async fn check(
-    job: &JobId,
+    (host, job): (&Host, &JobId),
     service: &str,
     client: &Client,
     context: &Context<'_>,
@@ -208,7 +209,10 @@ async fn check(
     let discoverd = context.discoverd().await.map_err(|error| with_causes(&error))?;
     let instances = discoverd.ok_or("the host knows no discoverd")?.instances(service).await;
     let instances = instances.map_err(|error| with_causes(&error))?;
-    if !instances.iter().filter_map(|found| found.meta.get(JOB_ID)).any(|id| id == job.as_str()) {
+    // A job of discoverd registers with its host.
+    let own = host.client.status().await.map_err(|error| with_causes(&error))?.discoverd;
+    let registered = instances.iter().filter_map(|found| found.meta.get(JOB_ID));
+    if !registered.chain(own.iter().map(|own| &own.job_id)).any(|id| id == job.as_str()) {
         return Err(format!("it is not registered as {service}"));
     }
     client.providers().await.map(drop).map_err(|error| with_causes(&error))
