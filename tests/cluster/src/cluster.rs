@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use harness::hosts::{Host, Hosts};
 
 use crate::node::{Node, binaries, in_network, tell, turn};
-use crate::platform::{IMAGES, Platform};
+use crate::platform::Platform;
 
 /// Each host's disk. Blocks nobody wrote cost nothing.
 const DISK: &str = "8G";
@@ -79,9 +79,7 @@ impl Cluster {
     async fn bootstrap(prefix: &str, network: Hosts, mut nodes: Vec<Node>) -> anyhow::Result<Self> {
         let others = nodes.split_off(1);
         let first = nodes.pop().context("a cluster has hosts")?;
-        for image in IMAGES.iter().chain(&["test-apps"]) {
-            first.import(image).await?;
-        }
+        first.import_platform()?;
         let all = std::iter::once(&first).chain(&others);
         let ips: Vec<_> = all.map(|node| node.host.ip.to_string()).collect();
         let (count, ips) = (ips.len().to_string(), ips.join(","));

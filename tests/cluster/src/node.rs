@@ -17,6 +17,18 @@ use crate::cluster::printed;
 /// How long anything may take on a busy machine before a test gives up.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
+const IMAGES: [&str; 9] = [
+    "test-apps",
+    "core",
+    "component",
+    "postgres",
+    "gitreceive",
+    "stack-build",
+    "stack-run",
+    "dockerfile",
+    "registry",
+];
+
 pub(crate) static TURN: Mutex<()> = Mutex::new(());
 
 /// A host with its daemon. The last one to hold the host ends it.
@@ -211,9 +223,35 @@ impl Node {
 
     /// Imports a system image with more layers on top.
     pub fn import_with(&self, name: &str, more: &[&Path]) -> anyhow::Result<()> {
+        self.import_into(&self.data_dir(), name, more)
+    }
+
+    /// Gives a new host all system images. They are imported once and then linked, because they have 1.5 GB.
+    pub(crate) fn import_platform(&self) -> anyhow::Result<()> {
+        static IS_IMPORTED: Mutex<bool> = Mutex::new(false);
+        let shared = self.host.dir.with_file_name("system-images");
+        let mut is_imported = IS_IMPORTED.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_imported {
+            IMAGES.iter().try_for_each(|name| self.import_into(&shared, name, &[]))?;
+            *is_imported = true;
+        }
+        drop(is_imported);
+        let mut folder = self.host.command("mkdir");
+        self.success(folder.arg("-p").arg(self.data_dir().join("layers")))?;
+        let copy = |options: &str, path: &str| {
+            let paths = [shared.join(path), self.data_dir().join(path)];
+            self.success(
+                self.host.command("cp").args([options, "--remove-destination"]).args(paths),
+            )
+        };
+        // A host with a disk of its own needs copies.
+        copy("-alT", "layers/files").or_else(|_| copy("-aT", "layers/files"))?;
+        copy("-aT", "images.json")
+    }
+
+    fn import_into(&self, data: &Path, name: &str, more: &[&Path]) -> anyhow::Result<()> {
         let cache = std::env::var("FLYNN_CACHE").unwrap_or_else(|_| "/var/cache/flynn".to_owned());
         let image = harness::images::built(Path::new(&cache), name)?;
-        let data = self.data_dir();
         let data = data.to_string_lossy();
         let mut command = self.flynn_host(&["image", "--data-dir", &data, "import", name])?;
         self.success(command.args(&image.layers).args(more))

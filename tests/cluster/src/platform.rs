@@ -10,17 +10,6 @@ use crate::node::{Node, binaries, on_bare_host};
 /// The domain of every test platform.
 pub const DOMAIN: &str = "flynn.localhost";
 
-pub(crate) const IMAGES: [&str; 8] = [
-    "core",
-    "component",
-    "postgres",
-    "gitreceive",
-    "stack-build",
-    "stack-run",
-    "dockerfile",
-    "registry",
-];
-
 /// The platform of one host.
 #[derive(Debug)]
 pub struct Platform {
@@ -43,17 +32,13 @@ where
 impl Platform {
     /// From a bare host to the platform.
     pub async fn bootstrap(node: Node) -> anyhow::Result<Self> {
-        for image in IMAGES {
-            node.import(image).await?;
-        }
+        node.import_platform()?;
         Self::bootstrap_with(node, &[]).await
     }
 
     /// From a bare host to the platform of a backup.
     pub async fn from_backup(node: Node, file: &Path) -> anyhow::Result<Self> {
-        for image in IMAGES {
-            node.import(image).await?;
-        }
+        node.import_platform()?;
         Self::bootstrap_with(node, &["--from-backup", &file.to_string_lossy()]).await
     }
 

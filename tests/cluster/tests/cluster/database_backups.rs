@@ -7,6 +7,14 @@ pub(crate) fn sql(platform: &Platform, app: &str, text: &str) -> anyhow::Result<
     Ok(platform.flynn(&["-a", app, "pg", "psql", "--", "-At", "-c", text])?.trim().to_owned())
 }
 
+pub(crate) async fn until_drilled(platform: &Platform) -> anyhow::Result<()> {
+    let status = || platform.flynn(&["pg", "backups"]);
+    let has_passed = async || status().is_ok_and(|said| said.contains("databases read"));
+    until("the restore drill has passed", has_passed)
+        .await
+        .with_context(|| format!("{:?}", status()))
+}
+
 #[test]
 fn a_dropped_table_comes_back_and_is_copied_for_staging() {
     on_shared_platform(async |platform| {
@@ -24,11 +32,7 @@ fn a_dropped_table_comes_back_and_is_copied_for_staging() {
         ensure!(refused.contains("the settings are as they were"), "{refused}");
         std::fs::create_dir(&folder)?;
         flynn(&enable)?;
-        let is_drilled =
-            async || flynn("pg backups").is_ok_and(|said| said.contains("databases read"));
-        until("the restore drill has passed", is_drilled)
-            .await
-            .with_context(|| format!("{:?}", flynn("pg backups")))?;
+        until_drilled(&platform).await?;
 
         sql(&platform, "ledger", "CREATE TABLE entries AS SELECT 42")?;
         let time = sql(&platform, "ledger", "SELECT now()")?;

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::whole::{loads, logs, place_of, stop, until_whole_with};
 use super::{Times, note};
+use crate::database_backups::{sql, until_drilled};
 
 /// The most seconds without a change through the controller after the primary's host is gone.
 const MOST_WITHOUT_CHANGES: f32 = 60.0;
@@ -49,8 +50,16 @@ pub(super) async fn chain_fails_over(cluster: &mut Cluster, times: Times) -> any
     if times.long { replace_servers(cluster, last).await } else { Ok(()) }
 }
 
-/// A new release of the database's app, under load and with changes before and after.
+/// A new release of the database's app, under load and with changes before and after. The backup goes on through its
+/// failover.
 async fn replace_servers(cluster: &Cluster, last: u32) -> anyhow::Result<()> {
+    let (platform, folder) = (&cluster.platform, tempfile::tempdir()?);
+    platform.flynn(&["create", "--remote=", "ledger"])?;
+    platform.flynn(&["-a", "ledger", "resource", "add", "postgres"])?;
+    platform.flynn(&["pg", "backups", "enable", &folder.path().to_string_lossy()])?;
+    until_drilled(platform).await?;
+    sql(platform, "ledger", "CREATE TABLE entries AS SELECT 1 AS n")?;
+    let before = sql(platform, "ledger", "SELECT now()")?;
     let loads = loads(&cluster.nodes().collect::<Vec<_>>())?;
     let started = Instant::now();
     cluster.platform.flynn(&["-a", "postgres", "env", "set", "REPLACED=yes"])?;
@@ -58,6 +67,11 @@ async fn replace_servers(cluster: &Cluster, last: u32) -> anyhow::Result<()> {
     until_synced(cluster).await?;
     ensure!(latest(cluster, 0)? == last, "a change is lost");
     change(cluster, 0, last + 1)?;
+    sql(platform, "ledger", "UPDATE entries SET n = 2")?;
+    for (time, rows) in [(sql(platform, "ledger", "SELECT now()")?, "2"), (before, "1")] {
+        platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
+        ensure!(sql(platform, "ledger", "TABLE entries")? == rows, "not the rows of {time}");
+    }
     stop(loads, 0)
 }
 
@@ -78,7 +92,9 @@ fn latest(cluster: &Cluster, from: usize) -> anyhow::Result<u32> {
 
 /// What the primary tells of itself.
 fn primary(node: &Node) -> anyhow::Result<Value> {
-    Ok(serde_json::from_str(&node.get("http://leader.postgres.discoverd:5433/status")?)?)
+    let leader: discoverd_api::Instance = node.ask(1111, "/services/postgres/leader")?;
+    let url = format!("http://{}:5433/status", leader.host().context("no address")?);
+    Ok(serde_json::from_str(&node.get(&url)?)?)
 }
 
 fn place_of_primary(cluster: &Cluster) -> anyhow::Result<usize> {
