@@ -33,6 +33,7 @@ mod source;
 mod sticky;
 mod streams;
 mod table;
+mod takeover;
 mod tcp;
 mod tunnel;
 mod worker;

@@ -25,11 +25,11 @@ use crate::core::{
 use crate::disk::Disk;
 use crate::events::EventHub;
 use crate::http::Pages;
-use crate::listen;
 use crate::source::{BackendSource, ControllerRoutes, Discovery, Registration, RouteSource};
 use crate::table::Tables;
 use crate::tcp::TcpRoutes;
 use crate::worker::{self, Shared, Worker};
+use crate::{listen, takeover};
 
 /// Interfaces to other components.
 #[derive(Clone, Debug)]
@@ -151,6 +151,11 @@ impl From<listen::BindError> for StartError {
 pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running, StartError> {
     let node = tasks.child("router");
     let disk = open(&config)?;
+    if config.http.iter().any(takeover::is_served)
+        && let Err(error) = takeover::refresh(&disk, &*deps.routes, &*deps.backends).await
+    {
+        tracing::warn!(%error, "starting beside another router without the present routes");
+    }
     let mut saved = disk.load();
     let (app_log, lines) = AppLog::new(&deps.job);
     let shared = shared(&config, &deps, saved.page.take(), app_log);

@@ -251,7 +251,7 @@ async fn accept(
             () = stop.cancelled() => None,
         };
         match accepted {
-            None => return,
+            None => return accept_waiting(&worker, &listener, socket),
             Some((permit, Ok((stream, addr)))) => {
                 pause.reset();
                 tune_client(&stream, &worker.shared.limits);
@@ -262,6 +262,19 @@ async fn accept(
                 tokio::time::sleep(pause.next_delay()).await;
             }
         }
+    }
+}
+
+/// Closing a listener resets the connections in its queue, also those that the runtime has not noticed yet.
+fn accept_waiting(worker: &Arc<Worker>, listener: &Arc<Listener>, socket: tokio::net::TcpListener) {
+    let Ok(socket) = socket.into_std() else { return };
+    while let Ok(permit) = worker.shared.admission.clients.clone().try_acquire_owned()
+        && let Ok((stream, addr)) = socket.accept()
+        && let Ok(()) = stream.set_nonblocking(true)
+        && let Ok(stream) = tokio::net::TcpStream::from_std(stream)
+    {
+        tune_client(&stream, &worker.shared.limits);
+        admit(worker, listener, permit, stream, addr);
     }
 }
 
