@@ -32,6 +32,9 @@ pub(super) enum DrainingJobs {
 }
 
 /// The scale request of the deployment's last step on a release; none before its first step.
+///
+/// A worker of the first release, which begins the update of the controller, does not mark its steps: a request without
+/// a mark counts if it has replaced a step.
 pub(super) async fn request(
     db: &impl GenericClient,
     release: &Release,
@@ -40,7 +43,9 @@ pub(super) async fn request(
     let query = "SELECT scale_requests.id::text AS id, state, coalesce(min(events.id), $3) AS event \
          FROM scale_requests LEFT JOIN events \
            ON object_type = 'scale_request' AND object_id = scale_requests.id::text \
-         WHERE step_of = $1::text::uuid AND release_id = $2::text::uuid \
+         WHERE release_id = $2::text::uuid AND (step_of = $1::text::uuid \
+           OR step_of IS NULL AND left_to IS NULL AND state <> 'cancelled' AND EXISTS ( \
+             SELECT 1 FROM scale_requests WHERE step_of = $1::text::uuid AND release_id = $2::text::uuid)) \
          GROUP BY scale_requests.id ORDER BY state <> 'cancelled' DESC, event DESC LIMIT 1";
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
     let row = db.query_opt(query, &[&deployment, &id, &i64::MAX]).await?;
