@@ -23,6 +23,8 @@ pub(crate) struct Buildpack {
     pub folder: PathBuf,
     /// Where it writes variables for later buildpacks.
     export: PathBuf,
+    /// Whether the app asks for it by name. Ours then leave the app to no other one.
+    is_selected: bool,
 }
 
 impl Buildpack {
@@ -34,7 +36,12 @@ impl Buildpack {
             }
         }
         let export = folder.join("export");
-        Ok(Self { name: name.to_owned(), folder, export })
+        Ok(Self { name: name.to_owned(), folder, export, is_selected: true })
+    }
+
+    /// The same buildpack as one of several that may recognize the app.
+    pub(crate) fn into_candidate(self) -> Self {
+        Self { is_selected: false, ..self }
     }
 
     /// One of ours, which cannot write into its own folder: $FLYNN_EXPORT tells it the file.
@@ -121,6 +128,7 @@ impl Buildpack {
         // A folder that every script may be in; scripts change to where they work.
         let mut env = build.env.clone();
         env.insert("FLYNN_EXPORT".to_owned(), self.export.clone().into());
+        env.insert("FLYNN_SELECTED".to_owned(), self.is_selected.to_string().into());
         Program::new(argv, &build.layout.home, env).user(build.layout.user)
     }
 }

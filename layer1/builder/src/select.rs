@@ -137,7 +137,7 @@ async fn taken(build: &Build<'_>, buildpack: &Buildpack) -> Result<String, Build
 async fn detected(build: &Build<'_>) -> Result<(Buildpack, String), BuildError> {
     let all = ours(&build.config.directories.buildpacks).into_iter();
     for name in all.filter(|name| bare(name) != ADD_ON) {
-        let buildpack = Buildpack::ours(build, bare(&name), &name)?;
+        let buildpack = Buildpack::ours(build, bare(&name), &name)?.into_candidate();
         if let Ok(detected) = buildpack.detect(build).await? {
             return Ok((buildpack, detected));
         }

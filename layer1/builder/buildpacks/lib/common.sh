@@ -124,8 +124,9 @@ has() { command -v "$1" >/dev/null; }
 # The process type web of the Procfile, if there is one.
 web_command() { sed -n 's/^[Ww]eb:[[:space:]]*//p' "$1/Procfile" 2>/dev/null | head -n 1; }
 
-# Whether package.json is the app, and not only its assets.
+# Whether package.json is the app, and not only its assets. A buildpack that the app names builds it in any case.
 is_node_app() {
+  [ "${FLYNN_SELECTED:-}" != true ] || return 1
   [ -f "$1/package.json" ] || return 1
   case $(web_command "$1") in
     node\ * | npm\ * | yarn\ * | pnpm\ * | npx\ *) return 0 ;;

@@ -182,7 +182,8 @@ async fn the_cache_persists_between_builds() {
 #[tokio::test]
 async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "echo own: $TOLD; true")]);
+    let only_by_name = ("bin/detect", "[ $FLYNN_SELECTED = true ] && echo Test");
+    fixture.own_buildpack("10-test", &[only_by_name, ("bin/compile", "echo own: $TOLD; true")]);
     let first = fixture.git_buildpack(
         "first",
         &[
