@@ -10,9 +10,7 @@ use futures_util::StreamExt as _;
 use http::Method;
 use http::header::ETAG;
 use kit_http::{Client, Request, Response};
-use rusty_s3::actions::{
-    CompleteMultipartUpload, CompleteMultipartUploadResponse, CreateMultipartUpload, ListObjectsV2,
-};
+use rusty_s3::actions::{CompleteMultipartUpload, ListObjectsV2};
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 
 use crate::{StorageError, file_error};
@@ -90,13 +88,14 @@ impl Bucket {
         let object = self.prefix.clone() + name;
         let begin = self.bucket.create_multipart_upload(Some(&self.account), &object);
         let answer = self.send(&begin, Bytes::new()).await?;
-        let begun = CreateMultipartUpload::parse_response(&text(answer).await?);
-        let begun = begun.map_err(unreadable)?;
-        let stored = self.parts(&object, begun.upload_id(), file).await;
+        // The element around it is not the same in all storage.
+        let begun = text(answer).await?;
+        let upload = between(&begun, "<UploadId>", "</UploadId>");
+        let upload = upload.ok_or_else(|| unreadable("it has no UploadId"))?;
+        let stored = self.parts(&object, upload, file).await;
         if stored.is_err() {
             // Otherwise the parts stay and are paid for. The first error is the one to tell.
-            let abort =
-                self.bucket.abort_multipart_upload(Some(&self.account), &object, begun.upload_id());
+            let abort = self.bucket.abort_multipart_upload(Some(&self.account), &object, upload);
             drop(self.send(&abort, Bytes::new()).await);
         }
         stored
@@ -118,7 +117,11 @@ impl Bucket {
         let end = CompleteMultipartUpload::new(&self.bucket, account, object, upload, tags);
         let answer = self.send(&end, end.clone().body()).await?;
         // Storage may answer 200 first and fail then.
-        CompleteMultipartUploadResponse::parse(&text(answer).await?).map(drop).map_err(unreadable)
+        let said = text(answer).await?;
+        if said.contains("<ETag>") && !said.contains("<Error") {
+            return Ok(());
+        }
+        Err(unreadable(between(&said, "<Message>", "</Message>").unwrap_or("the file has no ETag")))
     }
 
     /// Sends one part; gives its tag.

@@ -35,20 +35,19 @@ async fn answer(State(storage): State<Shared>, request: Request) -> Response {
     let object = parts.uri.path().trim_start_matches("/nightly/").to_owned();
     let mut storage = storage.lock().unwrap();
     match (parts.method.as_str(), value("partNumber").parse()) {
-        ("POST", _) if query.contains("uploads=") => {
-            format!(
-                "<InitiateMultipartUploadResult xmlns=\"{NAMESPACE}\"><Bucket>nightly</Bucket><Key>x</Key>\
-                 <UploadId>u1</UploadId></InitiateMultipartUploadResult>"
-            )
-            .into_response()
-        }
+        ("POST", _) if query.contains("uploads=") => format!(
+            "<InitiateMultipartUpload xmlns=\"{NAMESPACE}\"><Bucket>nightly</Bucket><Key>x</Key>\
+                 <UploadId>u1</UploadId></InitiateMultipartUpload>"
+        )
+        .into_response(),
         ("PUT", Ok(number)) if storage.refusals == 0 => {
             storage.parts.insert(number, body.to_vec());
             [("etag", format!("\"{number}\""))].into_response()
         }
         ("PUT", Ok(_)) => {
             storage.refusals -= 1;
-            let text = "<Error><Code>SlowDown</Code><Message>Reduce your request rate.</Message></Error>";
+            let text =
+                "<Error><Code>SlowDown</Code><Message>Reduce your request rate.</Message></Error>";
             (StatusCode::SERVICE_UNAVAILABLE, text).into_response()
         }
         ("POST", _) => {

@@ -15,7 +15,7 @@ pub(super) const TERM: u32 = 15;
 pub(crate) enum JobError {
     #[error("the connection to the job broke")]
     Connection(#[from] std::io::Error),
-    #[error("the connection to the job ended before the job")]
+    #[error("the connection to the job was lost, as in a restart of the controller: push again")]
     Lost,
     #[error("the host sent what is no frame")]
     Frame(#[from] FrameError),
