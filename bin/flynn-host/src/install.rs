@@ -118,6 +118,8 @@ fn plan(settings: &Settings, data_dir: &Path) -> String {
 pub(crate) fn platform_options(data_dir: &Path) -> anyhow::Result<BootstrapOptions> {
     let settings = Settings::load(data_dir)?;
     let mut options = BootstrapOptions::new(data_dir);
+    // On a slow machine, the first job of a large image takes minutes.
+    options.job_timeout = options.wait_timeout;
     options.env = std::env::vars().collect();
     options.env.extend(registries::environment(&options.env));
     for (name, value) in [
