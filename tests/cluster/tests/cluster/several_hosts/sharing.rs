@@ -94,7 +94,8 @@ impl Seen {
 /// Starts a batch scheduler of so many jobs on the first host.
 async fn start(cluster: &Cluster, count: usize) -> anyhow::Result<Child> {
     let first = &cluster.platform.node;
-    let mut job = job_of(cluster, first, &["paced", "2", "1"]).await?;
+    // Long enough that the hosts fill up also on a busy machine, where jobs start slowly.
+    let mut job = job_of(cluster, first, &["paced", "12", "1"]).await?;
     job.metadata.insert(MARK.to_owned(), "yes".to_owned());
     let memory = tenth_of_a_host(&first.ask(1113, "/host/status")?)?;
     job.resources.set(ResourceKind::Memory, Some(memory), Some(memory + (64 << 20)));
