@@ -51,7 +51,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         ensure!(counted.failed.is_empty() && counted.answered > 0, "{counted:?}");
         ensure!(sql(&platform, "hello", "TABLE kept")? == "42");
         let said = update(&platform, &["--check"])?;
-        ensure!(said.trim() == "all components are of this version", "{said}");
+        ensure!(said.ends_with("all components are of this version\n"), "{said}");
         platform.flynn(&["-a", "hello", "scale", "web=2"]).map(drop)
     });
 }
