@@ -80,12 +80,21 @@ pub(crate) enum Expected {
     File(Uuid),
 }
 
-/// Points a name to a new file. False when the name has another file than expected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Swap {
+    Done,
+    /// The name has another file than expected.
+    Unexpected,
+    /// The database lost chunks of the upload in a crash or a failover.
+    Incomplete,
+}
+
+/// Points a name to a new file.
 pub(crate) async fn swap(
     pool: &Pool,
     new: &NewFile<'_>,
     expected: Expected,
-) -> Result<bool, PgError> {
+) -> Result<Swap, PgError> {
     let mut client = pool.client().await?;
     let transaction = client.transaction().await?;
     // An advisory lock, because a name without a row has none that could be locked.
@@ -101,7 +110,15 @@ pub(crate) async fn swap(
         Expected::File(id) => current == Some(id),
     };
     if !fits {
-        return Ok(false);
+        return Ok(Swap::Unexpected);
+    }
+    if new.backend == Backend::Postgres {
+        let query =
+            "SELECT coalesce(sum(octet_length(data)), 0) FROM file_chunks WHERE file_id = $1";
+        let stored: i64 = transaction.query_one(query, &[&new.id]).await?.get(0);
+        if u64::try_from(stored) != Ok(new.size) {
+            return Ok(Swap::Incomplete);
+        }
     }
     if let Some(current) = current {
         let query = "UPDATE files SET deleted_at = now() WHERE file_id = $1";
@@ -109,7 +126,7 @@ pub(crate) async fn swap(
     }
     insert(&transaction, new).await?;
     transaction.commit().await?;
-    Ok(true)
+    Ok(Swap::Done)
 }
 
 async fn insert(transaction: &Transaction<'_>, new: &NewFile<'_>) -> Result<(), PgError> {

@@ -10,6 +10,8 @@ use tokio::fs;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use uuid::Uuid;
 
+use crate::reserve::Growth;
+
 /// Bytes of one row, one read, one write.
 pub(crate) const CHUNK: usize = 1 << 20;
 
@@ -42,6 +44,8 @@ pub(crate) enum ContentsError {
         #[source]
         source: std::io::Error,
     },
+    #[error("the disk of the database is nearly full")]
+    DiskFull,
     #[error("file {0} is cut short")]
     Truncated(Uuid),
     #[error("file {id} is kept by backend {backend:?}, which is not configured")]
@@ -74,7 +78,9 @@ impl Contents {
             (Backend::Fs, None) => {
                 return Err(ContentsError::UnknownBackend { id, backend: "fs".to_owned() });
             }
-            (Backend::Postgres, _) => Sink::Postgres { pool: self.pool.clone() },
+            (Backend::Postgres, _) => {
+                Sink::Postgres { pool: self.pool.clone(), growth: Growth::default() }
+            }
         };
         Ok(Writer { id, backend, at: 0, sink })
     }
@@ -175,7 +181,7 @@ pub(crate) struct Writer {
 
 #[derive(Debug)]
 enum Sink {
-    Postgres { pool: Pool },
+    Postgres { pool: Pool, growth: Growth },
     Fs { file: fs::File, path: PathBuf },
 }
 
@@ -183,10 +189,13 @@ impl Writer {
     /// Appends; at most [`CHUNK`] bytes a call.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), ContentsError> {
         match &mut self.sink {
-            Sink::Postgres { pool } => {
+            Sink::Postgres { pool, growth } => {
                 let at = i64::try_from(self.at).unwrap_or(i64::MAX);
                 let client = pool.client().await?;
-                // Not durable by itself: the commit that names the file makes all earlier ones durable.
+                if growth.is_too_large(&client).await? {
+                    return Err(ContentsError::DiskFull);
+                }
+                // Not durable by itself: the commit that names the file counts the chunks and makes them durable.
                 let query = "INSERT INTO file_chunks (file_id, at, data) \
                              SELECT $1::uuid, $2::bigint, $3::bytea \
                              WHERE set_config('synchronous_commit', 'off', true) = 'off'";

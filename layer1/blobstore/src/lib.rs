@@ -12,6 +12,7 @@ mod environment;
 mod name;
 mod ranges;
 mod read;
+mod reserve;
 mod server;
 mod sweep;
 mod write;

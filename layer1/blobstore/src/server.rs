@@ -205,6 +205,7 @@ pub(crate) enum Failure {
     /// The contents do not match the digest in their name.
     Digest,
     TooLarge,
+    DiskFull,
     Unauthorized,
     Unavailable,
     Internal,
@@ -221,6 +222,12 @@ impl IntoResponse for Failure {
                 text(StatusCode::BAD_REQUEST, "the contents do not have the digest in their name\n")
             }
             Self::TooLarge => text(StatusCode::PAYLOAD_TOO_LARGE, "the file is too large\n"),
+            Self::DiskFull => {
+                let reason = "the disk of the platform is nearly full: see `flynn-host disk`, delete apps or \
+                              releases or enlarge the disk, and try again";
+                let error = kit_http::ApiError::service_unavailable(reason).with_retry(false);
+                (StatusCode::INSUFFICIENT_STORAGE, error).into_response()
+            }
             Self::Unauthorized => text(StatusCode::UNAUTHORIZED, "a key is needed for this\n"),
             Self::Unavailable => {
                 text(StatusCode::SERVICE_UNAVAILABLE, "the database is not available\n")
@@ -247,6 +254,7 @@ impl From<ContentsError> for Failure {
     fn from(error: ContentsError) -> Self {
         match error {
             ContentsError::Database(error) => error.into(),
+            ContentsError::DiskFull => Self::DiskFull,
             ContentsError::File { .. }
             | ContentsError::Truncated(_)
             | ContentsError::UnknownBackend { .. } => {

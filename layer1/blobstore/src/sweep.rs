@@ -43,5 +43,9 @@ async fn once(store: &Store, readers: Duration, uploads: Duration) -> Result<(),
                  WHERE written_at < now() - make_interval(secs => $1) \
                  AND NOT EXISTS (SELECT 1 FROM files WHERE files.file_id = chunk.file_id)";
     client.execute(query, &[&uploads.as_secs_f64()]).await.map_err(PgError::from)?;
+    if crate::reserve::size_if_reached(&client).await?.is_some() {
+        // The server would wait until a fifth of all chunks is deleted.
+        client.batch_execute("VACUUM file_chunks").await.map_err(PgError::from)?;
+    }
     store.contents.remove_orphans(&client, uploads).await
 }

@@ -1,6 +1,8 @@
 //! PUT and DELETE: whole files, appends and copies, conditional on the present file with `If-Match` or
 //! `If-None-Match: *`.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
@@ -9,10 +11,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use sha2::{Digest as _, Sha512, Sha512_256};
 
-use crate::catalogue::{self, Expected, File, NewFile};
+use crate::catalogue::{self, Expected, File, NewFile, Swap};
 use crate::contents::{CHUNK, ContentsError, Writer};
 use crate::server::{Failure, Store};
 use crate::{access, name};
+
+/// How long the rest of a refused upload is read.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How a PUT makes the new contents.
 enum UploadMode {
@@ -63,10 +68,10 @@ pub(crate) async fn put(
         sha512: &sha512,
     };
     match catalogue::swap(&store.pool, &new, expected).await {
-        Ok(true) => Ok(StatusCode::OK.into_response()),
-        Ok(false) => {
+        Ok(Swap::Done) => Ok(StatusCode::OK.into_response()),
+        Ok(swap) => {
             upload.abandon(store).await;
-            Err(refused)
+            Err(if swap == Swap::Incomplete { Failure::Unavailable } else { refused })
         }
         // The swap may have happened; the sweep removes what has no name.
         Err(error) => Err(error.into()),
@@ -145,7 +150,13 @@ async fn fill(
     if !matches!(mode, UploadMode::Copy(_)) {
         let mut body = body.into_data_stream();
         while let Some(piece) = body.next().await {
-            upload.write(piece.map_err(|_| Failure::BadRequest)?).await?;
+            let written = upload.write(piece.map_err(|_| Failure::BadRequest)?).await;
+            if matches!(written, Err(Failure::DiskFull)) {
+                // Clients read the reason only after they have sent everything.
+                let rest = async { while let Some(Ok(_)) = body.next().await {} };
+                let _too_slow = tokio::time::timeout(DISCARD_TIMEOUT, rest).await;
+            }
+            written?;
         }
     }
     upload.finish().await

@@ -18,7 +18,7 @@ type Name = axum::http::HeaderName;
 struct Store {
     client: Client,
     tasks: Tasks,
-    _database: TestDatabase,
+    database: TestDatabase,
     directory: tempfile::TempDir,
 }
 
@@ -39,7 +39,7 @@ impl Store {
         let running =
             blobstore::start(config, Arc::new(SystemClock::start()), &tasks).await.unwrap();
         let client = Client::new(&format!("http://{}", running.addr())).unwrap();
-        let store = Self { client, tasks, _database: database, directory };
+        let store = Self { client, tasks, database, directory };
         let started = Instant::now();
         while store.status(Request::get("/.well-known/status")).await != 200 {
             assert!(
@@ -49,6 +49,11 @@ impl Store {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         store
+    }
+
+    async fn sql(&self, text: &str) {
+        let pool = kit_pg::Pool::new(self.database.settings(), 1).unwrap();
+        pool.client().await.unwrap().batch_execute(text).await.unwrap();
     }
 
     /// Files of the directory.
@@ -329,4 +334,32 @@ async fn half_a_file_is_no_file_on_postgres() {
 #[tokio::test]
 async fn half_a_file_is_no_file_in_a_directory() {
     half_a_file(Backend::Fs).await;
+}
+
+#[tokio::test]
+async fn an_upload_that_lost_a_chunk_replaces_no_file() {
+    let store = Store::start(Backend::Postgres, "").await;
+    assert_eq!(store.status(put("/a", &[], "old")).await, 200);
+    // As after a crash or a failover of the database in the middle of an upload.
+    store.sql("CREATE RULE lost AS ON INSERT TO file_chunks WHERE new.at = 1 << 20 DO INSTEAD NOTHING").await;
+    assert_eq!(store.status(put("/a", &[], &"x".repeat(3 << 20))).await, 503);
+    assert_eq!(store.body("/a").await, "old");
+    store.tasks.stop();
+}
+
+#[tokio::test]
+async fn large_uploads_do_not_take_the_reserve_of_the_disk() {
+    let (store, large) = (Store::start(Backend::Postgres, "").await, "x".repeat(20 << 20));
+    let reserve = |value| {
+        format!(
+            "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET flynn.disk_reserve TO {value}', current_database()); END $$"
+        )
+    };
+    store.sql(&reserve("on")).await;
+    let refused = store.client.send(put("/large", &[], &large)).await.unwrap_err();
+    assert!(kit_errors::with_causes(&refused).contains("flynn-host disk"), "{refused:?}");
+    assert_eq!(store.status(put("/small", &[], "x")).await, 200);
+    store.sql(&reserve("DEFAULT")).await;
+    assert_eq!(store.status(put("/large", &[], &large)).await, 200);
+    store.tasks.stop();
 }

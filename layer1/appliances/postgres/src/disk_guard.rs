@@ -1,7 +1,8 @@
 //! Keeps one app from filling the server's disk, which would stop all databases and the platform.
 //!
 //! When only the reserve is left, each app's database that goes on growing becomes read-only, until there is room
-//! again. The app can override that for a transaction, in order to drop or truncate tables.
+//! again. The app can override that for a transaction, in order to drop or truncate tables. The platform's own
+//! databases get the setting `flynn.disk_reserve`, at which the blob store refuses large files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -76,6 +77,7 @@ async fn check(
          WHERE rolconnlimit >= 0 AND NOT pg_is_in_recovery()"
     );
     let is_full = space == Space::Reserve;
+    tell_platform(client, is_full).await?;
     for row in with_timeout(client.query(&question, &[&is_full])).await? {
         let (name, size, is_stopped): (String, Option<i64>, bool) =
             (row.get(0), row.get(1), row.get(2));
@@ -95,6 +97,22 @@ async fn check(
     }
     if !is_full {
         sizes.clear();
+    }
+    Ok(())
+}
+
+async fn tell_platform(client: &Client, is_full: bool) -> Result<(), SqlError> {
+    let outdated = "SELECT quote_ident(datname) FROM pg_database JOIN pg_roles ON pg_roles.oid = datdba \
+         WHERE rolconnlimit < 0 AND NOT rolsuper AND NOT pg_is_in_recovery() \
+         AND $1 <> EXISTS (SELECT 1 FROM pg_db_role_setting \
+           WHERE setdatabase = pg_database.oid AND 'flynn.disk_reserve=on' = ANY (setconfig))";
+    for row in with_timeout(client.query(outdated, &[&is_full])).await? {
+        let (name, value): (String, _) = (row.get(0), if is_full { "on" } else { "DEFAULT" });
+        let order = format!(
+            "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
+             ALTER DATABASE {name} SET flynn.disk_reserve TO {value}; COMMIT"
+        );
+        with_timeout(client.batch_execute(&order)).await?;
     }
     Ok(())
 }
