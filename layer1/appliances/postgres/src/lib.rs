@@ -18,6 +18,7 @@ mod memory;
 mod orphans;
 pub mod peer;
 pub mod provision;
+mod query_guard;
 mod removed;
 mod replication;
 mod server;

@@ -10,7 +10,7 @@ use kit_tasks::{Running, Tasks};
 use crate::accounts::Account;
 use crate::databases::Secret;
 use crate::engine::{self, Postgres};
-use crate::{disk_guard, orphans};
+use crate::{disk_guard, orphans, query_guard};
 
 /// The metadata key of a peer's persistent id.
 pub const ID_KEY: &str = "POSTGRES_ID";
@@ -48,6 +48,11 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
     orphans::become_subreaper()?;
     let volume = Volume::open(&config.volume)?;
     let socket_dir = config.socket_dir.to_string_lossy().into_owned();
+    // A missing account is reported by the engine.
+    if let Some(account) = config.account.or_else(|| Account::named("postgres").ok()) {
+        let guard = query_guard::run(tasks.clone(), account, socket_dir.clone(), config.port);
+        tasks.spawn_until_stop("query guard", guard);
+    }
     let guard = disk_guard::run(tasks.clone(), config.volume.clone(), socket_dir, config.port);
     tasks.spawn_until_stop("disk guard", guard);
     let server = engine::Config {

@@ -10,6 +10,12 @@ const CONNECTIONS: u64 = 400;
 pub(crate) const TLS_FILE: &str = "tls.pem";
 /// The first version that can reserve connections for a role.
 const HAS_RESERVED_CONNECTIONS: u32 = 16;
+/// Ends queries, locks and connections of clients that are gone. For a host that lost power, the kernel's defaults
+/// would take two hours.
+const LOST_CLIENTS: &str = "client_connection_check_interval = 2s\n\
+     tcp_keepalives_idle = 10\n\
+     tcp_keepalives_interval = 5\n\
+     tcp_keepalives_count = 4\n";
 
 /// The settings that differ between servers.
 #[derive(Clone, Debug)]
@@ -44,6 +50,7 @@ impl Settings {
              max_connections = {CONNECTIONS}\n\
              superuser_reserved_connections = 10\n\
              {reserved}\
+             {LOST_CLIENTS}\
              ssl = on\n\
              ssl_cert_file = '{TLS_FILE}'\n\
              ssl_key_file = '{TLS_FILE}'\n\

@@ -5,5 +5,6 @@ mod backup;
 mod cluster;
 mod engine;
 mod full_disk;
+mod long_queries;
 mod single_server;
 mod support;
