@@ -58,11 +58,22 @@ pub(super) async fn import_all(
         let image = Image::of_layers(&built.name, &layers(store, built.layers).await?, url);
         let manifest = image.manifest_id().unwrap_or_default();
         say(&format!("imported {} {manifest}\n", built.name));
+        keep_for_releases(images, &built.name)?;
         images.put(image)?;
         known.insert(built.name, Imported { files, manifest });
         write_record(record, &known)?;
     }
     Ok(())
+}
+
+/// Releases of apps keep the run image that they were built for, and only hosts have its layers. A name protects
+/// them from being removed when the disk is nearly full.
+fn keep_for_releases(images: &Images, replaced: &str) -> anyhow::Result<()> {
+    let Some(old) = images.get(replaced)?.filter(|_| replaced == "stack-run") else {
+        return Ok(());
+    };
+    let name = format!("{replaced}-{:.12}", old.manifest_id().unwrap_or_default());
+    Ok(images.put(Image { name, ..old })?)
 }
 
 /// Whether the same files were imported, and the resulting layers still exist.
@@ -143,14 +154,15 @@ mod tests {
         let (layer, built) = (dir.path().join("a.squashfs"), dir.path().join("built"));
         fs::write(&layer, "one").unwrap();
         fs::create_dir(&built).unwrap();
-        let text = serde_json::json!({"name": "a", "layers": ["../a.squashfs"]}).to_string();
+        let text =
+            serde_json::json!({"name": "stack-run", "layers": ["../a.squashfs"]}).to_string();
         fs::write(built.join("a.json"), text).unwrap();
         let store = LayerStore::open(dir.path().join("layers"), Form::Squashfs).unwrap();
         let images = Images::open(dir.path().join("images.json"));
         let record = dir.path().join("imported.json");
         let import = || import_all(&built, &record, &store, &images, "http://host");
         let file = || {
-            let image = images.get("a").unwrap().unwrap();
+            let image = images.get("stack-run").unwrap().unwrap();
             store.file(&image.layers().unwrap()[0].key().unwrap())
         };
         import().await.unwrap();
@@ -161,8 +173,10 @@ mod tests {
         fs::remove_file(file()).unwrap();
         import().await.unwrap();
         assert_eq!(fs::read(file()).unwrap(), b"one");
+        let old = images.get("stack-run").unwrap().unwrap().manifest_id().unwrap();
         fs::write(&layer, "another").unwrap();
         import().await.unwrap();
         assert_eq!(fs::read(file()).unwrap(), b"another");
+        assert!(images.by_manifest(&old).unwrap().is_some(), "releases need the replaced image");
     }
 }
