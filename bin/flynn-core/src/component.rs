@@ -48,10 +48,10 @@ impl Arguments {
         if is_database { DATABASE_GRACE } else { GRACE }
     }
 
-    /// Whether delays of this component affect the whole cluster, because leaders lose their leases
-    /// or names are not resolved.
+    /// Whether delays of this component affect the whole cluster, because leaders lose their leases,
+    /// names are not resolved or requests wait.
     pub(crate) fn is_latency_critical(&self) -> bool {
-        matches!(self.component, Component::Discoverd(_))
+        matches!(self.component, Component::Discoverd(_) | Component::Router { .. })
     }
 }
 

@@ -113,6 +113,7 @@ impl Job {
             discoverd: None,
             instance_meta: Default::default(),
             spool_bytes: Bytes::mib(8),
+            limit_log_rate: false,
             layer_method: LayerMethod::Auto,
         };
         Self { spec, dir, child: None }

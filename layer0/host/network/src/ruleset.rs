@@ -86,13 +86,13 @@ pub(crate) fn complete(
     text
 }
 
-/// Creates and removes a rule that counts connections, to find out whether the kernel supports it.
+/// Creates and removes rules that count connections and packets, to find out whether the kernel supports them.
 pub(crate) fn try_counting(config: &Config) -> String {
     let table = format!("{}_try", config.table);
     format!(
         "table ip {table} {{
   set s {{ type ipv4_addr; size 16; flags dynamic; }}
-  chain c {{ add @s {{ ip saddr ct count over 1 }} drop; }}
+  chain c {{ add @s {{ ip saddr ct count over 1 }} drop; limit rate 1/second; }}
 }}
 delete table ip {table}
 "
@@ -226,6 +226,7 @@ fn sets(
     text += &set("database_ports", "inet_service", "", &list(&config.database_ports));
     if config.connections_per_job.is_some() {
         text += &set("connections", "ipv4_addr", "size 65535; flags dynamic;", "");
+        text += &set("lookups", "ipv4_addr", "size 65535; flags dynamic;", "");
     }
     let ranges = "flags interval; auto-merge;";
     text + &set("router_ports", "inet_service", ranges, &list(&config.router_ports))
@@ -322,6 +323,18 @@ fn reachable_by_users(config: &Config) -> String {
 /// Link-local addresses (RFC 3927), where clouds give a machine its secrets without authentication.
 const LINK_LOCAL: &str = "169.254.0.0/16";
 
+/// How many DNS queries one job may send to its host.
+const LOOKUP_RATE: &str = "2000/second burst 4000 packets";
+
+/// The rules that drop a job's connections and DNS queries beyond its share.
+fn job_limits(config: &Config) -> Option<(String, String)> {
+    let most = config.connections_per_job?;
+    Some((
+        format!("add @connections {{ ip saddr ct count over {most} }} drop"),
+        format!("udp dport 53 add @lookups {{ ip saddr limit rate over {LOOKUP_RATE} }} drop"),
+    ))
+}
+
 /// The chains of a host with a bridge. Traffic that neither comes from nor goes to the bridge is
 /// not filtered, except for the guarded ports.
 fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
@@ -330,10 +343,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
     let closed = list(&config.closed_networks);
     let closed =
         if closed.is_empty() { String::new() } else { format!("ip daddr {{ {closed} }} drop") };
-    let share = match config.connections_per_job {
-        Some(most) => format!("add @connections {{ ip saddr ct count over {most} }} drop"),
-        None => String::new(),
-    };
+    let (share, lookups) = job_limits(config).unwrap_or_default();
     let jobs = reachable_by_users(config);
     let PeerRules { inside, host, through, relay, out, .. } = peers;
     format!(
@@ -349,6 +359,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
   }}
 
   chain job_to_host {{
+    {lookups}
     ct state vmap {{ established : accept, related : accept, invalid : drop }}
     ip saddr @system accept
     ip saddr . ip daddr . tcp dport @allowed accept

@@ -3,6 +3,7 @@
 
 mod auth;
 mod not_found;
+mod request_limit;
 mod retention;
 
 use std::time::Duration;
@@ -85,6 +86,7 @@ fn router(controller: Controller) -> Router {
         .merge(app_routes())
         .merge(object_routes())
         .route_layer(from_fn_with_state(state.clone(), not_found::describe))
+        .route_layer(from_fn_with_state(request_limit::RequestLimit::new(), request_limit::enforce))
         .merge(kit_http::status_router(&state.config().version.clone(), health))
         .with_state(state.clone());
     // The outermost layer, so that clients without a key do not learn which paths exist.

@@ -97,6 +97,9 @@ pub struct JobSpec {
     /// Size limit of each spooled stream; the oldest bytes are dropped first.
     #[serde(default = "default_spool")]
     pub spool_bytes: Bytes,
+    /// Whether a program that prints faster than the log's limit has to wait.
+    #[serde(default)]
+    pub limit_log_rate: bool,
     /// How layers are passed to the overlay, as found by the daemon's probe.
     #[serde(default)]
     pub layer_method: LayerMethod,

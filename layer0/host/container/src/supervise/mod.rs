@@ -5,6 +5,7 @@
 mod clients;
 mod container;
 mod ending;
+mod log_rate;
 mod orders;
 mod programs;
 mod readiness;
@@ -120,7 +121,7 @@ impl Supervisor {
             clients: Clients::default(),
             state: State::Initial,
             container: None,
-            streams: Streams::default(),
+            streams: Streams::new(spec.limit_log_rate.then(|| log_rate::LogRate::new(now))),
             services: Services::new(
                 &spec.services,
                 &spec.instance_meta,
@@ -236,10 +237,13 @@ impl Supervisor {
                 container.oom.as_ref().map(|oom| (Source::OutOfMemory, oom.as_fd(), oom.flags())),
             );
         }
+        // What an ended program left in its pipes is read at once.
+        let is_paused =
+            self.init_ended.is_none() && self.streams.paused_until(self.stepped_at).is_some();
         for stream in [Stream::Stdout, Stream::Stderr] {
             let spool = &self.spools[usize::from(stream.number() - 1)];
             let held_up = self.clients.lag_behind(spool, stream, self.spec.spool_bytes.0 / 2);
-            let fd = self.streams.output(stream).filter(|_| !held_up);
+            let fd = self.streams.output(stream).filter(|_| !held_up && !is_paused);
             all.extend(fd.map(|fd| (Source::Output(stream), fd, readable)));
         }
         all.extend(self.streams.input().map(|fd| (Source::Input, fd, PollFlags::OUT)));
@@ -261,6 +265,7 @@ impl Supervisor {
         let ends = [
             self.services.next_timeout(),
             self.clients.next_timeout(self.stepped_at),
+            self.streams.paused_until(self.stepped_at),
             self.held_signal.map(|(_, latest)| latest),
             self.ending.as_ref().filter(|_| self.init_ended.is_none()).map(|(_, at)| *at),
             self.init_ended.filter(|_| self.finished.is_none()).map(|at| at + DRAIN_TIMEOUT),

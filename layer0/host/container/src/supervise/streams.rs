@@ -3,12 +3,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Instant;
 
 use kit_units::Bytes;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::termios::{Winsize, tcsetwinsize};
 
+use super::log_rate::LogRate;
 use crate::protocol::Stream;
 use crate::spool::Spool;
 
@@ -31,9 +33,19 @@ pub(super) struct Streams {
     is_terminal: bool,
     /// Whether the descriptors have arrived; input before that is buffered.
     is_open: bool,
+    rate: Option<LogRate>,
 }
 
 impl Streams {
+    pub(super) fn new(rate: Option<LogRate>) -> Self {
+        Self { rate, ..Self::default() }
+    }
+
+    /// Until when no output is read, because the program prints too fast.
+    pub(super) fn paused_until(&self, now: Instant) -> Option<Instant> {
+        self.rate.as_ref()?.paused_until(now)
+    }
+
     /// Takes the descriptors that came with init's `Ready`, and sends buffered input.
     pub(super) fn open(
         &mut self,
@@ -106,6 +118,10 @@ impl Streams {
                 Ok(count @ 1..) => {
                     spool.append(&chunk[..count]);
                     left -= count;
+                    if let Some(rate) = &mut self.rate {
+                        rate.count(&chunk[..count], Instant::now());
+                        return;
+                    }
                 }
                 Err(Errno::AGAIN) => return,
                 Err(Errno::INTR) => {}

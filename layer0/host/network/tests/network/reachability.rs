@@ -1,6 +1,6 @@
 //! Which jobs, hosts and other machines reach which, as one table.
 
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -246,6 +246,26 @@ fn closed_networks_are_closed_and_no_job_takes_all_connections() {
         assert_eq!(greedy.len(), 3);
         assert_eq!(open(&other).len(), 3, "others have a share of their own");
         drop((greedy, listener));
+    });
+}
+
+#[test]
+fn a_job_that_floods_dns_is_limited_and_others_are_not() {
+    const SERVER: &str = "10.77.0.1:53";
+    in_a_world(|world| async move {
+        let config = host_network::Config { connections_per_job: Some(3), ..world.config() };
+        let network = host_network::Network::open(config).await.unwrap();
+        network.configure("10.77.0.1/24".parse().unwrap(), 1450).await.unwrap();
+        let server = UdpSocket::bind(SERVER).unwrap();
+        server.set_read_timeout(Some(SHORT * 3)).unwrap();
+        for name in ["first", "second"] {
+            let job = attach(&network, name, Partition::User).await;
+            let client = inside(&job.netns, || UdpSocket::bind("0.0.0.0:0").unwrap());
+            let arrives =
+                |_: &u32| client.send_to(b"?", SERVER).and_then(|_| server.recv(&mut [0])).is_ok();
+            let arrived = (0..200_000).take_while(arrives).count();
+            assert!((4000..200_000).contains(&arrived), "{arrived} queries of the {name} job");
+        }
     });
 }
 
