@@ -423,7 +423,7 @@ impl Peer {
     }
 
     /// The nearest peer up the chain that can serve this one.
-    fn upstream<'a>(&self, state: &'a State, role: Role) -> Option<&'a Member> {
+    fn upstream<'a>(&'a self, state: &'a State, role: Role) -> Option<&'a Member> {
         let is_there = |member: &Member| self.peer(&member.peer).is_some();
         let is_ready = |member: &Member| self.peer(&member.peer).is_some_and(|peer| peer.ready);
         let current = match self.configuration.as_ref().map(|newest| &newest.mode) {
@@ -432,7 +432,10 @@ impl Peer {
         };
         // A copy that is being made would begin anew with another upstream.
         let copied_from = current.filter(|_| !self.database.online);
-        let upstreams = state.upstreams(role);
+        // Without a primary, nobody writes the new instance of a restarted peer into the state.
+        let present =
+            |member: &'a Member| self.peer(&member.peer).map_or(member, |there| &there.member);
+        let upstreams: Vec<_> = state.upstreams(role).into_iter().map(present).collect();
         let best = |fits: &dyn Fn(&Member) -> bool| upstreams.iter().find(|member| fits(member));
         let kept = best(&|member| Some(member) == copied_from && is_there(member));
         let best = kept.or_else(|| best(&is_ready)).or_else(|| best(&is_there));

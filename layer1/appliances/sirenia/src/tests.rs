@@ -158,6 +158,17 @@ fn a_sync_waits_for_a_third_peer() {
 }
 
 #[test]
+fn an_async_finds_a_sync_that_restarted_while_the_primary_is_away() {
+    let mut cluster = Cluster::of('c', Setup::Normal);
+    cluster.act("state 1: a b* c");
+    let mut there = peers("b?c?");
+    there[0].member.instance = "another address".to_owned();
+    let upstream = there[0].member.clone();
+    cluster.tell(Event::PeersChanged(there));
+    assert_eq!(cluster.mode, Some(Mode::Standby { upstream }));
+}
+
+#[test]
 fn a_restarted_peer_finds_its_place() {
     check(
         &mut Cluster::of('a', Setup::Normal),
