@@ -98,11 +98,19 @@ impl Failure {
                 Some(error) => error.to_string(),
                 None => "controller: resource not found".to_owned(),
             }),
+            Self::Controller(error) if is_outage(error) => {
+                Some(format!("{}\nThe controller may be restarting: try again", with_causes(self)))
+            }
             Self::Rc(_) | Self::Target(_) | Self::Git(_) | Self::Controller(_) => {
                 Some(with_causes(self))
             }
         }
     }
+}
+
+/// Whether the router found no controller, or lost it during the request.
+fn is_outage(error: &ClientError) -> bool {
+    matches!(error, ClientError::Status { status, .. } if matches!(status.as_u16(), 502 | 503))
 }
 
 impl From<kit_storage::StorageError> for Failure {

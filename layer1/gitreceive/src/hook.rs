@@ -43,8 +43,8 @@ impl From<ReceiveError> for Rejected {
     }
 }
 
-fn refused(error: &dyn std::error::Error) -> Rejected {
-    Rejected::Because(kit_errors::with_causes(error))
+fn refused(error: &(dyn std::error::Error + 'static)) -> Rejected {
+    Rejected::Because(crate::outage::explain(error))
 }
 
 /// Deploys what was pushed; an error rejects the push.

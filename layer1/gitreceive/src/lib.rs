@@ -18,6 +18,7 @@ mod git;
 mod hook;
 mod lfs;
 mod orphans;
+mod outage;
 mod pipe;
 mod push_context;
 mod receiver;

@@ -131,7 +131,10 @@ impl Refusal {
                 StatusCode::SERVICE_UNAVAILABLE,
                 "another push to this app is in progress, or too many to other apps: try again\n",
             ),
-            Self::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "Internal server error\n"),
+            Self::Internal => (
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "Internal server error\nA part of the platform may be restarting: try again\n",
+            ),
         }
     }
 }

@@ -13,7 +13,7 @@ pub(super) const TERM: u32 = 15;
 /// Why a job's output did not end in success.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JobError {
-    #[error("the connection to the job broke")]
+    #[error("the connection to the job broke (push again)")]
     Connection(#[from] std::io::Error),
     #[error("the connection to the job was lost, as in a restart of the controller: push again")]
     Lost,

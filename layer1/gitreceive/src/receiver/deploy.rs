@@ -6,12 +6,12 @@ use std::time::Duration;
 use controller_api::{
     Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType, EventsFrom,
 };
-use kit_errors::with_causes;
 use kit_ids::ReleaseId;
 use tokio::time::{Instant, timeout_at};
 
 use super::follow::Events;
 use super::{ReceiveError, StageContext, reasons};
+use crate::outage;
 use crate::terminal::Terminal;
 
 /// How often a deployment is looked at, in case its events are missing.
@@ -31,7 +31,8 @@ pub(super) async fn follow(
     deployment: Deployment,
     terminal: &mut Terminal,
 ) -> Result<Result<(), Failure>, ReceiveError> {
-    let lost = |error: &dyn std::error::Error| ReceiveError::Deploy(with_causes(error));
+    let lost =
+        |error: &(dyn std::error::Error + 'static)| ReceiveError::Deploy(outage::explain(error));
     if deployment.finished_at.is_some() {
         return Ok(Ok(()));
     }

@@ -9,7 +9,6 @@ use controller_api::{
     Artifact, DeployRefusal as _, ProcessCounts, Release, free_service_name, service_name,
     taken_service,
 };
-use kit_errors::with_causes;
 use kit_http::ClientError;
 use kit_ids::{ArtifactId, ReleaseId};
 use tokio::time::{Instant, timeout};
@@ -17,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::{
     Push, ReceiveError, StageContext, app_json, current_release, deploy, phase, release, unless,
 };
+use crate::outage;
 use crate::terminal::Terminal;
 
 /// How long other deployments of the app are waited for.
@@ -109,7 +109,7 @@ async fn wait_for_others(
             waited.await
         }
     };
-    outcome.map_err(|error| ReceiveError::Deploy(with_causes(&error)))
+    outcome.map_err(|error| ReceiveError::Deploy(outage::explain(&error)))
 }
 
 async fn make(
@@ -143,7 +143,7 @@ async fn has_formation(
     match context.controller.formation(context.target.id.as_str(), release).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_not_found() => Ok(false),
-        Err(error) => Err(ReceiveError::Deploy(with_causes(&error))),
+        Err(error) => Err(ReceiveError::Deploy(outage::explain(&error))),
     }
 }
 
@@ -193,7 +193,7 @@ async fn start(
     let deployment = match begun {
         Ok(deployment) => deployment,
         Err(error) if error.is_conflict() || error.is_deploy_in_progress() => return Ok(false),
-        Err(error) => return Err(ReceiveError::Deploy(with_causes(&error))),
+        Err(error) => return Err(ReceiveError::Deploy(outage::explain(&error))),
     };
     let initial = if counts.keys().eq([WEB]) { "web job" } else { "jobs" };
     if !counts.is_empty() {

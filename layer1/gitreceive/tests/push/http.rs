@@ -55,7 +55,10 @@ async fn checks_come_in_their_order_with_their_texts() {
     assert_eq!(ask(&nobody, Request::get("/.well-known/status")).await.status, 200);
     world.blobs.fail(true);
     let answer = ask(&known, Request::get("/demo.git/info/refs?service=git-x")).await;
-    assert_eq!((answer.status, answer.body.as_str()), (500, "Internal server error\n"));
+    assert_eq!(
+        (answer.status, answer.body.as_str()),
+        (500, "Internal server error\nA part of the platform may be restarting: try again\n")
+    );
     world.stop().await;
 }
 
