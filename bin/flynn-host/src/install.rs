@@ -4,6 +4,7 @@
 mod ask;
 mod checks;
 mod client;
+mod nightly_backup;
 mod registries;
 mod settings;
 
@@ -90,7 +91,8 @@ pub(crate) async fn run(args: InstallArgs) -> anyhow::Result<()> {
     start::with_args(data_dir.clone(), daemon).await?;
     image::import_all(&data_dir, &args.images, image::LOCAL_URL).await?;
     let cluster = bootstrap(&settings, &data_dir).await?;
-    client::configure(&cluster, &data_dir).await?;
+    let name = client::configure(&cluster, &data_dir).await?;
+    nightly_backup::enable(&name).await?;
     if !args.brief {
         say(&next_steps(&settings, &cluster));
     }
@@ -106,11 +108,12 @@ fn plan(settings: &Settings, data_dir: &Path) -> String {
     };
     format!(
         "This will\n  - {boot}\n  - store images, apps and databases in {}\n  - create the platform \
-         {} with port {} for HTTP and {} for HTTPS\n  - add it to the clusters of this user's flynn command\n",
+         {} with port {} for HTTP and {} for HTTPS\n  - add it to the clusters of this user's flynn command\n{}",
         data_dir.display(),
         settings.domain,
         settings.http_port,
         settings.https_port,
+        nightly_backup::plan(),
     )
 }
 

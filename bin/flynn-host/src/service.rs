@@ -97,7 +97,7 @@ fn remove(file: &str) -> anyhow::Result<bool> {
 }
 
 /// Fails with what the command says, or with the daemon's last messages if that did not start.
-async fn systemctl(args: &[&str]) -> anyhow::Result<()> {
+pub(crate) async fn systemctl(args: &[&str]) -> anyhow::Result<()> {
     let done = Command::new("systemctl").args(args).output().await;
     let done = done.context("cannot start systemctl")?;
     if done.status.success() {

@@ -39,8 +39,8 @@ impl Cluster {
     }
 }
 
-/// Adds the cluster under the name of an earlier run, or one that is not used yet.
-pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Result<()> {
+/// Adds the cluster under the name of an earlier run, or one that is not used yet, and returns the name.
+pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Result<String> {
     let mut environment = Environment::of_process();
     // Some programs that set up machines start others without it.
     environment.home.get_or_insert_with(|| "/root".into());
@@ -58,7 +58,8 @@ pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Res
     if environment.find_program("git").is_some() {
         flynn(&environment, &add).await.map_err(anyhow::Error::msg)?;
     }
-    fs::write(name_file, format!("{name}\n")).context("cannot keep the cluster's name")
+    fs::write(name_file, format!("{name}\n")).context("cannot keep the cluster's name")?;
+    Ok(name)
 }
 
 fn unused_name(environment: &Environment) -> String {

@@ -3,6 +3,7 @@
 mod encryption;
 mod place;
 mod progress;
+mod reserve;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write};
@@ -76,12 +77,13 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     match &place {
         None => make(&controller, file.as_deref(), &args, context).await?,
         Some(Place(Storage::Folder(folder))) => {
-            make(&controller, Some(&folder.join(name)), &args, context).await?;
+            let file = folder.join(name);
+            reserve::keeping(folder, make(&controller, Some(&file), &args, context)).await?;
         }
         Some(Place(bucket)) => {
             let folder = tempfile::tempdir().map_err(Failure::io("no folder for the backup"))?;
             let file = folder.path().join(&name);
-            make(&controller, Some(&file), &args, context).await?;
+            reserve::keeping(folder.path(), make(&controller, Some(&file), &args, context)).await?;
             bucket.store(&name, &file).await?;
         }
     }

@@ -59,6 +59,7 @@ fn a_package_has_what_a_server_needs_and_is_made_again_byte_by_byte() {
         "usr/bin/flynn",
         "usr/bin/flynn-host",
         "usr/lib/flynn/flynn-init",
+        "usr/lib/systemd/system/flynn-backup.timer",
         "usr/lib/systemd/system/flynn-host.service",
         "usr/share/bash-completion/completions/flynn-host",
         "usr/share/man/man1/flynn-host.1.gz",

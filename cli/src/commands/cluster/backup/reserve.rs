@@ -1,0 +1,31 @@
+//! Stops a scheduled backup before it fills a disk, which may be the disk of the platform's databases.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::failure::{Failure, Outcome};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A tenth of the disk stays free, but no more than this. Databases become read-only with less.
+const MAX_RESERVE: u64 = 5 << 30;
+
+/// Runs `work`, which writes into `folder`, as long as its disk has more than the reserve.
+pub(super) async fn keeping(folder: &Path, work: impl Future<Output = Outcome>) -> Outcome {
+    tokio::select! {
+        biased;
+        () = until_reached(folder) => Err(Failure::said(format!(
+            "no backup was made: the disk of {} is nearly full. Make room, or use another disk",
+            folder.display()
+        ))),
+        outcome = work => outcome,
+    }
+}
+
+async fn until_reached(folder: &Path) {
+    let is_reached = |disk: rustix::fs::StatVfs| {
+        disk.f_bavail * disk.f_frsize < (disk.f_blocks / 10 * disk.f_frsize).min(MAX_RESERVE)
+    };
+    while !rustix::fs::statvfs(folder).is_ok_and(is_reached) {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
