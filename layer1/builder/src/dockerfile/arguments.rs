@@ -2,6 +2,7 @@
 //! builds, has a value for. Values reach buildah by its environment, never by its arguments.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use super::surroundings;
 use crate::config::Config;
@@ -31,6 +32,15 @@ impl BuildArguments {
         let registries = surroundings::registries(config);
         let registries = registries.map(|(name, value)| (name.clone(), value.clone()));
         Self(registries.chain(declared).collect())
+    }
+
+    /// Changes with the defaults and the values of the arguments that an `ARG` instruction declares.
+    pub(super) fn fingerprint(&self, global_defaults: &str, instruction: &str) -> u64 {
+        let values: Vec<_> =
+            declared(instruction).into_iter().map(|name| self.0.get(name)).collect();
+        let mut hasher = DefaultHasher::new();
+        (global_defaults, instruction, values).hash(&mut hasher);
+        hasher.finish()
     }
 }
 

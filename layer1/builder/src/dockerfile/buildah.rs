@@ -91,7 +91,11 @@ impl<'a> Buildah<'a> {
         {
             words.extend([OsString::from(option), value.into()]);
         }
-        words.extend(self.dockerfile_options(text, &context.join(&self.dockerfile.path))?);
+        words.extend(self.dockerfile_options(
+            text,
+            arguments,
+            &context.join(&self.dockerfile.path),
+        )?);
         words.push(context.into());
         let step = "building the image";
         self.build.stage.at(step);
@@ -106,16 +110,22 @@ impl<'a> Buildah<'a> {
     }
 
     /// The Dockerfile, or a copy that declares what an operator has set, and the certificates for its commands.
-    fn dockerfile_options(&self, text: &str, file: &Path) -> Result<Vec<OsString>, BuildError> {
+    fn dockerfile_options(
+        &self,
+        text: &str,
+        arguments: &BuildArguments,
+        file: &Path,
+    ) -> Result<Vec<OsString>, BuildError> {
         let config = self.build.config;
         let certificates: Vec<&str> = surroundings::ca_variables(config).collect();
         let registries = surroundings::registries(config).map(|(name, _)| name.as_str());
         let names: Vec<&str> = certificates.iter().copied().chain(registries).collect();
-        if names.is_empty() {
+        let declaring = surroundings::declaring(text, &names, arguments);
+        if declaring == text {
             return Ok(vec!["--file".into(), file.into()]);
         }
         let copy = self.file("Dockerfile");
-        let written = fs::write(&copy, surroundings::declaring(text, &names));
+        let written = fs::write(&copy, declaring);
         written.map_err(BuildError::io("cannot copy the Dockerfile"))?;
         let mut words: Vec<OsString> = vec!["--file".into(), copy.into()];
         // buildah looks for this one beside the Dockerfile.

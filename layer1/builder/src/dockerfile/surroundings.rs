@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 
+use super::arguments::BuildArguments;
 use crate::config::Config;
 use crate::environment::CA_VARIABLES;
 
@@ -38,8 +39,11 @@ pub(super) fn ca_variables(config: &Config) -> impl Iterator<Item = &'static str
     CA_VARIABLES.into_iter().chain([CA_OF_APK]).filter(move |_| is_set)
 }
 
-/// The Dockerfile with these arguments declared at the beginning of each stage.
-pub(super) fn declaring(dockerfile: &str, names: &[&str]) -> String {
+/// The Dockerfile with `names` declared at the beginning of each stage, and with a fingerprint after each `ARG`.
+/// buildah's cache compares values of arguments for `RUN` only: `ENV A=$A` would keep the first value for ever.
+pub(super) fn declaring(dockerfile: &str, names: &[&str], arguments: &BuildArguments) -> String {
+    // The `ARG` lines before the first stage, whose defaults stages can import.
+    let (mut global, mut is_in_stage) = (String::new(), false);
     let mut text = String::with_capacity(dockerfile.len() + 100);
     let (mut instruction, mut document) = (String::new(), None::<String>);
     for line in dockerfile.lines() {
@@ -62,9 +66,17 @@ pub(super) fn declaring(dockerfile: &str, names: &[&str]) -> String {
             continue;
         }
         let first = instruction.split_whitespace().next().unwrap_or_default();
-        if first.eq_ignore_ascii_case("FROM") {
-            // Writing into a text does not fail.
+        let (is_from, is_arg) =
+            (first.eq_ignore_ascii_case("FROM"), first.eq_ignore_ascii_case("ARG"));
+        is_in_stage |= is_from;
+        // Writing into a text does not fail.
+        if is_from && !names.is_empty() {
             let _ = writeln!(text, "ARG {}", names.join(" "));
+        } else if is_arg && is_in_stage {
+            let _ =
+                writeln!(text, "ARG flynn_{:016x}=1", arguments.fingerprint(&global, &instruction));
+        } else if is_arg {
+            let _ = writeln!(global, "{instruction}");
         }
         document = end_of_document(first, &instruction);
         instruction.clear();
@@ -94,6 +106,21 @@ mod tests {
             RUN echo $((1<<2)) \\\nFROM y\nfrom scratch\nCOPY --from=b /x /x";
         let want = "# syntax=docker/dockerfile:1\nARG V=1\nFROM a:$V \\\n  # why\n  AS b\nARG A B\nRUN <<EOF\nFROM x\nEOF\n\
             RUN echo $((1<<2)) \\\nFROM y\nfrom scratch\nARG A B\nCOPY --from=b /x /x\n";
-        assert_eq!(declaring(text, &["A", "B"]), want);
+        assert_eq!(declaring(text, &["A", "B"], &BuildArguments::default()), want);
+    }
+
+    #[test]
+    fn another_value_of_an_argument_is_another_step() {
+        let last = |text, name: &str, value: &str| {
+            let arguments = BuildArguments([(name.to_owned(), value.to_owned())].into());
+            declaring(text, &[], &arguments).lines().last().unwrap().to_owned()
+        };
+        let plain = "FROM a\nARG A";
+        assert_ne!(last(plain, "A", "1"), last(plain, "A", "2"));
+        assert_eq!(last(plain, "B", "1"), last(plain, "B", "2"));
+        assert_ne!(
+            last("ARG A=1\nFROM a\nARG A", "B", ""),
+            last("ARG A=2\nFROM a\nARG A", "B", "")
+        );
     }
 }

@@ -25,6 +25,8 @@ ENV VERSION=2
 EXPOSE 9000
 USER 1234
 CMD ["/bin/test-apps", "webapp"]
+ARG SOURCE_VERSION
+ENV COMMIT=$SOURCE_VERSION
 "#;
 const TOKEN: &str = "s3cret-value";
 
@@ -73,6 +75,10 @@ fn a_dockerfile_becomes_a_page() {
 
         let said = push("nothing new")?;
         ensure!(said.matches("Using cache").count() >= 5, "{said}");
+        let commit = example.git(&platform, &["rev-parse", "HEAD"])?;
+        let env = ["run", "--", "/bin/test-apps", "read", "/proc/self/environ"];
+        let env = example.flynn(&platform, &env)?;
+        ensure!(env.contains(&format!("COMMIT={}", commit.trim())), "an old argument: {env}");
         Ok(())
     });
 }
