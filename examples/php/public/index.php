@@ -1,3 +1,4 @@
 <?php
-header('Content-Type: text/plain');
-echo 'Hello from PHP ', PHP_VERSION, "\n";
+require __DIR__ . '/../vendor/autoload.php';
+
+echo (new Parsedown())->text('# Hello from PHP ' . PHP_VERSION), "\n";

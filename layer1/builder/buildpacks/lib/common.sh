@@ -40,6 +40,8 @@ runtime() {
 # Moves a folder to where `runtime` said that it belongs: all of it or nothing.
 put_runtime() {
   mkdir -p "$(dirname "$place")"
+  # In its layer it belongs to root, and the next build has to read it.
+  chmod -R a+rX "$1"
   mv -T "$1" "$place"
 }
 

@@ -14,7 +14,7 @@ install_uv() {
   [ -z "${PIP_INDEX_URL:-}" ] || export UV_DEFAULT_INDEX=${UV_DEFAULT_INDEX:-$PIP_INDEX_URL}
   [ -z "${PIP_EXTRA_INDEX_URL:-}" ] || export UV_INDEX=${UV_INDEX:-$PIP_EXTRA_INDEX_URL}
   # A new one every month: a newer uv reads newer lock files.
-  month=$(date +%Y-%m)
+  month=$(date +%Y.%m)
   if ! runtime tools uv "$month"; then
     made=$(mktemp -d)
     python3 -m pip install --quiet --disable-pip-version-check --no-warn-script-location --target "$made" uv ||

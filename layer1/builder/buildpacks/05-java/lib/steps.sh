@@ -31,6 +31,9 @@ install_java() {
     work=$(mktemp -d)
     debs_into "$work/debs" "$suite" "openjdk-$version-jdk-headless" "openjdk-$version-jre-headless"
     relocate_jdk "$work/debs" "$version" "$work/jdk"
+    # Java needs these for fonts, sound and smart cards, and jobs do not have them.
+    debs_into "$work/libraries" trixie libharfbuzz0b libgraphite2-3 libasound2t64 libpcsclite1
+    cp -a "$work"/libraries/usr/lib/x86_64-linux-gnu/*.so.* "$work/jdk/lib/"
     put_runtime "$work/jdk"
     rm -rf "$work"
   fi
@@ -54,12 +57,15 @@ relocate_jdk() {
     /etc/ssl/certs/ca-certificates.crt "$into/lib/security/cacerts"
 }
 
-# Java reads no PEM files: what else this platform's builds trust goes into a store of this build.
+# Java reads no PEM files: what else this platform's builds trust goes into a store in the cache.
 trust_certificates() {
   local bundle=${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}
   if [ "$bundle" != /etc/ssl/certs/ca-certificates.crt ]; then
-    java "$(dirname "${BASH_SOURCE[0]}")/Certificates.java" "$bundle" "$TMPDIR/cacerts"
-    export JAVA_TOOL_OPTIONS="-Djavax.net.ssl.trustStore=$TMPDIR/cacerts -Djavax.net.ssl.trustStorePassword=changeit"
+    if ! cmp -s "$bundle" "$cache/cacerts.pem"; then
+      java "$(dirname "${BASH_SOURCE[0]}")/Certificates.java" "$bundle" "$cache/cacerts"
+      cat "$bundle" >"$cache/cacerts.pem"
+    fi
+    export JAVA_TOOL_OPTIONS="-Djavax.net.ssl.trustStore=$cache/cacerts -Djavax.net.ssl.trustStorePassword=changeit"
   fi
 }
 
