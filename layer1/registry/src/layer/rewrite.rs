@@ -94,7 +94,10 @@ impl<W: Write> Rewriting<W> {
             let kind = char::from(kind.as_byte());
             return Err(LayerError::Kind { name: shown(name), kind });
         };
-        self.tree.leaf(name, number)?;
+        // The next run writes it. sqfstar hangs after some hundred repeated names.
+        if !self.tree.leaf(name, number)? {
+            return data.skip(member);
+        }
         let head = self.writer.head(member.kind, name, &link, member.attributes, member.size);
         head.map_err(LayerError::Write)?;
         data.copy(member, &mut self.writer.out)?;

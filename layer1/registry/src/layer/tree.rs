@@ -54,14 +54,14 @@ impl Tree {
         Self { bounds, nodes, deleted, names: 0, superseded }
     }
 
-    /// A member without others below it.
-    pub(crate) fn leaf(&mut self, name: &[u8], member: u64) -> Result<(), LayerError> {
+    /// A member without others below it. Returns whether it is the first with this name.
+    pub(crate) fn leaf(&mut self, name: &[u8], member: u64) -> Result<bool, LayerError> {
         self.parents(name)?;
         match self.insert(name, Node::Leaf(member))? {
-            None => Ok(()),
+            None => Ok(true),
             Some(Node::Leaf(before)) => {
                 self.superseded.insert(before);
-                Ok(())
+                Ok(false)
             }
             Some(Node::Directory { .. }) => Err(LayerError::Twofold(shown(name))),
         }
@@ -148,7 +148,7 @@ impl Tree {
 
     fn count(&mut self, name: &[u8]) -> Result<(), LayerError> {
         self.names += name.len() as u64;
-        if self.nodes.len() + self.deleted.len() >= self.bounds.entries {
+        if self.nodes.len() + self.deleted.len() + self.superseded.len() >= self.bounds.entries {
             return Err(LayerError::Entries(self.bounds.entries));
         }
         if self.names > self.bounds.names.0 {

@@ -146,6 +146,16 @@ fn a_layer_is_bounded() {
     assert!(noise.to_string().contains("checksum"), "{noise}");
 }
 
+#[test]
+fn repeated_names_count_as_entries_and_never_reach_sqfstar() {
+    let first_run = |count| {
+        let (members, mut out) = (archive(&vec![(Regular, "a", "text"); count]), Vec::new());
+        rewrite(&members[..], &mut out, BOUNDS, &BTreeSet::new()).map(|_| out)
+    };
+    assert_eq!(first_run(20).unwrap(), first_run(1).unwrap());
+    assert!(matches!(first_run(31), Err(LayerError::Entries(30))));
+}
+
 fn stored(bytes: &[u8]) -> std::fs::File {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes).unwrap();
