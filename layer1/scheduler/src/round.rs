@@ -4,6 +4,7 @@
 mod control_plane;
 mod outage;
 mod starting;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,6 +114,7 @@ impl<C: Cluster> Scheduler<C> {
         self.resend_stops(&view).await;
         self.stop_orphaned_jobs(&mut view).await;
         self.send_orders(&mut view, &plan, now).await;
+        self.report_volumes(&view).await;
         self.destroy_orphaned_volumes(&view, wall).await;
         self.report_waiting(&view, &plan, (now, wall)).await;
         self.complete_requests(&view, &snapshot).await;
