@@ -28,6 +28,8 @@ const DEPOSED_GRACE: Duration = Duration::from_secs(10);
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same while the server starts, which replays its log first.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// The same for a replica that ends so often, as one does whose log has forked from the upstream's.
+const MAX_STARTS_IN_VAIN: u32 = 3;
 /// A replica stops its attempts to connect when its upstream has been silent for so long, until it answers again.
 const PAUSE_AFTER: Duration = Duration::from_secs(10);
 
@@ -127,6 +129,8 @@ pub struct Postgres {
     approach: Approach,
     /// What the last start did first.
     tried: Approach,
+    /// How often a replica was started since it last answered.
+    starts_in_vain: u32,
 }
 
 impl Postgres {
@@ -143,6 +147,7 @@ impl Postgres {
             source: None,
             approach: Approach::Stream,
             tried: Approach::Stream,
+            starts_in_vain: 0,
         }
     }
 
@@ -419,7 +424,7 @@ impl Postgres {
             Approach::Stream => Approach::Rewind,
             Approach::Rewind | Approach::Copy => Approach::Copy,
         };
-        self.source = None;
+        (self.source, self.starts_in_vain) = (None, 0);
         PostgresError::Diverged
     }
 }
@@ -486,9 +491,15 @@ impl Engine for Postgres {
             }
         } else {
             self.stop_within(DEPOSED_GRACE).await;
+            if self.starts_in_vain >= MAX_STARTS_IN_VAIN
+                && upstream.connect(&self.tasks).await.is_ok()
+            {
+                return Err(self.give_up());
+            }
             self.prepare_copy(&upstream).await?;
             self.configure(&self.replica(&upstream, None)?)?;
             self.start().await?;
+            self.starts_in_vain += 1;
         }
         self.source = Some(Source {
             generation,
@@ -531,6 +542,7 @@ impl Engine for Postgres {
             return self.report_silence();
         }
         self.source.iter_mut().for_each(|source| source.answered_at = Instant::now());
+        self.starts_in_vain = 0;
         let is_following = self.source.is_some() && self.check_source().await?;
         let report = sql::report(self.local().await?).await?;
         let names = report.replicas.iter();
