@@ -6,7 +6,7 @@
 //!
 //! [`start`] creates everything; `core` builds the table from the sources; `worker` owns the connections of
 //! one thread; `http` answers requests; `tcp` serves TCP routes.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod admission;
 mod api;
@@ -30,6 +30,7 @@ mod proxy_protocol;
 mod server;
 mod service;
 mod source;
+mod steering;
 mod sticky;
 mod streams;
 mod table;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::limits::Limits;
+use crate::steering::take_new_connections;
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
@@ -31,6 +32,7 @@ pub(crate) fn listeners(addr: SocketAddr, workers: usize) -> Result<Vec<TcpListe
     for _ in 1..workers {
         all.push(listener(bound)?);
     }
+    take_new_connections(&all);
     Ok(all)
 }
 
@@ -64,6 +66,7 @@ pub(crate) fn on_ipv6(addr: SocketAddr, workers: usize) -> Option<Vec<TcpListene
     let all: io::Result<Vec<_>> = (0..workers).map(|_| listen()).collect();
     all.inspect_err(|error| tracing::warn!(%addr, %error, "not listened on; IPv4 is served alone"))
         .ok()
+        .inspect(|all| take_new_connections(all))
 }
 
 /// Reserves a port without listening on it: clients are refused at once. SO_REUSEADDR is not set, since it

@@ -1,4 +1,4 @@
-//! A router that starts beside another one, as in a deployment, gets a part of the connections as soon as it listens.
+//! A router that starts beside another one, as in a deployment, gets the new connections as soon as it listens.
 //! Its disk is empty or outdated, so it reads routes and backends first.
 
 use std::collections::BTreeSet;
