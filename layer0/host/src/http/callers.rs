@@ -37,8 +37,11 @@ pub(super) async fn check(
 ) -> Response {
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
     let ip = peer.map(|ConnectInfo(peer)| peer.ip().to_canonical());
+    // A manifest is no secret and has a digest as its name. Controllers fetch it like any artifact's URI.
+    let is_public =
+        request.method() == http::Method::GET && request.uri().path().starts_with("/host/images/");
     let caller = match ip {
-        Some(ip) => caller_at(&host, ip, request.headers()).await,
+        Some(ip) => caller_at(&host, ip, request.headers(), is_public).await,
         None => Ok(Caller::Own),
     };
     match caller {
@@ -50,13 +53,19 @@ pub(super) async fn check(
     }
 }
 
-async fn caller_at(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Result<Caller, ApiError> {
+async fn caller_at(
+    host: &Host,
+    ip: IpAddr,
+    headers: &HeaderMap,
+    is_public: bool,
+) -> Result<Caller, ApiError> {
     match partition_of(host, ip).await {
         Some(Partition::System) => Ok(Caller::Own),
         Some(Partition::User | Partition::Background) => {
             Err(ApiError::unauthorized("jobs of apps may not use a host's API"))
         }
         None if is_own_address(host, ip) => Ok(Caller::Own),
+        None if is_public => Ok(Caller::Remote),
         None => check_remote(host, ip, headers).map(|()| Caller::Remote),
     }
 }
