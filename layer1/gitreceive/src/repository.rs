@@ -50,9 +50,9 @@ pub(crate) enum RepositoryError {
     Changed(String),
     /// More than is kept of one app.
     #[error(
-        "the repository would take {}, and {} is the most that is kept of one app: take large files out \
+        "the repository would take {} more than the {} that are kept of one app: take large files out \
          of its history (git filter-repo) and push with --force",
-        .size.rounded(), .limit.rounded()
+        Bytes(.size.0 - .limit.0).rounded(), .limit.rounded()
     )]
     TooLarge {
         size: Bytes,

@@ -164,7 +164,9 @@ impl Settings {
 
     /// Registry settings and certificates for builds, by the names the builder knows them by.
     pub(crate) fn build_env(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.variables().filter(|(name, _)| name.starts_with(BUILD_ENV) || *name == CA_BUNDLE)
+        self.variables().filter(|(name, _)| {
+            name.starts_with(BUILD_ENV) || [CA_BUNDLE, "BUILD_TIMEOUT"].contains(name)
+        })
     }
 
     /// The job this process is part of.
