@@ -6,6 +6,7 @@ mod figures;
 mod memory;
 mod network;
 mod placement;
+mod postgres;
 mod proxies;
 mod push;
 mod registry;
@@ -62,6 +63,21 @@ enum Bench {
         #[arg(long, default_value_t = 5)]
         rounds: usize,
     },
+    /// From the kill of a database's primary to the next acknowledged write, beside Patroni
+    Failover {
+        /// How often each
+        #[arg(long, default_value_t = 20)]
+        rounds: usize,
+    },
+    /// Transactions through three database servers, beside a primary with one synchronous standby
+    Pgbench {
+        /// How often each
+        #[arg(long, default_value_t = 5)]
+        rounds: usize,
+    },
+    /// One database server of the two benchmarks above
+    #[command(hide = true)]
+    Peer { volume: std::path::PathBuf, port: u16 },
     /// From `git push` to the first answer, split by step
     Push {
         /// How many pushes after the first
@@ -80,6 +96,9 @@ fn main() -> anyhow::Result<()> {
             registry::measure(rounds, seconds, only_watch);
         }
         Bench::Placement { rounds } => placement::measure(rounds)?,
+        Bench::Failover { rounds } => postgres::failover(rounds)?,
+        Bench::Pgbench { rounds } => postgres::pgbench(rounds)?,
+        Bench::Peer { volume, port } => postgres::run_peer(volume, port)?,
         Bench::Push { rounds } => push::measure(rounds),
     }
     Ok(())

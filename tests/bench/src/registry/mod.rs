@@ -4,8 +4,8 @@
 
 mod grpc;
 mod load;
-mod members;
-mod store;
+pub(crate) mod members;
+pub(crate) mod store;
 
 use std::time::Duration;
 
