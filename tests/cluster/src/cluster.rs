@@ -30,7 +30,18 @@ where
     T: Future<Output = anyhow::Result<()>>,
 {
     on_hosts(prefix, count, async |network, nodes| {
-        test(Cluster::bootstrap(prefix, network, nodes).await?).await
+        test(Cluster::bootstrap(prefix, network, nodes, &[]).await?).await
+    });
+}
+
+/// [`on_cluster`] with the platform of a backup.
+pub fn on_restored_cluster<F, T>(prefix: &str, count: usize, backup: &str, test: F)
+where
+    F: FnOnce(Cluster) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_hosts(prefix, count, async |network, nodes| {
+        test(Cluster::bootstrap(prefix, network, nodes, &["--from-backup", backup]).await?).await
     });
 }
 
@@ -76,15 +87,20 @@ impl Node {
 }
 
 impl Cluster {
-    async fn bootstrap(prefix: &str, network: Hosts, mut nodes: Vec<Node>) -> anyhow::Result<Self> {
+    async fn bootstrap(
+        prefix: &str,
+        network: Hosts,
+        mut nodes: Vec<Node>,
+        options: &[&str],
+    ) -> anyhow::Result<Self> {
         let others = nodes.split_off(1);
         let first = nodes.pop().context("a cluster has hosts")?;
         first.import_platform()?;
         let all = std::iter::once(&first).chain(&others);
         let ips: Vec<_> = all.map(|node| node.host.ip.to_string()).collect();
         let (count, ips) = (ips.len().to_string(), ips.join(","));
-        let platform =
-            Platform::bootstrap_with(first, &["--min-hosts", &count, "--peer-ips", &ips]).await;
+        let options = [&["--min-hosts", &count, "--peer-ips", &ips], options].concat();
+        let platform = Platform::bootstrap_with(first, &options).await;
         let logs = || others.iter().map(|node| format!("{}:\n{}\n", node.host.id, node.log()));
         let platform = platform.with_context(|| logs().collect::<String>())?;
         Ok(Self { platform, others, network, prefix: prefix.to_owned() })

@@ -36,12 +36,6 @@ impl Platform {
         Self::bootstrap_with(node, &[]).await
     }
 
-    /// From a bare host to the platform of a backup.
-    pub async fn from_backup(node: Node, file: &Path) -> anyhow::Result<Self> {
-        node.import_platform()?;
-        Self::bootstrap_with(node, &["--from-backup", &file.to_string_lossy()]).await
-    }
-
     /// [`bootstrap`](Self::bootstrap) with imported images and more options.
     pub(crate) async fn bootstrap_with(node: Node, options: &[&str]) -> anyhow::Result<Self> {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
@@ -84,6 +78,11 @@ impl Platform {
             bail!("flynn {args:?}: {text}{errors}\n{}", self.node.log());
         }
         Ok(text)
+    }
+
+    /// Runs SQL in an app's database; gives the rows, one in each line.
+    pub fn sql(&self, app: &str, text: &str) -> anyhow::Result<String> {
+        Ok(self.flynn(&["-a", app, "pg", "psql", "--", "-At", "-c", text])?.trim().to_owned())
     }
 
     /// An app with a release of the imported image `test-apps` that has these process types.

@@ -77,10 +77,7 @@ impl Host {
         if pids.is_empty() {
             bail!("host {} has no process {name}", self.id);
         }
-        for pid in &pids {
-            // SAFETY: kill takes numbers only; the process is one of this sandbox.
-            unsafe { libc::kill(*pid, signal) };
-        }
+        signal_all(&pids, signal);
         Ok(pids.len())
     }
 
@@ -95,10 +92,7 @@ impl Host {
             return self.signal(name, libc::SIGCONT);
         }
         let pids = self.everything();
-        for pid in &pids {
-            // SAFETY: kill takes numbers only; the process is one of this sandbox.
-            unsafe { libc::kill(*pid, libc::SIGCONT) };
-        }
+        signal_all(&pids, libc::SIGCONT);
         Ok(pids.len())
     }
 
@@ -166,6 +160,14 @@ impl Host {
             bail!("{argv:?}: {}: {}", done.status, String::from_utf8_lossy(&done.stderr).trim());
         }
         Ok(())
+    }
+}
+
+/// Sends a signal to those of a host's processes that have not ended.
+pub fn signal_all(pids: &[i32], signal: libc::c_int) {
+    for pid in pids {
+        // SAFETY: kill takes numbers only; the process is one of this sandbox.
+        unsafe { libc::kill(*pid, signal) };
     }
 }
 

@@ -77,6 +77,15 @@ impl Hosts {
             *added += 1;
             *added
         };
+        self.add_with_number(id, number)
+    }
+
+    /// Adds the one host whose address is the same in every run: 172.31.0.10.
+    pub fn add_at_fixed_address(&self, id: &str) -> anyhow::Result<Host> {
+        self.add_with_number(id, 0)
+    }
+
+    fn add_with_number(&self, id: &str, number: u8) -> anyhow::Result<Host> {
         let [a, b, c] = NETWORK;
         let ip = Ipv4Addr::new(a, b, c, 10 + number);
         let dir = self.dir.join(id);

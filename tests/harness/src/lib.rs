@@ -7,7 +7,7 @@ mod clock;
 pub mod cluster;
 pub mod command;
 mod daemon;
-mod faults;
+pub mod faults;
 pub mod guest;
 pub mod hosts;
 pub mod images;

@@ -1,15 +1,16 @@
 //! Every example, built twice, and one of them as a container image: `script/soak apps`. `examples.rs` has the short form
 //! that always runs.
 
+use std::net::ToSocketAddrs as _;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Platform, on_shared_platform};
+use cluster_tests::Platform;
 
-use crate::examples::{Example, know_cluster};
+use crate::examples::Example;
 
 /// The examples with what their pages say.
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 11] = [
     ("hello", "Hello from Flynn on port 8080"),
     ("hits", "Hits = "),
     ("static", "This page is a file."),
@@ -20,29 +21,27 @@ const EXAMPLES: [(&str, &str); 10] = [
     ("php", "Hello from PHP"),
     ("java", "Hello from"),
     ("rust", "Hello from Rust"),
+    ("dockerfile", "Hello from an image of"),
 ];
-/// Its base image is on Docker Hub, which not every machine reaches.
-const DOCKERFILE: (&str, &str) = ("dockerfile", "Hello from an image of");
-const DOCKER_HUB: &str = "docker.io";
+/// Registries that not every machine reaches, and the example that needs each.
+const REGISTRIES: [(&str, &str); 3] = [
+    ("ruby", "rubygems.org"),
+    ("php", "repo.packagist.org"),
+    ("dockerfile", "registry-1.docker.io"),
+];
 
-#[test]
-fn every_example_builds_again_from_its_cache() {
-    if std::env::var_os("ALL_EXAMPLES").is_none() {
-        return;
-    }
-    on_shared_platform(async |platform| {
-        know_cluster(&platform)?;
-        for example in EXAMPLES {
-            build_twice(&platform, example).await.with_context(|| example.0)?;
-        }
-        match build_twice(&platform, DOCKERFILE).await {
-            Err(error) if format!("{error:?}").contains(DOCKER_HUB) => {
-                println!("dockerfile: left out, because Docker Hub cannot be reached");
+#[expect(clippy::print_stdout, reason = "a run has to say what it left out")]
+pub(crate) async fn build_all_twice(platform: &Platform) -> anyhow::Result<()> {
+    for example in EXAMPLES {
+        let registry = REGISTRIES.iter().find(|(name, _)| *name == example.0);
+        match registry {
+            Some((name, host)) if (*host, 443).to_socket_addrs().is_err() => {
+                println!("{name}: left out, because this machine cannot resolve {host}");
             }
-            built => built?,
+            _ => build_twice(platform, example).await.with_context(|| example.0)?,
         }
-        as_an_image(&platform, "go")
-    });
+    }
+    as_an_image(platform, "go")
 }
 
 #[expect(clippy::print_stdout, reason = "times are what a run is read for")]

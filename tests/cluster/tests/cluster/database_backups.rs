@@ -3,10 +3,6 @@
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Platform, on_shared_platform, until};
 
-pub(crate) fn sql(platform: &Platform, app: &str, text: &str) -> anyhow::Result<String> {
-    Ok(platform.flynn(&["-a", app, "pg", "psql", "--", "-At", "-c", text])?.trim().to_owned())
-}
-
 pub(crate) async fn until_drilled(platform: &Platform) -> anyhow::Result<()> {
     let status = || platform.flynn(&["pg", "backups"]);
     let has_passed = async || status().is_ok_and(|said| said.contains("databases read"));
@@ -34,9 +30,9 @@ fn a_dropped_table_comes_back_and_is_copied_for_staging() {
         flynn(&enable)?;
         until_drilled(&platform).await?;
 
-        sql(&platform, "ledger", "CREATE TABLE entries AS SELECT 42")?;
-        let time = sql(&platform, "ledger", "SELECT now()")?;
-        sql(&platform, "ledger", "DROP TABLE entries")?;
+        platform.sql("ledger", "CREATE TABLE entries AS SELECT 42")?;
+        let time = platform.sql("ledger", "SELECT now()")?;
+        platform.sql("ledger", "DROP TABLE entries")?;
         platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
         flynn("pg backups disable")?;
         flynn(&format!("-a ledger resource remove -y postgres {first}"))?;
@@ -48,8 +44,8 @@ fn a_dropped_table_comes_back_and_is_copied_for_staging() {
 
         flynn("create --remote= ledger-staging")?;
         flynn("-a ledger-staging pg fork ledger")?;
-        ensure!(sql(&platform, "ledger-staging", "DELETE FROM entries")? == "DELETE 1");
-        ensure!(sql(&platform, "ledger", "TABLE entries")? == "42");
+        ensure!(platform.sql("ledger-staging", "DELETE FROM entries")? == "DELETE 1");
+        ensure!(platform.sql("ledger", "TABLE entries")? == "42");
         Ok(())
     });
 }

@@ -33,6 +33,17 @@ impl Example {
         Ok(example)
     }
 
+    /// A clone of the repository that the platform has of an app.
+    pub(crate) fn clone_app(platform: &Platform, name: &'static str) -> anyhow::Result<Self> {
+        let home = platform.home().to_owned();
+        let clone = Self { name, dir: home.join(name), home };
+        std::fs::create_dir(&clone.dir)?;
+        let url = format!("https://git.{DOMAIN}/{name}.git");
+        let person = ["--config=user.name=Person", "--config=user.email=person@example.test"];
+        clone.git(platform, &["clone", "--origin=flynn", person[0], person[1], &url, "."])?;
+        Ok(clone)
+    }
+
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -55,7 +66,9 @@ impl Example {
         command.env_remove("GIT_SSL_CAINFO");
         let done = command.env("GIT_TERMINAL_PROMPT", "0").output()?;
         let said = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.success(), "{program} {words:?}: {said}\n{}", platform.node.log());
+        if !done.status.success() {
+            return Err(anyhow::anyhow!("{program} {words:?}: {said}").context(platform.node.log()));
+        }
         Ok(said.into_owned())
     }
 
@@ -87,6 +100,9 @@ pub(crate) fn know_cluster(platform: &Platform) -> anyhow::Result<()> {
 fn the_examples_become_pages() {
     on_shared_platform(async |platform| {
         know_cluster(&platform)?;
+        if std::env::var_os("ALL_EXAMPLES").is_some() {
+            return crate::all_examples::build_all_twice(&platform).await;
+        }
         let example = Example::new(&platform, "hello")?;
         let said = example.git(&platform, &["push", "flynn", "main"])?;
         for text in [
@@ -119,6 +135,11 @@ fn the_examples_become_pages() {
             let said = example.git(&platform, &["push", "flynn", "main"])?;
             ensure!(said.contains("=====> Application deployed"), "{said}");
             example.until_page(&platform, text).await?;
+            if name == "python" {
+                // Its second build runs tools from the layers of the first.
+                example.git(&platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
+                example.git(&platform, &["push", "flynn", "main"])?;
+            }
         }
         Ok(())
     });

@@ -23,6 +23,7 @@ mod one_job;
 mod overlay;
 mod platform;
 mod pushes;
+mod released_state;
 mod several_hosts;
 mod talking;
 mod tutorial;

@@ -1,4 +1,5 @@
 //! Apps and visitors that take all they can get: the page of another app answers, and not much slower.
+//! `script/soak neighbours` also measures each kind alone.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -24,6 +25,17 @@ const VISITORS: usize = 150;
 /// Megabytes that the platform may need for all of them.
 const MORE_MEMORY: u64 = 300;
 
+/// Partition and arguments of jobs that use disk, log, connections, DNS, processes and processors as much as they may.
+/// Builds run in the partition `background`.
+const JOBS: [(&str, &[&str]); 6] = [
+    ("user", &["fill", "/tmp/fill"]),
+    ("user", &["flood"]),
+    ("user", &["connections"]),
+    ("user", &["lookups"]),
+    ("background", &["crowd"]),
+    ("user", &["crowd"]),
+];
+
 #[test]
 fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
     on_shared_platform(async |platform| {
@@ -35,22 +47,17 @@ fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
             platform.flynn(&["-a", app, "scale", "web=1"])?;
         }
         until("the page is there", async || fetch("quiet").is_ok()).await?;
+        if std::env::var_os("LONG").is_some() {
+            measure_each_kind(&platform).await?;
+        }
         let (before, (system_jobs, memory_before)) = (measure()?, platform_state(&platform).await?);
 
-        let jobs = start_jobs(&platform).await?;
+        let jobs = start_jobs(&platform, &JOBS).await?;
         let visitors = visitors()?;
         let during = measure();
         let (still_running, memory) = platform_state(&platform).await?;
         drop(visitors);
-        for job in &jobs {
-            // Some have ended by themselves.
-            platform
-                .node
-                .client
-                .stop_job(job)
-                .await
-                .or_else(|error| error.is_conflict().then_some(()).ok_or(error))?;
-        }
+        stop_jobs(&platform, &jobs).await?;
         for app in ["quiet", "large", "sockets"] {
             platform.flynn(&["-a", app, "scale", "-n", "web=0"])?;
         }
@@ -75,18 +82,34 @@ async fn platform_state(platform: &Platform) -> anyhow::Result<(BTreeSet<kit_ids
     Ok((jobs.into_keys().collect(), kilobytes.sum::<u64>() >> 10))
 }
 
-/// Jobs that use processors, processes, log, connections, DNS and disk as much as they may, each of an app of its own.
-/// Builds run in the partition `background`.
-async fn start_jobs(platform: &Platform) -> anyhow::Result<Vec<kit_ids::JobId>> {
+#[expect(clippy::print_stdout, reason = "times are what a run is read for")]
+async fn measure_each_kind(platform: &Platform) -> anyhow::Result<()> {
+    for kind in JOBS {
+        let (before, jobs) = (measure()?, start_jobs(platform, &[kind]).await?);
+        println!("{kind:?}: p99 {before:.1?}, then {:.1?} and {:.1?}", measure()?, measure()?);
+        stop_jobs(platform, &jobs).await?;
+    }
+    let (before, _visitors) = (measure()?, visitors()?);
+    println!("visitors: p99 {before:.1?}, then {:.1?} and {:.1?}", measure()?, measure()?);
+    Ok(())
+}
+
+async fn stop_jobs(platform: &Platform, jobs: &[kit_ids::JobId]) -> anyhow::Result<()> {
+    for job in jobs {
+        // Some have ended by themselves.
+        let stopped = platform.node.client.stop_job(job).await;
+        stopped.or_else(|error| error.is_conflict().then_some(()).ok_or(error))?;
+    }
+    Ok(())
+}
+
+/// Starts each job for an app of its own.
+async fn start_jobs(
+    platform: &Platform,
+    kinds: &[(&str, &[&str])],
+) -> anyhow::Result<Vec<kit_ids::JobId>> {
     let mut jobs = Vec::new();
-    for (partition, args) in [
-        ("user", &["fill", "/tmp/fill"][..]),
-        ("user", &["flood"]),
-        ("user", &["connections"]),
-        ("user", &["lookups"]),
-        ("background", &["crowd"]),
-        ("user", &["crowd"]),
-    ] {
+    for &(partition, args) in kinds {
         let mut run = platform.node.job(args).await?;
         run.job.partition = partition.to_owned();
         run.job.config.env.remove("DISCOVERD");
@@ -101,7 +124,7 @@ async fn start_jobs(platform: &Platform) -> anyhow::Result<Vec<kit_ids::JobId>> 
             platform.node.client.job(&run.job.id).await.is_ok_and(has_started)
         })
         .await
-        .context(args[0])?;
+        .with_context(|| args.join(" "))?;
         jobs.push(run.job.id);
     }
     Ok(jobs)

@@ -108,9 +108,12 @@ fn several_hosts_are_one_platform_that_outlives_what_happens_to_them() {
         let started = Instant::now();
         let told = |what: &str| note(&format!("{:.1} s: {what}", started.elapsed().as_secs_f32()));
         app(&cluster).await?;
-        members::one_becomes_three(&mut cluster).await.context("three hosts")?;
-        told("one host became three");
         let only = std::env::var("STAGE").ok();
+        // That stage adds the hosts itself, while its clients write.
+        if only.as_deref() != Some("chain") {
+            members::one_becomes_three(&mut cluster).await.context("three hosts")?;
+            told("one host became three");
+        }
         for name in only.as_deref().map_or(STAGES.to_vec(), |name| vec![name]) {
             stage(name, &mut cluster, times).await.with_context(|| name.to_owned())?;
             told(name);

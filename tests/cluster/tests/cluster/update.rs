@@ -7,8 +7,6 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{DOMAIN, Load, Platform, on_platform, until};
 use serde_json::json;
 
-use crate::database_backups::sql;
-
 #[test]
 fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
     on_platform("update", async |platform| {
@@ -18,7 +16,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         platform.app("hello", &json!({ "web": web })).await?;
         platform.flynn(&["-a", "hello", "resource", "add", "postgres"])?;
         platform.flynn(&["-a", "hello", "scale", "web=1"])?;
-        sql(&platform, "hello", "CREATE TABLE kept AS SELECT 42")?;
+        platform.sql("hello", "CREATE TABLE kept AS SELECT 42")?;
         let host = format!("hello.{DOMAIN}");
         until("the page is there", async || platform.fetch(&format!("http://{host}/")).is_ok())
             .await?;
@@ -32,7 +30,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
             let said = update(&platform, &["--restart-database"]).err().context("it is broken")?;
             let expected = format!("{app} was returned to its old release");
             ensure!(format!("{said:#}").contains(&expected), "{said:#}");
-            ensure!(sql(&platform, "hello", "TABLE kept")? == "42");
+            ensure!(platform.sql("hello", "TABLE kept")? == "42");
         }
 
         let old_jobs = platform.node.client.active_jobs().await?;
@@ -49,7 +47,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         .await?;
         let counted = load.stop()?;
         ensure!(counted.failed.is_empty() && counted.answered > 0, "{counted:?}");
-        ensure!(sql(&platform, "hello", "TABLE kept")? == "42");
+        ensure!(platform.sql("hello", "TABLE kept")? == "42");
         let said = update(&platform, &["--check"])?;
         ensure!(said.ends_with("all components are of this version\n"), "{said}");
         platform.flynn(&["-a", "hello", "scale", "web=2"]).map(drop)
@@ -57,7 +55,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
 }
 
 /// Imports a system image with one more layer, in which `file` is a program that fails at once.
-fn import_with(platform: &Platform, image: &str, file: &str) -> anyhow::Result<()> {
+pub(crate) fn import_with(platform: &Platform, image: &str, file: &str) -> anyhow::Result<()> {
     let layer = tempfile::tempdir_in(platform.home())?;
     std::fs::set_permissions(&layer, std::fs::Permissions::from_mode(0o755))?;
     let file = layer.path().join(file);
@@ -66,7 +64,7 @@ fn import_with(platform: &Platform, image: &str, file: &str) -> anyhow::Result<(
     platform.node.import_with(image, &[layer.path()])
 }
 
-fn update(platform: &Platform, options: &[&str]) -> anyhow::Result<String> {
+pub(crate) fn update(platform: &Platform, options: &[&str]) -> anyhow::Result<String> {
     let mut command = platform.node.operator(&["update", "--data-dir"])?;
     let done = command.arg(platform.node.data_dir()).args(options).output()?;
     let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();

@@ -1,93 +1,64 @@
-//! The platform's database as a chain of three servers, one on each host.
+//! The database as a chain of three servers, one on each host, with clients on all hosts that write all the time.
+
+mod faults;
+mod operations;
 
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Cluster, Node, until};
+use cluster_tests::{Cluster, History, Node, until};
 use serde_json::Value;
 
-use super::whole::{loads, logs, place_of, stop, until_whole_with};
-use super::{Times, note};
-use crate::database_backups::{sql, until_drilled};
+use super::whole::{logs, place_of, until_whole_with};
+use super::{Times, members, note};
 
-/// The most seconds without a change through the controller after the primary's host is gone.
-const MOST_WITHOUT_CHANGES: f32 = 60.0;
+/// Where the status of a server names the one with a role.
+const PRIMARY: &str = "/peer/state/primary";
+const SYNC: &str = "/peer/state/sync";
+const ASYNC: &str = "/peer/state/async/0";
 
-/// One server becomes three without a pause. Then the host of the primary is off: changes go on with another one, and
-/// none that was acknowledged is lost. In the long form a new release replaces the servers afterwards.
+/// One server becomes three, and the primary's host is turned off: no acknowledged write is lost. The long form goes on
+/// with all other faults and with what operators do.
 pub(super) async fn chain_fails_over(cluster: &mut Cluster, times: Times) -> anyhow::Result<()> {
+    cluster.platform.flynn(&["create", "--remote=", "bank"])?;
+    cluster.platform.flynn(&["-a", "bank", "resource", "add", "postgres"])?;
+    let mut history = History::start(&cluster.platform, "bank")?;
+    members::one_becomes_three(cluster).await?;
+    cluster.others.iter().try_for_each(|node| history.add_client(node))?;
     cluster.platform.flynn(&["-a", "postgres", "scale", "postgres=3"])?;
     until_synced(cluster).await?;
-    let place = place_of_primary(cluster)?;
-    let others: Vec<usize> = (0..cluster.nodes().count()).filter(|at| *at != place).collect();
-    let mut last = change(cluster, others[0], 0)?;
-    let started = Instant::now();
-    cluster.node_mut(place)?.turn_off()?;
-    let mut said = String::new();
-    until("changes go on", async || match change(cluster, others[0], last + 1) {
-        Ok(made) => {
-            last = made;
-            true
-        }
-        Err(error) => {
-            said = format!("{error:#}");
-            false
-        }
-    })
-    .await
-    .with_context(|| format!("{said}\n{}", logs(cluster)))?;
-    let paused = started.elapsed().as_secs_f32();
-    note(&format!("changes go on {paused:.1} s after the primary's host was off"));
-    ensure!(paused < MOST_WITHOUT_CHANGES, "no changes for {paused:.1} s");
-    for number in 1..=20 {
-        ensure!(change(cluster, others[0], last + 1)? == last + 1, "change {number}");
-        last += 1;
+    let volumes = cluster.platform.flynn(&["-a", "postgres", "volume"])?;
+    ensure!(
+        cluster.nodes().all(|node| volumes.contains(&node.host.id)),
+        "not on all hosts: {volumes}"
+    );
+    faults::primarys_host_is_off(cluster, &history).await?;
+    if times.long {
+        faults::power_fails(cluster, &history).await?;
+        operations::push_and_scale(cluster, &history).await?;
+        operations::update_platform(cluster, &history).await?;
+        faults::processes_fail(cluster, &history).await?;
+        faults::hosts_fail(cluster, &history).await?;
+        operations::remove_primarys_host(cluster, &history).await?;
     }
-    cluster.node_mut(place)?.start_daemon().await?;
+    Ok(())
+}
+
+/// Waits until the chain is complete again, and checks all writes so far.
+async fn recover(cluster: &Cluster, history: &History, fault: &str) -> anyhow::Result<()> {
+    until_synced(cluster).await.with_context(|| format!("after: {fault}"))?;
+    until_whole_with(cluster, 3, fault).await?;
+    let places = || [PRIMARY, SYNC, ASYNC].map(|role| place_of_role(cluster, role).ok());
+    let spread = async || (0..3).all(|place| places().contains(&Some(place)));
+    until("each host has a server", spread)
+        .await
+        .with_context(|| format!("{fault}: {:?}", places()))?;
     until_synced(cluster).await?;
-    until_whole_with(cluster, 3, "the primary's host was off").await?;
-    ensure!(latest(cluster, place)? == last, "a change is lost");
-    if times.long { replace_servers(cluster, last).await } else { Ok(()) }
-}
-
-/// A new release of the database's app, under load and with changes before and after. The backup goes on through its
-/// failover.
-async fn replace_servers(cluster: &Cluster, last: u32) -> anyhow::Result<()> {
-    let (platform, folder) = (&cluster.platform, tempfile::tempdir()?);
-    platform.flynn(&["create", "--remote=", "ledger"])?;
-    platform.flynn(&["-a", "ledger", "resource", "add", "postgres"])?;
-    platform.flynn(&["pg", "backups", "enable", &folder.path().to_string_lossy()])?;
-    until_drilled(platform).await?;
-    sql(platform, "ledger", "CREATE TABLE entries AS SELECT 1 AS n")?;
-    let before = sql(platform, "ledger", "SELECT now()")?;
-    let loads = loads(&cluster.nodes().collect::<Vec<_>>())?;
-    let started = Instant::now();
-    cluster.platform.flynn(&["-a", "postgres", "env", "set", "REPLACED=yes"])?;
-    note(&format!("all servers replaced after {:.1} s", started.elapsed().as_secs_f32()));
-    until_synced(cluster).await?;
-    ensure!(latest(cluster, 0)? == last, "a change is lost");
-    change(cluster, 0, last + 1)?;
-    sql(platform, "ledger", "UPDATE entries SET n = 2")?;
-    for (time, rows) in [(sql(platform, "ledger", "SELECT now()")?, "2"), (before, "1")] {
-        platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
-        ensure!(sql(platform, "ledger", "TABLE entries")? == rows, "not the rows of {time}");
-    }
-    stop(loads, 0)
-}
-
-/// Makes a numbered change through the controller, from one host.
-fn change(cluster: &Cluster, from: usize, number: u32) -> anyhow::Result<u32> {
-    let from = cluster.nodes().nth(from).context("no such host")?;
-    cluster.flynn_on(from, &["-a", "hello", "meta", "set", &format!("change={number}")])?;
-    Ok(number)
-}
-
-/// The number of the last change, as one host sees it.
-fn latest(cluster: &Cluster, from: usize) -> anyhow::Result<u32> {
-    let from = cluster.nodes().nth(from).context("no such host")?;
-    let listed = cluster.flynn_on(from, &["-a", "hello", "meta"])?;
-    let line = listed.lines().find(|line| line.starts_with("change")).context("no change")?;
-    Ok(line.split_whitespace().last().context("no number")?.parse()?)
+    history.until_written().await?;
+    let writes =
+        history.check(&cluster.platform, Instant::now()).with_context(|| fault.to_owned())?;
+    note(&format!("{fault}: all {writes} acknowledged writes are there"));
+    Ok(())
 }
 
 /// What the primary tells of itself.
@@ -97,10 +68,10 @@ fn primary(node: &Node) -> anyhow::Result<Value> {
     Ok(serde_json::from_str(&node.get(&url)?)?)
 }
 
-fn place_of_primary(cluster: &Cluster) -> anyhow::Result<usize> {
+fn place_of_role(cluster: &Cluster, role: &str) -> anyhow::Result<usize> {
     let status = primary(&cluster.platform.node)?;
-    let job = &status["peer"]["state"]["primary"]["meta"]["FLYNN_JOB_ID"];
-    let job = job.as_str().context("the primary's job")?.to_owned();
+    let job = status.pointer(&format!("{role}/meta/FLYNN_JOB_ID")).and_then(Value::as_str);
+    let job = job.with_context(|| format!("no {role} in {status}"))?;
     place_of(cluster, |node| Ok(job.starts_with(&format!("{}-", node.host.id))))
 }
 
@@ -114,9 +85,26 @@ async fn until_synced(cluster: &Cluster) -> anyhow::Result<()> {
         let done = database["read_write"] == true
             && database["synced_downstream"]["id"] == state["sync"]["id"]
             && state["sync"].is_object()
-            && asyncs == 1;
+            && state["synced"] == true
+            && asyncs == 1
+            && ready_servers(&cluster.platform.node).is_ok_and(|count| count == 3);
         seen = status;
         done
     });
-    synced.await.with_context(|| format!("{seen}\n{}", logs(cluster)))
+    let log = || {
+        cluster
+            .platform
+            .flynn(&["-a", "postgres", "log", "-n", "60"])
+            .unwrap_or_else(|_| logs(cluster))
+    };
+    synced.await.with_context(|| format!("{}\n{}", seen["peer"]["state"], log()))
+}
+
+/// How many servers answer and do what their role asks for.
+fn ready_servers(node: &Node) -> anyhow::Result<usize> {
+    let servers: Vec<discoverd_api::Instance> = node.ask(1111, "/services/postgres/instances")?;
+    let hosts = servers.iter().filter_map(discoverd_api::Instance::host);
+    Ok(hosts
+        .filter(|host| node.get(&format!("http://{host}:5433/.well-known/status")).is_ok())
+        .count())
 }

@@ -9,6 +9,9 @@ use super::whole::{EVERYWHERE, jobs_on, loads, logs, name, stop, until_whole, we
 /// A single host becomes three while its only job serves. What there is one of on a single host is scaled,
 /// and the app has a job on each.
 pub(super) async fn one_becomes_three(cluster: &mut Cluster) -> anyhow::Result<()> {
+    if !cluster.others.is_empty() {
+        return Ok(());
+    }
     come_and_vote(cluster, WANTED).await?;
     cluster.platform.flynn(&["-a", "controller", "scale", "web=2", "worker=2"])?;
     let two = [
@@ -23,6 +26,9 @@ pub(super) async fn one_becomes_three(cluster: &mut Cluster) -> anyhow::Result<(
     let scale = format!("web={WANTED}");
     cluster.platform.flynn(&["-a", "hello", "scale", &scale])?;
     until_whole(cluster, "one host became three").await?;
+    let images = cluster.platform.node.client.images().await?;
+    let manifest = images["test-apps"]["uri"].as_str().context("an artifact has a URI")?;
+    cluster.others[0].get(manifest).context("controllers on other hosts read manifests")?;
     vote_and_share_the_work(cluster)
 }
 

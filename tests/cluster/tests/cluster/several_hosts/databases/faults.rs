@@ -1,0 +1,117 @@
+//! Faults of database servers and of their hosts.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::{Cluster, History, Node, until};
+
+use super::{ASYNC, PRIMARY, SYNC, place_of_role, recover};
+use crate::several_hosts::note;
+use crate::several_hosts::whole::logs;
+
+/// The longest time without a change through the controller after the primary's host is gone.
+const MOST_WITHOUT_CHANGES: Duration = Duration::from_secs(60);
+/// How long a fault lasts after writes go on: longer than a registration lives.
+const DURATION: Duration = Duration::from_secs(12);
+const ROLES: [&str; 3] = [PRIMARY, SYNC, ASYNC];
+
+/// Apps and the controller go on with another primary.
+pub(super) async fn primarys_host_is_off(
+    cluster: &mut Cluster,
+    history: &History,
+) -> anyhow::Result<()> {
+    let (place, fault) = (place_of_role(cluster, PRIMARY)?, "the primary's host is off");
+    cluster.platform.flynn(&["-a", "hello", "meta", "set", "before=kept"])?;
+    let started = Instant::now();
+    cluster.node_mut(place)?.turn_off()?;
+    writes_go_on(cluster, history, fault).await?;
+    let other = cluster.nodes().nth((place + 1) % 3).context("three hosts")?;
+    let change = || cluster.flynn_on(other, &["-a", "hello", "meta", "set", "after=kept"]);
+    let changed = until("changes go on", async || change().is_ok()).await;
+    changed.with_context(|| format!("{:?}\n{}", change(), logs(cluster)))?;
+    ensure!(started.elapsed() < MOST_WITHOUT_CHANGES, "no changes for {:?}", started.elapsed());
+    cluster.node_mut(place)?.start_daemon().await?;
+    recover(cluster, history, fault).await?;
+    let changes = cluster.platform.flynn(&["-a", "hello", "meta"])?;
+    ensure!(changes.matches("kept").count() == 2, "a change is lost: {changes}");
+    Ok(())
+}
+
+pub(super) async fn processes_fail(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
+    let everything = &["flynn-core", "postgres"][..];
+    let kills = ROLES.map(|role| (role, everything)).into_iter();
+    for (role, programs) in kills.chain([(PRIMARY, &["flynn-core"][..]), (PRIMARY, &["postgres"])])
+    {
+        let (node, fault) = (host_of(cluster, role)?, format!("kill -9 of {programs:?} of {role}"));
+        // The driver and the server's main process.
+        let mut pids = node.host.processes("postgres");
+        pids.retain(|pid| programs.iter().any(|program| runs(*pid, program)));
+        signal(&pids, libc::SIGKILL)?;
+        writes_go_on(cluster, history, &fault).await?;
+        recover(cluster, history, &fault).await?;
+    }
+    for (role, with_driver) in [(PRIMARY, true), (SYNC, true), (PRIMARY, false)] {
+        let (node, fault) =
+            (host_of(cluster, role)?, format!("SIGSTOP of {role}, driver: {with_driver}"));
+        let mut pids = node.host.everything();
+        pids.retain(|pid| runs(*pid, "postgres"));
+        if with_driver {
+            pids.extend(node.host.processes("postgres"));
+        }
+        signal(&pids, libc::SIGSTOP)?;
+        writes_go_on(cluster, history, &fault).await?;
+        signal(&pids, libc::SIGCONT)?;
+        recover(cluster, history, &fault).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
+    for role in ROLES {
+        let fault = format!("partition of {role}");
+        cluster.network.partition(&[&host_of(cluster, role)?.host.id])?;
+        writes_go_on(cluster, history, &fault).await?;
+        tokio::time::sleep(DURATION).await;
+        cluster.network.heal()?;
+        recover(cluster, history, &fault).await?;
+    }
+
+    let full = host_of(cluster, PRIMARY)?;
+    full.host.fill_disk()?;
+    tokio::time::sleep(DURATION * 2).await;
+    full.host.free_disk()?;
+    recover(cluster, history, "the primary's disk is full").await
+}
+
+pub(super) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+    let primary = place_of_role(cluster, PRIMARY)?;
+    (0..3).try_for_each(|place| cluster.node_mut(place)?.turn_off())?;
+    for other in [1, 2] {
+        cluster.node_mut((primary + other) % 3)?.start_daemon().await?;
+    }
+    let fault = "power cut of all hosts, and the primary's starts last";
+    writes_go_on(cluster, history, fault).await?;
+    cluster.node_mut(primary)?.start_daemon().await?;
+    recover(cluster, history, fault).await
+}
+
+async fn writes_go_on(cluster: &Cluster, history: &History, fault: &str) -> anyhow::Result<()> {
+    let pause =
+        history.until_written().await.with_context(|| format!("{fault}\n{}", logs(cluster)))?;
+    note(&format!("{fault}: writes go on after {pause:.1?}"));
+    Ok(())
+}
+
+fn host_of<'a>(cluster: &'a Cluster, role: &str) -> anyhow::Result<&'a Node> {
+    cluster.nodes().nth(place_of_role(cluster, role)?).context("no such host")
+}
+
+fn runs(pid: i32, program: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == program)
+}
+
+fn signal(pids: &[i32], signal: libc::c_int) -> anyhow::Result<()> {
+    ensure!(!pids.is_empty(), "there is no such process");
+    harness::faults::signal_all(pids, signal);
+    Ok(())
+}

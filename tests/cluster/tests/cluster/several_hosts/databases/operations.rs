@@ -1,0 +1,111 @@
+//! What users and operators do while the primary changes.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::{Cluster, History, until};
+
+use super::{PRIMARY, place_of_role, recover, until_synced};
+use crate::database_backups::until_drilled;
+use crate::examples::{Example, know_cluster};
+use crate::several_hosts::note;
+use crate::several_hosts::whole::{loads, stop};
+use crate::update::{import_with, update};
+
+/// What git says when the host that received its push is gone, so that nobody is left to give a hint.
+const DISCONNECTED: &str = "the remote end hung up";
+
+/// The primary's host is turned off at several moments of a push and a scale request.
+pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+    know_cluster(&cluster.platform)?;
+    let site = Example::new(&cluster.platform, "static")?;
+    site.git(&cluster.platform, &["push", "flynn", "main"])?;
+    for (round, delay) in [200, 1200, 4000].map(Duration::from_millis).into_iter().enumerate() {
+        let place = primary_on_another_host(cluster).await?;
+        let (platform, loads) = (&cluster.platform, loads(&[&cluster.platform.node])?);
+        site.git(platform, &["commit", "-q", "--allow-empty", "-m", "next"])?;
+        let push = || site.git(platform, &["push", "flynn", "main"]);
+        let scale = || site.flynn(platform, &["scale", &format!("web={}", round + 2)]);
+        let started = Instant::now();
+        std::thread::scope(|scope| {
+            let commands = [scope.spawn(push), scope.spawn(scale)];
+            std::thread::sleep(delay);
+            cluster.others[place - 1].host.power_cut()?;
+            commands.into_iter().try_for_each(|command| succeeds_or_hints(command.join().unwrap()))
+        })?;
+        note(&format!("push and scale ended after {:.1?}", started.elapsed()));
+        // The request that the lost host was answering.
+        stop(loads, 1)?;
+        cluster.node_mut(place)?.power_cut().await?;
+        recover(cluster, history, "the primary's host is off during a push").await?;
+        site.git(&cluster.platform, &["push", "flynn", "main"]).context("the repeated push")?;
+    }
+    Ok(())
+}
+
+fn succeeds_or_hints(outcome: anyhow::Result<String>) -> anyhow::Result<()> {
+    let Err(error) = outcome else { return Ok(()) };
+    // The error's cause is the command's own output.
+    let said = error.root_cause().to_string();
+    note(&said);
+    ensure!(
+        ["again", "goes on trying", DISCONNECTED].iter().any(|hint| said.contains(hint)),
+        "no hint: {said}"
+    );
+    Ok(())
+}
+
+/// An update replaces all components and database servers. Pages and the backup go on through it.
+pub(super) async fn update_platform(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
+    let (platform, folder) = (&cluster.platform, tempfile::tempdir()?);
+    platform.flynn(&["create", "--remote=", "ledger"])?;
+    platform.flynn(&["-a", "ledger", "resource", "add", "postgres"])?;
+    platform.flynn(&["pg", "backups", "enable", &folder.path().to_string_lossy()])?;
+    until_drilled(platform).await?;
+    platform.sql("ledger", "CREATE TABLE entries AS SELECT 1 AS n")?;
+    let before = platform.sql("ledger", "SELECT now()")?;
+    let loads = loads(&cluster.nodes().collect::<Vec<_>>())?;
+    for image in ["core", "component", "postgres", "gitreceive", "registry"] {
+        import_with(platform, image, "etc/next-version")?;
+    }
+    update(platform, &[])?;
+    let said = update(platform, &["--check"])?;
+    ensure!(said.ends_with("all components are of this version\n"), "{said}");
+    recover(cluster, history, "an update").await?;
+    stop(loads, 0)?;
+    platform.sql("ledger", "UPDATE entries SET n = 2")?;
+    for (time, rows) in [(platform.sql("ledger", "SELECT now()")?, "2"), (before, "1")] {
+        platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
+        ensure!(platform.sql("ledger", "TABLE entries")? == rows, "not the rows of {time}");
+    }
+    platform.flynn(&["pg", "backups", "disable"]).map(drop)
+}
+
+/// Three hosts become two, by the steps of the manual.
+pub(super) async fn remove_primarys_host(
+    cluster: &mut Cluster,
+    history: &History,
+) -> anyhow::Result<()> {
+    let place = primary_on_another_host(cluster).await?;
+    let mut leaving = cluster.others.remove(place - 1);
+    let ip = leaving.host.ip.to_string();
+    cluster.operator(&["drain", &leaving.host.id])?;
+    until("its vote is gone", async || cluster.operator(&["demote", &ip]).is_ok()).await?;
+    leaving.turn_off()?;
+    history.until_written().await?;
+    cluster.operator(&["forget", &ip])?;
+    cluster.platform.flynn(&["-a", "postgres", "scale", "postgres=2"])?;
+    history.until_written().await?;
+    let writes = history.check(&cluster.platform, Instant::now())?;
+    note(&format!("two hosts: all {writes} acknowledged writes are there"));
+    Ok(())
+}
+
+/// Moves the primary away from the first host, where commands run; gives its place.
+async fn primary_on_another_host(cluster: &Cluster) -> anyhow::Result<usize> {
+    if place_of_role(cluster, PRIMARY)? == 0 {
+        cluster.platform.flynn(&["pg", "failover"])?;
+        until_synced(cluster).await?;
+    }
+    place_of_role(cluster, PRIMARY)
+}
