@@ -179,6 +179,9 @@ impl<'a> Planner<'a> {
         }
         sort_for_stopping(&mut staying);
         let surplus = staying.len().saturating_sub(wanted);
+        if surplus > 0 && demand.process.resurrect {
+            sort_stand_ins_first(demand, &mut staying);
+        }
         for placed in staying.drain(..surplus) {
             self.stop(placed.job, StopReason::Surplus);
         }
@@ -369,6 +372,20 @@ fn must_keep(
     formation_jobs.formation.critical
         && jobs.iter().any(|placed| placed.job.state == JobState::Running)
         && index.running_formations(&formation_jobs.key.app) < 2
+}
+
+/// When a lost host returns with its job, the job that stood in for it beside another one ends. Otherwise two
+/// database servers would stay on one host.
+fn sort_stand_ins_first(demand: ProcessDemand<'_>, jobs: &mut [PlacedJob<'_>]) {
+    let mut oldest = BTreeMap::new();
+    for placed in jobs.iter() {
+        let created = oldest.entry(placed.host).or_insert(placed.job.created);
+        *created = placed.job.created.min(*created);
+    }
+    // A job from before the last scale request stands in for nobody.
+    jobs.sort_by_key(|placed| {
+        placed.job.created <= oldest[&placed.host].max(demand.formation.scaled_at)
+    });
 }
 
 /// Sorts the jobs to stop first to the front: the least advanced ones, then the newest.

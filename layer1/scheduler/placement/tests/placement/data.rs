@@ -224,3 +224,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_server_of_a_host_that_returns_replaces_the_one_that_shares_a_host() {
+    let mut world = World::with_hosts(&["a", "b", "c"]);
+    world.want(&key(1, 1), "db", Process { resurrect: true, ..with_data(3) });
+    let running =
+        ["a", "b", "b"].map(|host| world.job(&key(1, 1), "db", host, JobState::Running).id);
+    let starting = world.job(&key(1, 1), "db", "c", JobState::Starting).id;
+    let stopped =
+        |world: &World| world.plan().stops().map(|stop| stop.job.clone()).collect::<Vec<_>>();
+    assert_eq!(stopped(&world), running[2..]);
+    // A deployment stops a server and then scales down: its job has to end.
+    let later = Wall::from_epoch(std::time::Duration::from_secs(1000));
+    world.snapshot.formations.get_mut(&key(1, 1)).expect("it is wanted").scaled_at = later;
+    assert_eq!(stopped(&world), [starting]);
+}

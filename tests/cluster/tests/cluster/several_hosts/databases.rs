@@ -34,6 +34,7 @@ pub(super) async fn chain_fails_over(cluster: &mut Cluster, times: Times) -> any
     );
     faults::primarys_host_is_off(cluster, &history).await?;
     if times.long {
+        faults::host_is_lost(cluster, &history).await?;
         faults::power_fails(cluster, &history).await?;
         operations::push_and_scale(cluster, &history).await?;
         operations::update_platform(cluster, &history).await?;

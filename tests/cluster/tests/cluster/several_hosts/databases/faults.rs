@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, History, Node, until};
 
-use super::{ASYNC, PRIMARY, SYNC, place_of_role, recover};
+use super::{ASYNC, PRIMARY, SYNC, place_of_role, recover, until_synced};
 use crate::several_hosts::note;
 use crate::several_hosts::whole::logs;
 
@@ -81,6 +81,18 @@ pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::
     tokio::time::sleep(DURATION * 2).await;
     full.host.free_disk()?;
     recover(cluster, history, "the primary's disk is full").await
+}
+
+/// The host counts as lost, and another one runs a second server until it is back.
+pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+    cluster.node_mut(2)?.turn_off()?;
+    until("two hosts have three servers", async || {
+        ROLES.iter().all(|role| place_of_role(cluster, role).is_ok_and(|place| place < 2))
+    })
+    .await?;
+    until_synced(cluster).await?;
+    cluster.node_mut(2)?.start_daemon().await?;
+    recover(cluster, history, "a host was lost").await
 }
 
 pub(super) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {

@@ -12,8 +12,9 @@ use crate::several_hosts::note;
 use crate::several_hosts::whole::{loads, stop};
 use crate::update::{import_with, update};
 
-/// What git says when the host that received its push is gone, so that nobody is left to give a hint.
-const DISCONNECTED: &str = "the remote end hung up";
+/// The last two are git's own words when the host that received its push is gone.
+const HINTS: [&str; 4] =
+    ["again", "goes on trying", "the remote end hung up", "returned error: 503"];
 
 /// The primary's host is turned off at several moments of a push and a scale request.
 pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
@@ -48,10 +49,7 @@ fn succeeds_or_hints(outcome: anyhow::Result<String>) -> anyhow::Result<()> {
     // The error's cause is the command's own output.
     let said = error.root_cause().to_string();
     note(&said);
-    ensure!(
-        ["again", "goes on trying", DISCONNECTED].iter().any(|hint| said.contains(hint)),
-        "no hint: {said}"
-    );
+    ensure!(HINTS.iter().any(|hint| said.contains(hint)), "no hint: {said}");
     Ok(())
 }
 
