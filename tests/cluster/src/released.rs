@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use harness::hosts::Hosts;
-use host_image::{Form, Images, LayerStore};
+use host_image::{Form, Image, Images, LayerStore};
 
 use crate::node::{Node, in_network, tell, turn};
 use crate::platform::Platform;
@@ -53,6 +53,8 @@ fn substitute_layers(node: &Node) -> anyhow::Result<()> {
                 std::fs::hard_link(store.file(&new.key()?), store.file(&old.key()?))?;
             }
         }
+        // Layers without a name are removed when the machine's disk is nearly full.
+        images.put(Image { name: format!("{}-previous", image.name), ..image })?;
     }
     Ok(())
 }

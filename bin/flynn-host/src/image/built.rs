@@ -58,7 +58,7 @@ pub(super) async fn import_all(
         let image = Image::of_layers(&built.name, &layers(store, built.layers).await?, url);
         let manifest = image.manifest_id().unwrap_or_default();
         say(&format!("imported {} {manifest}\n", built.name));
-        keep_for_releases(images, &built.name)?;
+        keep_replaced(images, &image)?;
         images.put(image)?;
         known.insert(built.name, Imported { files, manifest });
         write_record(record, &known)?;
@@ -66,13 +66,15 @@ pub(super) async fn import_all(
     Ok(())
 }
 
-/// Releases of apps keep the run image that they were built for, and only hosts have its layers. A name protects
-/// them from being removed when the disk is nearly full.
-fn keep_for_releases(images: &Images, replaced: &str) -> anyhow::Result<()> {
-    let Some(old) = images.get(replaced)?.filter(|_| replaced == "stack-run") else {
-        return Ok(());
+/// Only hosts have the layers of system images, and a name protects them from being removed when the disk is nearly
+/// full. Releases of apps keep their run image for ever; the others are in use until the update is complete.
+fn keep_replaced(images: &Images, new: &Image) -> anyhow::Result<()> {
+    let old = images.get(&new.name)?.filter(|old| old.manifest_id() != new.manifest_id());
+    let Some(old) = old else { return Ok(()) };
+    let name = match old.name.as_str() {
+        "stack-run" => format!("stack-run-{:.12}", old.manifest_id().unwrap_or_default()),
+        name => format!("{name}-previous"),
     };
-    let name = format!("{replaced}-{:.12}", old.manifest_id().unwrap_or_default());
     Ok(images.put(Image { name, ..old })?)
 }
 
