@@ -88,13 +88,6 @@ need_rust() {
   fi
 }
 
-# Written in place, because /etc/hosts is a mount point in containers.
-remove_hosts_block() {
-  local rest
-  grep -qx '# flynn begin' /etc/hosts || return 0
-  rest=$(sed '/^# flynn begin$/,/^# flynn end$/d' /etc/hosts) && printf '%s\n' "$rest" >/etc/hosts
-}
-
 # Installs the Debian packages that are missing, and only those.
 packages() {
   local missing=() name
