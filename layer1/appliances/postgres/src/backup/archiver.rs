@@ -24,6 +24,8 @@ use crate::sql::{self, SqlError, with_timeout};
 
 const TASK: &str = "WAL archive";
 const SLOT: &str = "flynn_backup";
+const DROP_SLOT: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+                         WHERE slot_name = $1 AND NOT active";
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the receiver may get nothing although the primary has more.
@@ -91,6 +93,10 @@ impl Archiver {
             File::create(spool.join(before.name()))?.set_len(SEGMENT_BYTES)?;
         }
         let primary = context.connect(&context.tasks).await?;
+        if self.has_gap {
+            // The receiver would begin at the slot's position, which may be in the gap too.
+            with_timeout(primary.query(DROP_SLOT, &[&SLOT])).await?;
+        }
         sql::ensure_slot(&primary, SLOT).await?;
         let options = ["--no-loop", "--status-interval=1", "--slot", SLOT, "--directory"];
         let receiver = context.client("pg_receivewal").args(options).args([&spool]);
@@ -192,11 +198,9 @@ async fn drop_slot(context: &Context) -> Result<(), SqlError> {
     // The service's own tasks have stopped.
     let tasks = Tasks::root("drop-slot");
     let primary = context.connect(&tasks).await?;
-    let order = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
-                 WHERE slot_name = $1 AND NOT active";
     // The primary notices the receiver's end a moment later. A slot that stays active has another receiver.
     let started = Instant::now();
-    while with_timeout(primary.query(order, &[&SLOT])).await?.is_empty()
+    while with_timeout(primary.query(DROP_SLOT, &[&SLOT])).await?.is_empty()
         && started.elapsed() < RELEASE_TIMEOUT
     {
         sleep(POLL_INTERVAL).await;
