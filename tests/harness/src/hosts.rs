@@ -4,6 +4,7 @@
 //! and a process namespace. A *power cut* ends every process of the host at once; disk and mounts stay.
 
 use std::ffi::OsStr;
+use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -308,6 +309,7 @@ pub fn host_init(id: &str, dir: &Path) -> anyhow::Result<ExitCode> {
     sandbox::die_with_parent()?;
     if std::process::id() == 1 {
         command::run(&["mount", "-t", "proc", "proc", "/proc"])?;
+        std::io::stdout().write_all(b"\n")?;
         return sandbox::reap_until(-1);
     }
     // Before the namespace is entered, because its /proc is that of an earlier start.
@@ -315,7 +317,15 @@ pub fn host_init(id: &str, dir: &Path) -> anyhow::Result<ExitCode> {
     enter(&dir.join("mount-namespace"), libc::CLONE_NEWNS)?;
     enter(&Path::new("/run/netns").join(id), libc::CLONE_NEWNET)?;
     sandbox::unshare(libc::CLONE_NEWPID)?;
-    let mut first = Command::new(program).arg("host-init").arg(id).arg(dir).spawn()?;
+    let mut first =
+        Command::new(program).arg("host-init").arg(id).arg(dir).stdout(Stdio::piped()).spawn()?;
+    // A daemon that starts before /proc is mounted does not find its own children there.
+    first
+        .stdout
+        .take()
+        .context("no pipe")?
+        .read_exact(&mut [0])
+        .context("the host has no /proc")?;
     let part = dir.join("init.pid.part");
     std::fs::write(&part, format!("{}\n", first.id()))?;
     std::fs::rename(part, dir.join("init.pid"))?;
