@@ -18,7 +18,7 @@ fn main() -> ExitCode {
         "webapp" => webapp::run(),
         "ping" => network::http(|_| "OK".to_owned()),
         "page" => network::http(|_| "x".repeat(1024)),
-        "large" => network::http(|_| "x".repeat(16 << 20)),
+        "large" => network::large(),
         "slow" => network::slow(),
         "echoer" => network::echo(),
         "dial" => network::dial(&rest),

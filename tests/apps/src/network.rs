@@ -42,6 +42,24 @@ pub(crate) fn slow() -> ExitCode {
     })
 }
 
+/// Answers every request with 16 MB, which it does not hold in memory.
+pub(crate) fn large() -> ExitCode {
+    const LENGTH: u64 = 16 << 20;
+    let Ok(listener) = TcpListener::bind(("0.0.0.0", port())) else { return ExitCode::from(1) };
+    for mut stream in listener.incoming().flatten() {
+        std::thread::spawn(move || {
+            Request::read(&mut BufReader::new(stream.try_clone().ok()?))?;
+            write!(
+                stream,
+                "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {LENGTH}\r\n\r\n"
+            )
+            .ok()?;
+            std::io::copy(&mut std::io::repeat(b'x').take(LENGTH), &mut stream).ok()
+        });
+    }
+    ExitCode::SUCCESS
+}
+
 /// A HTTP/1.1 server with keep-alive and one answer.
 pub(crate) fn http(answer: impl Fn(&str) -> String + Send + Sync + 'static) -> ExitCode {
     let Ok(listener) = TcpListener::bind(("0.0.0.0", port())) else { return ExitCode::from(1) };

@@ -19,4 +19,4 @@ pub use load::{Counted, Load};
 pub use node::{Node, PATIENCE, binaries, on_bare_host, on_host, on_small_host, until};
 pub use platform::{DOMAIN, Platform, on_platform};
 pub use released::on_released_platform;
-pub use shared::on_shared_platform;
+pub use shared::{alone_on_shared_platform, on_shared_platform};

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use harness::hosts::{Host, Hosts};
 
-use crate::node::{Node, in_network, tell};
+use crate::node::{Node, in_network, tell, turn};
 use crate::platform::Platform;
 
 static SHARED: Mutex<Option<Shared>> = Mutex::new(None);
@@ -37,6 +37,16 @@ where
     }
     drop(shared);
     tell(outcome);
+}
+
+/// [`on_shared_platform`] while no other test runs: for tests that measure times or keep all processors busy.
+pub fn alone_on_shared_platform<F, T>(test: F)
+where
+    F: FnOnce(Platform) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    let _turn = turn();
+    on_shared_platform(test);
 }
 
 /// A platform and the thread that keeps it.

@@ -7,15 +7,17 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, PATIENCE, Platform, alone_on_shared_platform, until};
 use host_api::JobStatus;
 use kit_ids::AppId;
 use serde_json::json;
 
 const ROUTER: ([u8; 4], u16) = ([127, 0, 0, 1], 80);
-/// How long pages are fetched, without and with the others.
-const MEASURED: Duration = Duration::from_secs(5);
-/// Below this, an answer counts as fast: other tests use the same machine.
+/// The requests of one measurement. With fewer than 100, the 99th percentile would be the slowest one.
+const REQUESTS: usize = 1000;
+/// Between two requests. Without it, the quiet app would be as busy as the others.
+const PAUSE: Duration = Duration::from_millis(5);
+/// Below this, an answer counts as fast: the machine's processors may be shared.
 const FAST: Duration = Duration::from_millis(250);
 /// How long one request may take before it counts as failed.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +40,7 @@ const JOBS: [(&str, &[&str]); 6] = [
 
 #[test]
 fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
-    on_shared_platform(async |platform| {
+    alone_on_shared_platform(async |platform| {
         for (app, program) in [("quiet", "hello"), ("large", "large"), ("sockets", "webapp")] {
             let port = json!({"port": 8080, "proto": "tcp", "service": {
                 "name": format!("{app}-web"), "create": true, "check": {"type": "tcp"}}});
@@ -52,8 +54,8 @@ fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
         }
         let (before, (system_jobs, memory_before)) = (measure()?, platform_state(&platform).await?);
 
-        let jobs = start_jobs(&platform, &JOBS).await?;
         let visitors = visitors()?;
+        let jobs = start_jobs(&platform, &JOBS).await?;
         let during = measure();
         let (still_running, memory) = platform_state(&platform).await?;
         drop(visitors);
@@ -146,13 +148,22 @@ fn visitors() -> anyhow::Result<Vec<TcpStream>> {
             all.push(stream);
         }
     }
+    // They hold resources of the router only once their apps have answered.
+    for (stream, status) in all.iter_mut().zip([Some("200"), None, Some("101")].iter().cycle()) {
+        let Some(status) = status else { continue };
+        let mut start = [0; "HTTP/1.1 200".len()];
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.read_exact(&mut start)?;
+        ensure!(start.ends_with(status.as_bytes()), "{}", String::from_utf8_lossy(&start));
+    }
     Ok(all)
 }
 
-/// Fetches the quiet page for a while and returns the 99th percentile of the times.
+/// Fetches the quiet page repeatedly and returns the 99th percentile of the times.
 fn measure() -> anyhow::Result<Duration> {
-    let (mut times, started) = (Vec::new(), Instant::now());
-    while started.elapsed() < MEASURED {
+    let mut times = Vec::new();
+    while times.len() < REQUESTS {
+        std::thread::sleep(PAUSE);
         let asked = Instant::now();
         fetch("quiet").with_context(|| format!("request {}", times.len()))?;
         times.push(asked.elapsed());
