@@ -191,3 +191,21 @@ fn python_versions_are_read_as_projects_state_them() {
         assert_eq!(found.trim(), want, "{stated}");
     }
 }
+
+#[test]
+fn old_go_projects_get_the_oldest_release_that_builds_can_use() {
+    let script = r#". lib/common.sh; . 06-go/lib/steps.sh; machine=any
+        daily() { printf '%s\n' 1.9.7 1.17.13 1.21.0 1.21.13 1.25.2; }
+        choose_go go "$1" >&2; echo "$version""#;
+    for (asked, want) in [
+        ("1.9", "1.21.13"),
+        ("1.17", "1.21.13"),
+        ("1.21", "1.21.13"),
+        ("1.25.0", "1.25.2"),
+        ("", "1.25.2"),
+    ] {
+        let mut bash = Command::new("bash");
+        let chosen = output(bash.current_dir(packs()).args(["-c", script, "bash", asked]));
+        assert_eq!(chosen.trim(), want, "{asked}");
+    }
+}

@@ -18,13 +18,20 @@ releases_of_go() {
   "$1" list -m -versions golang.org/toolchain | tr ' ' '\n' | sed -nE "s/^v0\.0\.1-go([0-9.]+)\.$machine\$/\1/p" | sort -uV
 }
 
+# Older releases lack flags that builds use, and cannot fetch another release.
+oldest_go=1.21
+
 # Go runs programs of every older version, so the newest release of the stated minor version is right, and
-# the newest of all where a project is older than the oldest that can be had.
+# the newest of all where the proxy does not have that version.
 choose_go() {
   local go=$1 asked=$2 all newest found
   all=$(daily go "$machine" releases_of_go "$go")
   newest=$(tail -n 1 <<<"$all")
   [ -n "$newest" ] || fail 'the module proxy has no list of the releases of Go: does it answer?'
+  if [ -n "$asked" ] && ! printf '%s\n' "$oldest_go" "$asked" | sort -V -C; then
+    echo "This project asks for Go $asked. The oldest release here is $oldest_go, which builds older code too."
+    asked=$oldest_go
+  fi
   found=$(newest_of "$(cut -d. -f1,2 <<<"$asked")" <<<"$all")
   if [ -z "$found" ] && [ -n "$asked" ] && [ "$(printf '%s\n' "$asked" "$newest" | sort -V | tail -n 1)" = "$asked" ]; then
     fail "there is no Go $asked; the newest is $newest: see go.mod"
@@ -38,7 +45,7 @@ install_go() {
   case $(uname -m) in aarch64) machine=linux-arm64 ;; *) machine=linux-amd64 ;; esac
   export GOCACHE=$cache/go-build GOMODCACHE=$cache/go-mod GOPATH=$cache/go GOFLAGS="${GOFLAGS:-} -modcacherw -buildvcs=false"
   work=$(mktemp -d)
-  go=$(find "$FLYNN_RUNTIMES/go" -mindepth 3 -maxdepth 3 -path '*/bin/go' 2>/dev/null | head -n 1 || true)
+  go=$(find "$FLYNN_RUNTIMES/go" -mindepth 3 -maxdepth 3 -path '*/bin/go' ! -path '*/1.1?.*' ! -path '*/1.20.*' 2>/dev/null | head -n 1 || true)
   if [ -z "$go" ]; then
     debs_into "$work" trixie golang-1.24-go
     go=$work/usr/lib/go-1.24/bin/go
