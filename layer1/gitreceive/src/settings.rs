@@ -22,14 +22,17 @@ const BLOBSTORE: &str = "http://blobstore.discoverd";
 const BUILD_ENV: &str = "BUILD_ENV_";
 /// Certificates (PEM) that builds trust beside those of their image.
 const CA_BUNDLE: &str = "BUILD_CA_BUNDLE";
+/// Seconds that a build may take.
+const BUILD_TIMEOUT: &str = "BUILD_TIMEOUT";
 /// The image that Dockerfiles are built in.
 const DOCKERBUILDER: &str = "DOCKERBUILDER_IMAGE_ID";
 /// How long calls of the controller are repeated while it says that this may help.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// The variables the receiver reads.
-const KNOWN: [&str; 15] = [
+const KNOWN: [&str; 16] = [
     "BLOBSTORE_URL",
+    BUILD_TIMEOUT,
     CA_BUNDLE,
     "CONTROLLER_KEY",
     "CONTROLLER_URL",
@@ -165,7 +168,7 @@ impl Settings {
     /// Registry settings and certificates for builds, by the names the builder knows them by.
     pub(crate) fn build_env(&self) -> impl Iterator<Item = (&str, &str)> {
         self.variables().filter(|(name, _)| {
-            name.starts_with(BUILD_ENV) || [CA_BUNDLE, "BUILD_TIMEOUT"].contains(name)
+            name.starts_with(BUILD_ENV) || [CA_BUNDLE, BUILD_TIMEOUT].contains(name)
         })
     }
 

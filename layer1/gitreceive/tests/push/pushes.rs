@@ -56,6 +56,7 @@ async fn the_build_job_gets_what_it_needs_and_no_key() {
     let more = [
         ("SLUGBUILDER_DEFAULT_MEMORY_LIMIT", "2GB"),
         ("BUILD_ENV_PIP_INDEX_URL", "http://pip"),
+        ("BUILD_TIMEOUT", "90"),
         ("SSH_CLIENT_HOSTS", ""),
     ];
     let world = World::start_with(&more, |_| {}).await;
@@ -80,6 +81,7 @@ async fn the_build_job_gets_what_it_needs_and_no_key() {
         ("STACK", "heroku-24"),
         ("BUILDPACK_URL", "http://pack"),
         ("BUILD_ENV_PIP_INDEX_URL", "http://pip"),
+        ("BUILD_TIMEOUT", "90"),
     ] {
         assert_eq!(env[name], value);
     }
