@@ -2,7 +2,6 @@
 //! UTF-8, and a link to anywhere, come out as they went in. What is left out, and which times and modes
 //! are written, is the caller's.
 
-use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
@@ -22,8 +21,8 @@ type LinkStyle<'a> = dyn Fn(&[u8], &[u8]) -> Option<Vec<u8>> + 'a;
 /// What a tree looks like in its archive.
 #[derive(Clone, Copy)]
 pub(crate) struct Style<'a> {
-    /// Whether a file or directory of this name is left out, wherever it is.
-    pub(crate) leaves_out: &'a dyn Fn(&OsStr) -> bool,
+    /// Whether the file or directory at this path is left out.
+    pub(crate) leaves_out: &'a dyn Fn(&Path) -> bool,
     /// How links are written.
     pub(crate) link: &'a LinkStyle<'a>,
     /// One time for all, seconds since the epoch; none for their own.
@@ -73,7 +72,7 @@ impl<W: Write> Archive<W> {
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             let file_name = entry.file_name();
-            if (style.leaves_out)(&file_name) {
+            if (style.leaves_out)(&entry.path()) {
                 continue;
             }
             let name = [prefix, file_name.as_bytes()].concat();
@@ -235,6 +234,7 @@ pub(crate) fn unpack(from: impl Read, dir: &Path, limit: u64) -> io::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::ffi::OsStr;
     use std::os::unix::fs::symlink;
 
     const ALL: Style<'static> = Style {

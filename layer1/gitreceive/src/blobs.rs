@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// How long one file may take; the store's own bound on sizes keeps this far away.
 const TRANSFER: Duration = Duration::from_secs(900);
+/// How long a download may pause.
+pub(crate) const SILENCE: Duration = Duration::from_secs(60);
 
 /// A client of the blob store.
 #[derive(Clone, Debug)]
@@ -57,6 +59,15 @@ impl Blobs {
             Err(error) if error.is_not_found() => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// The paths of the files in a directory.
+    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<String>, ClientError> {
+        self.http.send(Request::get(&format!("/?dir={directory}"))).await?.json().await
+    }
+
+    pub(crate) async fn delete(&self, path: &str) -> Result<(), ClientError> {
+        self.http.send(Request::new(Method::DELETE, path)).await.map(drop)
     }
 
     /// Replaces a file if it still is the version seen.

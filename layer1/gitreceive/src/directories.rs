@@ -45,6 +45,11 @@ impl Directories {
         tempfile::Builder::new().prefix("work-").tempdir_in(&self.root)
     }
 
+    /// Where [`crate::packs`] caches.
+    pub(crate) fn pack_cache(&self) -> PathBuf {
+        self.root.join("packs")
+    }
+
     /// git for a working copy.
     pub(crate) fn git(&self, directory: &Path) -> Git {
         Git {
@@ -74,6 +79,7 @@ const TOLERATED: [&str; 11] = [
 
 /// The hooks of the stored repository are never looked at: `core.hooksPath` is ours. Shallow clones may push,
 /// because the hook refuses what is incomplete. Fetching a submodule ends when its host sends nothing for 30 s.
+/// The objects of a push stay in their pack, so that they can be stored as one file.
 fn git_settings(hooks: &Path, body: Bytes) -> String {
     let quoted = hooks.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
     let max = body.0;
@@ -83,6 +89,7 @@ fn git_settings(hooks: &Path, body: Bytes) -> String {
          \tsshCommand = ssh -o BatchMode=yes -o ConnectTimeout=15 -o ServerAliveInterval=15\n\
          [init]\n\tdefaultBranch = master\n\
          [gc]\n\tautoDetach = false\n\
+         [transfer]\n\tunpackLimit = 1\n\
          [http]\n\tlowSpeedLimit = 1\n\tlowSpeedTime = 30\n\
          [receive]\n\tdenyCurrentBranch = ignore\n\tdenyDeleteCurrent = ignore\n\tmaxInputSize = {max}\n\
          \tautogc = false\n\tshallowUpdate = true\n\tfsckObjects = true\n\

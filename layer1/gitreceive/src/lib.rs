@@ -19,6 +19,7 @@ mod hook;
 mod lfs;
 mod orphans;
 mod outage;
+mod packs;
 mod pipe;
 mod push_context;
 mod receiver;

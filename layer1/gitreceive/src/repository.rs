@@ -14,16 +14,16 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::archive::{self, Archive, Style};
-use crate::blobs::{Blobs, Stored, Version};
+use crate::blobs::{Blobs, SILENCE, Stored, Version};
 use crate::directories::Directories;
 use crate::git::{Git, GitError};
+use crate::packs::{self, Packs};
 use crate::pipe;
 use crate::record::{self, Record, SettleError};
 use crate::updates::{DEPLOYED, Update};
 
 /// How often a store that met another one is tried again.
 const MAX_TRIES: usize = 5;
-const SILENCE: Duration = Duration::from_secs(60);
 /// How long a blob store that fails is tried again, and the first pause; later ones are twice as long.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -45,6 +45,8 @@ pub(crate) enum RepositoryError {
     /// Others store this repository all the time.
     #[error("the repository was replaced by others {MAX_TRIES} times")]
     Contended,
+    #[error("{0} is not in the blob store; if another push ran meanwhile, try again")]
+    MissingPack(String),
     /// Two pushes to one branch.
     #[error("{0} was changed by another push meanwhile: fetch it and push again")]
     Changed(String),
@@ -94,6 +96,7 @@ impl Repositories {
                 // What is stored was measured then, roughly; it must be possible to open it.
                 let limit = Bytes(self.limit.0.saturating_mul(2));
                 unpack(response, directory.path().to_owned(), limit).await?;
+                self.packs(app, &git).fetch().await?;
                 record::settle(&self.controller, app, &git).await?;
                 point_head(&git).await?;
                 version
@@ -119,6 +122,7 @@ impl Repositories {
             return Ok(());
         }
         // Nobody else uses this copy, so nothing that cannot be reached is needed.
+        packs::allow_rewrite(git)?;
         git.output(&["gc", "--quiet", "--prune=now"]).await?;
         let (size, limit) = (size().await?, self.limit);
         if size <= limit { Ok(()) } else { Err(RepositoryError::TooLarge { size, limit }) }
@@ -155,7 +159,7 @@ impl Repositories {
             return Ok(());
         }
         // Another push that stored it meanwhile did the same.
-        self.try_to_replace(&repository).await.map(drop)
+        self.replace_archive(&repository).await.map(drop)
     }
 
     /// Puts it into the blob store, which has a moment to come back if it is away.
@@ -175,9 +179,26 @@ impl Repositories {
     }
 
     async fn try_to_replace(&self, repository: &Repository) -> Result<Stored, RepositoryError> {
+        let unused = self.packs(&repository.app, &repository.git).store().await?;
+        let stored = self.replace_archive(repository).await?;
+        if stored == Stored::Yes {
+            for pack in unused {
+                if let Err(error) = self.blobs.delete(&pack).await {
+                    tracing::warn!(pack, %error, "an unused pack stays until the next push");
+                }
+            }
+        }
+        Ok(stored)
+    }
+
+    fn packs<'a>(&'a self, app: &'a AppId, git: &'a Git) -> Packs<'a> {
+        Packs { app, git, blobs: &self.blobs, cache: self.directories.pack_cache() }
+    }
+
+    async fn replace_archive(&self, repository: &Repository) -> Result<Stored, RepositoryError> {
         let (writer, pieces) = pipe::writer();
-        let directory = repository.git.directory.clone();
-        let packing = tokio::task::spawn_blocking(move || pack(&directory, writer));
+        let git = repository.git.clone();
+        let packing = tokio::task::spawn_blocking(move || write_archive(&git, writer));
         let stored = self.blobs.put(&blob(&repository.app), pieces, &repository.seen).await;
         // A store that said no early leaves a packer that has nobody to write to: its error is ours only
         // when the store has none.
@@ -211,11 +232,12 @@ async fn unpack(
     Ok(unpacking.await.map_err(std::io::Error::other)??)
 }
 
-fn pack(directory: &Path, writer: pipe::PipeWriter) -> std::io::Result<()> {
-    let style =
-        Style { leaves_out: &|_| false, link: &archive::as_it_is, time: None, plain_modes: false };
+fn write_archive(git: &Git, writer: pipe::PipeWriter) -> std::io::Result<()> {
+    let stored = packs::stored(git)?;
+    let leaves_out = &|path: &Path| stored.values().any(|pack| pack == path);
+    let style = Style { leaves_out, link: &archive::as_it_is, time: None, plain_modes: false };
     let mut archive = Archive::new(writer);
-    archive.add_tree(&directory.join(".git"), b".git/", style)?;
+    archive.add_tree(&git.directory.join(".git"), b".git/", style)?;
     archive.finish()?.finish()
 }
 

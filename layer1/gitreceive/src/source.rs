@@ -2,7 +2,6 @@
 //! it the app's environment, one file for each variable.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
@@ -106,7 +105,7 @@ impl Source {
         let mut archive = Archive::new(to);
         let time = match self {
             Self::Tree { directory, time } => {
-                let leaves_out = |name: &OsStr| VCS.iter().any(|vcs| name == *vcs);
+                let leaves_out = |path: &Path| VCS.iter().any(|vcs| path.ends_with(vcs));
                 let link =
                     |name: &[u8], target: &[u8]| tree::link_inside(name, target, &app_folder(env));
                 let style = Style {

@@ -105,6 +105,7 @@ fn files_of_builds(id: &AppId) -> Vec<String> {
     let base = "http://blobstore.discoverd";
     vec![
         format!("{base}/repos/{id}.tar"),
+        format!("{base}/?dir=/repos/{id}.packs"),
         format!("{base}/?dir=/repos/{id}.lfs"),
         format!("{base}/{id}-cache.tgz"),
     ]

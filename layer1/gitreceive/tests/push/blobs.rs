@@ -20,6 +20,7 @@ struct Inner {
     files: BTreeMap<String, (u64, Bytes)>,
     version: u64,
     puts: u64,
+    transferred: usize,
     fails: bool,
 }
 
@@ -35,6 +36,11 @@ impl Blobs {
     /// How often something was stored.
     pub(crate) fn puts(&self) -> u64 {
         self.lock().puts
+    }
+
+    /// The bytes of all uploads and downloads.
+    pub(crate) fn transferred(&self) -> usize {
+        self.lock().transferred
     }
 
     /// Puts a file there.
@@ -61,8 +67,18 @@ async fn answer(State(blobs): State<Blobs>, request: Request<Body>) -> Response 
         return StatusCode::UNAUTHORIZED.into_response();
     }
     let name = parts.uri.path().to_owned();
+    if let Some(directory) = parts.uri.query().and_then(|query| query.strip_prefix("dir=")) {
+        let mut names = blobs.names();
+        names.retain(|name| name.starts_with(directory));
+        return serde_json::to_string(&names).unwrap().into_response();
+    }
+    if parts.method == Method::DELETE {
+        blobs.lock().files.remove(&name);
+        return StatusCode::OK.into_response();
+    }
     if parts.method == Method::GET || parts.method == Method::HEAD {
         let found = blobs.lock().files.get(&name).cloned();
+        blobs.lock().transferred += found.as_ref().map_or(0, |(_, bytes)| bytes.len());
         return match found {
             Some((version, bytes)) => ([(ETAG, format!("\"{version}\""))], bytes).into_response(),
             None => (StatusCode::NOT_FOUND, "NotFound\n").into_response(),
@@ -84,6 +100,7 @@ async fn answer(State(blobs): State<Blobs>, request: Request<Body>) -> Response 
     }
     inner.version += 1;
     inner.puts += 1;
+    inner.transferred += bytes.len();
     let version = inner.version;
     inner.files.insert(name, (version, bytes));
     StatusCode::OK.into_response()

@@ -8,6 +8,7 @@ mod controller;
 mod dockerfiles;
 mod endings;
 mod http;
+mod large;
 mod lfs;
 mod pushes;
 mod refusals;
