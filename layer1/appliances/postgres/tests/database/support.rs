@@ -11,12 +11,16 @@ use rustix::process::{Pid, Signal, kill_process};
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) const PASSWORD: &str = "not'simple";
 
-/// A port whose successor is free too, for the peer's API.
+/// A port whose successor is free too, for the peer's API. Both are below the kernel's ephemeral ports, so that no
+/// outgoing connection takes one while the peer does not run.
 pub(crate) fn free_port() -> u16 {
+    use std::sync::atomic::{AtomicU16, Ordering};
+
+    static NEXT: AtomicU16 = AtomicU16::new(20_000);
+    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     loop {
-        let one = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = one.local_addr().unwrap().port();
-        if port < u16::MAX && TcpListener::bind((Ipv4Addr::LOCALHOST, port + 1)).is_ok() {
+        let port = NEXT.fetch_add(2, Ordering::Relaxed);
+        if is_free(port) && is_free(port + 1) {
             return port;
         }
     }
