@@ -3,7 +3,9 @@
 //! A Debian layer is cached by the hash of its definition. A layer with programs takes less than a second and is
 //! named by the hash of its content, so that unchanged programs keep their layer.
 
+use std::collections::BTreeSet;
 use std::fs::File;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -14,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// Increased when layers are made in another way, so that cached ones are not used.
-const RECIPE: u32 = 2;
+const RECIPE: u32 = 3;
 
 /// Paths of a Debian system that no job needs.
 const EXCLUDED: [&str; 5] = [
@@ -24,6 +26,15 @@ const EXCLUDED: [&str; 5] = [
     "/usr/share/locale/*",
     "/usr/share/lintian/*",
 ];
+
+/// Removes what differs between two runs or tells of the building machine: package lists, its name and name servers, and
+/// the private key and the database that PostgreSQL's packages create.
+const CLEAN_UP: &str = r#"cd "$1" &&
+rm -rf var/lib/apt/lists/* var/cache/apt/*.bin etc/postgresql/* var/lib/postgresql/* etc/ssl/*/ssl-cert-snakeoil.* &&
+if [ -d etc/ssl/certs ]; then find etc/ssl/certs -lname 'ssl-cert-snakeoil.*' -delete; fi &&
+echo localhost >etc/hostname && rm -f etc/resolv.conf && : >etc/resolv.conf"#;
+/// The certificate authorities of Debian's package, without those that this machine's operator added.
+const PUBLIC_ROOTS: &str = "/usr/share/ca-certificates/mozilla";
 
 /// One file of `images/`.
 #[derive(Debug, Deserialize)]
@@ -91,6 +102,9 @@ pub struct Selection {
     /// Leave out images that only tests use
     #[arg(long)]
     pub platform: bool,
+    /// Trust only public certificate authorities, not those added to this machine: for images that others run
+    #[arg(long)]
+    pub public_roots: bool,
     /// Only these images
     pub names: Vec<String>,
 }
@@ -115,7 +129,7 @@ pub fn build(cache: &Path, bin: &Path, selection: &Selection) -> anyhow::Result<
     for (name, definition) in selected(selection)? {
         let mut layers = Vec::new();
         layers.extend(base_layer(cache, &definition)?);
-        layers.extend(binary_layer(cache, bin, &definition)?);
+        layers.extend(binary_layer(cache, bin, &definition, selection)?);
         let built = Built { name: name.clone(), layers };
         let path = built_path(cache, &name);
         std::fs::create_dir_all(cache.join("images"))?;
@@ -199,7 +213,7 @@ fn make_base(suite: &str, packages: &[String], path: &Path) -> anyhow::Result<()
         bootstrap.arg(format!("--dpkgopt=path-exclude={excluded}"));
     }
     bootstrap.arg("--dpkgopt=path-include=/usr/share/doc/*/copyright");
-    bootstrap.arg("--customize-hook=rm -rf \"$1\"/var/lib/apt/lists/* \"$1\"/var/cache/apt/*.bin");
+    bootstrap.arg(format!("--customize-hook={CLEAN_UP}"));
     bootstrap.args([suite, "-", &mirror()?]);
     bootstrap.env("SOURCE_DATE_EPOCH", "0").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut bootstrap = bootstrap.spawn().context("cannot start mmdebstrap")?;
@@ -249,13 +263,15 @@ fn binary_layer(
     cache: &Path,
     bin: &Path,
     definition: &Definition,
+    selection: &Selection,
 ) -> anyhow::Result<Option<PathBuf>> {
     if !definition.has_upper() {
         return Ok(None);
     }
     let staged = cache.join(format!("stage-{}", std::process::id()));
     drop(std::fs::remove_dir_all(&staged));
-    let result = stage_and_squash(cache, bin, definition, &staged);
+    let result = stage_ca_bundle(definition, selection, &staged)
+        .and_then(|()| stage_and_squash(cache, bin, definition, &staged));
     drop(std::fs::remove_dir_all(&staged));
     result.map(Some)
 }
@@ -303,7 +319,7 @@ fn file_of_image(cache: &Path, copied: &Copied) -> anyhow::Result<Vec<u8>> {
 
 fn stage_programs(bin: &Path, definition: &Definition, staged: &Path) -> anyhow::Result<()> {
     // Debian's /bin is a link to /usr/bin; a directory above it would hide it.
-    let (programs, bundle) = (staged.join("usr/bin"), "etc/ssl/certs/ca-certificates.crt");
+    let programs = staged.join("usr/bin");
     std::fs::create_dir_all(&programs)?;
     if definition.suite.is_none() {
         std::os::unix::fs::symlink("usr/bin", staged.join("bin"))?;
@@ -315,13 +331,29 @@ fn stage_programs(bin: &Path, definition: &Definition, staged: &Path) -> anyhow:
         std::fs::copy(&from, programs.join(name))
             .with_context(|| format!("{} is missing: build first", from.display()))?;
     }
-    if definition.ca_bundle {
-        let to = staged.join(bundle);
-        std::fs::create_dir_all(to.parent().context("it has a directory")?)?;
-        std::fs::copy(Path::new("/").join(bundle), &to)
-            .context("no CA bundle: install ca-certificates")?;
-    }
     Ok(())
+}
+
+fn stage_ca_bundle(
+    definition: &Definition,
+    selection: &Selection,
+    staged: &Path,
+) -> anyhow::Result<()> {
+    if !definition.ca_bundle {
+        return Ok(());
+    }
+    let path = Path::new("/etc/ssl/certs/ca-certificates.crt");
+    let bundle =
+        if selection.public_roots { joined(Path::new(PUBLIC_ROOTS)) } else { std::fs::read(path) };
+    let bundle = bundle.context("no CA bundle: install ca-certificates")?;
+    Ok(std::fs::write(inside(staged, path)?, bundle)?)
+}
+
+/// The files of a directory in the order of their names.
+fn joined(dir: &Path) -> std::io::Result<Vec<u8>> {
+    let paths = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
+    let paths = paths.collect::<std::io::Result<BTreeSet<_>>>()?;
+    Ok(paths.iter().map(std::fs::read).collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 /// Where `path` of the image is staged; its parents are made.
@@ -336,10 +368,13 @@ fn inside(staged: &Path, path: &Path) -> anyhow::Result<PathBuf> {
     Ok(at)
 }
 
-/// Copies a file or a directory with all that is in it; modes are kept.
+/// Copies a file or a directory with all that is in it. Modes are those that git stores, whatever the checkout's umask was.
 fn copy_tree(from: &Path, to: &Path) -> std::io::Result<()> {
     if !from.is_dir() {
-        return std::fs::copy(from, to).map(drop);
+        std::fs::copy(from, to)?;
+        let is_program = std::fs::metadata(from)?.permissions().mode() & 0o100 != 0;
+        let mode = if is_program { 0o755 } else { 0o644 };
+        return std::fs::set_permissions(to, std::fs::Permissions::from_mode(mode));
     }
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -389,11 +424,29 @@ mod tests {
     fn the_platform_needs_no_images_of_tests() {
         let ours: Definition = toml::from_str("binaries = ['flynn-core']").unwrap();
         let tests: Definition = toml::from_str("for_tests = true").unwrap();
-        let platform = Selection { platform: true, names: Vec::new() };
+        let platform = Selection { platform: true, ..Selection::default() };
         assert!(platform.includes("core", &ours) && !platform.includes("test-apps", &tests));
         assert!(Selection::default().includes("test-apps", &tests));
-        let named = Selection { platform: false, names: vec!["core".to_owned()] };
+        let named = Selection { names: vec!["core".to_owned()], ..Selection::default() };
         assert!(named.includes("core", &ours) && !named.includes("test-apps", &tests));
+    }
+
+    #[test]
+    fn a_debian_layer_keeps_no_key_and_nothing_of_the_building_machine() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| inside(root.path(), &Path::new("/").join(path)).unwrap();
+        let gone = ["etc/ssl/private/ssl-cert-snakeoil.key", "var/lib/postgresql/17/PG_VERSION"];
+        for path in gone.iter().chain(&["etc/hostname", "etc/resolv.conf"]) {
+            std::fs::write(at(path), "private").unwrap();
+        }
+        std::os::unix::fs::symlink("ssl-cert-snakeoil.pem", at("etc/ssl/certs/1.0")).unwrap();
+        let hook = Command::new("sh").args(["-c", CLEAN_UP, "hook"]).arg(root.path()).status();
+        assert!(hook.unwrap().success());
+        assert!(
+            gone.iter().all(|path| !at(path).exists()) && !at("etc/ssl/certs/1.0").is_symlink()
+        );
+        let read = |path| std::fs::read_to_string(at(path)).unwrap();
+        assert_eq!([read("etc/hostname"), read("etc/resolv.conf")], ["localhost\n", ""]);
     }
 
     #[test]
