@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use host::disk_use;
+use host::{Removals, Removed, disk_use};
 use host_api::{ActiveJob, HostClient};
 use host_image::{Form, Images, LayerStore, Watermark};
 use kit_units::Bytes;
@@ -45,9 +45,16 @@ pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
     for (name, what) in [
         ("scratch", "writable layers of jobs; each goes with its job"),
         ("logs", "logs of jobs; old lines are removed"),
+        ("jobs", "newest output of running jobs; each goes with its job"),
         ("bin", "programs of script/up"),
     ] {
         uses.push(Use { size: disk_use(&dir.join(name)), what: what.to_owned() });
+    }
+    for (path, what) in [
+        (crate::install::BACKUP_FOLDER, "nightly backups"),
+        ("/usr/share/flynn", "the package's images"),
+    ] {
+        uses.push(Use { size: disk_use(Path::new(path)), what: format!("{what}, in {path}") });
     }
     say(&table(uses));
     let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
@@ -58,7 +65,21 @@ pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
         Bytes(total).rounded(),
         Bytes(unused).rounded(),
     ));
+    say(&removed(&Removed::read(&dir)));
     Ok(())
+}
+
+/// What the daemon has removed by itself.
+fn removed(all: &Removed) -> String {
+    let part = |(removals, what): (&Option<Removals>, &str)| {
+        let Removals { bytes, last } = removals.as_ref()?;
+        let last = last.0.format("%Y-%m-%d %H:%M UTC");
+        Some(format!("{} of {what} (last at {last})", Bytes(*bytes).rounded()))
+    };
+    let kinds = [(&all.layers, "unused layers"), (&all.logs, "old logs")];
+    let parts: Vec<_> = kinds.into_iter().filter_map(part).collect();
+    let parts = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") };
+    format!("Removed so far: {parts}.\n")
 }
 
 /// The host's jobs; none while its daemon does not run.
@@ -90,7 +111,11 @@ fn volumes(dir: &Path, jobs: &[ActiveJob]) -> Vec<Use> {
     for job in jobs {
         let meta = |name| job.job.meta(name).unwrap_or_default();
         for volume in &job.job.config.volumes {
-            users.insert(&volume.volume, format!("{} {}", meta(APP_NAME), meta(PROCESS_TYPE)));
+            let user = match (meta(APP_NAME), meta(PROCESS_TYPE)) {
+                ("postgres", "postgres") => "all databases, with stored code and images".to_owned(),
+                (app, process_type) => format!("{app} {process_type}"),
+            };
+            users.insert(&volume.volume, user);
         }
     }
     let mut uses: Vec<_> = entries(dir)
@@ -125,6 +150,16 @@ fn table(mut uses: Vec<Use>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_was_removed_is_told_with_its_time() {
+        assert_eq!(removed(&Removed::default()), "Removed so far: nothing.\n");
+        let record = r#"{"logs": {"bytes": 3145728, "last": "2026-01-02T03:04:05Z"}}"#;
+        assert_eq!(
+            removed(&serde_json::from_str(record).unwrap()),
+            "Removed so far: 3MB of old logs (last at 2026-01-02 03:04 UTC).\n"
+        );
+    }
 
     #[test]
     fn the_largest_volumes_are_listed_and_the_others_summed_up() {

@@ -14,6 +14,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use operator::{BootstrapOptions, Target, UpdateMode, say};
 
+pub(crate) use self::nightly_backup::FOLDER as BACKUP_FOLDER;
 use self::settings::Settings;
 use crate::{image, service, start};
 

@@ -14,10 +14,12 @@ use tokio::sync::{Semaphore, watch};
 use crate::attaches::Attaches;
 use crate::config::Config;
 use crate::credential::OwnKey;
+use crate::disk_reserve::space;
 use crate::host::Host;
 use crate::jobs::Jobs;
 use crate::logs::Logs;
 use crate::network_driver::NetworkDriver;
+use crate::removed::Removed;
 use crate::resolver::SettingsResolver;
 use crate::runner;
 use crate::scratch::Scratch;
@@ -143,6 +145,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("follow the tunnel", follow_tunnel(host.clone()));
     tasks.spawn_until_stop("keep the firewall", keep_firewall(host.clone()));
     tasks.spawn_until_stop("disk reserve", crate::disk_reserve::keep(host.clone()));
+    tasks.spawn_until_stop("limit logs", crate::disk_reserve::limit_logs(host.clone()));
     tasks.spawn_until_stop("growing volumes", crate::disk_reserve::volumes::keep(host.clone()));
     if host.config.isolate_apps {
         tasks.spawn_until_stop("remote apps", crate::remote_apps::follow(host.clone()));
@@ -174,8 +177,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
     let layers = LayerStore::open(data.join("layers"), deps.form)?;
     let volumes = Volumes::open(data.join("volumes"), store.clone());
     let volumes = volumes.map_err(|error: VolumeError| StartError::Volumes(Box::new(error)))?;
-    let logs = Logs::open(config.log_dir.clone(), config.log_file_bytes, config.log_total_bytes);
-    let logs = Arc::new(logs.map_err(folder("logs"))?);
+    let logs = Arc::new(open_logs(&config).map_err(folder("logs"))?);
     let sinks = Sinks::open(config.id.clone(), store.clone(), logs.clone(), &tasks)?;
     let jobs = Jobs::open(store.clone(), config.id.clone(), config.capacity(), deps.clock.clone())?;
     let settings = Settings::open(store.clone())?;
@@ -209,6 +211,12 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
         url,
         config,
     })
+}
+
+fn open_logs(config: &Config) -> std::io::Result<Logs> {
+    let disk = config.log_dir.ancestors().find_map(space).map_or(u64::MAX, |(_, total)| total);
+    let (file, total) = crate::logs::for_disk(config.log_file_bytes, config.log_total_bytes, disk);
+    Logs::open(config.log_dir.clone(), file, total)
 }
 
 async fn listen(addrs: &[SocketAddr]) -> Result<Vec<TcpListener>, StartError> {
@@ -299,33 +307,42 @@ async fn keep_firewall(host: Arc<Host>) {
     }
 }
 
-/// Removes unused layers when the disk is nearly full.
+/// Removes unused layers when the disk is nearly full, and records what was removed.
 async fn collect(host: Arc<Host>) {
     loop {
         tokio::time::sleep(COLLECT_INTERVAL).await;
         let of_task = host.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || collect_once(&of_task)).await {
+        let work = move || {
+            let (layers, logs) = (collect_once(&of_task), of_task.logs.take_removed());
+            Removed::add(&of_task.config.data_dir, layers, logs, of_task.clock.wall().into());
+        };
+        if let Err(error) = tokio::task::spawn_blocking(work).await {
             tracing::warn!(%error, "cannot remove unused layers");
         }
     }
 }
 
-fn collect_once(host: &Host) {
-    let disk = rustix::fs::statvfs(host.layers.dir());
-    let (Ok(disk), Ok(layers)) = (disk, host.layers.list()) else { return };
-    let free_total = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+/// Returns the number of bytes that were removed.
+fn collect_once(host: &Host) -> u64 {
+    let (Some(space), Ok(layers)) = (space(host.layers.dir()), host.layers.list()) else {
+        return 0;
+    };
     let named = host.images.all().unwrap_or_default();
     let named = named.iter().filter_map(|image| image.layers().ok()).flatten();
     let mut in_use: Vec<_> = named.filter_map(|layer| layer.key().ok()).collect();
     in_use.extend(host.mounts.in_use());
     let (mark, now) = (Watermark::default(), std::time::SystemTime::now());
-    for key in host_image::layers_to_remove(layers, &in_use, free_total, mark, now) {
+    let mut removed = 0;
+    for key in host_image::layers_to_remove(layers.clone(), &in_use, space, mark, now) {
         host.mounts.unmount_idle(&key);
         match host.layers.remove(&key) {
             Ok(()) => {
+                removed +=
+                    layers.iter().find(|layer| layer.key == key).map_or(0, |layer| layer.size);
                 tracing::info!(layer = %key, "removed an unused layer: the disk is nearly full");
             }
             Err(error) => tracing::warn!(layer = %key, %error, "cannot remove an unused layer"),
         }
     }
+    removed
 }

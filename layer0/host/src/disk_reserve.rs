@@ -1,8 +1,9 @@
 //! Keeps a part of the host's disk for the platform: when less is free, jobs of apps and builds
-//! cannot write to their scratch disks until there is room again.
+//! cannot write to their scratch disks until there is room again, and logs do not grow.
 
 pub(crate) mod volumes;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +43,8 @@ fn decide(free: u64, total: u64) -> Action {
     }
 }
 
-fn reserve(total: u64) -> u64 {
+/// The bytes of a disk that are kept for the platform.
+pub(crate) fn reserve(total: u64) -> u64 {
     (total / PART).clamp(MIN_RESERVE, MAX_RESERVE)
 }
 
@@ -52,7 +54,7 @@ pub(crate) async fn keep(host: Arc<Host>) {
     let mut held = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Some((free, total)) = space(&host) else { continue };
+        let Some((free, total)) = space(&host.config.data_dir) else { continue };
         match decide(free, total) {
             Action::Hold => {
                 if held.replace(true) != Some(true) {
@@ -71,10 +73,26 @@ pub(crate) async fn keep(host: Arc<Host>) {
     }
 }
 
-/// The free and the total bytes of the host's disk.
-fn space(host: &Host) -> Option<(u64, u64)> {
-    let disk = rustix::fs::statvfs(&host.config.data_dir).ok()?;
+/// The free and the total bytes of a directory's disk.
+pub(crate) fn space(dir: &Path) -> Option<(u64, u64)> {
+    let disk = rustix::fs::statvfs(dir).ok()?;
     Some((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
+}
+
+/// Keeps the logs within their limit, and at their present size while their disk is short of space.
+pub(crate) async fn limit_logs(host: Arc<Host>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let logs = host.logs.clone();
+        let limit = move || {
+            let is_short = |(free, total)| decide(free, total) != Action::Release;
+            logs.limit(space(logs.dir()).is_some_and(is_short))
+        };
+        let limited = tokio::task::spawn_blocking(limit).await;
+        if let Err(error) = limited.map_err(std::io::Error::other).flatten() {
+            tracing::warn!(%error, "cannot remove old log files");
+        }
+    }
 }
 
 async fn job_ids(host: &Host) -> Vec<JobId> {

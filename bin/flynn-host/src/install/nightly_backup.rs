@@ -10,7 +10,7 @@ use crate::service;
 
 const TIMER: &str = "flynn-backup.timer";
 const SETTINGS: &str = "/etc/default/flynn-backup";
-const FOLDER: &str = "/var/backups/flynn";
+pub(crate) const FOLDER: &str = "/var/backups/flynn";
 
 fn is_available() -> bool {
     service::has_systemd() && Path::new("/usr/lib/systemd/system").join(TIMER).exists()

@@ -31,7 +31,7 @@ pub(crate) async fn keep(host: Arc<Host>) {
     let mut sizes = Some(BTreeMap::new());
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Some((free, total)) = space(&host) else { continue };
+        let Some((free, total)) = space(&host.config.data_dir) else { continue };
         if decide(free, total) != Action::Release {
             let started = tokio::time::Instant::now();
             stop_growing(&host, sizes.get_or_insert_default(), free < reserve(total)).await;

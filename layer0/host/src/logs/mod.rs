@@ -3,6 +3,7 @@
 //! new lines without gaps or repetitions.
 
 mod feed;
+mod limits;
 mod reader;
 mod record;
 mod splitter;
@@ -10,6 +11,7 @@ mod tail;
 mod writer;
 
 pub(crate) use feed::Feed;
+pub(crate) use limits::for_disk;
 pub(crate) use reader::LogReader;
 pub(crate) use record::{Message, Origin, Position};
 pub(crate) use splitter::LineSplitter;

@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 
 use chrono::{DateTime, SubsecRound as _, Utc};
 use host_api::frame::Stream;
@@ -13,6 +15,7 @@ use kit_units::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::limits;
 use super::record::{self, Origin, Position};
 use super::tail::{Start, Tail};
 
@@ -22,6 +25,8 @@ const NO_APP: &str = "no-app";
 const LAST_MESSAGE_SIZE: u64 = 2 * record::MAX_LINE as u64;
 /// Length of an app's id.
 const APP_ID: usize = 36;
+/// Logs may have so many bytes even on a full disk.
+const MIN_TOTAL: u64 = 8 << 20;
 
 /// All logs of the host.
 #[derive(Debug)]
@@ -30,6 +35,8 @@ pub(crate) struct Logs {
     file_bound: u64,
     total_bound: u64,
     inner: Mutex<Inner>,
+    /// Bytes of removed files that are not recorded yet.
+    removed: AtomicU64,
     /// Position of the newest line.
     newest: watch::Sender<Option<Position>>,
 }
@@ -39,6 +46,10 @@ struct Inner {
     open: BTreeMap<String, AppLog>,
     /// Apps that have files, by file stem, with the newest line that this daemon wrote.
     heads: BTreeMap<String, Option<Position>>,
+    /// The size of all files when space on the disk became short, as long as it is.
+    frozen_at: Option<u64>,
+    /// Whether a line was written since the limit was checked.
+    has_grown: bool,
 }
 
 #[derive(Debug)]
@@ -56,9 +67,11 @@ impl Logs {
         for stem in heads.keys() {
             newest = newest.max(last_position(&dir, stem)?);
         }
-        let inner = Mutex::new(Inner { open: BTreeMap::new(), heads });
+        let inner =
+            Mutex::new(Inner { open: BTreeMap::new(), heads, frozen_at: None, has_grown: true });
         let (file_bound, total_bound) = (file_bound.0, total_bound.0);
-        Ok(Self { dir, file_bound, total_bound, inner, newest: watch::Sender::new(newest) })
+        let (removed, newest) = (AtomicU64::new(0), watch::Sender::new(newest));
+        Ok(Self { dir, file_bound, total_bound, inner, removed, newest })
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -78,19 +91,43 @@ impl Logs {
         let name = file_stem(origin.app.as_ref());
         let framed = record::encode(origin, position, (stream, end, body));
         let log = inner.open.entry(name.clone()).or_insert_with(AppLog::new);
-        let removed = self.write(&name, log, &framed, now)?;
+        self.write(&name, log, &framed, now)?;
         log.written.send_replace(position.seq);
-        // An open file that was removed is closed, so that the next line creates it again.
-        for stem in removed {
-            if let Some(log) = inner.open.get_mut(&stem) {
-                log.file = None;
-            }
-        }
+        inner.has_grown = true;
         if origin.app.is_some() {
             inner.heads.insert(name, Some(position));
         }
         self.newest.send_replace(Some(position));
         Ok(())
+    }
+
+    /// Removes files until all fit into the limit. While space is short, the limit is their size when that began.
+    pub(crate) fn limit(&self, is_space_short: bool) -> io::Result<()> {
+        let mut inner = self.inner.lock();
+        inner.frozen_at = inner.frozen_at.filter(|_| is_space_short);
+        let has_become_short = is_space_short && inner.frozen_at.is_none();
+        if !std::mem::take(&mut inner.has_grown) && !has_become_short {
+            return Ok(());
+        }
+        let files = limits::list(&self.dir)?;
+        let mut bound = self.total_bound;
+        if is_space_short {
+            let total = files.iter().map(|file| file.size).sum();
+            bound = bound.min(MIN_TOTAL.max(*inner.frozen_at.get_or_insert(total)));
+        }
+        for file in limits::to_remove(files, bound, SystemTime::now()) {
+            self.remove(&self.dir.join(format!("{}.log", file.stem)))?;
+            // An open file is closed, so that the next line creates it again.
+            if let Some(log) = inner.open.get_mut(&file.stem) {
+                log.file = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of bytes that were removed since the last call.
+    pub(crate) fn take_removed(&self) -> u64 {
+        self.removed.swap(0, Ordering::Relaxed)
     }
 
     /// Position of the newest line, also of an earlier daemon's.
@@ -128,15 +165,14 @@ impl Logs {
         log: &mut AppLog,
         framed: &[u8],
         now: DateTime<Utc>,
-    ) -> io::Result<Vec<String>> {
-        let mut removed = Vec::new();
+    ) -> io::Result<()> {
         let path = self.dir.join(format!("{name}.log"));
         if log.file.is_none() {
             log.file = Some(open_at_end(&path)?);
         }
         if log.file.as_ref().is_some_and(|(_, size)| size + framed.len() as u64 > self.file_bound) {
             log.file = None;
-            removed = self.rotate(name, &path, now)?;
+            self.rotate(name, &path, now)?;
             log.file = Some(open_at_end(&path)?);
         }
         if let Some((file, size)) = &mut log.file {
@@ -147,43 +183,23 @@ impl Logs {
             }
             *size += framed.len() as u64;
         }
-        Ok(removed)
+        Ok(())
     }
 
-    /// Makes the file the app's backup. Returns the apps whose current file was removed to make
-    /// room.
-    fn rotate(&self, name: &str, path: &Path, now: DateTime<Utc>) -> io::Result<Vec<String>> {
+    /// Makes the file the app's backup, in place of the one it had.
+    fn rotate(&self, name: &str, path: &Path, now: DateTime<Utc>) -> io::Result<()> {
         for old in files_of(&self.dir, name).into_iter().filter(|old| old != path) {
-            fs::remove_file(old)?;
+            self.remove(&old)?;
         }
         let stamp = now.format("%Y-%m-%dT%H-%M-%S%.6f");
-        fs::rename(path, self.dir.join(format!("{name}-{stamp}.log")))?;
-        self.enforce_total(path)
+        fs::rename(path, self.dir.join(format!("{name}-{stamp}.log")))
     }
 
-    /// Removes the files that were written least recently until all fit. Returns the apps whose
-    /// current file was removed.
-    fn enforce_total(&self, keep: &Path) -> io::Result<Vec<String>> {
-        let mut files = Vec::new();
-        for entry in fs::read_dir(&self.dir)?.flatten() {
-            if let Ok(about) = entry.metadata() {
-                files.push((about.modified()?, about.len(), entry.path()));
-            }
-        }
-        files.sort();
-        let mut total: u64 = files.iter().map(|(_, size, _)| size).sum();
-        let mut removed = Vec::new();
-        for (_, size, path) in files {
-            if total <= self.total_bound {
-                break;
-            }
-            if path != keep {
-                fs::remove_file(&path)?;
-                total = total.saturating_sub(size);
-                removed.extend(path.file_stem().and_then(|stem| stem.to_str()).map(str::to_owned));
-            }
-        }
-        Ok(removed)
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        let size = fs::metadata(path)?.len();
+        fs::remove_file(path)?;
+        self.removed.fetch_add(size, Ordering::Relaxed);
+        Ok(())
     }
 }
 
@@ -257,31 +273,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_written_after_the_removal_of_their_file_are_kept() {
+    fn many_apps_that_never_fill_a_file_stay_within_the_limit() {
         let dir = tempfile::tempdir().unwrap();
         let logs = Logs::open(dir.path().to_owned(), Bytes(4000), Bytes(8000)).unwrap();
-        let origin = |app: char| Origin {
-            host: "host1".into(),
-            app: Some(
-                "00000000-0000-4000-8000-000000000000"
-                    .replace('0', &app.to_string())
-                    .parse()
-                    .unwrap(),
-            ),
-            process_type: "web".into(),
-            job: "host1-a".parse().unwrap(),
+        "abcdef123".chars().for_each(|app| write(&logs, app, &"x".repeat(2000)));
+        let written = total(&logs);
+        logs.limit(false).unwrap();
+        assert!((6000..=8000).contains(&total(&logs)), "{}", total(&logs));
+        assert_eq!(logs.take_removed(), written - total(&logs));
+        assert_eq!(logs.take_removed(), 0);
+    }
+
+    #[test]
+    fn while_space_is_short_the_loudest_app_loses_its_old_lines_and_keeps_new_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let logs = Logs::open(dir.path().to_owned(), Bytes::gib(1), Bytes::gib(4)).unwrap();
+        let flood = |is_space_short| {
+            (0..200).for_each(|_| write(&logs, 'b', &"x".repeat(50_000)));
+            logs.limit(is_space_short).unwrap();
+            total(&logs)
         };
-        let write = |app, text: &str| {
-            let line = (0, text.as_bytes().to_vec());
-            logs.append(&origin(app), Utc::now(), Stream::Stdout, line).unwrap();
-        };
-        let quiet = dir.path().join(format!("{}.log", origin('a').app.unwrap()));
-        write('a', "early");
-        while quiet.exists() {
-            write('b', &"x".repeat(900));
-            write('c', &"x".repeat(900));
+        write(&logs, 'a', "early");
+        let frozen_at = flood(true);
+        assert!(frozen_at > MIN_TOTAL, "the lines of earlier times stay");
+        assert!(flood(true) <= frozen_at);
+        write(&logs, 'b', "late");
+        for (app, line) in [('a', "early"), ('b', "late")] {
+            let file = dir.path().join(format!("{}.log", id(app)));
+            assert!(fs::read_to_string(file).unwrap().contains(line));
         }
-        write('a', "late");
-        assert!(fs::read_to_string(&quiet).unwrap().contains("late"));
+        assert!(flood(false) > frozen_at);
+    }
+
+    fn id(app: char) -> AppId {
+        "00000000-0000-4000-8000-000000000000".replace('0', &app.to_string()).parse().unwrap()
+    }
+
+    fn write(logs: &Logs, app: char, text: &str) {
+        let (host, process_type, job) = ("host1".into(), "web".into(), "host1-a".parse().unwrap());
+        let origin = Origin { host, app: Some(id(app)), process_type, job };
+        logs.append(&origin, Utc::now(), Stream::Stdout, (0, text.into())).unwrap();
+    }
+
+    fn total(logs: &Logs) -> u64 {
+        limits::list(logs.dir()).unwrap().iter().map(|file| file.size).sum()
     }
 }

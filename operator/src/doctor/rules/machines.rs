@@ -34,7 +34,7 @@ fn disk(host: &HostReport, machine: &Machine) -> Option<Finding> {
     let percent = percent(free, total)?;
     let seen =
         format!("the disk below {} has {} free of {}", machine.data_dir, size(free), size(total));
-    let command = format!("du -xhd 2 {} | sort -h | tail", machine.data_dir);
+    let command = format!("flynn-host disk --data-dir {}", machine.data_dir);
     if free < DISK_FULL || percent < DISK_FULL_PERCENT {
         let found = Finding::critical("disk-full", seen)
             .on(host.name())

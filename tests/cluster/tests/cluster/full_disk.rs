@@ -27,6 +27,7 @@ fn a_full_disk_costs_no_request_and_loses_nothing() {
 
         let load = Load::start(&format!("hello.{DOMAIN}"));
         a_growing_volume_is_stopped(&platform).await.with_context(|| platform.node.log())?;
+        logs_stop_growing(&platform).await.with_context(|| platform.node.log())?;
         fill(&platform)?;
         let apps = apps_until_refused(&platform)?;
         jobs_until_refused(&platform).await?;
@@ -54,13 +55,7 @@ async fn a_growing_volume_is_stopped(platform: &Platform) -> anyhow::Result<()> 
     let writer =
         json!({"args": ["/bin/test-apps", "grow", "/data/file"], "volumes": [{"path": "/data"}]});
     platform.app("hoarder", &json!({ "writer": writer })).await?;
-    let mut df = platform.node.host.command("df");
-    let free = df.args(["--output=avail", "-m"]).arg(platform.node.data_dir()).output()?.stdout;
-    let free: u64 =
-        String::from_utf8(free)?.split_whitespace().last().context("no size")?.parse()?;
-    let mut ballast = platform.node.host.command("fallocate");
-    ballast.arg(format!("--length={}M", free - 140)).arg(platform.node.data_dir().join("filler"));
-    platform.node.success(&mut ballast)?;
+    leave_free(platform, 140)?;
     platform.flynn(&["-a", "hoarder", "scale", "writer=1"])?;
     let log = || platform.flynn(&["-a", "hoarder", "log"]).unwrap_or_default();
     until("it is told why", async || log().contains("read-only until there is room"))
@@ -73,6 +68,42 @@ async fn a_growing_volume_is_stopped(platform: &Platform) -> anyhow::Result<()> 
         .await
         .with_context(log)?;
     platform.flynn(&["-a", "hoarder", "scale", "writer=0"]).map(drop)
+}
+
+/// An app that logs without end loses its old lines before the platform loses its room.
+async fn logs_stop_growing(platform: &Platform) -> anyhow::Result<()> {
+    platform.app("loud", &json!({"talker": {"args": ["/bin/test-apps", "flood"]}})).await?;
+    leave_free(platform, 120)?;
+    platform.flynn(&["-a", "loud", "scale", "talker=1"])?;
+    let files = || {
+        let mut find = platform.node.host.command("find");
+        find.arg(platform.node.data_dir().join("logs")).args(["-size", "+1M"]);
+        let found = find.args(["-printf", "%s\n"]).output().map(|done| done.stdout);
+        let found = String::from_utf8(found.unwrap_or_default()).unwrap_or_default();
+        found.lines().filter_map(|size| size.parse().ok()).collect::<Vec<u64>>()
+    };
+    let (mut last, mut drops) = (0, 0);
+    until("its lines are removed again and again", async || {
+        let size: u64 = files().iter().sum();
+        drops += u32::from(size < std::mem::replace(&mut last, size));
+        drops >= 3
+    })
+    .await?;
+    // Without the limit, the log would keep a whole rotated file of 27 MB.
+    until("its log is small", async || files().iter().sum::<u64>() < 20 << 20).await?;
+    platform.flynn(&["create", "--remote", "", "beside-logs"])?;
+    platform.flynn(&["-a", "loud", "scale", "talker=0"])?;
+    empty(platform)
+}
+
+fn leave_free(platform: &Platform, megabytes: u64) -> anyhow::Result<()> {
+    let mut df = platform.node.host.command("df");
+    let free = df.args(["--output=avail", "-m"]).arg(platform.node.data_dir()).output()?.stdout;
+    let free: u64 =
+        String::from_utf8(free)?.split_whitespace().last().context("no size")?.parse()?;
+    let mut ballast = platform.node.host.command("fallocate");
+    ballast.arg(format!("--length={}M", free - megabytes));
+    platform.node.success(ballast.arg(platform.node.data_dir().join("filler")))
 }
 
 /// Not a byte is left.

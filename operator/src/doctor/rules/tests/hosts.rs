@@ -74,9 +74,9 @@ fn hosts_that_accept_calls_without_the_credential() {
 #[test]
 fn machines_that_run_out() {
     for (free, total, expected) in [
-        (GIB / 8, 100 * GIB, "critical host2 disk-full on host2: du -xhd 2 /data | sort -h | tail"),
-        (GIB, 100 * GIB, "critical host2 disk-full on host2: du -xhd 2 /data | sort -h | tail"),
-        (3 * GIB, 100 * GIB, "warning host2 disk-low on host2: du -xhd 2 /data | sort -h | tail"),
+        (GIB / 8, 100 * GIB, "critical host2 disk-full on host2: flynn-host disk --data-dir /data"),
+        (GIB, 100 * GIB, "critical host2 disk-full on host2: flynn-host disk --data-dir /data"),
+        (3 * GIB, 100 * GIB, "warning host2 disk-low on host2: flynn-host disk --data-dir /data"),
         (3 * GIB, 20 * GIB, ""),
         (8 * GIB, 100 * GIB, ""),
         (0, 0, ""),
