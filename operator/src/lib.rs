@@ -29,7 +29,7 @@ use clap::Subcommand;
 pub use ::bootstrap::{Options as BootstrapOptions, UpdateMode, has_platform};
 
 pub use self::bootstrap::{NoDiscoveryServer, bootstrap};
-pub use self::update::update;
+pub use self::update::{OtherHosts, update};
 
 /// Where the cluster is found.
 #[derive(Clone, Debug, Default)]

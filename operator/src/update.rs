@@ -1,8 +1,11 @@
 //! Updates the platform's components to the system images on this host, one after the other.
 
+mod hosts;
+
 use anyhow::Context as _;
 use bootstrap::{Options, StepEvent, UpdateMode};
 
+pub use self::hosts::OtherHosts;
 use crate::say;
 
 /// Updates what is of another version, or only lists it, and prints what happens. Returns whether there was anything.

@@ -206,6 +206,7 @@ fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
         peer_ips: args.peer_ips.clone(),
         tags: host_api::parse_tags(&args.tags),
         version: crate::version(false).to_owned(),
+        installer: Some(std::env::current_exe()?),
         resurrect: !args.no_resurrect,
         isolate_apps: args.isolate_apps,
         background_services: BUILD_SERVICES.map(str::to_owned).into(),

@@ -38,7 +38,7 @@ struct Cli {
 enum Command {
     /// Make this machine a server with a platform: check it, start the daemon at every boot, bootstrap.
     Install(install::InstallArgs),
-    /// Update this host and the platform, one component after the other.
+    /// Update the hosts and the platform, one host and one component after the other.
     Update(update::UpdateArgs),
     /// Write the daemon's configuration file.
     Init(init::InitArgs),

@@ -48,28 +48,60 @@ pub(crate) async fn run(args: StartArgs) -> anyhow::Result<()> {
 /// Starts the daemon, or replaces one with other arguments. Where there is systemd, it starts the daemon at boot, too.
 pub(crate) async fn with_args(data_dir: PathBuf, args: Vec<String>) -> anyhow::Result<()> {
     let dir = DaemonDir::new(data_dir)?;
-    if service::has_systemd() { dir.serve(args).await } else { dir.watch(args).await }
+    if service::has_systemd() {
+        return dir.serve(args).await;
+    }
+    dir.watch(&std::env::current_exe()?, &dir.flags(args)).await
 }
 
-/// Replaces a running daemon by one of this program with the same arguments; jobs go on.
-pub(crate) async fn replace(data_dir: &Path) -> anyhow::Result<()> {
-    let dir = DaemonDir::new(data_dir.to_owned())?;
-    let Ok(status) = client()?.status().await else {
-        bail!("no daemon runs on this machine: start it with flynn-host start")
-    };
-    dir.check_owner(&status)?;
-    let is_current = pid_of(status.pid)
-        .is_some_and(|pid| std::env::current_exe().is_ok_and(|program| runs(pid, &program)));
-    if is_current {
-        return Ok(());
+/// How this machine's daemon is started, so that it can be started in the same way after it has ended.
+pub(crate) struct Restart {
+    dir: DaemonDir,
+    by: Starter,
+}
+
+enum Starter {
+    Systemd,
+    /// `flynn-host watch`, with these arguments for the daemon.
+    Watcher(Vec<String>),
+    Hand,
+}
+
+impl Restart {
+    pub(crate) async fn of_running(data_dir: &Path) -> anyhow::Result<Self> {
+        let dir = DaemonDir::of(data_dir.to_owned());
+        let Ok(status) = client()?.status().await else {
+            bail!("no daemon runs on this machine: start it with flynn-host start")
+        };
+        dir.check_owner(&status)?;
+        let by = match dir.watcher() {
+            _ if service::is_enabled() => Starter::Systemd,
+            Some(watcher) => Starter::Watcher(args_of_watcher(watcher)?),
+            None => Starter::Hand,
+        };
+        Ok(Self { dir, by })
     }
-    if service::is_enabled() {
-        return service::restart().await;
+
+    /// Fails if the daemon cannot be replaced.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        if matches!(self.by, Starter::Hand) {
+            bail!("the daemon was started by hand: end it, and start it with flynn-host start");
+        }
+        Ok(())
     }
-    let Some(watcher) = dir.watcher() else {
-        bail!("the daemon was started by hand: end it, and start the new one in the same way")
-    };
-    dir.watch(args_of_watcher(watcher)?).await
+
+    /// Starts a daemon of this program in place of any other one; jobs go on.
+    pub(crate) async fn unless_it_runs(&self, program: &Path) -> anyhow::Result<()> {
+        let running = client()?.status().await.ok().and_then(|status| pid_of(status.pid));
+        if running.is_some_and(|pid| runs(pid, program)) {
+            return Ok(());
+        }
+        match &self.by {
+            Starter::Systemd => service::restart().await,
+            Starter::Watcher(flags) => self.dir.watch(program, flags).await,
+            Starter::Hand => self.check(),
+        }
+    }
 }
 
 /// Ends the daemon with its jobs, if one runs, and no longer starts it at boot.
@@ -93,15 +125,15 @@ pub(crate) async fn stop(data_dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn client() -> anyhow::Result<HostClient> {
+pub(crate) fn client() -> anyhow::Result<HostClient> {
     Ok(HostClient::new(&format!("http://127.0.0.1:{}", host_api::PORT))?)
 }
 
-/// The daemon's arguments without the first two, which name the data directory.
+/// The arguments that a watcher gives its daemon.
 fn args_of_watcher(pid: Pid) -> anyhow::Result<Vec<String>> {
     let line = fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))?;
     let words = line.trim_end_matches('\0').split('\0').skip_while(|word| *word != "--");
-    Ok(words.skip(3).map(str::to_owned).collect())
+    Ok(words.skip(1).map(str::to_owned).collect())
 }
 
 /// Whether the process runs this program file.
@@ -151,9 +183,7 @@ impl DaemonDir {
     }
 
     /// Runs the daemon under `flynn-host watch`.
-    async fn watch(&self, args: Vec<String>) -> anyhow::Result<()> {
-        let program = std::env::current_exe()?;
-        let flags = self.flags(args);
+    async fn watch(&self, program: &Path, flags: &[String]) -> anyhow::Result<()> {
         let client = client()?;
         let running = client.status().await.ok();
         if let Some(status) = &running {
@@ -161,8 +191,8 @@ impl DaemonDir {
         }
         let watcher = self.watcher();
         if let (Some(watcher), Some(status)) = (watcher, &running)
-            && runs(watcher, &program)
-            && status.flags.as_deref() == Some(&flags[..])
+            && runs(watcher, program)
+            && status.flags.as_deref() == Some(flags)
         {
             say("the host runs already\n");
             return Ok(());
@@ -171,7 +201,7 @@ impl DaemonDir {
         for pid in watcher.into_iter().chain(running.and_then(|status| pid_of(status.pid))) {
             end(pid, Signal::TERM, TIMEOUT).await?;
         }
-        let mut child = self.spawn(&program, &flags)?;
+        let mut child = self.spawn(program, flags)?;
         self.until_it_answers(&client, &mut child).await
     }
 

@@ -1,23 +1,34 @@
-//! `flynn-host update`: from one version to the next, without stopping apps. First the programs of this host, whose
+//! `flynn-host update`: from one version to the next, without stopping apps. First the package on every host, whose
 //! daemon is replaced while its jobs go on, then the platform's components.
 
-use std::os::unix::process::CommandExt as _;
+mod dpkg;
+mod this_host;
+
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 use clap::Args;
-use operator::{UpdateMode, say};
+use operator::{OtherHosts, UpdateMode, say};
 
+use self::dpkg::Package;
 use crate::install::{IMAGES, platform_options};
+use crate::start::Restart;
 use crate::{image, start};
 
 /// Arguments of `update`.
 #[derive(Debug, Args)]
 pub(crate) struct UpdateArgs {
-    /// Install this package first.
-    #[arg(long, value_name = "PACKAGE")]
+    /// Install this package first, on one host of the cluster after the other.
+    #[arg(long, value_name = "PACKAGE", conflicts_with = "check")]
     file: Option<PathBuf>,
+    /// Update only this host: no other hosts and no components.
+    #[arg(long, conflicts_with_all = ["check", "restart_database"])]
+    this_host: bool,
+    /// The daemon has received the package: remove it afterwards, and create this file on success.
+    #[arg(long, hide = true, requires = "file", value_name = "FILE")]
+    received: Option<PathBuf>,
     /// Only say which components are of another version than this host's programs.
     #[arg(long)]
     check: bool,
@@ -33,22 +44,29 @@ pub(crate) struct UpdateArgs {
 }
 
 pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
-    if let Some(package) = &args.file {
-        return install(package, &args);
+    if let Some(file) = &args.file {
+        let installed = install(file, &args).await;
+        let Some(mark) = &args.received else { return installed };
+        fs::remove_file(file).context("cannot remove the received package")?;
+        return installed.and_then(|()| Ok(fs::write(mark, "")?));
     }
     if !args.check {
-        start::replace(&args.data_dir).await?;
+        let restart = Restart::of_running(&args.data_dir).await?;
+        restart.unless_it_runs(&std::env::current_exe()?).await?;
     }
     // They replace nothing by themselves, and the check compares with them.
     let packaged = Some(PathBuf::from(IMAGES)).filter(|images| images.is_dir());
     if let Some(images) = args.images.or(packaged) {
         image::import_all(&args.data_dir, &images, image::LOCAL_URL).await?;
     }
+    if args.this_host {
+        return Ok(());
+    }
     let mut options = platform_options(&args.data_dir)?;
     options.restart_database = args.restart_database;
     if !operator::has_platform(&options)? {
         say(
-            "this host is updated; the platform's components are updated on the host where it was bootstrapped\n",
+            "for the platform's components, run `flynn-host update` on the host where it was bootstrapped\n",
         );
         return Ok(());
     }
@@ -56,20 +74,25 @@ pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
     operator::update(&options, mode).await.map(drop)
 }
 
-/// Installs the package, and goes on with the program in it.
-fn install(package: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
-    if args.check {
-        bail!("--check compares with what is installed: leave out --file");
-    }
-    let status = Command::new("dpkg").arg("--install").arg(package).status();
-    if !status.context("cannot start dpkg")?.success() {
-        bail!("{} was not installed: see above", package.display());
-    }
-    let mut next = Command::new("/usr/bin/flynn-host");
+/// Installs the package on the hosts, and goes on with the program in it.
+async fn install(file: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
+    let package = Package::open(file)?;
+    let restart = Restart::of_running(&args.data_dir).await?;
+    let others = if args.this_host {
+        OtherHosts::default()
+    } else {
+        OtherHosts::find(&start::client()?, package.size).await?
+    };
+    this_host::install(&package, &restart, &args.data_dir).await?;
+    others.install(&package.file).await?;
+    let mut next = Command::new(this_host::PROGRAM);
     next.args(["update", "--data-dir"]).arg(&args.data_dir);
     if let Some(images) = &args.images {
         next.arg("--images").arg(images);
     }
     next.args(args.restart_database.then_some("--restart-database"));
-    Err(next.exec()).context("cannot start the new flynn-host")
+    next.args(args.this_host.then_some("--this-host"));
+    let status = next.status().context("cannot start the new flynn-host")?;
+    ensure!(status.success(), "the package is installed; `flynn-host update` continues from there");
+    Ok(())
 }

@@ -46,6 +46,8 @@ pub struct Config {
     pub flags: Vec<String>,
     /// The daemon's version, for its status.
     pub version: String,
+    /// The program `flynn-host`, which installs received packages. Without it they are refused.
+    pub installer: Option<PathBuf>,
     /// Whether jobs with `resurrect` are restarted.
     pub resurrect: bool,
     /// Services of system jobs that jobs of partition `background` may reach, too.
@@ -63,7 +65,7 @@ pub struct Config {
     pub stop_grace: Duration,
     /// Maximum size of a log file; each app has two.
     pub log_file_bytes: Bytes,
-    /// Maximum size of all log files together.
+    /// Maximum size of all log files together. On a small disk, both limits are lower.
     pub log_total_bytes: Bytes,
     /// What the probe found; see [`crate::probe`].
     pub isolation: Isolation,
@@ -87,6 +89,7 @@ impl Config {
             tags: BTreeMap::new(),
             flags: Vec::new(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            installer: None,
             resurrect: true,
             background_services: Vec::new(),
             capacity: None,

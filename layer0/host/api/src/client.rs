@@ -5,14 +5,16 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::Stream;
 use kit_http::{Client, ClientError, EventStream, Ignored, Request, Response, SseError};
 use kit_ids::{AppId, JobId};
 
 use crate::{
     ActiveJob, AttachReq, Attachment, Credential, CredentialOrder, CredentialStatus,
     DiscoverdConfig, Draining, Event, HostHealth, HostPort, HostStatus, Job, MemberChange,
-    NetworkConfig, OwnHost, ProviderSpec, ResourceCheck, Sink, SinkInfo, UPGRADE_PROTOCOL,
-    VolumeInfo,
+    NetworkConfig, OwnHost, PackageStatus, ProviderSpec, ResourceCheck, Sink, SinkInfo,
+    UPGRADE_PROTOCOL, VolumeInfo,
 };
 
 /// The default port of a host's API.
@@ -20,6 +22,8 @@ pub const PORT: u16 = 1113;
 
 /// A stop waits 30 s for the program's own end before it kills.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Enough for a package of 1 GB at 5 Mbit/s.
+const PACKAGE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// The key of this process for other hosts.
 static OWN_HOST: LazyLock<Arc<OwnHost>> = LazyLock::new(|| Arc::new(OwnHost::from_env()));
@@ -210,6 +214,23 @@ impl HostClient {
         order: CredentialOrder,
     ) -> Result<CredentialStatus, ClientError> {
         self.http.post_json("/host/credential", &order).await
+    }
+
+    /// Sends a Debian package of Flynn with `size` bytes. The host begins to install it; [`package`](Self::package) says
+    /// how that ends. A `conflict` says that it is installing another one.
+    pub async fn put_package(
+        &self,
+        size: u64,
+        content: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
+    ) -> Result<(), ClientError> {
+        let request = Request::new(http::Method::PUT, "/host/package").timeout(PACKAGE_TIMEOUT);
+        let request = request.header(http::header::CONTENT_LENGTH, &size.to_string())?;
+        self.http.send(request.body_stream(content)).await.map(drop)
+    }
+
+    /// What became of the package that the host received last.
+    pub async fn package(&self) -> Result<PackageStatus, ClientError> {
+        self.http.get_json("/host/package").await
     }
 
     async fn put_empty(&self, path: &str) -> Result<(), ClientError> {

@@ -16,6 +16,7 @@ pub mod frame;
 mod health;
 mod job;
 mod omit;
+mod package;
 mod sink;
 mod status;
 mod tags;
@@ -39,6 +40,7 @@ pub use health::{HostHealth, Space};
 pub use job::{
     Job, META_PREDECESSOR, META_RESTARTS, Mountspec, Profile, Resource, ResourceKind, Resources,
 };
+pub use package::{PackageState, PackageStatus};
 pub use sink::{Sink, SinkInfo};
 pub use status::{
     Capacity, Command, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, Isolation,

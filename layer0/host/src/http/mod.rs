@@ -8,6 +8,7 @@ mod health;
 mod jobs;
 mod layers;
 mod logged;
+mod package;
 mod sinks;
 mod status;
 mod volumes;
@@ -52,6 +53,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/layers/{id}", get(layers::layer))
         .route("/host/images", get(layers::images))
         .route("/host/images/{id}", get(layers::manifest))
+        .route("/host/package", get(package::status).put(package::put))
         .route("/attach", post(attach::attach))
         .route("/storage/providers", post(volumes::add_provider))
         .route("/storage/providers/{provider}/volumes", post(volumes::create))

@@ -117,7 +117,7 @@ fn versions(report: &ClusterReport) -> Vec<Finding> {
         format!("hosts run different versions: {}", list.join("; ")),
     )
     .why("only hosts of one version are tested together")
-    .next_on(odd, "flynn-host version   # install that of the others, then: flynn-host start");
+    .next_on(odd, "flynn-host update --file PACKAGE   # the package of the newest one");
     vec![finding]
 }
 

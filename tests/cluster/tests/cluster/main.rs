@@ -21,6 +21,7 @@ mod kills;
 mod misbehaving;
 mod one_job;
 mod overlay;
+mod packages;
 mod platform;
 mod pushes;
 mod released_state;

@@ -49,7 +49,7 @@ fn hosts_that_others_do_not_know() {
     check(
         3,
         |report| report.hosts[1].answer.as_mut().unwrap().version = "2".to_owned(),
-        "warning versions-differ on host2: flynn-host version   # install that of the others, then: flynn-host start",
+        "warning versions-differ on host2: flynn-host update --file PACKAGE   # the package of the newest one",
     );
     check(
         2,

@@ -1,0 +1,143 @@
+//! Flynn's Debian package: what a file contains, its installation, and the way back to the installed one.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, bail, ensure};
+use kit_units::Bytes;
+
+const NAME: &str = "flynn";
+/// Fields of the installed package, as its control file had them.
+const CONTROL: &str = "Package: ${Package}\nVersion: ${Version}\nArchitecture: ${Architecture}\n\
+     Maintainer: ${Maintainer}\nDepends: ${Depends}\nInstalled-Size: ${Installed-Size}\n\
+     Description: ${binary:Summary}\n";
+
+/// A package file that was checked.
+#[derive(Debug)]
+pub(super) struct Package {
+    pub(super) file: PathBuf,
+    pub(super) version: String,
+    pub(super) size: u64,
+}
+
+impl Package {
+    pub(super) fn open(file: &Path) -> anyhow::Result<Self> {
+        let name = file.display();
+        let size = fs::metadata(file).with_context(|| format!("cannot read {name}"))?.len();
+        let file = std::path::absolute(file)?;
+        let mut show = Command::new("dpkg-deb");
+        let fields = output(show.args(["--show", "--showformat=${Package} ${Version}"]).arg(&file));
+        let fields = fields.with_context(|| format!("{name} is no Debian package (.deb)"))?;
+        let Some((NAME, version)) = fields.split_once(' ') else {
+            bail!("{name} is the package {fields}, not {NAME}")
+        };
+        Ok(Self { file, version: version.to_owned(), size })
+    }
+
+    /// Fails unless the package's files and a copy of its images fit.
+    pub(super) fn check_room(&self, data_dir: &Path) -> anyhow::Result<()> {
+        let needed = self.size * 2;
+        for dir in [Path::new("/usr"), data_dir] {
+            let disk = rustix::fs::statvfs(dir)?;
+            let free = disk.f_bavail * disk.f_frsize;
+            ensure!(
+                free >= needed,
+                "{} has {} free, and the update needs {}; `flynn-host disk` shows what takes the space",
+                dir.display(),
+                Bytes(free).rounded(),
+                Bytes(needed).rounded(),
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn install(&self) -> anyhow::Result<()> {
+        output(Command::new("dpkg").arg("--install").arg(&self.file)).map(drop)
+    }
+}
+
+/// The version that is completely installed.
+pub(super) fn installed_version() -> Option<String> {
+    let fields = query(&["--show", "--showformat=${db:Status-Status} ${Version}"]).ok()?;
+    fields.strip_prefix("installed ").map(str::to_owned)
+}
+
+/// The files of the installed package, from which it can be made again. They are hard links where that is possible,
+/// and are removed with this value.
+#[derive(Debug)]
+pub(super) struct Saved {
+    dir: PathBuf,
+    pub(super) version: String,
+}
+
+impl Saved {
+    /// Saves them in the new directory `dir`; none if no package is installed.
+    pub(super) fn installed(dir: PathBuf) -> anyhow::Result<Option<Self>> {
+        let Some(version) = installed_version() else { return Ok(None) };
+        let saved = Self { dir, version };
+        let root = saved.dir.join("root");
+        let control = root.join("DEBIAN");
+        make_directory(&control)?;
+        for path in query(&["--listfiles"])?.lines() {
+            if let Some(relative) = path.strip_prefix('/').filter(|path| *path != ".") {
+                keep(Path::new(path), &root.join(relative))
+                    .with_context(|| format!("cannot save {path}"))?;
+            }
+        }
+        for path in query(&["--control-path"])?.lines().map(Path::new) {
+            fs::copy(path, control.join(path.extension().unwrap_or_default()))?;
+        }
+        fs::write(control.join("control"), query(&["--show", "--showformat", CONTROL])?)?;
+        make_directory(&root)?;
+        Ok(Some(saved))
+    }
+
+    pub(super) fn install(&self) -> anyhow::Result<()> {
+        let file = self.dir.join("previous.deb");
+        let mut build = Command::new("dpkg-deb");
+        output(build.args(["-Znone", "--build"]).arg(self.dir.join("root")).arg(&file))?;
+        Package::open(&file)?.install()
+    }
+}
+
+impl Drop for Saved {
+    fn drop(&mut self) {
+        // The next update removes what is left.
+        drop(fs::remove_dir_all(&self.dir));
+    }
+}
+
+fn keep(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_dir() {
+        make_directory(to)
+    } else if from.is_symlink() {
+        symlink(fs::read_link(from)?, to)
+    } else if from.exists() {
+        fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop))
+    } else {
+        // Small systems leave out manual pages.
+        Ok(())
+    }
+}
+
+/// With the mode that dpkg-deb demands, whatever the umask is.
+fn make_directory(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755))
+}
+
+fn query(args: &[&str]) -> anyhow::Result<String> {
+    output(Command::new("dpkg-query").args(args).arg(NAME))
+}
+
+/// What a program prints; its complaint if it fails.
+fn output(command: &mut Command) -> anyhow::Result<String> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let done = command.stdin(Stdio::null()).output();
+    let done = done.with_context(|| format!("cannot start {program}"))?;
+    ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}

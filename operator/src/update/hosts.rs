@@ -1,0 +1,100 @@
+//! Installs a package on the other hosts of the cluster, one after the other.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use host_api::{HostClient, PackageState, PackageStatus};
+use kit_units::Bytes;
+use tokio_util::io::ReaderStream;
+
+use crate::hosts::{Host, Hosts};
+use crate::{Target, say};
+
+/// A host needs room for the package, for its files, and for the images that are imported from them.
+const ROOM_IN_PACKAGES: u64 = 3;
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long a host's daemon may be away: longer than a start that fails and the rollback take.
+const MAX_SILENCE: Duration = Duration::from_secs(900);
+const MAX_DURATION: Duration = Duration::from_secs(3600);
+
+/// The hosts that an update goes on to, after the one where it is run.
+#[derive(Debug, Default)]
+pub struct OtherHosts {
+    hosts: Vec<Host>,
+}
+
+impl OtherHosts {
+    /// Those that discoverd lists beside `own`. Fails unless each of them can take a package of this size.
+    pub async fn find(own: &HostClient, size: u64) -> anyhow::Result<Self> {
+        let own = own.status().await?;
+        if own.discoverd.is_none() {
+            return Ok(Self::default());
+        }
+        let hosts = Hosts::new(&Target::default()).all().await;
+        let mut hosts =
+            hosts.context("cannot list the hosts; --this-host updates only this one")?;
+        hosts.retain(|host| host.id != own.id.as_str());
+        for host in &hosts {
+            let checked = check(host, size).await;
+            checked.with_context(|| format!("nothing was updated, because of host {}", host.id))?;
+        }
+        Ok(Self { hosts })
+    }
+
+    /// Stops at the first host that fails.
+    pub async fn install(&self, package: &Path) -> anyhow::Result<()> {
+        for host in &self.hosts {
+            say(&format!("updating host {}\n", host.id));
+            install(host, package).await.with_context(|| {
+                format!("the update has stopped at host {}; run it again to continue", host.id)
+            })?;
+        }
+        Ok(())
+    }
+}
+
+async fn check(host: &Host, size: u64) -> anyhow::Result<()> {
+    let status = match host.client.package().await {
+        Err(error) if error.is_not_found() => bail!(
+            "its version cannot receive packages. Run there: apt install ./PACKAGE && flynn-host update"
+        ),
+        asked => asked.context("it does not answer; --this-host updates only this host")?,
+    };
+    ensure!(status.state != PackageState::Installing, "it is still installing a package");
+    let (free, needed) = (host.client.health().await?.disk.free, size * ROOM_IN_PACKAGES);
+    ensure!(
+        free >= needed,
+        "it has {} free and needs {}; `flynn-host disk` there shows what takes the space",
+        Bytes(free).rounded(),
+        Bytes(needed).rounded(),
+    );
+    Ok(())
+}
+
+async fn install(host: &Host, package: &Path) -> anyhow::Result<()> {
+    let file = tokio::fs::File::open(package).await?;
+    let size = file.metadata().await?.len();
+    let sent = host.client.put_package(size, ReaderStream::with_capacity(file, 256 << 10)).await;
+    sent.context("cannot send the package")?;
+    let PackageStatus { state, output } = outcome(&host.client).await?;
+    ensure!(state == PackageState::Installed, "it says:\n{}", output.trim_end());
+    Ok(())
+}
+
+/// Waits for the end of an installation, during which the daemon is away for a while.
+async fn outcome(client: &HostClient) -> anyhow::Result<PackageStatus> {
+    let (begun, mut answered) = (Instant::now(), Instant::now());
+    while begun.elapsed() < MAX_DURATION {
+        match client.package().await {
+            Ok(status) if status.state != PackageState::Installing => return Ok(status),
+            Ok(_) => answered = Instant::now(),
+            Err(error) if answered.elapsed() > MAX_SILENCE => {
+                return Err(error).context("it is silent: see update.log in its data directory");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    bail!("it is still installing after an hour: see update.log in its data directory")
+}

@@ -1,0 +1,137 @@
+//! `flynn-host update --file` on three hosts, with real packages: one host after the other, a host on which the
+//! package fails returns to the old one, and jobs go on. Each host has its own `/usr` and its own database of dpkg.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::several::{on, on_hosts, start_app};
+use cluster_tests::{Node, binaries};
+use host_api::{ActiveJob, HostStatus};
+
+/// A host with this file cannot install version 3.
+const OBSTACLE: &str = "/usr/obstacle";
+
+#[test]
+fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
+    on_hosts(&["pkga", "pkgb", "pkgc"], "", |mut several| {
+        let dir = tempfile::tempdir()?;
+        let (works, broken) = (dir.path().join("stripped"), binaries()?.join("test-apps"));
+        run(Command::new("strip").arg(binaries()?.join("flynn-host")).arg("-o").arg(&works))?;
+        let first = package(dir.path(), "1", &works)?;
+        for node in &mut several.nodes {
+            install_first(node, &first)?;
+            on(node, async |node| start_app(node, "echoer", "user").await)?;
+        }
+        let (nodes, jobs) = (&several.nodes, jobs_of(&several.nodes)?);
+
+        let said = failure(&nodes[0], &works)?;
+        ensure!(said.contains("is no Debian package"), "{said}");
+
+        let said = failure(&nodes[0], &package(dir.path(), "2", &broken)?)?;
+        ensure!(said.contains("this host has 1 again: version 2 does not work"), "{said}");
+        ensure!(versions(nodes)? == ["1", "1", "1"]);
+
+        let third = package(dir.path(), "3", &works)?;
+        nodes[1].host.run(&["touch", OBSTACLE])?;
+        let said = failure(&nodes[0], &third)?;
+        ensure!(said.contains("stopped at host pkgb") && said.contains("an obstacle"), "{said}");
+        ensure!(versions(nodes)? == ["3", "1", "1"]);
+
+        nodes[1].host.run(&["rm", OBSTACLE])?;
+        run(&mut update(&nodes[0], &third))?;
+        ensure!(versions(nodes)? == ["3", "3", "3"]);
+        ensure!(jobs_of(nodes)? == jobs, "jobs were restarted");
+        for node in &mut several.nodes {
+            for left in ["update.deb", "previous-package"] {
+                ensure!(!node.data_dir().join(left).exists(), "{left} on {}", node.host.id);
+            }
+            on(node, async |node| start_app(node, "hello", "user").await)?;
+        }
+        Ok(())
+    });
+}
+
+fn package(dir: &Path, version: &str, program: &Path) -> anyhow::Result<PathBuf> {
+    let root = dir.join(version);
+    fs::create_dir_all(root.join("usr/bin"))?;
+    fs::copy(program, root.join("usr/bin/flynn-host"))?;
+    fs::create_dir(root.join("DEBIAN"))?;
+    let fields = "Package: flynn\nArchitecture: amd64\nMaintainer: nobody\nDescription: test";
+    fs::write(root.join("DEBIAN/control"), format!("{fields}\nVersion: {version}\n"))?;
+    let check = format!("[ {version} != 3 ] || [ ! -e {OBSTACLE} ] || ! echo an obstacle >&2");
+    let script = root.join("DEBIAN/postinst");
+    fs::write(&script, format!("#!/bin/sh\n{check}\n"))?;
+    for path in [script, root.join("DEBIAN")] {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
+    }
+    let file = dir.join(format!("{version}.deb"));
+    run(Command::new("dpkg-deb").args(["-Znone", "--build"]).arg(&root).arg(&file))?;
+    fs::remove_dir_all(root)?;
+    Ok(file)
+}
+
+/// Hides this machine's packages and its systemd from the host, and replaces the daemon by that of the package.
+fn install_first(node: &mut Node, package: &Path) -> anyhow::Result<()> {
+    let host = node.host.clone();
+    for (number, lower) in ["/usr", "/var/lib/dpkg", "/var/log"].iter().enumerate() {
+        let [upper, work] = ["upper", "work"].map(|name| host.dir.join(format!("{name}{number}")));
+        fs::create_dir(&upper).and_then(|()| fs::create_dir(&work))?;
+        let (upper, work) = (upper.display(), work.display());
+        let options = format!("lowerdir={lower},upperdir={upper},workdir={work}");
+        host.run(&["mount", "-t", "overlay", "-o", &options, "overlay", lower])?;
+    }
+    if Path::new("/run/systemd").exists() {
+        host.run(&["mount", "-t", "tmpfs", "tmpfs", "/run/systemd"])?;
+    }
+    run(host.command("dpkg").arg("--install").arg(package))?;
+    let status: HostStatus = node.ask(host_api::PORT, "/host/status")?;
+    node.kill_daemon()?;
+    let mut start = host.command("/usr/bin/flynn-host");
+    start.env("FLYNN_HOST_CONFIG", host.config_path());
+    start.args(["start", "--data-dir"]).arg(node.data_dir()).arg("--");
+    run(start.args(status.flags.iter().flatten())).map(drop)
+}
+
+fn update(node: &Node, package: &Path) -> Command {
+    let mut command = node.host.command("/usr/bin/flynn-host");
+    command.env("FLYNN_HOST_CONFIG", node.host.config_path()).env_remove("DISCOVERD");
+    command.args(["update", "--data-dir"]).arg(node.data_dir()).arg("--file").arg(package);
+    command
+}
+
+/// What an update says that must fail.
+fn failure(node: &Node, package: &Path) -> anyhow::Result<String> {
+    Ok(run(&mut update(node, package)).err().context("the update has succeeded")?.to_string())
+}
+
+/// The installed version on each host, whose daemon must be the installed program.
+fn versions(nodes: &[Node]) -> anyhow::Result<Vec<String>> {
+    let version = |node: &Node| {
+        let status: HostStatus = node.ask(host_api::PORT, "/host/status")?;
+        let program = run(node.host.command("readlink").arg(format!("/proc/{}/exe", status.pid)))?;
+        ensure!(program == "/usr/bin/flynn-host\n", "{} runs {program}", node.host.id);
+        run(node.host.command("dpkg-query").args(["--show", "--showformat=${Version}", "flynn"]))
+    };
+    nodes.iter().map(version).collect()
+}
+
+fn jobs_of(nodes: &[Node]) -> anyhow::Result<BTreeSet<String>> {
+    let mut all = BTreeSet::new();
+    for node in nodes {
+        let jobs: BTreeMap<String, ActiveJob> =
+            node.ask(host_api::PORT, "/host/jobs?active=true")?;
+        all.extend(jobs.into_keys());
+    }
+    Ok(all)
+}
+
+fn run(command: &mut Command) -> anyhow::Result<String> {
+    let done = command.output()?;
+    let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    ensure!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
+    Ok(said)
+}
