@@ -81,7 +81,7 @@ async fn install(file: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
     let others = if args.this_host {
         OtherHosts::default()
     } else {
-        OtherHosts::find(&start::client()?, package.size).await?
+        OtherHosts::find(&start::client()?, package.room.saturating_add(package.size)).await?
     };
     this_host::install(&package, &restart, &args.data_dir).await?;
     others.install(&package.file).await?;

@@ -13,7 +13,7 @@ const FILE: &str = "removed.json";
 pub struct Removed {
     /// Layers that no job used.
     pub layers: Option<Removals>,
-    /// Old log files.
+    /// Log files beyond the limits of logs.
     pub logs: Option<Removals>,
 }
 

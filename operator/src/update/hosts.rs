@@ -11,8 +11,6 @@ use tokio_util::io::ReaderStream;
 use crate::hosts::{Host, Hosts};
 use crate::{Target, say};
 
-/// A host needs room for the package, for its files, and for the images that are imported from them.
-const ROOM_IN_PACKAGES: u64 = 3;
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a host's daemon may be away: longer than a start that fails and the rollback take.
 const MAX_SILENCE: Duration = Duration::from_secs(900);
@@ -25,8 +23,8 @@ pub struct OtherHosts {
 }
 
 impl OtherHosts {
-    /// Those that discoverd lists beside `own`. Fails unless each of them can take a package of this size.
-    pub async fn find(own: &HostClient, size: u64) -> anyhow::Result<Self> {
+    /// Those that discoverd lists beside `own`. Fails unless each of them can take a package and has `needed` bytes free.
+    pub async fn find(own: &HostClient, needed: u64) -> anyhow::Result<Self> {
         let own = own.status().await?;
         if own.discoverd.is_none() {
             return Ok(Self::default());
@@ -36,7 +34,7 @@ impl OtherHosts {
             hosts.context("cannot list the hosts; --this-host updates only this one")?;
         hosts.retain(|host| host.id != own.id.as_str());
         for host in &hosts {
-            let checked = check(host, size).await;
+            let checked = check(host, needed).await;
             checked.with_context(|| format!("nothing was updated, because of host {}", host.id))?;
         }
         Ok(Self { hosts })
@@ -54,7 +52,7 @@ impl OtherHosts {
     }
 }
 
-async fn check(host: &Host, size: u64) -> anyhow::Result<()> {
+async fn check(host: &Host, needed: u64) -> anyhow::Result<()> {
     let status = match host.client.package().await {
         Err(error) if error.is_not_found() => bail!(
             "its version cannot receive packages. Run there: apt install ./PACKAGE && flynn-host update"
@@ -62,7 +60,7 @@ async fn check(host: &Host, size: u64) -> anyhow::Result<()> {
         asked => asked.context("it does not answer; --this-host updates only this host")?,
     };
     ensure!(status.state != PackageState::Installing, "it is still installing a package");
-    let (free, needed) = (host.client.health().await?.disk.free, size * ROOM_IN_PACKAGES);
+    let free = host.client.health().await?.disk.free;
     ensure!(
         free >= needed,
         "it has {} free and needs {}; `flynn-host disk` there shows what takes the space",

@@ -20,7 +20,10 @@ const CONTROL: &str = "Package: ${Package}\nVersion: ${Version}\nArchitecture: $
 pub(super) struct Package {
     pub(super) file: PathBuf,
     pub(super) version: String,
+    /// The size of the file in bytes.
     pub(super) size: u64,
+    /// Free bytes that its installation needs: for its files, and for the old package in case of a rollback.
+    pub(super) room: u64,
 }
 
 impl Package {
@@ -29,26 +32,26 @@ impl Package {
         let size = fs::metadata(file).with_context(|| format!("cannot read {name}"))?.len();
         let file = std::path::absolute(file)?;
         let mut show = Command::new("dpkg-deb");
-        let fields = output(show.args(["--show", "--showformat=${Package} ${Version}"]).arg(&file));
+        show.args(["--show", "--showformat=${Package} ${Version} ${Installed-Size}"]);
+        let fields = output(show.arg(&file));
         let fields = fields.with_context(|| format!("{name} is no Debian package (.deb)"))?;
-        let Some((NAME, version)) = fields.split_once(' ') else {
-            bail!("{name} is the package {fields}, not {NAME}")
+        let [NAME, version, kilobytes] = fields.split(' ').collect::<Vec<_>>()[..] else {
+            bail!("{name} is another package than {NAME}")
         };
-        Ok(Self { file, version: version.to_owned(), size })
+        let room = kilobytes.parse::<u64>().unwrap_or(0).saturating_mul(1024).max(size);
+        Ok(Self { file, version: version.to_owned(), size, room: room.saturating_mul(2) })
     }
 
-    /// Fails unless the package's files and a copy of its images fit.
     pub(super) fn check_room(&self, data_dir: &Path) -> anyhow::Result<()> {
-        let needed = self.size * 2;
         for dir in [Path::new("/usr"), data_dir] {
             let disk = rustix::fs::statvfs(dir)?;
             let free = disk.f_bavail * disk.f_frsize;
             ensure!(
-                free >= needed,
+                free >= self.room,
                 "{} has {} free, and the update needs {}; `flynn-host disk` shows what takes the space",
                 dir.display(),
                 Bytes(free).rounded(),
-                Bytes(needed).rounded(),
+                Bytes(self.room).rounded(),
             );
         }
         Ok(())
@@ -99,6 +102,7 @@ impl Saved {
         let file = self.dir.join("previous.deb");
         let mut build = Command::new("dpkg-deb");
         output(build.args(["-Znone", "--build"]).arg(self.dir.join("root")).arg(&file))?;
+        fs::remove_dir_all(self.dir.join("root"))?;
         Package::open(&file)?.install()
     }
 }
