@@ -139,6 +139,8 @@ pub(super) fn exec(files: &Files, host: &str, command: &[String]) -> anyhow::Res
     let mut nsenter = Command::new("nsenter");
     nsenter.arg(format!("--target={}", outer.trim())).args(enter);
     nsenter.arg("nsenter").arg(format!("--target={}", place.init)).args(enter);
+    // For `flynn`, this variable is the name of a cluster in its settings.
+    nsenter.env_remove("FLYNN_CLUSTER");
     nsenter.arg("env").args(settings).args(command).current_dir(PathBuf::from("/"));
     Err(nsenter.exec()).context("cannot enter the host")
 }
