@@ -305,7 +305,8 @@ fn resolv_conf(host: &Host, job: &Job) -> String {
 pub(super) fn launch(host: &Arc<Host>, spec: &JobSpec) -> Result<Option<Supervisor>, PrepareError> {
     let failed = |source| PrepareError::Io { action: "start the supervisor", source };
     if let Some(child) = host.launcher.launch(spec).map_err(failed)? {
-        host.tasks.spawn("reap", reap(child));
+        // Supervisors outlive the daemon, which must not wait for them.
+        host.tasks.spawn_until_stop("reap", reap(child));
     }
     // The socket exists before the supervisor, so connecting fails only if the supervisor has
     // ended.
