@@ -52,7 +52,7 @@ pub(super) fn looping(report: &ClusterReport) -> BTreeSet<Type<'_>> {
 }
 
 /// Whether jobs are missing since the last end. Not so for apps that were deleted or scaled down, and for
-/// releases that were rolled back: the old release's jobs go on.
+/// releases that were rolled back: the old release's jobs go on, or stable ones of a later release.
 fn is_missed(report: &ClusterReport, (app, process): Type<'_>, last: Duration) -> bool {
     // Without an answer of the controller it may be so.
     let Some(desired) = &report.platform.desired else { return true };
@@ -60,7 +60,7 @@ fn is_missed(report: &ClusterReport, (app, process): Type<'_>, last: Duration) -
     let count: usize = of_type.map(|desired| desired.count).sum();
     let jobs = report.answering().flat_map(|(_, answer)| &answer.jobs);
     let steady = jobs.filter(|job| {
-        let is_up = job.state == JobState::Active && job.ran_for > last;
+        let is_up = job.state == JobState::Active && job.ran_for > last.min(WELL_AFTER);
         is_up && job.app == app && job.process == process
     });
     steady.count() < count
@@ -77,9 +77,9 @@ fn crash_loop((app, process): Type<'_>, ends: &[(&HostReport, &JobReport)]) -> F
     let last = ends.iter().min_by_key(|(_, job)| job.state.ended_ago());
     let error = last.and_then(|(_, job)| job.error.as_ref());
     let seen = format!(
-        "{app} {process} ended {} times within {} minutes of its start on {}{}",
+        "{app} {process} ended {} times within {} s of its start on {}{}",
         ends.len(),
-        WELL_AFTER.as_secs() / 60,
+        WELL_AFTER.as_secs(),
         hosts.join(", "),
         error.map(|error| format!(", last: {error}")).unwrap_or_default(),
     );

@@ -49,18 +49,20 @@ fn jobs_that_do_not_stay() {
 
 #[test]
 fn a_release_that_was_given_up_is_no_loop() {
-    let with = |ran_for: u64| {
+    let with = |ran_for: u64, ago: u64| {
         move |report: &mut ClusterReport| {
             let jobs = &mut report.hosts[0].answer.as_mut().unwrap().jobs;
             let ran_for = Duration::from_secs(ran_for);
             jobs.push(JobReport { ran_for, ..job("host1", "shop", "web") });
-            let state = JobState::Failed { ago: Duration::from_secs(20) };
+            let state = JobState::Failed { ago: Duration::from_secs(ago) };
             jobs.extend((0..3).map(|_| JobReport { state, ..job("host1", "shop", "web") }));
             report.platform.desired = Some(vec![web(1)]);
         }
     };
-    check(3, with(60), "");
-    check(3, with(1), "warning crash-loop flynn-host log host1-shop");
+    check(3, with(30, 20), "");
+    // The job of a later, working release.
+    check(3, with(70, 100), "");
+    check(3, with(1, 20), "warning crash-loop flynn-host log host1-shop");
 }
 
 fn web(count: usize) -> DesiredJobs {
