@@ -201,8 +201,9 @@ impl DaemonDir {
         for pid in watcher.into_iter().chain(running.and_then(|status| pid_of(status.pid))) {
             end(pid, Signal::TERM, TIMEOUT).await?;
         }
+        let logged = fs::metadata(self.log()).map_or(0, |about| about.len());
         let mut child = self.spawn(program, flags)?;
-        self.until_it_answers(&client, &mut child).await
+        self.until_it_answers(&client, &mut child, logged).await
     }
 
     /// Runs the daemon as a service of systemd.
@@ -249,8 +250,7 @@ impl DaemonDir {
     /// Starts `watch` in a session of its own, so that it outlives the caller's terminal. `setsid` replaces
     /// itself with it and keeps the process id.
     fn spawn(&self, program: &Path, flags: &[String]) -> anyhow::Result<Child> {
-        let log = self.data_dir.join("flynn-host.log");
-        let open = || File::options().create(true).append(true).open(&log);
+        let open = || File::options().create(true).append(true).open(self.log());
         let mut command = Command::new("setsid");
         command
             .arg(program)
@@ -264,22 +264,40 @@ impl DaemonDir {
         Ok(child)
     }
 
-    async fn until_it_answers(&self, client: &HostClient, child: &mut Child) -> anyhow::Result<()> {
+    /// `logged` is the size of the log before this daemon's start.
+    async fn until_it_answers(
+        &self,
+        client: &HostClient,
+        child: &mut Child,
+        logged: u64,
+    ) -> anyhow::Result<()> {
         let give_up = Instant::now() + TIMEOUT;
         while client.status().await.is_err() {
-            if child.try_wait()?.is_some() || Instant::now() >= give_up {
-                bail!("the daemon does not answer; it said last:\n{}", self.last_log_lines());
+            if let Some(status) = child.try_wait()? {
+                bail!("the daemon has ended at once ({status}){}", self.last_log_lines(logged));
+            }
+            if Instant::now() >= give_up {
+                bail!("the daemon does not answer{}", self.last_log_lines(logged));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn last_log_lines(&self) -> String {
-        let log = fs::read(self.data_dir.join("flynn-host.log")).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
-        let lines: Vec<_> = log.lines().collect();
-        lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
+    /// The end of a message: the last lines of the log after its first `skipped` bytes, if there are any.
+    fn last_log_lines(&self, skipped: u64) -> String {
+        let log = fs::read(self.log()).unwrap_or_default();
+        let new = usize::try_from(skipped).ok().and_then(|skipped| log.get(skipped..));
+        let new = String::from_utf8_lossy(new.unwrap_or_default());
+        let lines: Vec<_> = new.lines().collect();
+        match &lines[lines.len().saturating_sub(SHOWN_LINES)..] {
+            [] => String::new(),
+            last => format!("; it said last:\n{}", last.join("\n")),
+        }
+    }
+
+    fn log(&self) -> PathBuf {
+        self.data_dir.join("flynn-host.log")
     }
 }
 

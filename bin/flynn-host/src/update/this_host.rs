@@ -36,10 +36,10 @@ pub(super) async fn install(
     let saved = Saved::installed(previous).context("cannot save the installed package")?;
     say(&format!("installing version {} on this host\n", package.version));
     let Err(error) = try_version(package, restart).await else { return Ok(()) };
-    let failed = format!("version {} does not work", package.version);
+    let failed = format!("the update to {} has failed", package.version);
     let Some(saved) = saved else { return Err(error.context(failed)) };
     match roll_back(&saved, restart).await {
-        Ok(()) => Err(error.context(format!("this host has {} again: {failed}", saved.version))),
+        Ok(()) => Err(error.context(format!("{failed}, and this host keeps {}", saved.version))),
         Err(next) => bail!(
             "{failed}: {error:#}\nThe return to {} failed too: {next:#}\n\
              Jobs go on. Install a working package with apt, then run: flynn-host start",
@@ -71,7 +71,10 @@ async fn try_version(package: &Package, restart: &Restart) -> anyhow::Result<()>
 }
 
 async fn roll_back(saved: &Saved, restart: &Restart) -> anyhow::Result<()> {
-    say(&format!("returning to version {}\n", saved.version));
-    saved.install()?;
+    // Nothing has changed if dpkg has refused the package, or if another program had its lock.
+    if dpkg::installed_version().as_ref() != Some(&saved.version) {
+        say(&format!("returning to version {}\n", saved.version));
+        saved.install()?;
+    }
     restart.unless_it_runs(Path::new(PROGRAM)).await
 }

@@ -32,7 +32,8 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
         ensure!(said.contains("is no Debian package"), "{said}");
 
         let said = failure(&nodes[0], &package(dir.path(), "2", &broken)?)?;
-        ensure!(said.contains("this host has 1 again: version 2 does not work"), "{said}");
+        ensure!(said.contains("the update to 2 has failed, and this host keeps 1"), "{said}");
+        ensure!(!said.contains("host is up"), "it shows lines of the old daemon: {said}");
         ensure!(versions(nodes)? == ["1", "1", "1"]);
 
         let third = package(dir.path(), "3", &works)?;
@@ -49,6 +50,9 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
             for left in ["update.deb", "previous-package"] {
                 ensure!(!node.data_dir().join(left).exists(), "{left} on {}", node.host.id);
             }
+            // Schedulers count a host as lost that does not answer for 30 s.
+            let log = fs::read_to_string(node.data_dir().join("flynn-host.log"))?;
+            ensure!(!log.contains("did not stop in time"), "a daemon ended slowly:\n{log}");
             on(node, async |node| start_app(node, "hello", "user").await)?;
         }
         Ok(())
