@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use host_api::{HostClient, HostStatus};
 use rustix::process::{Pid, Signal};
@@ -92,16 +92,27 @@ impl Restart {
 
     /// Starts a daemon of this program in place of any other one; jobs go on.
     pub(crate) async fn unless_it_runs(&self, program: &Path) -> anyhow::Result<()> {
-        let running = client()?.status().await.ok().and_then(|status| pid_of(status.pid));
-        if running.is_some_and(|pid| runs(pid, program)) {
+        if daemon_runs(program).await? {
             return Ok(());
         }
         match &self.by {
-            Starter::Systemd => service::restart().await,
-            Starter::Watcher(flags) => self.dir.watch(program, flags).await,
-            Starter::Hand => self.check(),
+            Starter::Systemd => service::restart().await?,
+            Starter::Watcher(flags) => self.dir.watch(program, flags).await?,
+            Starter::Hand => self.check()?,
         }
+        ensure!(
+            daemon_runs(program).await?,
+            "the daemon has ended, or is another program than {0}: `{0} install` sets it up",
+            program.display()
+        );
+        Ok(())
     }
+}
+
+/// Whether a daemon of this program answers.
+async fn daemon_runs(program: &Path) -> anyhow::Result<bool> {
+    let daemon = client()?.status().await.ok().and_then(|status| pid_of(status.pid));
+    Ok(daemon.is_some_and(|pid| runs(pid, program)))
 }
 
 /// Ends the daemon with its jobs, if one runs, and no longer starts it at boot.
