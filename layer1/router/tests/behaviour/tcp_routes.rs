@@ -1,6 +1,7 @@
 //! TCP routes on ports of their own.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use router::Instances;
 use router_api::Route;
@@ -8,10 +9,15 @@ use tokio::net::TcpStream;
 
 use crate::support::*;
 
-/// A free port outside of any range.
+/// A free port outside of any range, and below the ephemeral ports, so that no outgoing connection takes it meanwhile.
 async fn free_port() -> u16 {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().port()
+    static NEXT: AtomicU16 = AtomicU16::new(21_000);
+    loop {
+        let port = NEXT.fetch_add(1, Ordering::Relaxed);
+        if tokio::net::TcpListener::bind(("127.0.0.1", port)).await.is_ok() {
+            return port;
+        }
+    }
 }
 
 async fn prefixing(prefix: &'static str) -> Backend {
