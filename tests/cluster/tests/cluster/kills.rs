@@ -1,4 +1,4 @@
-//! Each process of a platform is killed in turn, under load: the platform is whole again by itself, and
+//! Each process of a platform is killed in turn, under load: the platform recovers by itself, and
 //! where neither router nor app was touched no request fails.
 
 use anyhow::{Context as _, ensure};
@@ -63,12 +63,12 @@ fn whoever_is_killed_comes_back_and_apps_do_not_notice() {
         platform.app("hello", &json!({ "web": web })).await?;
         platform.flynn(&["-a", "hello", "scale", "web=3"])?;
         let registry = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
-        until_whole(&platform, &registry, "the start").await?;
+        until_recovered(&platform, &registry, "the start").await?;
         for (victim, apps) in VICTIMS {
             let name = format!("kill -9 of {victim:?}");
             let load = Load::start(&format!("hello.{DOMAIN}"));
             kill(&mut platform, victim).await?;
-            until_whole(&platform, &registry, &name).await?;
+            until_recovered(&platform, &registry, &name).await?;
             let counted = load.stop()?;
             if apps == Apps::Untouched {
                 none_failed(&counted, &name)?;
@@ -78,7 +78,7 @@ fn whoever_is_killed_comes_back_and_apps_do_not_notice() {
         // The supervisor of a job is its life, its host and its scheduler among them.
         let killed = platform.node.host.kill("flynn-init", "supervise");
         ensure!(killed > SERVICES.len(), "there were {killed} supervisors");
-        until_whole(&platform, &registry, "kill -9 of every supervisor").await
+        until_recovered(&platform, &registry, "kill -9 of every supervisor").await
     });
 }
 
@@ -100,17 +100,21 @@ async fn kill(platform: &mut Platform, victim: Victim) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn until_whole(platform: &Platform, registry: &Client, after: &str) -> anyhow::Result<()> {
+async fn until_recovered(
+    platform: &Platform,
+    registry: &Client,
+    after: &str,
+) -> anyhow::Result<()> {
     let mut last = None;
-    let whole = until("the platform is whole", async || {
-        last = is_whole(platform, registry).await.err();
+    let recovered = until("the platform has recovered", async || {
+        last = is_recovered(platform, registry).await.err();
         last.is_none()
     });
-    let whole = whole.await;
-    whole.with_context(|| format!("after {after}: {last:?}\n{}", platform.node.log()))
+    let recovered = recovered.await;
+    recovered.with_context(|| format!("after {after}: {last:?}\n{}", platform.node.log()))
 }
 
-async fn is_whole(platform: &Platform, registry: &Client) -> anyhow::Result<()> {
+async fn is_recovered(platform: &Platform, registry: &Client) -> anyhow::Result<()> {
     for (service, port) in SERVICES {
         let instances = registry.instances(service).await?;
         let instance = instances.first().with_context(|| format!("no instance of {service}"))?;

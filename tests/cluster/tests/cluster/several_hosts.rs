@@ -8,8 +8,8 @@ mod crowd;
 mod databases;
 mod faults;
 mod members;
+mod recovery;
 mod sharing;
-mod whole;
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ const WANTED: usize = 3;
 #[derive(Clone, Copy, Debug)]
 struct Times {
     long: bool,
-    /// How long a process stands still: longer than a registration lives without a sign.
+    /// How long a process is frozen: longer than a registration lives without a sign.
     frozen: Duration,
     /// How often a host comes and goes, and how long each is.
     flaps: u32,
@@ -149,5 +149,5 @@ async fn app(cluster: &Cluster) -> anyhow::Result<()> {
     let processes = json!({ "web": web, "sleeper": sleeper, "busy": busy });
     cluster.platform.app("hello", &processes).await?;
     cluster.platform.flynn(&["-a", "hello", "scale", "web=1"])?;
-    whole::until_page_on(&cluster.platform.node).await
+    recovery::until_page_on(&cluster.platform.node).await
 }

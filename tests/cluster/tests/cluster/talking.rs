@@ -24,8 +24,9 @@ fn apps_are_talked_to() {
         an_attached_job_outlives_the_daemon(&mut platform).await?;
         let job = no_line_is_lost_with_the_aggregator(&platform).await?;
         platform.node.power_cut().await?;
-        let is_whole = || log(&platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(3000));
-        let back = until("the log is whole after a power cut", async || is_whole()).await;
+        let is_complete =
+            || log(&platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(3000));
+        let back = until("the log is complete after a power cut", async || is_complete()).await;
         back.with_context(|| platform.node.log())
     });
 }
@@ -87,7 +88,7 @@ async fn one_off_jobs_print_fail_and_are_logged(platform: &Platform) -> anyhow::
     // At once, without waiting: the end of a job is told after its lines have left.
     ensure!(log(platform, &["-t", "", "-r"])? == counted(5), "{}", log(platform, &[])?);
     let job = detached(platform, &[PROGRAM, "lines", "2000"])?;
-    until("the detached job's log is whole", async || {
+    until("the detached job's log is complete", async || {
         log(platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(2000))
     })
     .await?;
@@ -270,12 +271,12 @@ async fn wait(mut child: Child) -> anyhow::Result<Output> {
 /// An aggregator has lines in memory only; a new one gets them from the hosts' files.
 async fn no_line_is_lost_with_the_aggregator(platform: &Platform) -> anyhow::Result<String> {
     let job = detached(platform, &[PROGRAM, "lines", "3000"])?;
-    let is_whole = || log(platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(3000));
-    until("the log is whole", async || is_whole()).await?;
+    let is_complete = || log(platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(3000));
+    until("the log is complete", async || is_complete()).await?;
     let killed = platform.node.host.kill_in_jobs("flynn-component", "logaggregator");
     ensure!(killed > 0, "there was no aggregator to kill");
-    until("the aggregator is away", async || !is_whole()).await?;
-    let back = until("the log is whole again", async || is_whole()).await;
+    until("the aggregator is away", async || !is_complete()).await?;
+    let back = until("the log is complete again", async || is_complete()).await;
     back.with_context(|| platform.node.log())?;
     Ok(job)
 }
@@ -290,12 +291,13 @@ async fn a_followed_log_outlives_its_aggregator(platform: &Platform) -> anyhow::
     let said = || std::fs::read_to_string(&path).unwrap_or_default();
     let begun = until("lines are followed", async || said().lines().count() > 300).await;
     let killed = platform.node.host.kill_in_jobs("flynn-component", "logaggregator");
-    let whole = until("the last line came", async || said().contains("line 4000\n")).await;
+    let complete = until("the last line came", async || said().contains("line 4000\n")).await;
     child.kill()?;
     child.wait()?;
     begun.with_context(|| platform.node.log())?;
     ensure!(killed > 0, "there was no aggregator to kill");
-    whole.with_context(|| format!("{} lines\n{}", said().lines().count(), platform.node.log()))?;
+    complete
+        .with_context(|| format!("{} lines\n{}", said().lines().count(), platform.node.log()))?;
     ensure!(
         said() == counted(4000),
         "{} lines: lost, twice or out of order",

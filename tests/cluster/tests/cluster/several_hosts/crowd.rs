@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, Counts, until};
 
-use super::whole::{count_of, logs, until_whole};
+use super::recovery::{count_of, logs, until_recovered};
 use super::{Times, note};
 
 pub(super) async fn comes_and_goes(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
@@ -30,7 +30,7 @@ pub(super) async fn comes_and_goes(cluster: &Cluster, times: Times) -> anyhow::R
             .await
             .with_context(|| format!("{:?} now, {before:?}", Counts::now(node)))?;
     }
-    until_whole(cluster, "many jobs came and went").await
+    until_recovered(cluster, "many jobs came and went").await
 }
 
 async fn scale(cluster: &Cluster, count: usize) -> anyhow::Result<()> {

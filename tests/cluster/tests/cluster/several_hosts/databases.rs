@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, History, Node, until};
 use serde_json::Value;
 
-use super::whole::{logs, place_of, until_whole_with};
+use super::recovery::{logs, place_of, until_recovered_with};
 use super::{Times, members, note};
 
 /// Where the status of a server names the one with a role.
@@ -48,7 +48,7 @@ pub(super) async fn chain_fails_over(cluster: &mut Cluster, times: Times) -> any
 /// Waits until the chain is complete again, and checks all writes so far.
 async fn recover(cluster: &Cluster, history: &History, fault: &str) -> anyhow::Result<()> {
     until_synced(cluster).await.with_context(|| format!("after: {fault}"))?;
-    until_whole_with(cluster, 3, fault).await?;
+    until_recovered_with(cluster, 3, fault).await?;
     let places = || [PRIMARY, SYNC, ASYNC].map(|role| place_of_role(cluster, role).ok());
     let spread = async || (0..3).all(|place| places().contains(&Some(place)));
     until("each host has a server", spread)

@@ -8,9 +8,9 @@ use cluster_tests::{Cluster, Node, until};
 use host_api::{HostHealth, Job};
 use kit_ids::{HostId, JobId};
 
-use super::whole::{
+use super::recovery::{
     Downs, job_of, jobs_on, loads, logs, name, place_of, place_of_job, place_of_leading_scheduler,
-    place_of_raft_leader, raft_leader, stop, until_page_on, until_whole, web_on,
+    place_of_raft_leader, raft_leader, stop, until_page_on, until_recovered, web_on,
 };
 use super::{Times, WANTED, note};
 
@@ -32,7 +32,7 @@ fn node(cluster: &Cluster, place: usize) -> anyhow::Result<&Node> {
 }
 
 /// The host of discoverd's leader, and where there is one the scheduler's, reaches nobody until its jobs
-/// run elsewhere. When it is back there are as many as before, and nobody else was announced down.
+/// run elsewhere. When it is back there are as many as before, and nobody else was marked down.
 pub(super) async fn leaders_host_is_cut_off(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
     let database = place_of_job(cluster, "postgres", "postgres")?;
     let place = leader_apart_from(cluster, database).await?;
@@ -64,7 +64,7 @@ pub(super) async fn leaders_host_is_cut_off(cluster: &Cluster, times: Times) -> 
         tokio::time::sleep(rest).await;
     }
     cluster.network.heal()?;
-    until_whole(cluster, "discoverd's leader was cut off").await?;
+    until_recovered(cluster, "discoverd's leader was cut off").await?;
     let down = downs.stop()?;
     // What ran on the lost host, and one too many that is stopped when it is back.
     let gone: BTreeSet<_> = &down - &there;
@@ -91,7 +91,7 @@ async fn leader_apart_from(cluster: &Cluster, place: usize) -> anyhow::Result<us
     })
     .await?;
     let found = leader?;
-    until_whole(cluster, "another host leads").await?;
+    until_recovered(cluster, "another host leads").await?;
     Ok(found)
 }
 
@@ -99,7 +99,7 @@ async fn leader_apart_from(cluster: &Cluster, place: usize) -> anyhow::Result<us
 const MISSING_AT_MOST: f32 = 60.0;
 
 /// The database's host ends, and with it the leading scheduler and a job of the app. The job runs elsewhere while
-/// the host is away. Apps serve on; the control plane says what is missing, and is whole when the host is back.
+/// the host is away. Apps serve on; the control plane says what is missing, and recovers when the host is back.
 pub(super) async fn databases_host_is_lost(
     cluster: &mut Cluster,
     times: Times,
@@ -144,11 +144,11 @@ pub(super) async fn databases_host_is_lost(
     let off = started.elapsed();
     cluster.node_mut(place)?.start_daemon().await?;
     let back = Instant::now();
-    until_whole(cluster, "the database's host was lost").await?;
+    until_recovered(cluster, "the database's host was lost").await?;
     let down = downs.stop()?;
-    ensure!(down == BTreeSet::from([lost]), "hosts announced down: {down:?}");
+    ensure!(down == BTreeSet::from([lost]), "hosts marked down: {down:?}");
     note(&format!(
-        "whole {:.1} s after the host was back from {:.1} s",
+        "recovered {:.1} s after the host was back from {:.1} s",
         back.elapsed().as_secs_f32(),
         off.as_secs_f32()
     ));
@@ -168,10 +168,10 @@ async fn scheduler_leads_on(cluster: &Cluster, place: usize) -> anyhow::Result<(
         })
         .await?;
     }
-    until_whole(cluster, "another scheduler leads").await
+    until_recovered(cluster, "another scheduler leads").await
 }
 
-/// A host that neither leads nor holds the database comes and goes: nobody else is announced down and no
+/// A host that neither leads nor holds the database comes and goes: nobody else is marked down and no
 /// request fails that did not touch it.
 pub(super) async fn host_comes_and_goes(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
     let database = place_of_job(cluster, "postgres", "postgres")?;
@@ -187,13 +187,13 @@ pub(super) async fn host_comes_and_goes(cluster: &Cluster, times: Times) -> anyh
         cluster.network.heal()?;
         tokio::time::sleep(times.flap).await;
     }
-    until_whole(cluster, "a host came and went").await?;
+    until_recovered(cluster, "a host came and went").await?;
     let down = downs.stop()?;
     ensure!(down.is_subset(&there), "{down:?} down, on the host were {there:?}");
     stop(loads, HELD)
 }
 
-/// discoverd, the daemon and the scheduler of a host stand still for longer than a registration lives.
+/// discoverd, the daemon and the scheduler of a host are frozen for longer than a registration lives.
 /// Nobody restarts anything for it, and no request fails.
 pub(super) async fn processes_stand_still(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
     for process in ["discoverd", "flynn-host", "scheduler"] {
@@ -209,18 +209,18 @@ pub(super) async fn processes_stand_still(cluster: &Cluster, times: Times) -> an
         standing.host.freeze(process)?;
         tokio::time::sleep(times.frozen).await;
         standing.host.thaw(process)?;
-        until_whole(cluster, &format!("{process} stood still")).await?;
+        until_recovered(cluster, &format!("{process} was frozen")).await?;
         let down = downs.stop()?;
-        ensure!(down.is_empty(), "{process} stood still and {down:?} were announced down");
+        ensure!(down.is_empty(), "{process} was frozen and {down:?} were marked down");
         let after = everything(cluster)?;
-        ensure!(before == after, "{process} stood still: {before:?} became {after:?}");
-        stop(loads, 0).with_context(|| format!("{process} stood still"))?;
+        ensure!(before == after, "{process} was frozen: {before:?} became {after:?}");
+        stop(loads, 0).with_context(|| format!("{process} was frozen"))?;
     }
     Ok(())
 }
 
-/// Controller, scheduler, database and discoverd stand still on all hosts at once: pages are answered as
-/// before, and when all go on nothing was announced down and nothing was restarted.
+/// Controller, scheduler, database and discoverd are frozen on all hosts at once: pages are answered as
+/// before, and when all go on nothing was marked down and nothing was restarted.
 pub(super) async fn control_plane_stands_still(
     cluster: &Cluster,
     times: Times,
@@ -240,9 +240,9 @@ pub(super) async fn control_plane_stands_still(
             node.host.thaw(process)?;
         }
     }
-    until_whole(cluster, "the control plane stood still").await?;
+    until_recovered(cluster, "the control plane was frozen").await?;
     let down = downs.stop()?;
-    ensure!(down.is_empty(), "{down:?} were announced down");
+    ensure!(down.is_empty(), "{down:?} were marked down");
     let after = everything(cluster)?;
     ensure!(before == after, "{before:?} became {after:?}");
     stop(loads, 0)
@@ -264,13 +264,13 @@ pub(super) async fn clocks_are_wrong(cluster: &Cluster, times: Times) -> anyhow:
         let said = cluster.platform.node.operator(&["doctor", "--json"])?.output()?.stdout;
         ensure!(String::from_utf8_lossy(&said).contains("clock-skew"), "the doctor sees it");
         tokio::time::sleep(times.frozen).await;
-        until_whole(cluster, &what).await?;
+        until_recovered(cluster, &what).await?;
         wrong.host.set_clock(0)?;
         ensure!(seconds_ahead(wrong)?.abs() < 60, "the clock is right again");
         tokio::time::sleep(times.frozen).await;
-        until_whole(cluster, &format!("{what} and right again")).await?;
+        until_recovered(cluster, &format!("{what} and right again")).await?;
         let down = downs.stop()?;
-        ensure!(down.is_empty(), "{what} and {down:?} were announced down");
+        ensure!(down.is_empty(), "{what} and {down:?} were marked down");
         let after = everything(cluster)?;
         ensure!(before == after, "{what}: {before:?} became {after:?}");
         stop(loads, 0).context(what)?;
@@ -342,7 +342,7 @@ pub(super) async fn disk_is_full(cluster: &mut Cluster) -> anyhow::Result<()> {
         ours.is_empty()
     })
     .await?;
-    until_whole(cluster, "a disk was full").await?;
+    until_recovered(cluster, "a disk was full").await?;
     stop(loads, 0)
 }
 
@@ -386,9 +386,9 @@ pub(super) async fn power_fails(cluster: &mut Cluster, times: Times) -> anyhow::
             until_page_on(node).await?;
         }
         let answers = started.elapsed().as_secs_f32();
-        until_whole(cluster, &format!("a power cut and starts in the order {order:?}")).await?;
+        until_recovered(cluster, &format!("a power cut and starts in the order {order:?}")).await?;
         note(&format!(
-            "order {order:?}: the page everywhere after {answers:.1} s, whole after {:.1} s",
+            "order {order:?}: the page everywhere after {answers:.1} s, recovered after {:.1} s",
             started.elapsed().as_secs_f32()
         ));
     }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, Node, binaries, until};
 
 use super::WANTED;
-use super::whole::{EVERYWHERE, jobs_on, loads, logs, name, stop, until_whole, web_on};
+use super::recovery::{EVERYWHERE, jobs_on, loads, logs, name, stop, until_recovered, web_on};
 
 /// A single host becomes three while its only job serves. What there is one of on a single host is scaled,
 /// and the app has a job on each.
@@ -25,7 +25,7 @@ pub(super) async fn one_becomes_three(cluster: &mut Cluster) -> anyhow::Result<(
     }
     let scale = format!("web={WANTED}");
     cluster.platform.flynn(&["-a", "hello", "scale", &scale])?;
-    until_whole(cluster, "one host became three").await?;
+    until_recovered(cluster, "one host became three").await?;
     let images = cluster.platform.node.client.images().await?;
     let manifest = images["test-apps"]["uri"].as_str().context("an artifact has a URI")?;
     cluster.others[0].get(manifest).context("controllers on other hosts read manifests")?;
@@ -96,7 +96,7 @@ pub(super) async fn one_is_replaced_and_two_leave(cluster: &mut Cluster) -> anyh
         cluster.operator(&["forget", &ip])?;
         cluster.others.pop();
     }
-    until_whole(cluster, "hosts came and went").await?;
+    until_recovered(cluster, "hosts came and went").await?;
     stop(loads, 0)
 }
 

@@ -1,4 +1,4 @@
-//! What there is on the hosts of a cluster, asked of each of them on itself, and when it is whole.
+//! What there is on the hosts of a cluster, asked of each of them on itself, and when it has recovered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -69,29 +69,29 @@ pub(super) async fn job_of(cluster: &Cluster, on: &Node, program: &[&str]) -> an
     Ok(job)
 }
 
-/// Waits until the cluster [is whole](is_whole).
-pub(super) async fn until_whole(cluster: &Cluster, after: &str) -> anyhow::Result<()> {
-    until_whole_with(cluster, 1, after).await
+/// Waits until the cluster [has recovered](is_recovered).
+pub(super) async fn until_recovered(cluster: &Cluster, after: &str) -> anyhow::Result<()> {
+    until_recovered_with(cluster, 1, after).await
 }
 
 /// The same with this number of database servers.
-pub(super) async fn until_whole_with(
+pub(super) async fn until_recovered_with(
     cluster: &Cluster,
     databases: usize,
     after: &str,
 ) -> anyhow::Result<()> {
     let mut last = Ok(());
-    let whole = until("the cluster is whole", async || {
-        last = is_whole(cluster, databases);
+    let recovered = until("the cluster has recovered", async || {
+        last = is_recovered(cluster, databases);
         last.is_ok()
     });
-    let whole = whole.await;
-    whole.with_context(|| format!("after {after}: {last:?}\n{}", logs(cluster)))
+    let recovered = recovered.await;
+    recovered.with_context(|| format!("after {after}: {last:?}\n{}", logs(cluster)))
 }
 
 /// As many jobs as wanted, each with an address of its own; every host's discoverd and the controller say
 /// the same; every host's router answers; no job of the platform runs twice where it may run once.
-fn is_whole(cluster: &Cluster, databases: usize) -> anyhow::Result<()> {
+fn is_recovered(cluster: &Cluster, databases: usize) -> anyhow::Result<()> {
     let web = web_on(cluster.nodes())?;
     ensure!(web.len() == WANTED, "not {WANTED} jobs: {web:?}");
     let mut addresses = BTreeSet::new();
@@ -232,7 +232,7 @@ pub(super) fn logs(cluster: &Cluster) -> String {
     cluster.nodes().map(|node| format!("{}:\n{}\n", node.host.id, node.log())).collect()
 }
 
-/// Instances of a service that are announced down, as one host hears it.
+/// Instances of a service that are marked down, as one host hears it.
 #[derive(Debug)]
 pub(super) struct Downs {
     seen: Arc<Mutex<BTreeSet<String>>>,
@@ -276,13 +276,13 @@ impl Downs {
         Ok(Self { seen, thread: in_namespace(node.network()?, run)?, end })
     }
 
-    /// Waits until this one is announced down.
+    /// Waits until this one is marked down.
     pub(super) async fn until_down(&self, addr: &str) -> anyhow::Result<()> {
         let seen = || self.seen.lock().unwrap_or_else(PoisonError::into_inner).contains(addr);
-        until(&format!("{addr} is announced down"), async || seen()).await
+        until(&format!("{addr} is marked down"), async || seen()).await
     }
 
-    /// What was announced down.
+    /// What was marked down.
     pub(super) fn stop(self) -> anyhow::Result<BTreeSet<String>> {
         drop(self.end);
         self.thread.join().map_err(|_panic| anyhow::anyhow!("the watch did not end well"))??;

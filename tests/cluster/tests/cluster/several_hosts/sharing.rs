@@ -10,7 +10,7 @@ use controller_api::reserved;
 use host_api::{HostStatus, ResourceKind};
 use kit_ids::JobId;
 
-use super::whole::{count_of, job_of, jobs_on, logs, until_whole};
+use super::recovery::{count_of, job_of, jobs_on, logs, until_recovered};
 use super::{Times, note, tenth_of_a_host};
 
 /// Jobs of the app that come while the batches run, and stay.
@@ -54,7 +54,7 @@ pub(super) async fn schedulers_share_hosts(cluster: &Cluster, times: Times) -> a
     ensure!(seen.most > 90, "they did not want more than there is: {seen:?}");
     ensure!(seen.batch.len() <= 2 * times.batch, "{} jobs", seen.batch.len());
     cluster.platform.flynn(&["-a", "hello", "scale", "busy=0"])?;
-    until_whole(cluster, "schedulers shared the hosts").await
+    until_recovered(cluster, "schedulers shared the hosts").await
 }
 
 /// What was seen of the hosts.

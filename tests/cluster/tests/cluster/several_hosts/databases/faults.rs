@@ -7,7 +7,7 @@ use cluster_tests::{Cluster, History, Node, until};
 
 use super::{ASYNC, PRIMARY, SYNC, place_of_role, recover, until_synced};
 use crate::several_hosts::note;
-use crate::several_hosts::whole::logs;
+use crate::several_hosts::recovery::logs;
 
 /// The longest time without a change through the controller after the primary's host is gone.
 const MOST_WITHOUT_CHANGES: Duration = Duration::from_secs(60);

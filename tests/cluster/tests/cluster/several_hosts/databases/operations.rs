@@ -9,7 +9,7 @@ use super::{PRIMARY, place_of_role, recover, until_synced};
 use crate::database_backups::until_drilled;
 use crate::examples::{Example, know_cluster};
 use crate::several_hosts::note;
-use crate::several_hosts::whole::{loads, stop};
+use crate::several_hosts::recovery::{loads, stop};
 use crate::update::{import_with, update};
 
 /// The last two are git's own words when the host that received its push is gone.
