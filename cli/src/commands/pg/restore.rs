@@ -52,7 +52,9 @@ pub(super) async fn run(
     if let Err(Failure::Status(_)) = done {
         context.tell("Nothing was restored, the database is as it was.")?;
         if !clean {
-            context.tell("If what it holds is in the way: --clean empties it first.")?;
+            context.tell(
+                "If the error is about an existing object: --clean empties the database first.",
+            )?;
         }
     }
     done
@@ -78,13 +80,20 @@ fn plan(
 
 /// The job that copies one database into another, without a detour through this machine.
 pub(super) fn copy(from: &Database, to: &Database) -> NewJob {
-    let mut job = to.job("bash", &["-c", COPY, "copy", ARCHIVE]);
+    let mut job = archive_job(to, &["-c", COPY, "copy", ARCHIVE]);
     job.env.extend(from.env.iter().map(|(name, value)| (format!("FROM_{name}"), value.clone())));
-    NewJob { data: true, ..job }
+    job
 }
 
 fn archive(database: &Database, first: &str) -> NewJob {
-    let job = database.job("bash", &["-c", ARCHIVE, "restore", first]);
+    archive_job(database, &["-c", ARCHIVE, "restore", first])
+}
+
+/// A shell with what [`ARCHIVE`] needs.
+fn archive_job(database: &Database, arguments: &[&str]) -> NewJob {
+    let mut job = database.job("bash", arguments);
+    job.env.insert("SUSPEND_CHECKS".to_owned(), script::SUSPEND_CHECKS.to_owned());
+    job.env.insert("RESUME_CHECKS".to_owned(), script::RESUME_CHECKS.to_owned());
     // The archive is read twice, so it is kept meanwhile.
     NewJob { data: true, ..job }
 }
@@ -178,6 +187,16 @@ mod tests {
             output.stdout
         }
 
+        /// Restores a dump that must load, and returns its notes and warnings.
+        fn notes_of_restore(&self, bytes: &[u8]) -> String {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            let (job, input) = plan(Some(file.path()), false, &self.database()).unwrap();
+            let output = self.run(&job, input);
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stderr).unwrap()
+        }
+
         /// Restores a file's bytes; gives what was said when it failed.
         fn restore(&self, bytes: &[u8], clean: bool) -> Result<(), String> {
             let folder = tempfile::tempdir().unwrap();
@@ -260,6 +279,68 @@ mod tests {
         let target = Shop::new("from_folder").await;
         assert_eq!(target.restore_from(&files, false), Ok(()));
         assert_eq!(target.psql(LOOK), SEEN);
+    }
+
+    #[tokio::test]
+    async fn heroku_internals_are_skipped_with_a_note() {
+        let heroku = Shop::new("heroku").await;
+        let server = TestDatabase::create().await;
+        let superuser = server.pool().client().await.unwrap();
+        superuser.batch_execute("ALTER ROLE heroku SUPERUSER").await.unwrap();
+        heroku.psql(
+            "CREATE SCHEMA _heroku; CREATE SCHEMA heroku_ext; CREATE EXTENSION citext SCHEMA heroku_ext; \
+             CREATE FUNCTION _heroku.create_ext() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; \
+             CREATE TABLE users (email heroku_ext.citext, _heroku int); INSERT INTO users VALUES ('Ada', 1); \
+             CREATE EVENT TRIGGER log_create_ext ON ddl_command_end EXECUTE FUNCTION _heroku.create_ext()",
+        );
+        let dump = |args: &[&str]| {
+            heroku.run(&heroku.database().job("pg_dump", args), Box::new(|_| Ok(()))).stdout
+        };
+        let variants: [&[&str]; 4] = [
+            &["--format=custom"],
+            &["--format=custom", "--quote-all-identifiers"],
+            &["--format=plain"],
+            &["--format=plain", "--quote-all-identifiers", "--clean", "--if-exists"],
+        ];
+        for (number, args) in variants.into_iter().enumerate() {
+            let target = Shop::new(&format!("from_heroku_{number}")).await;
+            let notes = target.notes_of_restore(&dump(args));
+            assert_eq!(notes.matches("skipping Heroku's schema").count(), 1, "{args:?}: {notes}");
+            let found = target.psql("SELECT *, to_regnamespace('_heroku') IS NULL FROM users");
+            assert_eq!(found, "Ada|1|t", "{args:?}");
+        }
+        heroku.psql(
+            "CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; \
+             CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION audit()",
+        );
+        let target = Shop::new("own_trigger").await;
+        for args in variants {
+            let error = target.restore(&dump(args), false).unwrap_err();
+            assert!(error.contains("event trigger \"audit\""), "{args:?}: {error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn rows_that_violate_a_check_are_restored_with_a_warning() {
+        let source = Shop::new("stale").await;
+        source.psql(
+            "CREATE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 9'; \
+             CREATE TABLE t (n int CONSTRAINT small CHECK (n < most()) CONSTRAINT positive CHECK (n > 0), \
+               word text) PARTITION BY RANGE (n); \
+             CREATE TABLE part PARTITION OF t DEFAULT; CREATE TABLE words AS SELECT 'COMMIT;' AS word; \
+             COMMENT ON CONSTRAINT positive ON t IS 'kept'; INSERT INTO t VALUES (1), (7); \
+             CREATE OR REPLACE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 5'",
+        );
+        let checks = "SELECT conname, convalidated, obj_description(oid, 'pg_constraint') \
+                      FROM pg_constraint WHERE conrelid = 't'::regclass ORDER BY 1";
+        for format in ["custom", "plain"] {
+            let target = Shop::new(&format!("stale_{format}")).await;
+            let notes = target.notes_of_restore(&source.dump(format));
+            assert!(notes.contains("ALTER TABLE public.t VALIDATE CONSTRAINT small"), "{notes}");
+            assert!(!notes.contains("transaction"), "it commits once: {notes}");
+            assert_eq!(target.psql("SELECT sum(n), (TABLE words) FROM t"), "8|COMMIT;", "{format}");
+            assert_eq!(target.psql(checks), "positive|t|kept\nsmall|f|", "{format}");
+        }
     }
 
     #[tokio::test]

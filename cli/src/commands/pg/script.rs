@@ -10,6 +10,10 @@ use super::statement::{Fate, fate};
 
 /// Longer statements are none that would be left out.
 const JUDGED: usize = 64 << 10;
+/// Runs before the first rows of a dump. A CHECK may call a function whose result has changed since a row was written.
+pub(super) const SUSPEND_CHECKS: &str = include_str!("suspend_checks.sql");
+/// Runs at the end of a dump.
+pub(super) const RESUME_CHECKS: &str = include_str!("resume_checks.sql");
 /// Ends the rows of a table.
 const LAST_ROW: &[u8] = br"\.";
 
@@ -48,6 +52,8 @@ struct Script<'a> {
     escapes: bool,
     /// pg_dump's first comment was seen, and its last one not yet.
     is_unfinished: bool,
+    /// Whether [`SUSPEND_CHECKS`] was written, and [`RESUME_CHECKS`] not yet.
+    checks_suspended: bool,
 }
 
 /// What the next byte belongs to.
@@ -90,6 +96,7 @@ impl<'a> Script<'a> {
             words: Words::default(),
             escapes: false,
             is_unfinished: false,
+            checks_suspended: false,
         }
     }
 
@@ -198,7 +205,20 @@ impl<'a> Script<'a> {
         }
         match String::from_utf8_lossy(&self.held).trim() {
             "-- PostgreSQL database dump" => self.is_unfinished = true,
-            "-- PostgreSQL database dump complete" => self.is_unfinished = false,
+            "-- PostgreSQL database dump complete" => {
+                self.is_unfinished = false;
+                if std::mem::take(&mut self.checks_suspended) {
+                    write!(self.output, "\n{RESUME_CHECKS}")?;
+                }
+            }
+            comment
+                if comment.starts_with("-- Data for Name: ")
+                    && self.is_unfinished
+                    && !self.checks_suspended =>
+            {
+                self.checks_suspended = true;
+                write!(self.output, "\n{SUSPEND_CHECKS}")?;
+            }
             "-- PostgreSQL database cluster dump" => {
                 return refused(
                     "this is the dump of a whole server (pg_dumpall): dump one database with pg_dump",

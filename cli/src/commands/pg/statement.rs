@@ -23,11 +23,21 @@ const KNOWN: [&str; 9] = [
     "statement_timeout",
 ];
 
+/// Replaces the creation of Heroku's schema.
+const HEROKU_NOTE: &str =
+    "\n\\warn 'note: skipping Heroku''s schema _heroku and its event triggers'\n";
+
 /// Judges a statement by its words.
 pub(super) fn fate(statement: &str) -> Fate {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
+        ["create", ..] if heroku_object(&words) == Some("schema") => {
+            Fate::Becomes(HEROKU_NOTE.to_owned())
+        }
+        _ if heroku_object(&words).is_some() => Fate::LeftOut,
+        // An app cannot have event triggers, so there is none to drop.
+        ["drop", "event", "trigger", ..] => Fate::LeftOut,
         // One transaction around all of it begins and ends elsewhere.
         ["begin" | "commit" | "end"] | ["start", "transaction"] => Fate::LeftOut,
         ["grant" | "revoke", ..] | ["alter", "default", "privileges", ..] => Fate::LeftOut,
@@ -47,6 +57,23 @@ pub(super) fn fate(statement: &str) -> Fate {
     }
 }
 
+/// The kind of object that a statement is about, if it is Heroku's schema `_heroku`, a function in it, or an event
+/// trigger that calls such a function.
+fn heroku_object<'a>(words: &[&'a str]) -> Option<&'a str> {
+    let (kind, name) = match words {
+        ["create", kind @ "event", "trigger", .., name]
+        | ["create" | "drop", kind @ ("schema" | "function"), "if", "exists", name, ..]
+        | ["create", kind @ "schema", "if", "not", "exists", name, ..]
+        | ["create", "or", "replace", kind @ "function", name, ..]
+        | ["comment", "on", kind @ ("schema" | "function"), name, ..]
+        | ["create" | "drop", kind @ ("schema" | "function"), name, ..] => (*kind, *name),
+        _ => return None,
+    };
+    let name = name.replace('"', "");
+    let is_heroku = if kind == "schema" { name == "_heroku" } else { name.starts_with("_heroku.") };
+    is_heroku.then_some(kind)
+}
+
 /// `… OWNER TO somebody`, which is no `RENAME COLUMN owner TO somebody`.
 fn changes_owner(words: &[&str]) -> bool {
     matches!(words, [.., before, "owner", "to", _] if *before != "column" && *before != "rename")
@@ -54,7 +81,7 @@ fn changes_owner(words: &[&str]) -> bool {
 
 /// Sets a parameter of newer and older servers where this one has it.
 fn set_if_known(name: &str, value: &str) -> String {
-    let value = value.trim_matches('\'');
+    let value = value.trim_matches(['\'', '"']);
     format!(
         "\nSELECT pg_catalog.set_config(name, '{value}', false) FROM pg_catalog.pg_settings WHERE name = '{name}';"
     )
