@@ -1,6 +1,10 @@
-//! The extensions that apps may create in their own databases. PostgreSQL requires a superuser for extensions
-//! whose control file does not mark them as trusted.
+//! Lets apps create extensions that PostgreSQL reserves for superusers. See docs/adr/0015-extensions.md.
+//!
+//! The script of a trusted extension runs as the superuser, and an object in the app's schema can capture a name that
+//! the script uses. These scripts were not written for that, so none of them is ever trusted as it is: the control
+//! file points to a directory of wrapped copies, which run in schemas that the app cannot write to.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -21,58 +25,118 @@ const SAFE_EXTENSIONS: [&str; 10] = [
 ];
 
 /// Extensions with tables that are part of an app's dumps, so that their creator must be able to write them.
-const WRITABLE_TABLES: [(&str, &str); 2] = [
-    ("postgis", "@extschema@.spatial_ref_sys"),
-    ("postgis_topology", "topology.topology, topology.layer"),
+const GRANTS: [(&str, &str); 3] = [
+    ("postgis", "SELECT, INSERT, UPDATE, DELETE ON @extschema@.spatial_ref_sys"),
+    ("postgis_topology", "SELECT, INSERT, UPDATE, DELETE ON topology.topology, topology.layer"),
+    ("postgis_topology", "SELECT, UPDATE ON SEQUENCE topology.topology_id_seq"),
 ];
 
-/// Marks the safe extensions in `folder` as trusted. Missing ones are skipped.
-pub(crate) fn trust(folder: &Path) -> io::Result<()> {
+/// The subdirectory with the wrapped scripts.
+const WRAPPED: &str = "flynn";
+const INSTALL: &str = include_str!("extensions/install.sql");
+const MOVE: &str = include_str!("extensions/move.sql");
+const UPDATE: &str = include_str!("extensions/update.sql");
+
+/// Makes the safe extensions in `directory` available to apps. Those that are not installed are skipped.
+pub(crate) fn trust(directory: &Path) -> io::Result<()> {
+    let wrapped = directory.join(WRAPPED);
+    let settings = format!("directory = '{}'\ntrusted = true\n", wrapped.display());
     for name in SAFE_EXTENSIONS {
-        let path = folder.join(format!("{name}.control"));
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
+        let path = directory.join(format!("{name}.control"));
+        let control = match fs::read_to_string(&path) {
+            Ok(control) if control.ends_with(&settings) => continue,
+            Ok(control) => control,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(error),
         };
-        if !text.lines().any(is_trusted) {
-            fs::write(&path, format!("{}\ntrusted = true\n", text.trim_end()))?;
+        let scripts = Scripts::list(directory, name)?;
+        let version = control.lines().find_map(default_version).unwrap_or_default();
+        let Some(chain) = scripts.chain_to(version) else {
+            tracing::error!(
+                name,
+                version,
+                "apps cannot create an extension: no installation script"
+            );
+            continue;
+        };
+        fs::create_dir_all(&wrapped)?;
+        let read = |versions: &str| fs::read_to_string(directory.join(file_name(name, versions)));
+        let parts = chain.iter().map(|versions| read(versions)).collect::<io::Result<Vec<_>>>()?;
+        fs::write(wrapped.join(file_name(name, version)), wrap(name, &parts.join("\n")))?;
+        let guard = UPDATE.replace("@name@", name);
+        for (from, to) in &scripts.updates {
+            let versions = format!("{from}--{to}");
+            fs::write(wrapped.join(file_name(name, &versions)), guard.clone() + &read(&versions)?)?;
         }
-        if let Some((_, tables)) = WRITABLE_TABLES.iter().find(|(extension, _)| *extension == name)
-            && let Some(version) = text.lines().find_map(default_version)
-        {
-            grant(&folder.join(format!("{name}--{version}.sql")), tables)?;
-        }
+        fs::write(&path, format!("{}\n{settings}", control.trim_end()))?;
     }
     Ok(())
 }
 
-/// Lets an extension's creator write its tables, by a line at the end of the extension's script, in which
-/// PostgreSQL replaces `@extowner@` by the creator's name.
-fn grant(script: &Path, tables: &str) -> io::Result<()> {
-    let line = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {tables} TO @extowner@;\n");
-    let text = match fs::read_to_string(script) {
-        // The extension is packaged differently: its tables stay read-only for apps.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        text => text?,
-    };
-    if !text.ends_with(&line) {
-        fs::write(script, format!("{text}\n{line}"))?;
-    }
-    Ok(())
+fn file_name(name: &str, versions: &str) -> String {
+    format!("{name}--{versions}.sql")
 }
 
-fn is_trusted(line: &str) -> bool {
-    setting(line) == Some(("trusted", "true"))
+/// The versions for which an extension has scripts.
+#[derive(Debug, Default)]
+struct Scripts {
+    installs: Vec<String>,
+    updates: Vec<(String, String)>,
+}
+
+impl Scripts {
+    fn list(directory: &Path, name: &str) -> io::Result<Self> {
+        let (mut scripts, prefix) = (Self::default(), format!("{name}--"));
+        for entry in fs::read_dir(directory)? {
+            let file = entry?.file_name().to_string_lossy().into_owned();
+            let versions = file.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(".sql"));
+            let Some(versions) = versions else { continue };
+            match versions.split_once("--") {
+                Some((from, to)) => scripts.updates.push((from.to_owned(), to.to_owned())),
+                None => scripts.installs.push(versions.to_owned()),
+            }
+        }
+        Ok(scripts)
+    }
+
+    /// The shortest sequence of scripts that installs `version`, such as `1.0`, `1.0--1.1`.
+    fn chain_to(&self, version: &str) -> Option<Vec<String>> {
+        let mut chains: BTreeMap<&str, Vec<String>> =
+            self.installs.iter().map(|start| (start.as_str(), vec![start.clone()])).collect();
+        let mut queue: VecDeque<&str> = chains.keys().copied().collect();
+        while let Some(reached) = queue.pop_front() {
+            for (from, to) in self.updates.iter().filter(|(from, _)| from == reached) {
+                if !chains.contains_key(to.as_str()) {
+                    let mut chain = chains[reached].clone();
+                    chain.push(format!("{from}--{to}"));
+                    chains.insert(to, chain);
+                    queue.push_back(to);
+                }
+            }
+        }
+        chains.remove(version)
+    }
+}
+
+/// The installation script that apps run. PostgreSQL replaces `@extowner@` with the creator's name.
+fn wrap(name: &str, script: &str) -> String {
+    let lines: Vec<&str> = script.lines().filter(|line| !extends_search_path(line)).collect();
+    let mut script = lines.join("\n");
+    for (_, grant) in GRANTS.iter().filter(|(extension, _)| *extension == name) {
+        script += &format!("\nGRANT {grant} TO @extowner@;");
+    }
+    INSTALL.replace("@move@", MOVE).replace("@name@", name).replace("@script@", &script)
+}
+
+/// Whether `line` is the call in `postgis_topology` that builds SQL from the database's `search_path`, which the app
+/// controls. The server's default search path includes `topology` instead.
+fn extends_search_path(line: &str) -> bool {
+    line.trim_start().starts_with("SELECT topology.AddToSearchPath(")
 }
 
 fn default_version(line: &str) -> Option<&str> {
-    setting(line).filter(|(name, _)| *name == "default_version").map(|(_, version)| version)
-}
-
-fn setting(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.split_once('=')?;
-    Some((name.trim(), value.trim().trim_matches('\'')))
+    (name.trim() == "default_version").then(|| value.trim().trim_matches('\''))
 }
 
 #[cfg(test)]
@@ -80,33 +144,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn safe_extensions_are_trusted_once_and_others_stay() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = |name: &str| folder.path().join(name);
-        let text = "comment = 'statistics'\nrelocatable = true";
-        fs::write(file("pg_stat_statements.control"), text).unwrap();
-        fs::write(file("dblink.control"), text).unwrap();
-        for _ in 0..2 {
-            trust(folder.path()).unwrap();
+    fn only_wrapped_scripts_are_trusted() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str| directory.path().join(name);
+        let read = |name: &str| fs::read_to_string(file(name)).unwrap();
+        let control = "default_version = '1.2'";
+        for (name, text) in [
+            ("dblink.control", control),
+            ("vector.control", control),
+            ("postgis_topology.control", control),
+            ("postgis_topology--1.0.sql", "first;\nSELECT topology.AddToSearchPath('topology');"),
+            ("postgis_topology--1.0--1.1.sql", "second;"),
+            ("postgis_topology--1.1--1.2.sql", "third;"),
+        ] {
+            fs::write(file(name), text).unwrap();
         }
-        let changed = fs::read_to_string(file("pg_stat_statements.control")).unwrap();
-        assert_eq!(changed, format!("{text}\ntrusted = true\n"));
-        assert_eq!(fs::read_to_string(file("dblink.control")).unwrap(), text);
-    }
-
-    #[test]
-    fn the_creator_of_an_extension_may_fill_its_tables() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = |name: &str| folder.path().join(name);
-        fs::write(file("postgis.control"), "default_version = '3.5.2'\n").unwrap();
-        fs::write(file("postgis--3.5.2.sql"), "CREATE TABLE spatial_ref_sys();").unwrap();
         for _ in 0..2 {
-            trust(folder.path()).unwrap();
+            trust(directory.path()).unwrap();
         }
-        let script = fs::read_to_string(file("postgis--3.5.2.sql")).unwrap();
-        let last = script.strip_prefix("CREATE TABLE spatial_ref_sys();\n").unwrap();
-        let rights =
-            "GRANT SELECT, INSERT, UPDATE, DELETE ON @extschema@.spatial_ref_sys TO @extowner@;\n";
-        assert_eq!(last, rights);
+        assert_eq!(read("dblink.control"), control);
+        assert_eq!(read("vector.control"), control, "it has no script to wrap");
+        assert_eq!(
+            read("postgis_topology.control"),
+            format!("{control}\ndirectory = '{}'\ntrusted = true\n", file(WRAPPED).display())
+        );
+        let install = read("flynn/postgis_topology--1.2.sql");
+        assert!(install.contains("\nfirst;\nsecond;\nthird;\nGRANT SELECT, "), "{install}");
+        assert!(!file("flynn/postgis_topology--1.0.sql").exists());
+        let update = read("flynn/postgis_topology--1.1--1.2.sql");
+        assert!(update.contains("permission denied") && update.ends_with("\nthird;"), "{update}");
     }
 }
