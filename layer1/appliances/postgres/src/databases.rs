@@ -11,6 +11,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, NoTls, Row};
 
 use crate::disk_guard::IS_STOPPED;
+use crate::sql::{self, SqlError};
 
 /// Timeout for an answer. Deleting a large database takes a while.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -111,9 +112,11 @@ pub(crate) async fn create(
 ) -> Result<(), ApiError> {
     let client = connect(tasks, connection).await?;
     let Database { user, password, name } = database;
-    let password = crate::sql::literal(&password.0);
+    let password = sql::literal(&password.0);
+    let revoke = format!("REVOKE ALL ON DATABASE \"{name}\" FROM PUBLIC");
     let question = "SELECT 1 FROM pg_database WHERE datname = $1";
     if !rows(&client, question, &[name]).await?.is_empty() {
+        order(&client, &revoke).await?;
         return set_password(&client, database).await;
     }
     // An interrupted request may have left the owner.
@@ -131,8 +134,10 @@ pub(crate) async fn create(
         {
             order(&client, &format!("GRANT pg_use_reserved_connections TO \"{user}\"")).await?;
         }
-        order(&client, &format!("CREATE DATABASE \"{name}\" OWNER \"{user}\"")).await?;
-        order(&client, &format!("REVOKE ALL ON DATABASE \"{name}\" FROM PUBLIC")).await
+        // Nobody can connect to template0, so nobody can block the copy or add to it.
+        let create = format!("CREATE DATABASE \"{name}\" OWNER \"{user}\" TEMPLATE template0");
+        order(&client, &create).await?;
+        order(&client, &revoke).await
     };
     let made = made.await;
     if made.is_err() {
@@ -141,19 +146,38 @@ pub(crate) async fn create(
     made
 }
 
+/// Closes `postgres` and `template1` to apps; PostgreSQL opens them to every role. Does not wait for replicas.
+pub(crate) async fn close_shared(client: &Client) -> Result<(), SqlError> {
+    let open = "SELECT quote_ident(datname) FROM pg_database WHERE datname IN ('postgres', 'template1') \
+                AND has_database_privilege('public', oid, 'CONNECT, TEMP')";
+    for row in sql::with_timeout(client.query(open, &[])).await? {
+        let name: String = row.get(0);
+        let revoke = format!(
+            "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
+             REVOKE ALL ON DATABASE {name} FROM PUBLIC; COMMIT"
+        );
+        sql::with_timeout(client.batch_execute(&revoke)).await?;
+    }
+    Ok(())
+}
+
 pub(crate) async fn set_password(client: &Client, database: &Database) -> Result<(), ApiError> {
-    let password = crate::sql::literal(&database.password.0);
+    let password = sql::literal(&database.password.0);
     order(client, &format!("ALTER ROLE \"{}\" PASSWORD {password}", database.user)).await
 }
 
 pub(crate) async fn usage(client: &Client, name: &str) -> Result<ResourceUsage, ApiError> {
-    let question =
-        format!("SELECT pg_database_size(oid), {IS_STOPPED} FROM pg_database WHERE datname = $1");
+    let question = format!(
+        "SELECT pg_database_size(oid), {IS_STOPPED}, datconnlimit = 0 FROM pg_database WHERE datname = $1"
+    );
     let found = rows(client, &question, &[&name]).await?;
     let row = found.first().ok_or_else(|| ApiError::not_found("database not found"))?;
     let stopped = "it is read-only, because it grew while the server's disk was nearly full. Make room on the \
                    host, or drop or truncate tables after BEGIN READ WRITE";
-    let problem = row.get::<_, bool>(1).then(|| stopped.to_owned());
+    let closed = "it refuses connections, because it kept growing after it was made read-only. Free disk \
+                  space on the host, or drop or truncate tables from flynn -a postgres pg psql";
+    let problem =
+        row.get::<_, bool>(1).then(|| if row.get(2) { closed } else { stopped }.to_owned());
     Ok(ResourceUsage { bytes: row.try_get(0).unwrap_or(0), problem })
 }
 

@@ -1,7 +1,8 @@
 //! Keeps one app from filling the server's disk, which would stop all databases and the platform.
 //!
 //! When only the reserve is left, each app's database that goes on growing becomes read-only, until there is room
-//! again. The app can override that for a transaction, in order to drop or truncate tables. The platform's own
+//! again. The app can override that for a transaction, in order to drop or truncate tables. A database that
+//! keeps growing nevertheless refuses the app's connections for the same period. The platform's own
 //! databases get the setting `flynn.disk_reserve`, at which the blob store refuses large files.
 
 use std::collections::BTreeMap;
@@ -64,16 +65,16 @@ pub(crate) async fn run(tasks: Tasks, volume: PathBuf, socket_dir: String, port:
     }
 }
 
-/// `sizes` has the size of each database at the time when the reserve was reached.
+/// `sizes` has the size of each database when the reserve was reached, or at the first check after it was restricted.
 async fn check(
     client: &Client,
     space: Space,
-    sizes: &mut BTreeMap<String, i64>,
+    sizes: &mut BTreeMap<String, Option<i64>>,
 ) -> Result<(), SqlError> {
     // The platform's own databases have no limit of connections.
     let question = format!(
         "SELECT quote_ident(datname), CASE WHEN $1 THEN pg_database_size(pg_database.oid) ELSE 0 END, \
-         {IS_STOPPED} FROM pg_database JOIN pg_roles ON pg_roles.oid = datdba \
+         {IS_STOPPED}, datconnlimit = 0 FROM pg_database JOIN pg_roles ON pg_roles.oid = datdba \
          WHERE rolconnlimit >= 0 AND NOT pg_is_in_recovery()"
     );
     let is_full = space == Space::Reserve;
@@ -82,17 +83,26 @@ async fn check(
         let (name, size, is_stopped): (String, Option<i64>, bool) =
             (row.get(0), row.get(1), row.get(2));
         let Some(size) = size else { continue };
-        let growth = size - *sizes.entry(name.clone()).or_insert(size);
-        if is_full && !is_stopped && growth > ALLOWANCE {
+        let growth = size - *sizes.entry(name.clone()).or_default().get_or_insert(size);
+        if is_full && is_stopped && growth > ALLOWANCE {
+            tracing::warn!(database = name, size, "a read-only database keeps growing: closing it");
+            alter(client, &name, &format!("ALTER DATABASE {name} CONNECTION LIMIT 0")).await?;
+            sizes.insert(name, None);
+        } else if is_full && growth > ALLOWANCE {
             tracing::warn!(
                 database = name,
                 size,
                 "the disk is nearly full: a database that grows becomes read-only"
             );
-            set_read_only(client, &name, "on").await?;
+            alter(client, &name, &set_read_only(&name, "on")).await?;
+            sizes.insert(name, None);
         } else if !is_full && is_stopped {
             tracing::info!(database = name, "the disk has room: a database accepts writes again");
-            set_read_only(client, &name, "DEFAULT").await?;
+            let mut statements = set_read_only(&name, "DEFAULT");
+            if row.get(3) {
+                statements += &format!("; ALTER DATABASE {name} CONNECTION LIMIT -1");
+            }
+            alter(client, &name, &statements).await?;
         }
     }
     if !is_full {
@@ -117,15 +127,21 @@ async fn tell_platform(client: &Client, is_full: bool) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Ends the connections of the database's owner, because only new ones get the setting.
-async fn set_read_only(client: &Client, quoted_name: &str, value: &str) -> Result<(), SqlError> {
-    let order = format!(
-        "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
-         ALTER DATABASE {quoted_name} SET default_transaction_read_only TO {value}; \
-         ALTER DATABASE {quoted_name} SET flynn.disk_full TO {value}; COMMIT"
-    );
-    with_timeout(client.batch_execute(&order)).await?;
-    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-               WHERE quote_ident(datname) = $1 AND usename <> 'flynn'";
-    with_timeout(client.query(end, &[&quoted_name])).await.map(drop)
+fn set_read_only(quoted_name: &str, value: &str) -> String {
+    format!(
+        "ALTER DATABASE {quoted_name} SET default_transaction_read_only TO {value}; \
+         ALTER DATABASE {quoted_name} SET flynn.disk_full TO {value}"
+    )
+}
+
+/// Changes a database's settings. The owner's connections are terminated before, because an open transaction can hold
+/// a lock on the settings, and after, because only new connections get them.
+async fn alter(client: &Client, quoted_name: &str, statements: &str) -> Result<(), SqlError> {
+    let terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+                     WHERE quote_ident(datname) = $1 AND usename <> 'flynn'";
+    with_timeout(client.query(terminate, &[&quoted_name])).await?;
+    let transaction =
+        format!("BEGIN READ WRITE; SET LOCAL synchronous_commit = local; {statements}; COMMIT");
+    with_timeout(client.batch_execute(&transaction)).await?;
+    with_timeout(client.query(terminate, &[&quoted_name])).await.map(drop)
 }

@@ -467,6 +467,7 @@ impl Engine for Postgres {
         } else if self.replication.as_ref() != Some(&wanted) {
             self.reconfigure(&wanted).await?;
         }
+        crate::databases::close_shared(self.local().await?).await?;
         let password = self.config.password.clone();
         Ok(sql::ensure_platform_user(self.local().await?, &password.0).await?)
     }

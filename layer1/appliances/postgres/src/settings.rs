@@ -17,6 +17,11 @@ const LOST_CLIENTS: &str = "client_connection_check_interval = 2s\n\
      tcp_keepalives_interval = 5\n\
      tcp_keepalives_count = 4\n";
 
+/// Heroku installs extensions in `heroku_ext`. Without it on the path, their operators are not found, and `citext`
+/// values are silently compared as `text`. `topology` belongs to `postgis_topology`. Missing schemas are ignored. Dumps
+/// omit a database's own settings, so this is set for the server.
+const SEARCH_PATH: &str = r#""$user", public, heroku_ext, topology"#;
+
 /// The settings that differ between servers.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -56,6 +61,7 @@ impl Settings {
              ssl_key_file = '{TLS_FILE}'\n\
              {memory}\
              shared_preload_libraries = 'pg_stat_statements'\n\
+             search_path = '{SEARCH_PATH}'\n\
              wal_level = replica\n\
              fsync = on\n\
              recovery_init_sync_method = syncfs\n\

@@ -37,7 +37,22 @@ async fn only_the_database_that_grows_becomes_read_only() {
     let found: Value = api.get_json(&usage).await.unwrap();
     assert!(found["bytes"].as_i64() > Some(16 << 20) && found["problem"].is_string(), "{found}");
 
-    run(&greedy, "BEGIN READ WRITE; TRUNCATE big; COMMIT").await.unwrap();
+    // A connection that opens just as the database becomes read-only may still be terminated.
+    while run(&greedy, "BEGIN READ WRITE; TRUNCATE big; COMMIT").await.is_err() {
+        assert!(started.elapsed() < PATIENCE, "it cannot truncate tables");
+    }
+
+    let overriding = "BEGIN READ WRITE; \
+                      INSERT INTO big SELECT repeat('x', 1000) FROM generate_series(1, 500); COMMIT";
+    let is_closed =
+        |error: tokio_postgres::Error| error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS);
+    while !run(&greedy, overriding).await.is_err_and(is_closed) {
+        assert!(started.elapsed() < PATIENCE, "it keeps its connections");
+    }
+    run(&other, "INSERT INTO small VALUES (2)").await.unwrap();
+    let found: Value = api.get_json(&usage).await.unwrap();
+    assert!(found["problem"].as_str().unwrap().contains("refuses connections"), "{found}");
+
     drop(ballast);
     until_answer(&api, &usage, |usage| usage["problem"].is_null()).await;
     // Its connections are ended once more.

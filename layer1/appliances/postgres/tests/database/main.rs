@@ -1,6 +1,7 @@
 //! Tests with real servers: a single one, the promises of the engine, and a cluster of three.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod access;
 mod backup;
 mod cluster;
 mod engine;
