@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const OTHERS: Duration = Duration::from_secs(600);
 /// Database servers of which one can be replaced while the others go on.
 const CHAIN: u32 = 3;
-const NEEDS_RESTART: &str = "with fewer than three servers, all databases are unavailable for some seconds \
+const NEEDS_RESTART: &str = "with servers on fewer than three hosts, all databases are unavailable for some seconds \
      during its update. At a quiet time, run: flynn-host update --restart-database";
 
 /// What came of a step that an earlier run has done.
@@ -157,7 +157,11 @@ async fn has_too_few_servers(
         return Ok(false);
     }
     let servers = current.env.get("SIRENIA_PROCESS").cloned().unwrap_or_default();
-    Ok(counts(spec.name, current, client).await?.get(&servers).is_none_or(|count| *count < CHAIN))
+    if counts(spec.name, current, client).await?.get(&servers).is_none_or(|count| *count < CHAIN) {
+        return Ok(true);
+    }
+    let database = client.database_cluster(spec.name).await;
+    Ok(database.map_err(call(format!("reading the servers of {}", spec.name)))?.lacks_hosts())
 }
 
 /// How many jobs of each process type an app's release has.

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::engine::{Engine, Following, Leadership, Neighbour, Position};
 use crate::neighbours::{self, Watched};
 use crate::server::{self, Condition, Order, Task};
-use crate::state::{Instances, StoredState, member};
+use crate::state::{Instances, StoredState, host, member};
 use crate::status::{self, Snapshot};
 use crate::volume::Volume;
 
@@ -128,9 +128,10 @@ fn instance(config: &Config, id: &str) -> Instance {
 }
 
 fn machine(config: &Config, volume: &Volume, me: &Instance) -> Peer {
+    let host = host(me);
     let me = Member { peer: PeerId::new(volume.id()), instance: me.id.to_string() };
     let (generation, has_data) = (volume.generation(), volume.was_alone());
-    Peer::new(sirenia::Config { me, setup: config.setup, generation, has_data })
+    Peer::new(sirenia::Config { me, host, setup: config.setup, generation, has_data })
 }
 
 /// How positions are written in the state.
@@ -287,7 +288,8 @@ impl Driver {
         let peers = there.iter().filter(|instance| !silent.contains(instance.id.as_str()));
         let peers = peers.filter_map(|instance| {
             let member = member(instance, self.config.id_key)?;
-            Some(sirenia::Instance { member, ready: instance.meta.contains_key(READY) })
+            let ready = instance.meta.contains_key(READY);
+            Some(sirenia::Instance { member, host: host(instance), ready })
         });
         let event = Event::PeersChanged(peers.collect());
         self.handle(event);

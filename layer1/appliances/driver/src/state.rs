@@ -6,6 +6,7 @@ use std::time::Duration;
 use chrono::{DateTime, SecondsFormat, Utc};
 use discoverd_api::Instance;
 use kit_clock::Wall;
+use kit_ids::JobId;
 use serde::{Deserialize, Serialize};
 use sirenia::{Change, Freeze, Member, PeerId, State};
 
@@ -146,6 +147,12 @@ pub(crate) fn member(instance: &Instance, id_key: &str) -> Option<Member> {
     Some(Member { peer, instance: instance.id.as_str().to_owned() })
 }
 
+/// The host of a registered peer, which is part of its job's id.
+pub(crate) fn host(instance: &Instance) -> Option<String> {
+    let job: JobId = instance.meta.get("FLYNN_JOB_ID")?.parse().ok()?;
+    Some(job.host_part().to_owned()).filter(|host| !host.is_empty())
+}
+
 /// The registration of a peer. One that nobody knows any more has its ids only.
 fn instance(member: &Member, id_key: &str, known: &Instances) -> Instance {
     known.get(&member.instance).cloned().unwrap_or_else(|| {
@@ -200,6 +207,13 @@ mod tests {
         let state = stored.decode(KEY, parse).unwrap();
         assert!(state.singleton && state.primary.peer.as_str() == "p1" && !state.synced);
         assert_eq!(serde_json::to_string(&encode(&state, &stored)).unwrap(), singleton());
+    }
+
+    #[test]
+    fn the_host_comes_from_the_job_id() {
+        let job = "host2-0d000000-0000-4000-8000-000000000001";
+        assert_eq!(host(&peer("a:1", "p1").with_meta("FLYNN_JOB_ID", job)).unwrap(), "host2");
+        assert_eq!(host(&peer("a:1", "p1")), None);
     }
 
     #[test]

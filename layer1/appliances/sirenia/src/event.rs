@@ -29,6 +29,8 @@ pub enum Event {
 pub struct Instance {
     /// Who it is, and under which instance.
     pub member: Member,
+    /// The host that it runs on. A peer whose host is unknown is assumed to have a host of its own.
+    pub host: Option<String>,
     /// Whether its database runs and has all its data: a primary, a standby that replicates, a detached one. A
     /// peer that still copies the data is not ready.
     pub ready: bool,

@@ -22,6 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub struct Config {
     /// Itself, as registered in discoverd.
     pub me: Member,
+    /// The host that it runs on, if known.
+    pub host: Option<String>,
     /// With how many peers a cluster begins.
     pub setup: Setup,
     /// The newest [`Configuration::generation`] that was written to its volume; 0 for a new volume. Older
@@ -38,7 +40,7 @@ pub enum Setup {
     Normal,
     /// With one, for ever.
     Singleton,
-    /// With one. Others copy its data while it acknowledges writes alone, until there are three peers: with two,
+    /// With one. Others copy its data while it acknowledges writes alone, until three hosts have a peer: with two,
     /// the loss of either would end all writes.
     Growing,
 }
@@ -59,8 +61,10 @@ pub struct Peer {
     peers: Option<Vec<Instance>>,
     /// The newest state and its index.
     known: Option<(u64, Option<State>)>,
-    /// The generation of the last state that was too old to follow.
-    outdated: Option<u64>,
+    /// The last state that was too old to follow, and its index.
+    outdated: Option<(u64, State)>,
+    /// Whether an operator has ordered this peer to replace that state and continue alone.
+    replaces_outdated: bool,
     database: Database,
     write: Write,
     configuration: Option<Configuration>,
@@ -112,6 +116,7 @@ impl Peer {
             peers: None,
             known: None,
             outdated: None,
+            replaces_outdated: false,
             database: Database::default(),
             write: Write::Idle,
             configuration: None,
@@ -167,6 +172,15 @@ impl Peer {
     /// # Errors
     /// When it cannot be granted. Nothing changes then.
     pub fn request(&mut self, request: Request, now: Mono, wall: Wall) -> Result<(), Refusal> {
+        if let (Request::Alone { accept_loss }, Some(_)) = (&request, &self.outdated) {
+            // Without the lost state, no peer can prove that it has every acknowledged write.
+            if !accept_loss {
+                return Err(Refusal::MayLoseWrites);
+            }
+            self.replaces_outdated = true;
+            self.evaluate(now, wall);
+            return Ok(());
+        }
         let state = self.state().ok_or(Refusal::NoState)?.clone();
         let situation = self.situation(now, wall).ok_or(Refusal::NoState)?;
         match request {
@@ -231,6 +245,14 @@ impl Peer {
         self.state().map_or(0, |state| state.generation).max(self.config.generation)
     }
 
+    /// The index of the state that the next write replaces.
+    fn expected_index(&self) -> u64 {
+        match &self.outdated {
+            Some((index, _)) if self.replaces_outdated => *index,
+            _ => self.known.as_ref().map_or(0, |(index, _)| *index),
+        }
+    }
+
     /// Takes over a state that is newer than the known one.
     fn learn(&mut self, index: u64, state: Option<State>) {
         if self.known.as_ref().is_some_and(|(known, _)| *known >= index) {
@@ -239,10 +261,12 @@ impl Peer {
         if let Some(state) = &state
             && state.generation < self.generation()
         {
-            self.outdated = Some(state.generation);
+            if self.outdated.as_ref().is_none_or(|(last, _)| *last < index) {
+                self.outdated = Some((index, state.clone()));
+            }
             return;
         }
-        self.outdated = None;
+        (self.outdated, self.replaces_outdated) = (None, false);
         self.known = Some((index, state));
     }
 
@@ -288,7 +312,7 @@ impl Peer {
 
     /// Ends a write whose fate is known, and repeats one whose fate is not.
     fn follow_up_write(&mut self, now: Mono) {
-        let known = self.known.as_ref().map_or(0, |(index, _)| *index);
+        let known = self.expected_index();
         match &mut self.write {
             Write::Idle | Write::Sent { .. } => {}
             Write::Lost { expected, .. } | Write::Refused { expected, .. } if known > *expected => {
@@ -365,6 +389,12 @@ impl Peer {
     }
 
     fn step(&self, now: Mono, wall: Wall) -> Step {
+        if let Some((_, outdated)) = self.outdated.as_ref().filter(|_| self.replaces_outdated) {
+            let own = State { generation: self.generation(), ..outdated.clone() };
+            let situation = self.situation(now, wall).filter(|_| self.write == Write::Idle);
+            let next = situation.map(|situation| rules::alone(&own, &situation));
+            return next.map_or(Step::Stay, Step::TakeOver);
+        }
         let (Some((_, known)), Some(situation)) = (&self.known, self.situation(now, wall)) else {
             return Step::Stay;
         };
@@ -385,15 +415,18 @@ impl Peer {
     }
 
     fn send(&mut self, state: State) {
-        let expected = self.known.as_ref().map_or(0, |(index, _)| *index);
+        let expected = self.expected_index();
         self.write = Write::Sent { expected, state: state.clone() };
         self.effects.push_back(Effect::WriteState { expected, state });
     }
 
     /// Orders a new configuration if the database needs another one.
     fn configure(&mut self, step: &Step, now: Mono) {
-        let Some((_, state)) = &self.known else { return };
-        let mode = self.mode(state.as_ref(), step, now);
+        let mode = match &self.known {
+            _ if self.replaces_outdated => Mode::Detached,
+            Some((_, state)) => self.mode(state.as_ref(), step, now),
+            None => return,
+        };
         let generation = self.generation();
         let newest = self.configuration.as_ref();
         if newest.is_some_and(|last| (last.generation, &last.mode) == (generation, &mode)) {
@@ -453,8 +486,8 @@ impl Peer {
     }
 
     fn waiting(&self) -> Option<Waiting> {
-        if let Some(read) = self.outdated {
-            return Some(Waiting::OlderState { read, own: self.generation() });
+        if let Some((_, state)) = &self.outdated {
+            return Some(Waiting::OlderState { read: state.generation, own: self.generation() });
         }
         let (Some((_, known)), Some(peers)) = (&self.known, &self.peers) else {
             return Some(Waiting::Discoverd);
@@ -466,7 +499,7 @@ impl Peer {
                 }
                 _ => Waiting::SecondPeer,
             }),
-            Some(state) => rules::waiting(state, &self.config.me.peer, peers),
+            Some(state) => rules::waiting(state, &self.config, peers),
         }
     }
 }

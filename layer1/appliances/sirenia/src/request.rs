@@ -30,11 +30,14 @@ pub enum Refusal {
     #[error("this peer is not the primary; ask {0}")]
     NotPrimary(PeerId),
     /// The primary acknowledges writes alone.
-    #[error("no other peer has every write: a failover needs a cluster of three")]
+    #[error("no other peer has every write: a failover needs peers on three hosts")]
     NoOther,
     /// The wanted peer is unknown, absent, or still copies its data.
     #[error("peer {0} is not ready to become the primary; `flynn pg status` lists those that are")]
     NotReady(PeerId),
+    /// The wanted peer would have to become the sync first, which a peer on the primary's host never does.
+    #[error("peer {0} is on the primary's host: fail over to a peer on another host first")]
+    SameHost(PeerId),
     /// The peer is the primary already.
     #[error("peer {0} is the primary already")]
     IsPrimary(PeerId),

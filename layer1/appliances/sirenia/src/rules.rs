@@ -4,6 +4,10 @@
 //! and `synced` is set. The primary sets `synced` only while it acknowledges nothing without this sync, and after
 //! the sync had everything from before. And whoever takes over has stopped replicating from the old primary
 //! first, so that the old primary can acknowledge nothing any more.
+//!
+//! A peer on the primary's host is never chosen as the sync, because one disk would hold both copies of a write.
+
+use std::collections::BTreeSet;
 
 use kit_clock::Wall;
 
@@ -16,7 +20,7 @@ use crate::view::Waiting;
 /// The reason of the freeze with which a singleton begins. Peers with another setup ignore such a freeze.
 const SINGLETON: &str = "cluster started in singleton mode";
 
-/// How many peers a growing cluster needs beside its primary until one of them has to confirm writes.
+/// How many other hosts with a peer a growing cluster needs until one of them has to confirm writes.
 const GROWN: usize = 2;
 
 /// What a peer knows beside the state.
@@ -45,6 +49,23 @@ impl Situation<'_> {
         self.present(peer).filter(|instance| instance.ready).map(|instance| &instance.member)
     }
 
+    /// A ready peer that may be this peer's sync.
+    fn ready_elsewhere(&self, peer: &PeerId) -> Option<&Member> {
+        self.ready(peer).filter(|_| !self.shares_host(peer))
+    }
+
+    fn shares_host(&self, peer: &PeerId) -> bool {
+        self.present(peer).is_some_and(|instance| shares_host(self.config, instance))
+    }
+
+    /// How many hosts other than this peer's run one of these members.
+    fn count_other_hosts(&self, members: &[Member]) -> usize {
+        let present = members.iter().filter_map(|member| self.present(&member.peer));
+        let elsewhere = present.filter(|instance| !shares_host(self.config, instance));
+        let hosts = elsewhere.map(|one| one.host.as_deref().unwrap_or(one.member.peer.as_str()));
+        hosts.collect::<BTreeSet<_>>().len()
+    }
+
     /// The present members of a list, under their present instances.
     fn all_present<'b>(&'b self, members: &'b [Member]) -> impl Iterator<Item = &'b Member> {
         members.iter().filter_map(|member| self.present(&member.peer)).map(|there| &there.member)
@@ -53,6 +74,10 @@ impl Situation<'_> {
     fn change(&self, reason: String, failover: bool) -> Option<Change> {
         Some(Change { at: self.now, reason, failover })
     }
+}
+
+fn shares_host(config: &Config, other: &Instance) -> bool {
+    config.host.is_some() && config.host == other.host
 }
 
 /// The first state of a cluster, if this peer has to write it.
@@ -64,7 +89,8 @@ pub(crate) fn first_state(situation: &Situation<'_>) -> Option<State> {
     let others = peers.iter().map(|peer| &peer.member).filter(|peer| peer.peer != config.me.peer);
     let mut others: Vec<Member> = others.cloned().collect();
     let singleton = config.setup != Setup::Normal;
-    if !may || (others.is_empty() && !singleton) {
+    let sync = others.iter().position(|other| !singleton && !situation.shares_host(&other.peer));
+    if !may || (sync.is_none() && !singleton) {
         return None;
     }
     if singleton {
@@ -77,7 +103,7 @@ pub(crate) fn first_state(situation: &Situation<'_>) -> Option<State> {
         singleton,
         init_wal: 0,
         primary: config.me.clone(),
-        sync: (!others.is_empty()).then(|| others.remove(0)),
+        sync: sync.map(|at| others.remove(at)),
         asyncs: others,
         deposed: Vec::new(),
         synced: false,
@@ -111,10 +137,11 @@ fn next_generation(state: &State, situation: &Situation<'_>) -> Option<State> {
     if !situation.database.online {
         return None;
     }
-    let mut ready = state.asyncs.iter().filter_map(|member| situation.ready(&member.peer));
+    let mut ready =
+        state.asyncs.iter().filter_map(|member| situation.ready_elsewhere(&member.peer));
     if state.singleton {
         let enough = if situation.config.setup == Setup::Growing { GROWN } else { 1 };
-        if situation.all_present(&state.asyncs).count() < enough {
+        if situation.count_other_hosts(&state.asyncs) < enough {
             return None;
         }
         let copied = |member: &&Member| situation.database.copies.contains(&member.peer);
@@ -131,6 +158,9 @@ fn next_generation(state: &State, situation: &Situation<'_>) -> Option<State> {
     let reason = match situation.present(&old.peer) {
         None => format!("the sync {} was gone", old.peer),
         Some(_) if situation.sync_lapsed => format!("the sync {} did not replicate", old.peer),
+        Some(_) if situation.shares_host(&old.peer) => {
+            format!("the sync {} was on the primary's host", old.peer)
+        }
         Some(_) => return None,
     };
     let sync = ready.next()?;
@@ -215,8 +245,8 @@ pub(crate) fn takeover(state: &State, situation: &Situation<'_>) -> Option<State
         Some(_) if wanted => "an operator asked for it".to_owned(),
         Some(_) => return None,
     };
-    let ready = state.asyncs.iter().find_map(|member| situation.ready(&member.peer));
-    let sync = ready.or(old)?;
+    let ready = state.asyncs.iter().find_map(|member| situation.ready_elsewhere(&member.peer));
+    let sync = ready.or(old.filter(|old| !situation.shares_host(&old.peer)))?;
     let others = situation.all_present(&state.asyncs).filter(|member| member.peer != sync.peer);
     let mut next = lead(state, situation, reason);
     next.deposed.retain(|member| member.peer != sync.peer);
@@ -278,6 +308,9 @@ pub(crate) fn designate(
     if !listed || situation.ready(&to).is_none() {
         return Err(Refusal::NotReady(to));
     }
+    if situation.shares_host(&to) {
+        return Err(Refusal::SameHost(to));
+    }
     Ok(State { successor: Some(to), ..state.clone() })
 }
 
@@ -300,26 +333,31 @@ pub(crate) fn may_go_on_alone(
     };
     // Whoever has everything must do it, as long as he is there.
     let better = other(&state.primary) || (state.synced && state.sync.iter().any(other));
-    if better || (has_all && state.asyncs.iter().any(other)) {
+    let can_be_sync = |member: &Member| situation.ready_elsewhere(&member.peer).is_some();
+    if better || (has_all && state.asyncs.iter().any(can_be_sync)) {
         return Err(Refusal::NotAlone);
     }
     if has_all || accept_loss { Ok(()) } else { Err(Refusal::MayLoseWrites) }
 }
 
 /// What a peer waits for in this state.
-pub(crate) fn waiting(state: &State, me: &PeerId, peers: &[Instance]) -> Option<Waiting> {
+pub(crate) fn waiting(state: &State, config: &Config, peers: &[Instance]) -> Option<Waiting> {
     let there = |member: &Member| peers.iter().any(|peer| peer.member.peer == member.peer);
     let ready =
         |member: &Member| peers.iter().any(|peer| peer.ready && peer.member.peer == member.peer);
     let frozen = || state.freeze.as_ref().map(|freeze| Waiting::Frozen(freeze.reason.clone()));
-    match state.role_of(me) {
+    let can_be_sync = |member: &Member| {
+        let is_it = |peer: &&Instance| peer.member.peer == member.peer;
+        peers.iter().find(is_it).is_some_and(|peer| peer.ready && !shares_host(config, peer))
+    };
+    match state.role_of(&config.me.peer) {
         Role::Primary if state.singleton => None,
         Role::Primary if state.synced && state.sync.iter().any(ready) => None,
         Role::Primary if state.sync.iter().any(there) => Some(Waiting::Sync),
         Role::Primary => frozen().or(Some(Waiting::OtherPeer)),
         Role::Sync | Role::Async(_) if there(&state.primary) => None,
         Role::Sync if !state.synced => Some(Waiting::Primary),
-        Role::Sync if state.asyncs.iter().any(ready) => frozen(),
+        Role::Sync if state.asyncs.iter().any(can_be_sync) => frozen(),
         Role::Sync => frozen().or(Some(Waiting::ThirdPeer)),
         Role::Async(_) if state.sync.iter().any(there) => None,
         Role::Async(_) => Some(Waiting::Primary),

@@ -1,7 +1,7 @@
 //! One peer in a cluster whose driver, database and discoverd do at once what they are asked for.
 //!
 //! Peers are letters. A state is written as `GENERATION: PRIMARY SYNC ASYNC...`: `2: a b* c -d` has the primary a,
-//! the sync b, which may take over, and the deposed d. A singleton is `1: a!`.
+//! the sync b, which may take over, and the deposed d. A singleton is `1: a!`. The peers a and A share a host.
 
 use std::time::Duration;
 
@@ -319,6 +319,73 @@ fn a_write_is_repeated_until_its_fate_is_known() {
     assert_eq!(cluster.text(), "2: b c -a, primary with c");
 }
 
+#[test]
+fn a_peer_on_the_primarys_host_does_not_become_the_sync() {
+    let mut primary = Cluster::of('a', Setup::Normal);
+    check(
+        &mut primary,
+        &[
+            ("peers aA", "none, stopped"),
+            ("peers aAb, copied b", "1: a b* A, primary with b"),
+            ("peers aA, wait", "1: a b* A, primary with b, read-only"),
+            ("peers aAc, copied c", "2: a c* A, primary with c"),
+        ],
+    );
+    let to = Some(id('A'));
+    assert_eq!(primary.request(Request::Failover { to }), Err(Refusal::SameHost(id('A'))));
+    primary.act("peers aA");
+    assert_eq!(primary.request(Request::Alone { accept_loss: false }), Ok(()));
+    assert_eq!(primary.text(), "3: a! A, primary alone");
+}
+
+#[test]
+fn a_sync_takes_over_only_with_a_peer_on_another_host() {
+    let mut sync = Cluster::of('b', Setup::Normal);
+    check(&mut sync, &[("peers bB, state 1: a b* B", "1: a b* B, follows a")]);
+    assert_eq!(sync.peer.view().waiting, Some(crate::Waiting::ThirdPeer));
+    check(&mut sync, &[("peers bBc", "2: b c B -a, primary with c")]);
+}
+
+#[test]
+fn a_sync_on_the_primarys_host_is_replaced() {
+    check(
+        &mut Cluster::of('a', Setup::Normal),
+        &[
+            ("peers aAb?, state 1: a A* b, copied A", "1: a A* b, primary with A"),
+            ("peers aAb", "2: a b A, primary with b"),
+        ],
+    );
+}
+
+#[test]
+fn a_singleton_grows_only_onto_three_hosts() {
+    check(
+        &mut Cluster::of('a', Setup::Growing),
+        &[
+            ("peers a, peers aAbB, copied Ab", "1: a! A b B, primary alone"),
+            ("peers aAbBc", "1: a! A b B c, primary alone"),
+            ("copied Ab", "2: a b A B c, primary with b"),
+        ],
+    );
+}
+
+#[test]
+fn an_operator_can_replace_an_outdated_state() {
+    let alone = |accept_loss| Request::Alone { accept_loss };
+    let mut restarted = Cluster::of('b', Setup::Normal);
+    restarted.restart(7, false);
+    restarted.act("peers b, state 6: a c* b");
+    // This primary's own write is refused, because it expects the index of the lost state.
+    let mut running = Cluster::of('b', Setup::Normal);
+    running.act("peers bc, state 7: b c*, state 6: a c* b, peers bcd, peers b");
+    for mut peer in [restarted, running] {
+        assert_eq!(peer.request(alone(false)), Err(Refusal::MayLoseWrites));
+        assert_eq!(peer.request(alone(true)), Ok(()));
+        assert_eq!(peer.text(), "8: b! -a, primary alone");
+        assert_eq!(peer.peer.view().waiting, None);
+    }
+}
+
 struct Cluster {
     peer: Peer,
     name: char,
@@ -336,7 +403,8 @@ struct Cluster {
 impl Cluster {
     fn of(name: char, setup: Setup) -> Self {
         let database = Database { online: true, position: Some(10), ..Database::default() };
-        let config = Config { me: member(name), setup, generation: 0, has_data: false };
+        let config =
+            Config { me: member(name), host: host(name), setup, generation: 0, has_data: false };
         let mut cluster = Self {
             peer: Peer::new(config),
             name,
@@ -355,7 +423,13 @@ impl Cluster {
     /// The same peer with this generation and data on its volume.
     fn restart(&mut self, generation: u64, has_data: bool) {
         let me = member(self.name);
-        self.peer = Peer::new(Config { me, setup: self.setup, generation, has_data });
+        self.peer = Peer::new(Config {
+            me,
+            host: host(self.name),
+            setup: self.setup,
+            generation,
+            has_data,
+        });
         self.tell(Event::StateRead { index: 0, state: None });
     }
 
@@ -460,6 +534,10 @@ fn id(name: char) -> PeerId {
     PeerId::new(name)
 }
 
+fn host(name: char) -> Option<String> {
+    Some(name.to_lowercase().to_string())
+}
+
 fn member(name: char) -> Member {
     Member { peer: id(name), instance: format!("{name}:5432") }
 }
@@ -468,7 +546,9 @@ fn member(name: char) -> Member {
 fn peers(text: &str) -> Vec<Instance> {
     let names = text.char_indices().filter(|(_, name)| *name != '?');
     let ready = |at: usize| !text[at + 1..].starts_with('?');
-    names.map(|(at, name)| Instance { member: member(name), ready: ready(at) }).collect()
+    names
+        .map(|(at, name)| Instance { member: member(name), host: host(name), ready: ready(at) })
+        .collect()
 }
 
 fn state(text: &str) -> State {

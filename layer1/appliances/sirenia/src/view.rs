@@ -32,7 +32,8 @@ pub enum Waiting {
     /// The volume was in a newer generation than the state in discoverd.
     #[error(
         "discoverd's state is of generation {read}, but this peer's data is of generation {own}: the state was lost \
-         or replaced, and this peer keeps its data as it is"
+         or replaced, and this peer keeps its data as it is. To continue with this peer's data, run \
+         `flynn pg failover --alone --accept-loss --to SERVER`"
     )]
     OlderState { read: u64, own: u64 },
     /// The primary does not list it yet.
@@ -46,13 +47,13 @@ pub enum Waiting {
     Sync,
     /// A primary without any other peer.
     #[error(
-        "no other peer has a copy, so writes are not accepted: start another peer, or go on without one with \
+        "no peer on another host has a copy, so writes are not accepted: start another peer, or go on without one with \
          `flynn pg failover --alone`"
     )]
     OtherPeer,
     /// A sync without a primary, which has no third peer.
     #[error(
-        "the primary is gone and no third peer is ready, so the database is read-only: start another peer, or go on \
+        "the primary is gone and no peer on another host is ready, so the database is read-only: start another peer, or go on \
          without one with `flynn pg failover --alone`"
     )]
     ThirdPeer,

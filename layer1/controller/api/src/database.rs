@@ -25,6 +25,20 @@ pub struct DatabaseCluster {
     pub servers: Vec<DatabaseServer>,
 }
 
+impl DatabaseCluster {
+    /// Whether the chain has servers on three hosts, so that it accepts writes while any one server is stopped.
+    pub fn spans_three_hosts(&self) -> bool {
+        let chain = self.servers.iter().filter(|server| server.role != "deposed");
+        chain.map(|server| &server.host).collect::<std::collections::BTreeSet<_>>().len() >= 3
+    }
+
+    /// Whether the chain has three or more servers, but on fewer than three hosts.
+    pub fn lacks_hosts(&self) -> bool {
+        let chain = self.servers.iter().filter(|server| server.role != "deposed");
+        chain.count() >= 3 && !self.spans_three_hosts()
+    }
+}
+
 /// A change of primary or sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

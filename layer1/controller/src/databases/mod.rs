@@ -3,6 +3,7 @@
 
 pub(crate) mod backups;
 mod servers;
+pub(crate) mod spread;
 
 use axum::extract::{Path, State};
 use controller_api::DatabaseCluster;

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::Worker;
 use super::view::DeploymentView;
-use crate::databases::{api_of, persistent_id};
+use crate::databases::{api_of, persistent_id, spread};
 
 /// Names the process type whose jobs are the servers.
 const PROCESS_VARIABLE: &str = "SIRENIA_PROCESS";
@@ -119,6 +119,9 @@ impl DeploymentView {
             Ok(None) => return ChainReadiness::Refused(SINGLETON.to_owned()),
             Err(error) => return ChainReadiness::Waiting(kit_errors::with_causes(&error)),
         };
+        if is_old && count(others) == 0 && spread::lacks_hosts(&chain.instances) {
+            return ChainReadiness::Refused(spread::TOO_FEW_HOSTS.to_owned());
+        }
         chain.advance(count(now) as usize, count(others) as usize).await
     }
 }

@@ -141,6 +141,7 @@ impl World {
         }
         let config = Config {
             me: node.member.clone(),
+            host: None,
             setup: self.setup,
             generation: if forgets { 0 } else { node.generation },
             has_data: matches!(node.in_force.1, Mode::Primary { .. }),
@@ -201,7 +202,7 @@ impl World {
     fn send_heartbeat(&mut self, number: usize) {
         let (now, discoverd) = (self.env.now(), self.discoverd());
         let node = &self.nodes[number];
-        let instance = Instance { member: node.member.clone(), ready: node.ready(now) };
+        let instance = Instance { member: node.member.clone(), host: None, ready: node.ready(now) };
         let boot = node.boot;
         self.env.send(number, discoverd, || Event::Heartbeat {
             node: number,

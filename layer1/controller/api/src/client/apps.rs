@@ -138,6 +138,14 @@ impl Client {
         self.http.get_json(&path(&["apps", app, "volumes", id])).await
     }
 
+    /// The servers of the replicated database that registers in `service`.
+    pub async fn database_cluster(
+        &self,
+        service: &str,
+    ) -> Result<crate::DatabaseCluster, ClientError> {
+        self.http.get_json(&path(&["databases", service])).await
+    }
+
     /// Takes a volume out of use for new jobs.
     pub async fn decommission_volume(
         &self,
