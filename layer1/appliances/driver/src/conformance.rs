@@ -1,6 +1,7 @@
 //! A test of the promises of [`Engine`], for any database.
 //!
-//! It runs two servers side by side, without a driver: they replicate, lose their connection, and change roles. It
+//! It runs servers side by side, without a driver: they replicate, lose their connection, and change roles. Then
+//! they do so again while servers are killed and calls are dropped midway. It
 //! panics at the first broken promise. `appliance-postgres` shows how to call it.
 
 use std::fmt::Display;
@@ -8,12 +9,15 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use crate::engine::{Engine, Following, Leadership, Neighbour, Report};
+use crate::server::{Task, operate};
 
 /// How long a server may take for each step.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a write is watched that must not be acknowledged.
 const MUST_WAIT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A call is dropped after each of these times, in milliseconds, before it may complete.
+const DROP_AFTER: [u64; 8] = [0, 2, 10, 30, 80, 150, 300, 600];
 
 /// How the test uses a kind of database.
 pub trait Subject {
@@ -24,6 +28,9 @@ pub trait Subject {
 
     /// A server on an empty volume, and the address at which others reach it.
     fn server(&self, id: &str) -> (Self::Engine, Neighbour);
+
+    /// Kills all processes of a server with SIGKILL.
+    fn kill(&self, server: &Neighbour);
 
     /// Writes a number as a client does, and returns once the server has acknowledged it.
     fn write(&self, to: &Neighbour, number: i32) -> impl Future<Output = Result<(), Self::Error>>;
@@ -85,8 +92,85 @@ pub async fn check<S: Subject>(subject: &S) {
     write(subject, &two_at, 6).await;
     until_read(subject, &one_at, &[0, 1, 2, 4, 6]).await;
 
+    check_interruptions(subject, (&mut two, &two_at), (&mut one, &one_at)).await;
     one.stop().await;
     two.stop().await;
+}
+
+/// Checks the promises with killed servers and dropped calls, starting from a primary and its sync in generation 3.
+async fn check_interruptions<S: Subject>(
+    subject: &S,
+    (primary, primary_at): (&mut S::Engine, &Neighbour),
+    (replica, replica_at): (&mut S::Engine, &Neighbour),
+) {
+    let lead = |generation, sync: Option<&Neighbour>| {
+        Task::Lead(Leadership { generation, sync: sync.map(|at| at.id.clone()), writable: true })
+    };
+    let follow = |generation, upstream: &Neighbour| {
+        Task::Follow(Following { generation, upstream: upstream.clone() })
+    };
+
+    kill(subject, primary, primary_at).await;
+    interrupt(primary, &lead(3, Some(replica_at))).await;
+    kill(subject, replica, replica_at).await;
+    interrupt(replica, &follow(3, primary_at)).await;
+    write(subject, primary_at, 7).await;
+
+    interrupt(replica, &Task::Detach).await;
+    let written = tokio::time::timeout(MUST_WAIT, subject.write(primary_at, 8)).await;
+    assert!(written.is_err(), "a replica that was detached in several calls confirms nothing");
+    kill(subject, primary, primary_at).await;
+    kill(subject, replica, replica_at).await;
+    interrupt(replica, &lead(4, None)).await;
+    write(subject, replica_at, 9).await;
+    let acknowledged = [0, 1, 2, 4, 6, 7, 9];
+    assert_eq!(read(subject, replica_at).await, acknowledged, "a killed sync has every write");
+
+    interrupt(primary, &follow(4, replica_at)).await;
+    until_read(subject, primary_at, &acknowledged).await;
+    let (mut third, third_at) = subject.server("three");
+    interrupt(&mut third, &follow(4, replica_at)).await;
+    until_read(subject, &third_at, &acknowledged).await;
+    third.stop().await;
+
+    interrupt(replica, &lead(5, Some(&third_at))).await;
+    let written = tokio::time::timeout(MUST_WAIT, subject.write(replica_at, 10)).await;
+    assert!(written.is_err(), "a sync that was set in several calls must confirm writes");
+}
+
+async fn kill<S: Subject>(subject: &S, engine: &mut S::Engine, at: &Neighbour) {
+    subject.kill(at);
+    let ended = tokio::time::timeout(PATIENCE, engine.ended()).await;
+    assert!(ended.is_ok(), "{} does not report that its server was killed", at.id);
+}
+
+/// Drops a call at several points. Then repeats it after each error, as the driver does, until the server runs.
+async fn interrupt<E: Engine>(engine: &mut E, task: &Task) {
+    for millis in DROP_AFTER {
+        let call = tokio::time::timeout(Duration::from_millis(millis), operate(engine, task));
+        if matches!(call.await, Ok(Ok(()))) {
+            break;
+        }
+    }
+    let mut last_error = String::new();
+    let repeated = tokio::time::timeout(PATIENCE, async {
+        while let Err(error) = complete(engine, task).await {
+            last_error = kit_errors::with_causes(&error);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    });
+    assert!(repeated.await.is_ok(), "{task:?} fails after dropped calls: {last_error}");
+}
+
+async fn complete<E: Engine>(engine: &mut E, task: &Task) -> Result<(), E::Error> {
+    operate(engine, task).await?;
+    loop {
+        let report = engine.report().await?;
+        if report.is_answering && (report.is_following || !matches!(task, Task::Follow(_))) {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn done<E: std::error::Error>(what: &str, result: Result<(), E>) {

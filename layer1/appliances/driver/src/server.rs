@@ -165,7 +165,7 @@ impl<E: Engine> Work<'_, E> {
     }
 }
 
-async fn operate<E: Engine>(engine: &mut E, task: &Task) -> Result<(), E::Error> {
+pub(crate) async fn operate<E: Engine>(engine: &mut E, task: &Task) -> Result<(), E::Error> {
     match task {
         Task::Stop => {
             engine.stop().await;

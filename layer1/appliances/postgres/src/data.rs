@@ -33,6 +33,10 @@ impl DataDirectory {
         &self.path
     }
 
+    pub(crate) fn volume(&self) -> &Path {
+        self.path.parent().unwrap_or(Path::new("/"))
+    }
+
     pub(crate) fn account(&self) -> Account {
         self.account
     }
@@ -127,9 +131,14 @@ impl DataDirectory {
     /// An empty directory beside the data, in which new data is prepared.
     pub(crate) fn stage(&self) -> Result<PathBuf, ServerError> {
         let staged = self.path.with_extension("new");
-        remove_tree_if_there(&staged)?;
+        self.remove_staged()?;
         create_owned(&staged, 0o700, self.account)?;
         Ok(staged)
+    }
+
+    /// Frees the space of data whose preparation did not complete.
+    pub(crate) fn remove_staged(&self) -> Result<(), ServerError> {
+        remove_tree_if_there(&self.path.with_extension("new"))
     }
 
     /// Puts the prepared data in place of the present one, so that after a power cut it is complete or missing.
@@ -140,7 +149,7 @@ impl DataDirectory {
         }
         fs::rename(staged, &self.path).map_err(file_error("move into place", staged))?;
         self.note_complete()?;
-        let parent = self.path.parent().unwrap_or(Path::new("/"));
+        let parent = self.volume();
         let directory = fs::File::open(parent).map_err(file_error("open", parent))?;
         directory.sync_all().map_err(file_error("make durable", parent))
     }

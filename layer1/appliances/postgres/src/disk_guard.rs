@@ -37,13 +37,18 @@ impl Space {
     pub(crate) fn of(path: &Path) -> std::io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let (free, size) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
-        let reserve = (size / 20).clamp(Bytes::mib(512).0, Bytes::gib(4).0);
+        let reserve = reserve(size);
         Ok(match free {
             _ if free < reserve => Self::Reserve,
             _ if free < reserve + reserve / 4 => Self::Little,
             _ => Self::Enough,
         })
     }
+}
+
+/// The bytes that are kept free on a disk of this size.
+pub(crate) fn reserve(size: u64) -> u64 {
+    (size / 20).clamp(Bytes::mib(512).0, Bytes::gib(4).0)
 }
 
 /// Watches the disk of the server on `volume`.

@@ -11,12 +11,13 @@ use tokio_postgres::Client;
 use crate::accounts::{Account, AccountError};
 use crate::data::{DataDirectory, create_owned, remove_if_there};
 use crate::databases::Secret;
+use crate::replay::{self, Progress};
 use crate::replication::{NAMELESS, Replication, replica_id, replica_name, slot_name};
 use crate::server::{Installation, STOP_GRACE, Server, ServerError};
 use crate::settings::Settings;
 use crate::sql::{self, SqlError};
 use crate::upstream::Upstream;
-use crate::{extensions, memory};
+use crate::{extensions, memory, space};
 
 /// How often a condition of a server is checked for which an operation waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,9 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a server may take for a clean stop when it becomes a replica. Its clients have another primary.
 const DEPOSED_GRACE: Duration = Duration::from_secs(10);
-/// How long a replica may fail to follow an upstream that answers. After that its data counts as different.
+/// How long a replica may neither receive nor replay any log while its upstream responds. After that its data counts
+/// as diverged.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same while the server starts, which replays its log first.
+/// The same for a replica that does not accept connections yet, whose progress is only known by log segment.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// The same for a replica that ends so often, as one does whose log has forked from the upstream's.
 const MAX_STARTS_IN_VAIN: u32 = 3;
@@ -83,6 +85,19 @@ pub enum PostgresError {
     Incomplete,
     #[error("the replica cannot follow its upstream, so its data is compared with it again")]
     Diverged,
+    #[error(
+        "not enough disk space to copy the database: {} needed including the reserve, {} available; free up space \
+         on this host",
+        .needed.rounded(),
+        .available.rounded()
+    )]
+    NoSpace { needed: Bytes, available: Bytes },
+    #[error(
+        "the copy of the database was abandoned because the disk is nearly full; free up space on this host"
+    )]
+    SpaceExhausted,
+    #[error("cannot read the free space of the volume")]
+    FreeSpace(#[source] std::io::Error),
 }
 
 /// How a replica gets the data of its upstream. Each way is tried when the one before it did not help.
@@ -102,14 +117,15 @@ struct Source {
     generation: u64,
     upstream: Upstream,
     client: Option<Client>,
-    /// Since when the replica does not receive the log although the upstream answers.
-    failing_since: Option<Instant>,
+    created: Instant,
+    /// The replay position while the replica does not receive the log although the upstream responds.
+    replay: Progress,
     /// Since when the upstream does not answer.
     silent_since: Option<Instant>,
     /// Whether the replica does not try to connect at present. Each attempt writes three lines to its log.
     is_paused: bool,
-    /// When the replica itself answered last, or was started.
-    answered_at: Instant,
+    /// The replayed segment while the replica itself does not accept connections.
+    startup: Progress,
     /// Whether the replica's log was found to be a part of the upstream's in this generation.
     joined: bool,
 }
@@ -322,14 +338,13 @@ impl Postgres {
         let unreachable =
             |source| PostgresError::Upstream { host: upstream.server.host.clone(), source };
         let client = upstream.connect(&self.tasks).await.map_err(unreachable)?;
-        let slot = slot_name(&self.config.id);
-        sql::ensure_slot(&client, &slot).await.map_err(unreachable)?;
         let from_replica = sql::is_replica(&client).await.map_err(unreachable)?;
         if from_replica && installation.version < REWINDS_FROM_REPLICAS {
             (self.approach, self.tried) = (Approach::Copy, Approach::Copy);
         }
         if self.approach == Approach::Rewind {
             tracing::info!(upstream = %upstream.server.host, "undoing the writes that the upstream does not have");
+            sql::ensure_slot(&client, &upstream.slot).await.map_err(unreachable)?;
             sql::checkpoint(&client).await.map_err(unreachable)?;
             match upstream.rewind(installation, &data).await {
                 Ok(()) => return self.prepared(&data),
@@ -340,8 +355,10 @@ impl Postgres {
             }
         }
         let size = sql::size(&client).await.map_err(unreachable)?;
+        space::prepare_for_copy(&data, size)?;
+        sql::ensure_slot(&client, &upstream.slot).await.map_err(unreachable)?;
         tracing::info!(upstream = %upstream.server.host, bytes = size, "copying the database");
-        upstream.copy(installation, &data, &slot, size).await?;
+        upstream.copy(installation, &data).await?;
         self.prepared(&data)
     }
 
@@ -360,22 +377,22 @@ impl Postgres {
         let name = generation.map(|generation| replica_name(&self.config.id, generation));
         let passwords = self.data()?.write_passwords(&upstream.passwords())?;
         let conninfo = upstream.conninfo(name.as_deref().unwrap_or(NAMELESS), &passwords);
-        let slot = slot_name(&self.config.id);
-        Ok(Replication::Replica { conninfo: Some(conninfo), slot })
+        Ok(Replication::Replica { conninfo: Some(conninfo), slot: upstream.slot.clone() })
     }
 
     /// Whether the running replica receives the log of its upstream. The first time in a generation, it is compared
     /// with the upstream's, and the replica connects again with the name that counts.
     async fn check_source(&mut self) -> Result<bool, PostgresError> {
         let received = sql::received_timeline(self.local().await?).await?;
+        let replayed = sql::replay_position(self.local().await?).await?;
         let Some(source) = &mut self.source else { return Ok(false) };
         if received.is_some() && source.joined {
-            source.failing_since = None;
+            source.replay.reset();
             self.tried = Approach::Stream;
             return Ok(true);
         }
-        let Some(theirs) = source.ask(&self.tasks, &self.config.id).await else {
-            source.failing_since = None;
+        let Some(theirs) = source.ask(&self.tasks).await else {
+            source.replay.reset();
             let silent_since = *source.silent_since.get_or_insert_with(Instant::now);
             if silent_since.elapsed() > PAUSE_AFTER && !source.is_paused {
                 (source.is_paused, source.joined) = (true, false);
@@ -393,7 +410,7 @@ impl Postgres {
         if received.is_some() && theirs.is_none() {
             // An upstream that receives nothing itself has no timeline to compare with. This replica follows it, but
             // gets the name that counts only once the upstream is the primary.
-            source.failing_since = None;
+            source.replay.reset();
             return Ok(true);
         }
         if received.is_some() && received == theirs {
@@ -403,19 +420,30 @@ impl Postgres {
             self.source.iter_mut().for_each(|source| source.joined = true);
             return Ok(false);
         }
-        let since = *source.failing_since.get_or_insert_with(Instant::now);
-        if since.elapsed() > FOLLOW_TIMEOUT { Err(self.give_up()) } else { Ok(false) }
+        // PostgreSQL connects to its upstream only after it has replayed all the log that it has.
+        let Some(replayed) = replayed else {
+            source.replay.reset();
+            return Ok(false);
+        };
+        let stalled = source.replay.stalled_for(replayed.0, Instant::now());
+        if stalled > FOLLOW_TIMEOUT { Err(self.give_up()) } else { Ok(false) }
     }
 
     /// The state of a server that does not answer.
-    fn report_silence(&mut self) -> Result<Report, PostgresError> {
+    async fn report_silence(&mut self) -> Result<Report, PostgresError> {
         if let Some(status) = self.server.as_mut().and_then(Server::exit_status) {
             return Err(PostgresError::Ended(status));
         }
-        match &self.source {
-            Some(source) if source.answered_at.elapsed() > START_TIMEOUT => Err(self.give_up()),
-            _ => Ok(Report::default()),
+        let segment = replay::current_segment(&self.data()?).unwrap_or(0);
+        let Some(source) = &mut self.source else { return Ok(Report::default()) };
+        if source.startup.stalled_for(segment, Instant::now()) > START_TIMEOUT {
+            return Err(self.give_up());
         }
+        // This connection keeps the slot during a long replay. A normal start must not wait for a silent upstream.
+        if source.created.elapsed() > PAUSE_AFTER {
+            source.ask(&self.tasks).await;
+        }
+        Ok(Report::default())
     }
 
     /// Makes the next start of the replica go about it differently.
@@ -432,12 +460,12 @@ impl Postgres {
 impl Source {
     /// The timeline of the upstream, if it has one. It also gets the slot of this replica. `None` if it does not
     /// answer.
-    async fn ask(&mut self, tasks: &Tasks, id: &str) -> Option<Option<i32>> {
+    async fn ask(&mut self, tasks: &Tasks) -> Option<Option<i32>> {
         let client = match self.client.take().filter(|client| !client.is_closed()) {
             Some(client) => client,
             None => self.upstream.connect(tasks).await.ok()?,
         };
-        sql::ensure_slot(&client, &slot_name(id)).await.ok()?;
+        sql::ensure_slot(&client, &self.upstream.slot).await.ok()?;
         let timeline = sql::timeline(&client).await.ok()?;
         self.client = Some(client);
         Some(timeline)
@@ -474,7 +502,8 @@ impl Engine for Postgres {
 
     async fn follow(&mut self, following: &Following) -> Result<(), PostgresError> {
         let Following { generation, upstream } = following.clone();
-        let upstream = Upstream { server: upstream, password: self.config.password.clone() };
+        let (password, slot) = (self.config.password.clone(), slot_name(&self.config.id));
+        let upstream = Upstream { server: upstream, password, slot };
         self.generation = generation;
         let is_replica = self.is_running() && self.data()?.is_replica();
         if let Some(source) = &mut self.source
@@ -506,10 +535,11 @@ impl Engine for Postgres {
             generation,
             upstream,
             client: None,
-            failing_since: None,
+            created: Instant::now(),
+            replay: Progress::default(),
             silent_since: None,
             is_paused: false,
-            answered_at: Instant::now(),
+            startup: Progress::default(),
             joined: false,
         });
         Ok(())
@@ -540,9 +570,9 @@ impl Engine for Postgres {
 
     async fn report(&mut self) -> Result<Report, PostgresError> {
         if self.local().await.is_err() {
-            return self.report_silence();
+            return self.report_silence().await;
         }
-        self.source.iter_mut().for_each(|source| source.answered_at = Instant::now());
+        self.source.iter_mut().for_each(|source| source.startup.reset());
         self.starts_in_vain = 0;
         let is_following = self.source.is_some() && self.check_source().await?;
         let report = sql::report(self.local().await?).await?;

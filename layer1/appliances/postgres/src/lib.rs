@@ -20,9 +20,12 @@ pub mod peer;
 pub mod provision;
 mod query_guard;
 mod removed;
+mod replay;
 mod replication;
 mod server;
 mod settings;
+pub mod slots;
+mod space;
 mod sql;
 mod upstream;
 

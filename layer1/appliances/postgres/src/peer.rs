@@ -10,7 +10,7 @@ use kit_tasks::{Running, Tasks};
 use crate::accounts::Account;
 use crate::databases::Secret;
 use crate::engine::{self, Postgres};
-use crate::{disk_guard, orphans, query_guard};
+use crate::{disk_guard, orphans, query_guard, slots};
 
 /// The metadata key of a peer's persistent id.
 pub const ID_KEY: &str = "POSTGRES_ID";
@@ -53,6 +53,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
         let guard = query_guard::run(tasks.clone(), account, socket_dir.clone(), config.port);
         tasks.spawn_until_stop("query guard", guard);
     }
+    tasks.spawn_until_stop("slots", slots::run(tasks.clone(), socket_dir.clone(), config.port));
     let guard = disk_guard::run(tasks.clone(), config.volume.clone(), socket_dir, config.port);
     tasks.spawn_until_stop("disk guard", guard);
     let server = engine::Config {

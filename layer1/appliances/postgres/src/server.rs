@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::{Child, Command};
 
 use crate::accounts::Account;
@@ -111,9 +111,14 @@ impl Program {
         self
     }
 
-    /// Runs the program to its end. It is killed if the future is dropped.
+    /// Runs the program to its end. It is killed with its child processes if the future is dropped.
     pub(crate) async fn run(mut self) -> Result<(), ServerError> {
-        let output = self.command.stdin(Stdio::null()).output().await;
+        self.command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let child = self.command.process_group(0).spawn();
+        let child = child.map_err(|source| self.start_error(source))?;
+        let mut group = KillGroup(child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)));
+        let output = child.wait_with_output().await;
+        group.0.take();
         let done = output.map_err(|source| self.start_error(source))?;
         if done.status.success() {
             return Ok(());
@@ -126,6 +131,17 @@ impl Program {
 
     fn start_error(&self, source: std::io::Error) -> ServerError {
         ServerError::Start { program: self.name.clone(), source }
+    }
+}
+
+/// Kills a process group when dropped. `pg_basebackup` streams the log in a child process, and `pg_rewind` runs
+/// crash recovery in one: both would keep writing to the volume.
+struct KillGroup(Option<Pid>);
+
+impl Drop for KillGroup {
+    fn drop(&mut self) {
+        // This fails only if all of its processes have exited.
+        let _exited = self.0.map(|group| kill_process_group(group, Signal::KILL));
     }
 }
 

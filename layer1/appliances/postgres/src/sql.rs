@@ -122,6 +122,14 @@ pub(crate) async fn received_timeline(client: &Client) -> Result<Option<i32>, Sq
     Ok(row.and_then(|row| row.get(0)))
 }
 
+/// How far a replica has replayed the log. `None` while the replay is paused or waits for a query on the replica.
+pub(crate) async fn replay_position(client: &Client) -> Result<Option<Position>, SqlError> {
+    let query = "SELECT (pg_last_wal_replay_lsn() - '0/0'::pg_lsn)::bigint \
+         WHERE NOT EXISTS (SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' \
+           AND (wait_event ~ '^Recovery(Pause|Conflict)' OR wait_event_type IN ('Lock', 'BufferPin')))";
+    Ok(with_timeout(client.query_opt(query, &[])).await?.map(|row| position(row.get(0))))
+}
+
 /// Whether a replica has a process that receives the log.
 pub(crate) async fn has_receiver(client: &Client) -> Result<bool, SqlError> {
     let question = "SELECT EXISTS (SELECT 1 FROM pg_stat_wal_receiver)";

@@ -8,8 +8,10 @@ use tokio_postgres::{Client, Config};
 
 use crate::data::{DataDirectory, sync};
 use crate::databases::Secret;
+use crate::engine::PostgresError;
 use crate::replication::conninfo;
 use crate::server::{Installation, ServerError};
+use crate::space;
 use crate::sql::{self, SqlError};
 
 /// The account of replicas.
@@ -20,6 +22,8 @@ const USER: &str = "flynn";
 pub(crate) struct Upstream {
     pub server: Neighbour,
     pub password: Secret,
+    /// The replication slot of this replica. Connections are named after it: see [`crate::slots`].
+    pub slot: String,
 }
 
 impl Upstream {
@@ -46,22 +50,16 @@ impl Upstream {
     pub(crate) async fn connect(&self, tasks: &Tasks) -> Result<Client, SqlError> {
         let mut config = Config::new();
         config.host(&self.server.host).port(self.server.port).user(USER);
-        config.password(&self.password.0).dbname("postgres").application_name("flynn-replica");
+        config.password(&self.password.0).dbname("postgres").application_name(&self.slot);
         sql::connect(tasks, config).await
     }
 
-    /// Copies all data of the upstream to `data`. What is there now is removed first only if there is not enough
-    /// space for both.
+    /// Copies all data of the upstream to `data`. The copy is abandoned if it fills the disk up to its reserve.
     pub(crate) async fn copy(
         &self,
         installation: Installation,
         data: &DataDirectory,
-        slot: &str,
-        size: u64,
-    ) -> Result<(), ServerError> {
-        if data.path().exists() && free_space(data).is_some_and(|free| free < size + size / 4) {
-            data.remove()?;
-        }
+    ) -> Result<(), PostgresError> {
         let staged = data.stage()?;
         let dbname = format!("--dbname={}", self.conninfo_with(&[]));
         let backup = installation.command("pg_basebackup", data.account()).args([
@@ -71,11 +69,20 @@ impl Upstream {
             "--no-password",
             "--no-sync",
             "--slot",
-            slot,
+            &self.slot,
             "--pgdata",
         ]);
-        backup.args([&staged]).env("PGPASSWORD", &self.password.0).run().await?;
-        data.replace_by(&staged).await
+        let copied = tokio::select! {
+            copied = backup.args([&staged]).env("PGPASSWORD", &self.password.0).run() => {
+                copied.map_err(PostgresError::from)
+            }
+            () = space::wait_until_exhausted(data) => Err(PostgresError::SpaceExhausted),
+        };
+        if copied.is_err() {
+            data.remove_staged()?;
+        }
+        copied?;
+        Ok(data.replace_by(&staged).await?)
     }
 
     /// Undoes the writes in `data` that the upstream does not have, by copying the changed blocks.
@@ -94,11 +101,4 @@ impl Upstream {
         sync(data.path()).await?;
         data.note_complete()
     }
-}
-
-/// The free space of the volume, if it can be read.
-fn free_space(data: &DataDirectory) -> Option<u64> {
-    let volume = data.path().parent()?;
-    let found = rustix::fs::statvfs(volume).ok()?;
-    Some(found.f_bavail * found.f_frsize)
 }

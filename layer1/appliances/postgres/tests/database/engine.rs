@@ -4,12 +4,26 @@ use appliance_driver::{Neighbour, conformance};
 use appliance_postgres::engine::{Config, Postgres};
 use appliance_postgres::provision::Secret;
 use kit_tasks::Tasks;
+use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{PASSWORD, PATIENCE, free_port, query, superuser, volume};
+use crate::support::{PASSWORD, PATIENCE, free_port, postmaster, query, superuser, volume};
 
-struct Subject {
-    volumes: [tempfile::TempDir; 2],
-    tasks: Tasks,
+const IDS: [&str; 3] = ["one", "two", "three"];
+
+/// Volumes for the servers with the ids in [`IDS`].
+pub(crate) struct Subject {
+    volumes: [tempfile::TempDir; 3],
+    pub(crate) tasks: Tasks,
+}
+
+impl Subject {
+    pub(crate) fn new() -> Self {
+        Self { volumes: IDS.map(|_| volume()), tasks: Tasks::root("test") }
+    }
+
+    pub(crate) fn volume(&self, id: &str) -> &tempfile::TempDir {
+        &self.volumes[IDS.iter().position(|known| *known == id).unwrap()]
+    }
 }
 
 impl conformance::Subject for Subject {
@@ -17,7 +31,7 @@ impl conformance::Subject for Subject {
     type Error = tokio_postgres::Error;
 
     fn server(&self, id: &str) -> (Postgres, Neighbour) {
-        let volume = &self.volumes[usize::from(id == "two")];
+        let volume = self.volume(id);
         let port = free_port();
         let config = Config {
             id: id.to_owned(),
@@ -31,6 +45,17 @@ impl conformance::Subject for Subject {
         };
         let at = Neighbour { id: id.to_owned(), host: "127.0.0.1".to_owned(), port };
         (Postgres::new(config, &self.tasks), at)
+    }
+
+    fn kill(&self, server: &Neighbour) {
+        let main = postmaster(self.volume(&server.id).path());
+        let children = std::fs::read_to_string(format!("/proc/{main}/task/{main}/children"));
+        let children = children.unwrap();
+        let children = children.split_whitespace().map(|pid| pid.parse().unwrap());
+        for pid in [main].into_iter().chain(children) {
+            // A child process may have exited by itself.
+            let _exited = kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL);
+        }
     }
 
     async fn write(&self, to: &Neighbour, number: i32) -> Result<(), tokio_postgres::Error> {
@@ -47,7 +72,7 @@ impl conformance::Subject for Subject {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_keeps_the_promises_of_an_engine() {
-    let subject = Subject { volumes: [volume(), volume()], tasks: Tasks::root("test") };
+    let subject = Subject::new();
     conformance::check(&subject).await;
     subject.tasks.shutdown(PATIENCE).await;
 }

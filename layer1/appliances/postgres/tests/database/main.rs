@@ -7,5 +7,6 @@ mod cluster;
 mod engine;
 mod full_disk;
 mod long_queries;
+mod replicas;
 mod single_server;
 mod support;
