@@ -100,6 +100,10 @@ fn scheduler_config() -> anyhow::Result<scheduler::Config> {
         None => 3000,
     };
     let ip = variable("EXTERNAL_IP").context("EXTERNAL_IP is not set")?;
+    let stand_in_after = variable("STAND_IN_AFTER").map(|text| {
+        let seconds = text.parse::<u32>().map(|seconds| Duration::from_secs(seconds.into()));
+        seconds.with_context(|| format!("invalid STAND_IN_AFTER {text:?}: expected seconds"))
+    });
     Ok(scheduler::Config {
         listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
         address: format!("{ip}:{port}"),
@@ -107,6 +111,7 @@ fn scheduler_config() -> anyhow::Result<scheduler::Config> {
         controller_key: variable("CONTROLLER_KEY").context("CONTROLLER_KEY is not set")?,
         discoverd: discoverd_api::Servers::from_env(),
         lost_after: LOST_AFTER,
+        stand_in_after: stand_in_after.transpose()?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
     })
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
-use controller_api::{ExpandedFormation, Job, ScaleRequest, Volume};
+use controller_api::{DatabaseCluster, ExpandedFormation, Job, ScaleRequest, Volume};
 use host_api::{ActiveJob, VolumeInfo};
 use kit_ids::{AppId, HostId, JobId, ReleaseId, VolumeId};
 use placement::{FormationKey, Reservation};
@@ -116,6 +116,11 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         &self,
         volume: &Volume,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
+    /// The state of the replicated database whose servers register in `service`.
+    fn database(
+        &self,
+        service: &str,
+    ) -> impl Future<Output = Result<DatabaseCluster, Unavailable>> + Send;
     /// Reports a scale request as complete.
     fn complete(
         &self,

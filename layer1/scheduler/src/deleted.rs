@@ -106,7 +106,7 @@ impl<C: Cluster> Scheduler<C> {
             .await;
     }
 
-    async fn destroy(&self, volume: &Volume) {
+    pub(crate) async fn destroy(&self, volume: &Volume) {
         let (Some(id), Some(host)) = (&volume.id, &volume.host_id) else { return };
         let Some(host) =
             self.cache.hosts.get(host).filter(|host| host.unresponsive_since.is_none())

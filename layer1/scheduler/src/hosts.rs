@@ -82,7 +82,9 @@ pub(crate) fn planned_host(host: &KnownHost, cache: &Cache) -> Host {
         None if host.info.draining => HostState::Draining,
         None => HostState::Serving,
         // It announced its shutdown and is deregistered: its jobs are replaced at once.
-        Some(_) if has_left(host) => HostState::Unresponsive { since: Mono::ZERO },
+        Some(since) if has_left(host) => {
+            HostState::Left { since: unresponsive_since(since, cache) }
+        }
         Some(since) => HostState::Unresponsive { since: unresponsive_since(since, cache) },
     };
     Host { tags: host.info.tags.clone(), capacity: host.report.capacity, state }

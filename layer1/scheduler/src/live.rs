@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_api::{Client, ExpandedFormation, Job, ScaleRequest, SchedulerTurn, Volume};
+use controller_api::{
+    Client, DatabaseCluster, ExpandedFormation, Job, ScaleRequest, SchedulerTurn, Volume,
+};
 use discoverd_api::ServiceMeta;
 use host_api::{ActiveJob, HostClient, VolumeInfo};
 use kit_http::{ClientError, ErrorCode};
@@ -160,6 +162,10 @@ impl Cluster for Live {
 
     async fn record_volume(&self, volume: &Volume) -> Result<(), Unavailable> {
         self.controller.put_volume(volume).await.map(drop).map_err(unavailable)
+    }
+
+    async fn database(&self, service: &str) -> Result<DatabaseCluster, Unavailable> {
+        self.controller.database_cluster(service).await.map_err(unavailable)
     }
 
     async fn complete(

@@ -2,7 +2,7 @@
 
 use controller_api::{
     ExpandedFormation, Job, JobState, JobUuid, META_APP, META_FORMATION, META_PREFIX, META_RELEASE,
-    META_TYPE, Partition, ProcessType, Timestamp,
+    META_TYPE, Partition, ProcessType, Strategy, Timestamp,
 };
 use host_api::{ActiveJob, JobStatus};
 use kit_ids::{HostId, JobId};
@@ -106,6 +106,7 @@ pub(crate) fn waiting(
         | placement::UnplacedReason::Refused { .. }
         | placement::UnplacedReason::StillStopping
         | placement::UnplacedReason::DataInUse
+        | placement::UnplacedReason::AwaitingHost { .. }
         | placement::UnplacedReason::DataOnHost { .. } => None,
     };
     Job {
@@ -175,6 +176,8 @@ fn planned_process(formation: &ExpandedFormation, name: &str, process: &ProcessT
         count: formation.processes.get(name).copied().unwrap_or(0),
         omni: process.omni,
         resurrect: process.resurrect,
+        replicated: process.resurrect
+            && formation.app.as_ref().is_some_and(|app| app.strategy == Some(Strategy::Sirenia)),
         tags: formation.tags.get(name).cloned().unwrap_or_default(),
         reservation: reservation(&process.resources),
         volumes: process

@@ -3,6 +3,7 @@
 
 mod control_plane;
 mod outage;
+mod replicas;
 mod starting;
 mod volumes;
 
@@ -116,6 +117,7 @@ impl<C: Cluster> Scheduler<C> {
         self.send_orders(&mut view, &plan, now).await;
         self.report_volumes(&view).await;
         self.destroy_orphaned_volumes(&view, wall).await;
+        self.destroy_surplus_volumes(&view, &snapshot, wall).await;
         self.report_waiting(&view, &plan, (now, wall)).await;
         self.complete_requests(&view, &snapshot).await;
         self.cache.last_view = Some(view);

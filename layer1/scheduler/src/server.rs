@@ -50,6 +50,8 @@ pub struct Config {
     pub discoverd: Servers,
     /// How long a host may be unresponsive before its jobs are started on other hosts.
     pub lost_after: Duration,
+    /// How long a host may be down before its database server is replaced by a new copy; 5 minutes if absent.
+    pub stand_in_after: Option<Duration>,
     /// The version shown on the status page.
     pub version: String,
 }
@@ -112,7 +114,8 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
         follow_formations(live.controller.clone(), changed, wake.clone()),
     );
     node.spawn_until_stop("hosts", follow_hosts(live.clone(), wake.clone()));
-    let policy = Policy { lost_after: config.lost_after, ..Policy::default() };
+    let stand_in_after = config.stand_in_after.unwrap_or(Policy::default().stand_in_after);
+    let policy = Policy { lost_after: config.lost_after, stand_in_after, ..Policy::default() };
     let scheduler = Scheduler::new(live, policy);
     let own_tasks = node.clone();
     node.spawn("rounds", async move {
@@ -367,6 +370,7 @@ mod tests {
             controller_key: "key".to_owned(),
             discoverd: Servers::parse(&format!("http://{away}")),
             lost_after: Duration::from_secs(60),
+            stand_in_after: None,
             version: "dev".to_owned(),
         };
         let tasks = Tasks::root("test");

@@ -80,9 +80,17 @@ impl<'a> Fleet<'a> {
             .filter(|entry| entry.availability == HostAvailability::Unresponsive);
         let lost_at = unresponsive.filter_map(|entry| match entry.host.state {
             HostState::Unresponsive { since } => Some(since + policy.lost_after),
-            HostState::Serving | HostState::Draining => None,
+            HostState::Serving | HostState::Draining | HostState::Left { .. } => None,
         });
         lost_at.min()
+    }
+
+    /// Since when a known host has been unavailable.
+    pub(crate) fn down_since(&self, host: &HostId) -> Option<Mono> {
+        match self.entries[self.number(host)?].host.state {
+            HostState::Unresponsive { since } | HostState::Left { since } => Some(since),
+            HostState::Serving | HostState::Draining => None,
+        }
     }
 
     pub(crate) fn number(&self, host: &HostId) -> Option<usize> {
@@ -199,6 +207,7 @@ fn availability(state: HostState, policy: &Policy, now: Mono) -> HostAvailabilit
             HostAvailability::Lost
         }
         HostState::Unresponsive { .. } => HostAvailability::Unresponsive,
+        HostState::Left { .. } => HostAvailability::Lost,
     }
 }
 

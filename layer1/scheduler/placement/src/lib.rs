@@ -23,6 +23,7 @@ mod policy;
 mod ranking;
 mod single;
 mod snapshot;
+mod surplus;
 mod volumes;
 
 pub use plan::{
@@ -36,6 +37,7 @@ pub use snapshot::{
     Formation, FormationKey, Host, HostState, Job, JobState, Process, ProcessName, Refusal,
     Reservation, Retry, Snapshot, Volume, VolumeNeed, VolumeState,
 };
+pub use surplus::{SurplusVolumes, surplus_volumes};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

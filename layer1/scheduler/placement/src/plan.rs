@@ -187,6 +187,13 @@ pub enum UnplacedReason {
     },
     /// A release that was scaled later uses the data.
     DataInUse,
+    /// It is a replica whose host is down and may return.
+    AwaitingHost {
+        /// The host that has its volume.
+        host: HostId,
+        /// When a stand-in starts on another host.
+        until: Mono,
+    },
     /// Its data is on a host that cannot take the job.
     DataOnHost {
         /// The volume with the data.
@@ -207,7 +214,9 @@ impl UnplacedReason {
     /// When time alone may change it.
     pub fn until(&self) -> Option<Mono> {
         match self {
-            Self::Refused { until, .. } | Self::BackingOff { until, .. } => Some(*until),
+            Self::Refused { until, .. }
+            | Self::BackingOff { until, .. }
+            | Self::AwaitingHost { until, .. } => Some(*until),
             Self::NoHosts
             | Self::NoTags(_)
             | Self::NoRoom { .. }
@@ -239,6 +248,9 @@ impl fmt::Display for UnplacedReason {
             Self::DataInUse => f.write_str("jobs of a release that was scaled later use its data"),
             Self::BackingOff { restarts, .. } => {
                 write!(f, "it ended {restarts} times in a row and waits for its next restart")
+            }
+            Self::AwaitingHost { host, .. } => {
+                write!(f, "waiting for {host} to return before the data is copied to another host")
             }
             Self::DataOnHost { volume, host, problem } => {
                 write!(f, "its data is in volume {volume} on {host}, which {problem}")

@@ -28,7 +28,7 @@ pub fn plan(snapshot: &Snapshot, policy: &Policy, now: Mono) -> Plan {
     let mut fleet = Fleet::new(snapshot, policy, now);
     let mut index = JobIndex::new(snapshot, &mut fleet);
     let next_loss = fleet.next_loss(policy);
-    let mut planner = Planner::new(snapshot, fleet, now);
+    let mut planner = Planner::new(snapshot, fleet, *policy, now);
     for at in planning_order(&index) {
         planner.reconcile(&mut index, at);
     }
@@ -49,6 +49,7 @@ fn planning_order(index: &JobIndex<'_>) -> Vec<usize> {
 type TypeKey<'a> = (&'a FormationKey, &'a ProcessName);
 
 struct Planner<'a> {
+    policy: Policy,
     now: Mono,
     generation: u64,
     fleet: Fleet<'a>,
@@ -82,7 +83,7 @@ impl PendingStart {
 }
 
 impl<'a> Planner<'a> {
-    fn new(snapshot: &'a Snapshot, fleet: Fleet<'a>, now: Mono) -> Self {
+    fn new(snapshot: &'a Snapshot, fleet: Fleet<'a>, policy: Policy, now: Mono) -> Self {
         let mut retries = BTreeMap::<TypeKey<'a>, Vec<&'a Retry>>::new();
         for retry in &snapshot.retries {
             retries.entry((&retry.formation, &retry.process)).or_default().push(retry);
@@ -95,6 +96,7 @@ impl<'a> Planner<'a> {
             refusals.entry((&refusal.formation, &refusal.process)).or_default().push(refusal);
         }
         Self {
+            policy,
             now,
             generation: snapshot.generation,
             volumes: Volumes::new(snapshot, &fleet),

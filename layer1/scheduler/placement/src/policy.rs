@@ -9,13 +9,20 @@ use kit_clock::Mono;
 pub struct Policy {
     /// A host that has not answered for this long is lost: its jobs are started elsewhere.
     pub lost_after: Duration,
+    /// How long a replica waits for its lost host before a stand-in copies the data on another one, and how long
+    /// a replica's volume is unused before it may be deleted.
+    pub stand_in_after: Duration,
     /// After this time a job is stable: its restarts are counted from zero again.
     pub stable_after: Duration,
 }
 
 impl Default for Policy {
     fn default() -> Self {
-        Self { lost_after: Duration::from_secs(60), stable_after: Duration::from_secs(300) }
+        Self {
+            lost_after: Duration::from_secs(60),
+            stand_in_after: Duration::from_secs(300),
+            stable_after: Duration::from_secs(300),
+        }
     }
 }
 

@@ -86,6 +86,11 @@ pub enum HostState {
         /// The later of its last answer and this scheduler's first complete view of the cluster.
         since: Mono,
     },
+    /// Announced its shutdown and is gone. It counts as lost at once.
+    Left {
+        /// The same time as for an unresponsive host.
+        since: Mono,
+    },
 }
 
 /// The desired state of one release.
@@ -111,6 +116,8 @@ pub struct Process {
     pub omni: bool,
     /// Its jobs are restarted by their host, not by the scheduler.
     pub resurrect: bool,
+    /// Its jobs are the servers of a replicated database: a job with a new volume copies all data.
+    pub replicated: bool,
     /// Tags that a host must have.
     pub tags: BTreeMap<String, String>,
     /// What one job reserves of its host.

@@ -271,6 +271,12 @@ impl Cluster for Simulated {
         let answer = answer.await?.filter(|_| !host.url.is_empty());
         answer.ok_or_else(|| Unavailable("unresponsive".to_owned()))
     }
+    async fn database(
+        &self,
+        service: &str,
+    ) -> Result<controller_api::DatabaseCluster, Unavailable> {
+        Err(Unavailable(format!("the simulation has no database {service}")))
+    }
     async fn answering(&self, _service: &str) -> Result<BTreeSet<JobId>, Unavailable> {
         self.discovery(|_| BTreeSet::new()).await
     }

@@ -22,8 +22,11 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 /// How long a host may take to restart a job with `resurrect`.
 const RESURRECTION: Duration = Duration::from_secs(60);
 /// Shorter than the defaults, so that hosts are lost and return within a run.
-const POLICY: Policy =
-    Policy { lost_after: Duration::from_secs(15), stable_after: Duration::from_secs(30) };
+const POLICY: Policy = Policy {
+    lost_after: Duration::from_secs(15),
+    stand_in_after: Duration::from_secs(60),
+    stable_after: Duration::from_secs(30),
+};
 
 #[derive(Debug)]
 pub(super) struct Scheduler {

@@ -38,11 +38,13 @@ impl<'a> Planner<'a> {
     ) -> Vec<PendingStart> {
         let requested = self.data_requests.get(&(&demand.key.app, demand.name)).copied();
         let mut pending_starts = pending_starts.into_iter();
+        let mut on_lost_hosts = Vec::new();
         for found in self.volumes.pinning(demand, on) {
             let availability = self.fleet.availability(&found.volume.host);
             // Jobs with `resurrect` replicate their data: when the host is lost, they start with an empty
             // volume.
             if availability == HostAvailability::Lost && demand.process.resurrect {
+                on_lost_hosts.push(found);
                 continue;
             }
             if !self.may_use(demand, found, requested) {
@@ -52,6 +54,18 @@ impl<'a> Planner<'a> {
             match found.holder {
                 Some(job) => self.replace_holder(demand, found, job),
                 None => self.start_with_volume(demand, found, pending_start),
+            }
+        }
+        // A stand-in for a replica copies all data, so the host first gets time to reboot.
+        for found in on_lost_hosts.into_iter().filter(|_| demand.process.replicated) {
+            let host = found.volume.host.clone();
+            let until =
+                self.fleet.down_since(&host).map(|since| since + self.policy.stand_in_after);
+            if let Some(until) = until.filter(|until| *until > self.now)
+                && pending_starts.next().is_some()
+            {
+                self.volumes.reserve(found.id);
+                self.leave_unplaced(demand, 1, UnplacedReason::AwaitingHost { host, until });
             }
         }
         self.volumes.reserve_for(demand, later, on);

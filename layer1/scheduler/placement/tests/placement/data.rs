@@ -240,3 +240,52 @@ fn the_server_of_a_host_that_returns_replaces_the_one_that_shares_a_host() {
     world.snapshot.formations.get_mut(&key(1, 1)).expect("it is wanted").scaled_at = later;
     assert_eq!(stopped(&world), [starting]);
 }
+
+/// Three replicas, one on each host.
+fn replicated() -> World {
+    let mut world = World::with_hosts(&["a", "b", "c"]);
+    world.want(&key(1, 1), "db", Process { resurrect: true, replicated: true, ..with_data(3) });
+    round(&mut world);
+    world
+}
+
+fn set_state(world: &mut World, host: &str, state: HostState) {
+    world.snapshot.hosts.get_mut(&host_id(host)).expect("a known host").state = state;
+}
+
+#[test]
+fn a_stand_in_starts_only_after_the_host_had_time_to_reboot() {
+    for state in [HostState::Unresponsive { since: at(0) }, HostState::Left { since: at(0) }] {
+        let mut world = replicated();
+        set_state(&mut world, "c", state);
+        world.now = at(299);
+        let plan = world.plan();
+        let reason = "waiting for c to return before the data is copied to another host";
+        assert_eq!(summary(&plan), [format!("1 db unplaced: {reason}")]);
+        assert_eq!(plan.next_due(), Some(at(300)));
+        world.now = at(300);
+        assert_eq!(world.plan().starts().count(), 1);
+    }
+}
+
+#[test]
+fn the_volume_of_a_stand_in_is_surplus_once_all_servers_run() {
+    let mut world = replicated();
+    let original = holders(&world);
+    let surplus = |world: &World, seconds| {
+        let wall = Wall::from_epoch(std::time::Duration::from_secs(seconds));
+        let found = surplus_volumes(&world.snapshot, &Policy::default(), wall);
+        found.into_iter().flat_map(|surplus| surplus.volumes).collect::<Vec<_>>()
+    };
+    set_state(&mut world, "c", HostState::Unresponsive { since: at(0) });
+    world.now = at(300);
+    round(&mut world);
+    let stand_in = holders(&world).into_iter().find(|held| !original.contains(held)).unwrap();
+    assert_eq!(surplus(&world, 1000), []);
+    set_state(&mut world, "c", HostState::Serving);
+    round(&mut world);
+    assert_eq!(surplus(&world, 100), [], "it was used a moment ago");
+    assert_eq!(surplus(&world, 1000), [stand_in.0]);
+    world.end(&original[0].1);
+    assert_eq!(surplus(&world, 1000), [], "a server is missing");
+}

@@ -62,6 +62,13 @@ async fn recover(cluster: &Cluster, history: &History, fault: &str) -> anyhow::R
     Ok(())
 }
 
+/// How many volumes of database servers exist.
+fn count_volumes(cluster: &Cluster) -> anyhow::Result<usize> {
+    let listed = cluster.platform.flynn(&["-a", "postgres", "volume"])?;
+    let is_on_a_host = |line: &&str| cluster.nodes().any(|node| line.contains(&node.host.id));
+    Ok(listed.lines().filter(is_on_a_host).count())
+}
+
 /// What the primary tells of itself.
 fn primary(node: &Node) -> anyhow::Result<Value> {
     let leader: discoverd_api::Instance = node.ask(1111, "/services/postgres/leader")?;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, History, Node, until};
 
-use super::{ASYNC, PRIMARY, SYNC, place_of_role, recover, until_synced};
+use super::{ASYNC, PRIMARY, SYNC, count_volumes, place_of_role, primary, recover, until_synced};
 use crate::several_hosts::note;
-use crate::several_hosts::recovery::logs;
+use crate::several_hosts::recovery::{logs, page_on};
 
 /// The longest time without a change through the controller after the primary's host is gone.
 const MOST_WITHOUT_CHANGES: Duration = Duration::from_secs(60);
@@ -32,6 +32,7 @@ pub(super) async fn primarys_host_is_off(
     ensure!(started.elapsed() < MOST_WITHOUT_CHANGES, "no changes for {:?}", started.elapsed());
     cluster.node_mut(place)?.start_daemon().await?;
     recover(cluster, history, fault).await?;
+    ensure!(count_volumes(cluster)? == 3, "a reboot caused a copy of the database");
     let changes = cluster.platform.flynn(&["-a", "hello", "meta"])?;
     ensure!(changes.matches("kept").count() == 2, "a change is lost: {changes}");
     Ok(())
@@ -76,23 +77,44 @@ pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::
         recover(cluster, history, &fault).await?;
     }
 
-    let full = host_of(cluster, PRIMARY)?;
+    let (full, other) = (host_of(cluster, PRIMARY)?, host_of(cluster, SYNC)?);
+    let status = primary(other)?;
+    let sync = status.pointer(&format!("{SYNC}/addr")).and_then(serde_json::Value::as_str);
+    let (sync, _) = sync.and_then(|addr| addr.split_once(':')).context("no sync")?;
     full.host.fill_disk()?;
-    tokio::time::sleep(DURATION * 2).await;
+    // Writes may fail, but apps keep serving, and so does the server with the other copy of every write.
+    let started = Instant::now();
+    while started.elapsed() < DURATION * 2 {
+        page_on(other).context("a page while the primary's disk is full")?;
+        let status = other.get(&format!("http://{sync}:5433/status"))?;
+        let status: serde_json::Value = serde_json::from_str(&status)?;
+        let database = &status["database"];
+        ensure!(
+            database["user_exists"] == true || database["config"]["role"] == "primary",
+            "the sync is down: {status}"
+        );
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     full.host.free_disk()?;
     recover(cluster, history, "the primary's disk is full").await
 }
 
-/// The host counts as lost, and another one runs a second server until it is back.
+/// The host stays down, and another one runs a second server until it is back. That server's volume is then deleted.
 pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+    cluster.platform.flynn(&["-a", "controller", "env", "set", "STAND_IN_AFTER=35"])?;
     cluster.node_mut(2)?.turn_off()?;
     until("two hosts have three servers", async || {
         ROLES.iter().all(|role| place_of_role(cluster, role).is_ok_and(|place| place < 2))
     })
     .await?;
     until_synced(cluster).await?;
+    let (primary, sync) = (place_of_role(cluster, PRIMARY)?, place_of_role(cluster, SYNC)?);
+    ensure!(primary != sync, "the sync is on the primary's host");
     cluster.node_mut(2)?.start_daemon().await?;
-    recover(cluster, history, "a host was lost").await
+    recover(cluster, history, "a host was lost").await?;
+    let is_deleted = async || count_volumes(cluster).is_ok_and(|count| count == 3);
+    until("the stand-in's volume is deleted", is_deleted).await.with_context(|| logs(cluster))?;
+    cluster.platform.flynn(&["-a", "controller", "env", "unset", "STAND_IN_AFTER"]).map(drop)
 }
 
 pub(super) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {

@@ -12,9 +12,17 @@ use crate::several_hosts::note;
 use crate::several_hosts::recovery::{loads, stop};
 use crate::update::{import_with, update};
 
-/// The last two are git's own words when the host that received its push is gone.
-const HINTS: [&str; 4] =
-    ["again", "goes on trying", "the remote end hung up", "returned error: 503"];
+/// The messages that report an outage. The last two are git's own words when the host that received its push is gone.
+const HINTS: [&str; 8] = [
+    "the database is not available, try again",
+    "may be restarting: try again",
+    "A part of the platform was not available: push again",
+    "the connection to the job broke (push again)",
+    "as in a restart of the controller: push again",
+    "Flynn goes on trying",
+    "the remote end hung up",
+    "returned error: 503",
+];
 
 /// The primary's host is turned off at several moments of a push and a scale request.
 pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
