@@ -12,6 +12,7 @@ mod deploys;
 mod dockerfile;
 mod doctor;
 mod examples;
+mod extensions;
 mod fences;
 mod firewall;
 mod full_disk;

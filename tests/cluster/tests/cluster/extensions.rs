@@ -1,0 +1,53 @@
+//! Extensions on the PostgreSQL version that the platform ships, created and restored as an app's role.
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::on_shared_platform;
+
+const MANUAL: &str = include_str!("../../../../docs/guide/databases.md");
+
+const HEROKU_DUMP: &str = "CREATE SCHEMA _heroku;\nCREATE SCHEMA heroku_ext;\n\
+    CREATE EXTENSION IF NOT EXISTS citext WITH SCHEMA heroku_ext;\n\
+    CREATE FUNCTION _heroku.create_ext() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN END $$;\n\
+    CREATE TABLE public.users (email heroku_ext.citext);\n\
+    INSERT INTO public.users VALUES ('User@example.com');\n\
+    CREATE EVENT TRIGGER log_create_ext ON ddl_command_end EXECUTE FUNCTION _heroku.create_ext();\n";
+
+#[test]
+fn documented_extensions_are_created_and_copied() {
+    on_shared_platform(async |platform| {
+        let (app, copy) = ("extended", "extended-copy");
+        for name in [app, copy] {
+            platform.flynn(&["create", "--remote", "", name])?;
+        }
+        platform.flynn(&["-a", app, "resource", "add", "postgres"])?;
+        let dump = platform.home().join("heroku.sql");
+        std::fs::write(&dump, HEROKU_DUMP)?;
+        platform.flynn(&["-a", app, "pg", "restore", "-f", &dump.to_string_lossy()])?;
+
+        let list = MANUAL.split("\n\n").find(|text| text.starts_with("btree_gin,"));
+        let names = list.context("the manual lists extensions")?.split([',', '.']).map(str::trim);
+        let mut migration: Vec<String> = names
+            .filter(|name| !name.is_empty())
+            .map(|name| format!("CREATE EXTENSION IF NOT EXISTS \"{name}\" CASCADE"))
+            .collect();
+        let extensions = migration.len();
+        migration.push(
+            "CREATE TABLE places AS SELECT ST_Point(1, 2) AS place, '[3,4]'::vector AS embedding; \
+             SELECT CreateTopology('roads')"
+                .to_owned(),
+        );
+        platform.sql(app, &migration.join("; "))?;
+
+        platform.flynn(&["-a", copy, "pg", "fork", app])?;
+        platform.flynn(&["-a", copy, "pg", "credentials", "rotate"])?;
+        let query = "SELECT (SELECT count(*) FROM pg_extension WHERE extname <> 'plpgsql'), \
+                     ST_AsText(place), vector_norm(embedding), name \
+                     FROM places, topology, users WHERE email = 'user@example.com'";
+        for name in [app, copy] {
+            let found = platform.sql(name, query)?;
+            ensure!(found.trim() == format!("{extensions}|POINT(1 2)|5|roads"), "{name}: {found}");
+            platform.flynn(&["-a", name, "delete", "-y"])?;
+        }
+        Ok(())
+    });
+}
