@@ -21,7 +21,7 @@ use crate::formations;
 use crate::formations::desired::{self, DesiredCounts};
 use crate::queue::{self, Task};
 use crate::state::Controller;
-use crate::{apps, check, releases, rows};
+use crate::{apps, check, protection, releases, rows};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::text AS old_release_id, \
      new_release_id::text AS new_release_id, strategy, status, processes, tags, deploy_timeout, \
@@ -53,6 +53,7 @@ pub(crate) async fn create(
     let release = releases::named_in(&change, body).await?;
     refuse_concurrent(&change, &app).await?;
     refuse_outdated_base(&app, request.base.as_deref())?;
+    protection::scaling::check_release(change.tx(), &app, &release).await?;
     let (mut wanted, runs) = desired::of_app(change.tx(), &app).await?;
     if !runs {
         let asked = request.processes.unwrap_or_default();

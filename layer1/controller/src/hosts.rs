@@ -65,16 +65,30 @@ impl Hosts {
         Ok(self.all().await?.iter().filter(|(_, is_leaving)| !is_leaving).count())
     }
 
-    async fn all(&self) -> Answer<Vec<(Host, bool)>> {
+    /// Whether a host that is not shutting down has all of these tags.
+    pub(crate) async fn any_has_tags(&self, tags: &BTreeMap<String, String>) -> Answer<bool> {
+        Ok(self.instances().await?.iter().any(|host| {
+            !host.meta.contains_key("shutdown")
+                && tags
+                    .iter()
+                    .all(|(key, value)| host.meta.get(&format!("tag:{key}")) == Some(value))
+        }))
+    }
+
+    async fn instances(&self) -> Answer<Vec<discoverd_api::Instance>> {
         let away = || {
             let text = "the hosts are not known: discoverd cannot be asked";
             Failure::Api(kit_http::ApiError::service_unavailable(text))
         };
         let discoverd = self.discoverd.as_ref().ok_or_else(away)?;
-        let instances = discoverd.instances(SERVICE).await.map_err(|error| {
+        discoverd.instances(SERVICE).await.map_err(|error| {
             tracing::warn!(%error, "hosts could not be listed");
             away()
-        })?;
+        })
+    }
+
+    async fn all(&self) -> Answer<Vec<(Host, bool)>> {
+        let instances = self.instances().await?;
         let host = |instance: &discoverd_api::Instance| {
             let id = instance.meta.get("id")?.parse().ok()?;
             let client = HostClient::new(&format!("http://{}", instance.addr)).ok()?;

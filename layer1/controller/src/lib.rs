@@ -24,6 +24,7 @@ mod formations;
 mod hosts;
 mod hub;
 mod jobs;
+mod protection;
 mod queue;
 mod releases;
 mod resources;

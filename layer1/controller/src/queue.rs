@@ -45,8 +45,14 @@ pub(crate) struct Claim {
 
 /// Adds a task, to be run once the change is committed.
 pub(crate) async fn add(change: &Change<'_>, task: &Task) -> Answer<()> {
-    let query = "INSERT INTO worker_jobs (task) VALUES ($1)";
-    change.tx().execute(query, &[&Json(task)]).await?;
+    add_after(change, task, Duration::ZERO).await
+}
+
+/// Adds a task that is due after `delay`.
+pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration) -> Answer<()> {
+    let query =
+        "INSERT INTO worker_jobs (task, run_at) VALUES ($1, now() + make_interval(secs => $2))";
+    change.tx().execute(query, &[&Json(task), &delay.as_secs_f64()]).await?;
     Ok(())
 }
 

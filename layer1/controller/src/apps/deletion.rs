@@ -15,7 +15,7 @@ use crate::failure::{Answer, Failure};
 use crate::formations::{self, scaling};
 use crate::queue::{self, Task};
 use crate::state::Controller;
-use crate::{apps, releases, resources, routes};
+use crate::{apps, protection, releases, resources, routes};
 
 /// `DELETE /apps/A`
 pub(crate) async fn delete(
@@ -23,6 +23,7 @@ pub(crate) async fn delete(
     Path(app): Path<String>,
 ) -> Answer<()> {
     let app = apps::find(&controller.client().await?, &app).await?;
+    protection::check_app_deletion(&app)?;
     let id = apps::id(&app)?;
     let work = {
         let controller = controller.clone();
@@ -71,7 +72,7 @@ async fn stop_all(controller: &Controller, app: &AppId) -> Answer<()> {
 
 /// Deletes the app's row and all its releases that no other app has a formation of. Returns those.
 async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Answer<Vec<Release>> {
-    let mut files = files_of_builds(id);
+    let mut files = Vec::new();
     let mut releases_deleted = Vec::new();
     for release in releases::of_app(change.tx(), id).await? {
         let release_id = release.id.clone().ok_or(Failure::NotFound)?;
@@ -95,7 +96,8 @@ async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Answ
     ] {
         change.tx().execute(query, &[&id.as_str()]).await?;
     }
-    queue::add(change, &Task::BlobCleanup { files, deletion: None }).await?;
+    releases::deletion::delete_files_later(change, files).await?;
+    queue::add(change, &Task::BlobCleanup { files: files_of_builds(id), deletion: None }).await?;
     tracing::info!(app = %app.name, "app deleted");
     Ok(releases_deleted)
 }

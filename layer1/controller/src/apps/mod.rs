@@ -16,7 +16,7 @@ use crate::change::{Change, Op};
 use crate::failure::{Answer, Failure};
 use crate::releases::services;
 use crate::state::Controller;
-use crate::{check, routes, rows};
+use crate::{check, protection, routes, rows};
 
 /// Inactive releases made by a push that are kept unless an app says otherwise.
 const DEFAULT_GC_MAX: &str = "10";
@@ -212,6 +212,7 @@ async fn apply(controller: &Controller, app: &str, changes: Changes) -> Answer<A
     let before = find(change.tx(), app).await?;
     let id = id(&before)?;
     check::meta(changes.meta.as_ref().unwrap_or(&before.meta), &before.meta)?;
+    protection::check_app_update(&before, changes.meta.as_ref(), changes.strategy)?;
     let query = "UPDATE apps SET meta = coalesce($2, meta), strategy = coalesce($3, strategy), \
          deploy_timeout = coalesce($4, deploy_timeout), \
          updated_at = CASE WHEN $5 THEN updated_at ELSE now() END WHERE id = $1::text::uuid";

@@ -1,5 +1,6 @@
 //! Artifacts: one per type and URI. Manifests that are not in the request are fetched and verified.
 
+pub(crate) mod layers;
 mod manifest;
 
 use std::time::Duration;
@@ -40,13 +41,22 @@ pub(crate) async fn create(
         check_slug(scope, &artifact)?;
     }
     if artifact.kind == Some(ArtifactType::Flynn) && artifact.manifest.is_none() {
-        artifact.manifest = Some(manifest::fetch(controller.http(), &artifact).await?);
+        // Only the blob store gets the cluster's key.
+        let is_stored =
+            artifact.uri.strip_prefix(layers::BLOBSTORE).is_some_and(|path| path.starts_with('/'));
+        let http = if is_stored {
+            layers::client_for(controller.config())?
+        } else {
+            controller.http().clone()
+        };
+        artifact.manifest = Some(manifest::fetch(&http, &artifact).await?);
     }
     if let Some(given) = &artifact.manifest {
         manifest::check(given)?;
     }
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
+    layers::verify(controller.config(), &change, &artifact).await?;
     if build.is_some() {
         name_apart(&change, &mut artifact).await?;
     }

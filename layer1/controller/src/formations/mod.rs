@@ -40,7 +40,15 @@ pub(crate) async fn put(
     let none = || release.processes.keys().map(|kind| (kind.clone(), 0)).collect();
     let processes = wanted.processes.unwrap_or_else(none);
     let request = ScaleRequest::pending(Some(processes.clone()), wanted.tags.clone());
-    let made = scaling::ask(&mut client, &app, &release, request, scaling::Kind::Scale).await?;
+    let made = scaling::ask(
+        controller.hosts(),
+        &mut client,
+        &app,
+        &release,
+        request,
+        scaling::Kind::Scale,
+    )
+    .await?;
     Ok(Json(Formation {
         app: Some(app),
         release: release.id,
@@ -90,7 +98,8 @@ pub(crate) async fn delete(
     let current = from_row(&row)?.processes.unwrap_or_default();
     let zero = current.into_keys().map(|kind| (kind, 0)).collect();
     let request = ScaleRequest::pending(Some(zero), None);
-    scaling::ask(&mut client, &app, &release, request, scaling::Kind::Delete).await?;
+    scaling::ask(controller.hosts(), &mut client, &app, &release, request, scaling::Kind::Delete)
+        .await?;
     Ok(())
 }
 

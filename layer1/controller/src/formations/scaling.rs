@@ -17,6 +17,8 @@ use serde_json::Value;
 use crate::change::{Change, Op};
 use crate::failure::{Answer, Failure};
 use crate::formations::desired::DesiredCounts;
+use crate::hosts::Hosts;
+use crate::protection::scaling as protection;
 use crate::state::Controller;
 use crate::{apps, check, deployments, formations, releases, rows};
 
@@ -45,7 +47,9 @@ pub(crate) async fn put(
     let release = releases::find(&client, &release).await?;
     match request.state {
         Some(ScaleState::Pending) => {
-            ask(&mut client, &app, &release, request, Kind::Scale).await.map(Json)
+            ask(controller.hosts(), &mut client, &app, &release, request, Kind::Scale)
+                .await
+                .map(Json)
         }
         Some(ScaleState::Complete | ScaleState::Cancelled) | None => {
             set_state(&mut client, &app, &release, request).await.map(Json)
@@ -55,6 +59,7 @@ pub(crate) async fn put(
 
 /// Carries out a client's request: changes the formation, or the desired counts of a running deployment.
 pub(crate) async fn ask(
+    hosts: &Hosts,
     client: &mut Client,
     app: &AppId,
     release: &Release,
@@ -62,10 +67,18 @@ pub(crate) async fn ask(
     kind: Kind,
 ) -> Answer<ScaleRequest> {
     let mut change = Change::begin(client).await?;
-    deployments::lock(&change, app).await?;
+    let locked = deployments::lock(&change, app).await?;
     let id = release.id.clone().ok_or(Failure::NotFound)?;
     releases::lock_shared(&change, id.as_str()).await?;
-    let made = match deployments::under_way(&change, app, &id).await? {
+    let deployment = deployments::under_way(&change, app, &id).await?;
+    if deployment.is_some() || locked.release.as_ref() == Some(&id) {
+        let before = match &deployment {
+            Some(deployment) => deployment.processes.clone(),
+            None => protection::counts(change.tx(), &locked, id.as_str()).await?,
+        };
+        protection::check_scale(change.tx(), hosts, &locked, &before, &request).await?;
+    }
+    let made = match deployment {
         Some(deployment) => defer(&mut change, &deployment, app, release, request).await?,
         None => add_in(&mut change, app, release, request, kind).await?,
     };

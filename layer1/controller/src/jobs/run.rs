@@ -121,6 +121,7 @@ pub(crate) async fn kill(
     Path((_, id)): Path<(String, String)>,
 ) -> Answer<()> {
     let job = jobs::find(&controller.client().await?, &id).await?;
+    crate::protection::scaling::check_kill(&controller.client().await?, &job).await?;
     let (Some(id), Some(host)) = (job.id, job.host_id) else {
         return Err(Failure::invalid("cannot kill a job which has not been placed on a host"));
     };

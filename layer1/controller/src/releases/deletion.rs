@@ -64,16 +64,24 @@ pub(crate) async fn delete_from(client: &mut Client, app: &App, release: &Releas
         remaining_apps: (!others.is_empty()).then_some(others),
         deleted_files: None,
     };
-    if files.is_empty() {
-        announce(&mut change, &app_id, &deletion)?;
-    } else {
-        deletion.app = Some(app_id);
-        let deletion = Some(deletion);
-        queue::add(&change, &Task::BlobCleanup { files, deletion }).await?;
+    if !files.is_empty() {
+        deletion.app = Some(app_id.clone());
+        deletion.deleted_files = Some(files.clone());
     }
+    announce(&mut change, &app_id, &deletion)?;
+    delete_files_later(&change, files).await?;
     change.commit().await?;
     tracing::info!(app = %app.name, release = %id, "release deleted");
     Ok(())
+}
+
+/// Queues the deletion of the files of deleted images. It is delayed, because a running push may reuse them.
+pub(crate) async fn delete_files_later(change: &Change<'_>, files: Vec<String>) -> Answer<()> {
+    if files.is_empty() {
+        return Ok(());
+    }
+    let task = Task::BlobCleanup { files, deletion: None };
+    queue::add_after(change, &task, artifacts::layers::DELETION_DELAY).await
 }
 
 /// Adds the event of a release's deletion.
@@ -134,9 +142,7 @@ pub(crate) async fn delete_unreleased(client: &mut Client, age: Duration) -> Ans
             files.extend(delete_image(&change, image).await?);
         }
     }
-    if !files.is_empty() {
-        queue::add(&change, &Task::BlobCleanup { files, deletion: None }).await?;
-    }
+    delete_files_later(&change, files).await?;
     change.commit().await?;
     Ok(images.len())
 }

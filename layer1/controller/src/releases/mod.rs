@@ -16,7 +16,7 @@ use crate::change::{Change, Op};
 use crate::failure::{Answer, Failure};
 use crate::formations::desired;
 use crate::state::Controller;
-use crate::{apps, check, rows, volumes};
+use crate::{apps, check, deployments, protection, rows, volumes};
 
 const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, processes, created_at, \
      ARRAY(SELECT artifact_id::text FROM release_artifacts \
@@ -126,8 +126,10 @@ pub(crate) async fn set_current(
 ) -> Answer<Json<Release>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let app = apps::find(change.tx(), &app).await?;
+    let app = apps::find_id(change.tx(), &app).await?;
+    let app = deployments::lock(&change, &app).await?;
     let release = named_in(&change, body).await?;
+    protection::scaling::check_current(change.tx(), &app, &release).await?;
     // The formation of the release before holds counts of types that the new one may lack.
     let (wanted, _) = desired::of_app(change.tx(), &app).await?;
     desired::store(&change, &apps::id(&app)?, &wanted).await?;

@@ -18,7 +18,7 @@ use crate::failure::{Answer, Failure};
 use crate::resources::provisioning::Data;
 use crate::resources::requests::ProvisionRequest;
 use crate::state::{self, Controller};
-use crate::{apps, check, rows};
+use crate::{apps, check, protection, rows};
 
 const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS provider_id, external_id, env, \
      resources.created_at, ARRAY(SELECT app_id::text FROM app_resources \
@@ -181,10 +181,12 @@ pub(crate) async fn put(
 #[derive(Deserialize)]
 pub(crate) struct Removal {
     now: Option<String>,
+    /// An app that must have the resource, by id or name.
+    app: Option<String>,
 }
 
 /// `DELETE /providers/P/resources/:id`: the provider keeps its data for some time if it supports that, unless
-/// `now=true`.
+/// `now=true`. With `app=A`, the request fails unless that app has the resource.
 pub(crate) async fn delete(
     State(controller): State<Controller>,
     Path((provider, id)): Path<(String, String)>,
@@ -193,6 +195,10 @@ pub(crate) async fn delete(
     let client = controller.client().await?;
     providers::find(&client, &provider).await?;
     let resource = find(&client, &parse(&id)?).await?;
+    if let Some(app) = &removal.app {
+        check_owner(&client, &resource, app).await?;
+    }
+    protection::data::check_resource_removal(&client, &resource).await?;
     drop(client);
     let data = if removal.now.as_deref() == Some("true") { Data::Destroy } else { Data::Keep };
     let work = {
@@ -203,12 +209,27 @@ pub(crate) async fn delete(
     Ok(Json(resource))
 }
 
+async fn check_owner(db: &impl GenericClient, resource: &Resource, app: &str) -> Answer<()> {
+    let name = match apps::find(db, app).await {
+        Ok(app) if resource.apps.contains(&apps::id(&app)?) => return Ok(()),
+        Ok(app) => app.name,
+        Err(Failure::NotFound) => {
+            return Err(Failure::field("app", format!("{app:?} does not exist")));
+        }
+        Err(failure) => return Err(failure),
+    };
+    Err(Failure::invalid(format!(
+        "{name} does not have this resource. To list its resources, run `flynn -a {name} resource`"
+    )))
+}
+
 /// Removes the resources that only this app uses, and returns them.
 pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Answer<Vec<Resource>> {
     let used = "id IN (SELECT resource_id FROM app_resources WHERE app_id = $1::text::uuid)";
     let mut found = select(&controller.client().await?, used, &[&app.as_str()]).await?;
     found.retain(|resource| resource.apps.len() == 1);
     for resource in &found {
+        protection::data::check_resource_removal(&controller.client().await?, resource).await?;
         remove(controller, resource, Data::Keep).await?;
     }
     Ok(found)
@@ -261,6 +282,7 @@ pub(crate) async fn remove_app(
     if change.tx().execute(query, &[&id, &app.as_str()]).await? == 0 {
         return Err(Failure::NotFound);
     }
+    protection::data::check_resource_unlink(change.tx(), &resource, &app).await?;
     resource.apps.retain(|other| *other != app);
     change.announce(Some(&app), EventType::ResourceAppDeletion, id, Op::Other, &resource)?;
     change.commit().await?;

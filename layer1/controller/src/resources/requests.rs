@@ -93,6 +93,11 @@ impl ProvisionRequest {
             };
             let resource = resources::store(&mut change, resource).await?;
             change.tx().execute(DELETE, &[&self.id]).await?;
+            // Earlier attempts to restore this resource have nothing left to undo.
+            let earlier = "DELETE FROM resource_orders \
+                 WHERE provider_id = $1::text::uuid AND config ->> 'restore' = $2";
+            let provider = rows::text_of(self.provider.id.as_ref());
+            change.tx().execute(earlier, &[&provider, &external_id]).await?;
             change.commit().await?;
             Ok(resource)
         };
@@ -103,15 +108,39 @@ impl ProvisionRequest {
         stored
     }
 
-    /// Removes what the provider created. If that fails, the request stays stored.
+    /// Removes what the provider created, unless a stored resource has that id. The request stays stored if that
+    /// fails, or while a newer request may be restoring the resource.
     async fn undo(&self, controller: &Controller, external_id: &str) {
-        let (http, provider) = (controller.http(), &self.provider);
-        // The provider keeps the data: the resource may be a restored one.
-        match provisioning::deprovision(http, provider, external_id, Data::Keep).await {
-            Ok(()) => self.delete(controller).await,
-            Err(failure) => {
-                tracing::warn!(provider = %provider.name, external_id, ?failure, "resource not removed, trying again later");
+        let query = "SELECT EXISTS (SELECT 1 FROM resources WHERE external_id = $1 AND deleted_at IS NULL \
+               AND provider_id = $2::text::uuid) AS is_stored, \
+             EXISTS (SELECT 1 FROM resource_orders WHERE config ->> 'restore' = $1 AND id <> $3::text::uuid \
+               AND created_at > now() - make_interval(secs => $4)) AS is_being_restored";
+        let provider = rows::text_of(self.provider.id.as_ref());
+        let undone: Answer<()> = async {
+            let client = controller.client().await?;
+            let recent = ABANDONED.as_secs_f64();
+            let row =
+                client.query_one(query, &[&external_id, &provider, &self.id, &recent]).await?;
+            drop(client);
+            if !row.try_get::<_, bool>("is_stored")? {
+                if row.try_get("is_being_restored")? {
+                    return Ok(());
+                }
+                // The provider keeps the data: the resource may be a restored one.
+                provisioning::deprovision(
+                    controller.http(),
+                    &self.provider,
+                    external_id,
+                    Data::Keep,
+                )
+                .await?;
             }
+            self.delete(controller).await;
+            Ok(())
+        }
+        .await;
+        if let Err(failure) = undone {
+            tracing::warn!(provider = %self.provider.name, external_id, ?failure, "resource not removed, trying again later");
         }
     }
 

@@ -19,7 +19,7 @@ use crate::certificate_orders::CertificateSettings;
 use crate::change::{Change, Op};
 use crate::failure::{Answer, Failure};
 use crate::state::Controller;
-use crate::{apps, rows};
+use crate::{apps, protection, rows};
 
 pub(crate) use certificates::store_ordered;
 pub(crate) use managed::announce_domain;
@@ -105,6 +105,7 @@ pub(crate) async fn update(
     let mut change = Change::begin(&mut client).await?;
     lock(&change).await?;
     let stored = find_of(change.tx(), &app, kind, &id).await?;
+    protection::routes::check_change(controller.config(), &stored, Some(&wanted))?;
     let is_new_pair = wanted.wanted_certificate().is_some();
     let orders = controller.config().certificates.as_ref();
     let route = replace(&change, orders, &app, &stored, wanted).await?;
@@ -125,6 +126,7 @@ pub(crate) async fn delete(
     let mut change = Change::begin(&mut client).await?;
     lock(&change).await?;
     let route = find_of(change.tx(), &app, kind, &id).await?;
+    protection::routes::check_change(controller.config(), &route, None)?;
     refuse_orphans(&change, &route).await?;
     let query = "UPDATE routes SET deleted_at = now() WHERE id = $1::text::uuid";
     change.tx().execute(query, &[&id.as_str()]).await?;
@@ -144,6 +146,7 @@ pub(crate) async fn create_for(
     let refused = |refusal: RouteRefusal| refuse(&refusal, &asked);
     let orders = controller.config().certificates.as_ref();
     route.normalize().map_err(refused)?;
+    protection::routes::check_new(controller.config(), &route)?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     lock(&change).await?;
@@ -261,7 +264,7 @@ async fn check_site(
 }
 
 /// A domain's normal form, or the text itself if it has none.
-fn normal(domain: &str) -> String {
+pub(crate) fn normal(domain: &str) -> String {
     DomainName::parse(domain).map_or_else(|_| domain.to_owned(), String::from)
 }
 

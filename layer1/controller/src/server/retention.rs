@@ -230,10 +230,11 @@ async fn delete(controller: &Controller, age: Age, statement: &str) -> Result<u6
 async fn delete_old_releases(controller: &Controller) -> Answer<()> {
     let query = "SELECT id::text AS id, app_id::text AS app_id FROM ( \
            SELECT releases.id, app_id, releases.created_at, \
+             substring(apps.meta ->> $3 FROM '^[0-9]{1,18}$')::bigint AS kept, \
              row_number() OVER (PARTITION BY app_id ORDER BY releases.created_at DESC) AS position \
            FROM releases JOIN apps ON apps.id = app_id WHERE releases.deleted_at IS NULL \
            AND apps.deleted_at IS NULL AND apps.meta ->> $3 IS DISTINCT FROM 'false') AS ranked \
-         WHERE position > $2 AND created_at < now() - make_interval(secs => $1) \
+         WHERE position > greatest($2, kept) AND created_at < now() - make_interval(secs => $1) \
          AND NOT EXISTS (SELECT 1 FROM apps WHERE release_id = ranked.id) \
          AND NOT EXISTS (SELECT 1 FROM deployments WHERE finished_at IS NULL \
            AND ranked.id IN (old_release_id, new_release_id)) \

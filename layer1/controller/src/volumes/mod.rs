@@ -77,6 +77,9 @@ pub(crate) async fn put(
     let id = volume.id.clone().ok_or_else(|| Failure::field("id", "must be a UUID"))?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
+    if volume.state == Some(VolumeState::Destroyed) {
+        crate::protection::data::check_volume_unused(change.tx(), &id).await?;
+    }
     let volume = upsert(&change, volume, &id).await?;
     change.announce(volume.app.as_ref(), EventType::Volume, &id, Op::Other, &volume)?;
     change.commit().await?;
@@ -94,6 +97,7 @@ pub(crate) async fn decommission(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
+    crate::protection::data::check_volume_unused(change.tx(), &id).await?;
     let query = "UPDATE volumes SET decommissioned_at = now(), updated_at = now() \
          WHERE id = $1::text::uuid AND app_id = $2::text::uuid";
     if change.tx().execute(query, &[&id.as_str(), &app.as_str()]).await? == 0 {

@@ -35,6 +35,8 @@ pub(crate) async fn remove(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
+    crate::protection::data::check_volume_removal(change.tx(), &app, &name.job_type, &name.path)
+        .await?;
     let query = format!(
         "UPDATE volumes SET decommissioned_at = now(), \
            kept_until = now() + make_interval(days => $4) \

@@ -4,25 +4,28 @@ use controller_api::ReleaseDeletion;
 use kit_http::{ApiError, Request};
 
 use super::Worker;
+use crate::artifacts::layers::{self, BLOBSTORE};
 use crate::change::Change;
 use crate::failure::{Answer, Failure};
 use crate::queue::Claim;
 use crate::releases;
 
-/// The only store in which files are deleted, with the cluster's key. Images elsewhere belong to others.
-pub(super) const BLOBSTORE: &str = "http://blobstore.discoverd";
-
-/// Deletes the files, then announces the deletion of the release that they belonged to.
+/// Deletes the files that no image uses, then announces the deletion of the release that they belonged to.
 pub(super) async fn perform(
     worker: &Worker,
     claim: &Claim,
     files: &[String],
     deletion: Option<&ReleaseDeletion>,
 ) -> Answer<()> {
-    for path in files.iter().filter_map(|file| file.strip_prefix(BLOBSTORE)) {
-        delete(worker, path).await?;
-    }
     let mut client = worker.client().await?;
+    for file in files {
+        let Some(path) = file.strip_prefix(BLOBSTORE) else { continue };
+        let change = Change::begin(&mut client).await?;
+        if !layers::lock_and_check_use(&change, file).await? {
+            delete(worker, path).await?;
+        }
+        change.commit().await?;
+    }
     let mut change = Change::begin(&mut client).await?;
     claim.finish(&change).await?;
     if let Some(deletion) = deletion

@@ -18,7 +18,7 @@ use super::ages::Ages;
 use super::chain::ChainReadiness;
 use super::observation::{self, DrainingJobs};
 use super::view::DeploymentView;
-use super::{Worker, deferred_scaling, finish, messages};
+use super::{Worker, deferred_scaling, finish, messages, traffic};
 use crate::change::Change;
 use crate::deployments::{self, EventDetail};
 use crate::failure::Answer;
@@ -157,7 +157,15 @@ impl DeploymentView {
             (ChainReadiness::Waiting(reason), _) => {
                 self.wait_for_chain(claim, client, memory, &reason).await
             }
-            (ChainReadiness::Ready, Step::Done) => finish::complete(self, claim, client).await,
+            (ChainReadiness::Ready, Step::Done) => {
+                if let Some(old) = &self.old
+                    && !traffic::has_stopped(worker, &*client, &self.app, old, &mut memory.ages)
+                        .await?
+                {
+                    return Ok(StepOutcome::Waiting);
+                }
+                finish::complete(self, claim, client).await
+            }
             (ChainReadiness::Ready, _) => self.apply(claim, client, step).await,
         }
     }
@@ -390,7 +398,10 @@ impl DeploymentView {
             let none = self.new.processes.keys().map(|name| (name.clone(), 0)).collect();
             let draining = observation::draining(client, &self.app, &self.new, &none).await?;
             let is_early = memory.ages.of("stopping new jobs".to_owned()) < ROLLBACK_WAIT;
-            if draining == DrainingJobs::Running && is_early {
+            if draining == DrainingJobs::Running && is_early
+                || !traffic::has_stopped(worker, &*client, &self.app, &self.new, &mut memory.ages)
+                    .await?
+            {
                 return Ok(StepOutcome::Waiting);
             }
         }

@@ -14,12 +14,12 @@ mod finish;
 mod garbage;
 mod messages;
 mod observation;
+mod traffic;
 mod view;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use discoverd_api::DiscoverdResolver;
 use kit_backoff::Backoff;
 use kit_http::Status;
 use kit_pg::{Client, Listener, PgError, Pool};
@@ -27,6 +27,7 @@ use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::artifacts::layers;
 use crate::certificate_orders::{Orders, keep_ordering};
 use crate::failure::{Answer, Failure};
 use crate::hosts::Hosts;
@@ -41,8 +42,7 @@ const MAX_CONCURRENT: usize = 10;
 const CONNECTIONS: usize = MAX_CONCURRENT + 4;
 /// How often the queue is read when no notification comes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the blob store may take to delete a file.
-const BLOB_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Starts a worker below `tasks`. Its status page answers when this returns; it waits for the database in the
 /// background.
 ///
@@ -54,7 +54,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let listener = TcpListener::bind(addr).await;
     let listener = listener.map_err(|source| StartError::Listen { addr, source })?;
     let pool = Pool::new(&config.database, CONNECTIONS).map_err(StartError::Pool)?;
-    let blobs = blobs(&config).map_err(StartError::Http)?;
+    let blobs = layers::client(&config.key, config.discoverd.as_ref()).map_err(StartError::Http)?;
     let (ready, is_ready) = watch::channel(false);
     let version = config.version.clone();
     let worker = Worker(Arc::new(Inner {
@@ -73,15 +73,6 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let running = kit_http::serve(&tasks, listener, kit_http::finish(page));
     let running = running.map_err(|source| StartError::Listen { addr, source })?;
     Ok(Running { addrs: running.addrs, tasks })
-}
-
-fn blobs(config: &Config) -> Result<kit_http::Client, kit_http::ClientError> {
-    let builder = kit_http::Client::builder(cleanup::BLOBSTORE).key(&config.key);
-    let builder = builder.request_timeout(BLOB_TIMEOUT);
-    match &config.discoverd {
-        Some(client) => builder.resolver(Arc::new(DiscoverdResolver::new(client.clone()))).build(),
-        None => builder.build(),
-    }
 }
 
 /// What all tasks share. Cheap to clone.

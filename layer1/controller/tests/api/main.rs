@@ -18,6 +18,7 @@ mod old_clients;
 mod outages;
 mod ownership;
 mod platform;
+mod protection;
 mod resources;
 mod rollbacks;
 mod routes;

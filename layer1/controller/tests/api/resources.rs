@@ -144,3 +144,42 @@ pub(crate) async fn count(server: &Server, table: &str) -> i64 {
     let query = format!("SELECT count(*) FROM {table}");
     client.query_one(&query, &[]).await.unwrap().get(0)
 }
+
+#[tokio::test]
+async fn an_abandoned_restore_does_not_remove_the_restored_resource() {
+    let (server, provider, tasks) = start().await;
+    let abandoned = r#"INSERT INTO resource_orders (provider_id, config, created_at, tried_at)
+         SELECT id, '{"restore":"/databases/1"}', now() - interval '1 hour', now() - interval '1 hour' FROM providers"#;
+    provider.go_on.notify_one();
+    server.api().restore_resource("pg", "/databases/1", &["demo"]).await.unwrap();
+    server.sql(abandoned).await;
+    let next = Tasks::root("next");
+    controller::start(config(&server.database), &next).await.unwrap();
+    until("the order is settled", async || count(&server, "resource_orders").await == 0).await;
+    // A repeated restore fails, because the resource is already stored.
+    provider.go_on.notify_one();
+    server.api().restore_resource("pg", "/databases/1", &["demo"]).await.unwrap_err();
+    assert_eq!(provider.removals(), []);
+    next.shutdown(DEADLINE).await;
+    tasks.shutdown(DEADLINE).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_resource_is_not_removed_for_an_app_that_does_not_have_it() {
+    let (server, provider, tasks) = start().await;
+    provider.go_on.notify_one();
+    let id = server.post("/providers/pg/resources", r#"{"apps":["demo"]}"#).await.field("id");
+    let other = server.post("/apps", r#"{"name":"other"}"#).await.field("id");
+    let path = format!("/providers/pg/resources/{id}");
+    for (app, reason) in
+        [(other.as_str(), "other does not have this resource"), ("unknown", "does not exist")]
+    {
+        let refused = server.delete(&format!("{path}?app={app}")).await;
+        assert!(refused.status == 400 && refused.body.contains(reason), "{refused:?}");
+    }
+    assert_eq!(provider.removals(), []);
+    assert_eq!(server.delete(&format!("{path}?app=demo")).await.status, 200);
+    tasks.shutdown(DEADLINE).await;
+    server.stop().await;
+}

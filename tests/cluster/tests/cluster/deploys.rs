@@ -83,7 +83,7 @@ async fn release_of_page(platform: &Platform) -> anyhow::Result<String> {
     page.split_whitespace().last().map(str::to_owned).context("no release on the page")
 }
 
-/// A deployment is complete when the old jobs are told to stop, a moment before they do.
+/// Waits for the old jobs to exit, which a deployment does not.
 async fn another_than(platform: &Platform, release: &str) -> anyhow::Result<()> {
     until("no old job is left", async || {
         let listed = platform.flynn(&["-a", APP, "ps", "-a"]).unwrap_or_default();

@@ -24,6 +24,7 @@ mod one_job;
 mod overlay;
 mod packages;
 mod platform;
+mod protection;
 mod pushes;
 mod released_state;
 mod several_hosts;

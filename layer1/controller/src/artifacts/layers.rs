@@ -1,0 +1,93 @@
+//! Keeps the layers of an image in the blob store while the image exists.
+//!
+//! Images share layers, and a push that finds a layer in the store may create its artifact minutes later. So the
+//! files of a deleted image stay for [`DELETION_DELAY`], the worker deletes only those that no image uses by then,
+//! and a new artifact is refused if a layer is missing. A lock orders the last two checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller_api::{Artifact, META_BLOBSTORE};
+use discoverd_api::{Client as Discoverd, DiscoverdResolver};
+use http::{Method, StatusCode};
+use kit_artifact::ImageManifest;
+use kit_http::{ApiError, ClientError, Request};
+use kit_pg::Json as Jsonb;
+use serde_json::json;
+
+use crate::change::Change;
+use crate::config::Config;
+use crate::failure::{Answer, Failure};
+
+/// The only store whose files are checked and deleted, with the cluster's key. Images elsewhere belong to others.
+pub(crate) const BLOBSTORE: &str = "http://blobstore.discoverd";
+/// How long the files of a deleted image stay.
+pub(crate) const DELETION_DELAY: Duration = Duration::from_secs(3600);
+/// How long the blob store may take for one file.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A client of the blob store.
+pub(crate) fn client(
+    key: &str,
+    discoverd: Option<&Discoverd>,
+) -> Result<kit_http::Client, ClientError> {
+    let builder = kit_http::Client::builder(BLOBSTORE).key(key).request_timeout(TIMEOUT);
+    match discoverd {
+        Some(client) => builder.resolver(Arc::new(DiscoverdResolver::new(client.clone()))).build(),
+        None => builder.build(),
+    }
+}
+
+pub(super) fn client_for(config: &Config) -> Answer<kit_http::Client> {
+    let client = client(config.keys.first().unwrap_or_default(), config.discoverd.as_ref());
+    client.map_err(|error| Failure::internal(&error))
+}
+
+/// Fails if a layer of an image in the blob store is missing. No layer is deleted until the change ends.
+pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifact) -> Answer<()> {
+    let is_stored = image.meta.get(META_BLOBSTORE).is_some_and(|text| text == "true");
+    let template = image.layer_url_template.strip_prefix(BLOBSTORE);
+    let template = template.filter(|path| is_stored && path.starts_with('/'));
+    let (Some(template), Some(manifest), Some(_)) = (template, &image.manifest, &config.discoverd)
+    else {
+        return Ok(());
+    };
+    let manifest: ImageManifest =
+        serde_json::from_value(manifest.clone()).map_err(|error| Failure::internal(&error))?;
+    let blobs = client_for(config)?;
+    change
+        .tx()
+        .execute("SELECT pg_advisory_xact_lock_shared(hashtextextended('layers', 0))", &[])
+        .await?;
+    for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers) {
+        let id = layer.id.as_str();
+        let request = Request::new(Method::HEAD, &template.replace("{id}", id));
+        let problem = match blobs.send_raw(request).await.map(|response| response.status()) {
+            Ok(status) if status.is_success() || status.is_redirection() => continue,
+            Ok(StatusCode::NOT_FOUND) => {
+                let text =
+                    format!("layer {id} is missing from the blob store: push the image again");
+                return Err(Failure::invalid(text));
+            }
+            Ok(status) => format!("status {status}"),
+            Err(error) => kit_errors::with_causes(&error),
+        };
+        let text = format!("cannot check layer {id} in the blob store, try again: {problem}");
+        return Err(ApiError::service_unavailable(text).into());
+    }
+    Ok(())
+}
+
+/// Whether a file is the manifest, a layer or a layer's description of an existing image. No image in the blob
+/// store is created until the change ends.
+pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Answer<bool> {
+    change.tx().execute("SELECT pg_advisory_xact_lock(hashtextextended('layers', 0))", &[]).await?;
+    let name = url.rsplit('/').next().unwrap_or(url);
+    let id = name.split('.').next().unwrap_or(name);
+    let with_layer = |layer| json!({ "rootfs": [{ "layers": [layer] }] });
+    let by_id = with_layer(json!({ "id": id }));
+    let by_tar = with_layer(json!({ "meta": { "tar.layer_id": id } }));
+    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND (manifest @> $2 OR manifest @> $3 \
+         OR split_part(uri, '#', 1) = split_part($1, '#', 1)) LIMIT 1";
+    Ok(change.tx().query_opt(query, &[&url, &Jsonb(&by_id), &Jsonb(&by_tar)]).await?.is_some())
+}

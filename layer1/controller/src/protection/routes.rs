@@ -1,0 +1,52 @@
+//! Keeps the routes through which clients reach the platform.
+
+use controller_api::{Route, RouteKind};
+
+use crate::config::Config;
+use crate::failure::{Answer, Failure};
+use crate::routes::normal;
+
+/// The platform's names below the cluster's domain, with their services.
+const SITES: [(&str, &str); 3] =
+    [("controller", "controller"), ("git", "gitreceive"), ("images", "registry")];
+
+/// The platform's service that serves the route's domain, if any.
+fn service_of(config: &Config, route: &Route) -> Option<&'static str> {
+    let cluster =
+        config.default_route_domain.as_deref().filter(|_| route.kind == RouteKind::Http)?;
+    let domain = normal(&route.domain);
+    let site = SITES.iter().find(|(name, _)| domain == normal(&format!("{name}.{cluster}")));
+    site.map(|(_, service)| *service)
+}
+
+fn is_root(route: &Route) -> bool {
+    route.path.is_empty() || route.path == "/"
+}
+
+/// Refuses to delete one of the platform's routes (`next` is `None`), or to change where it sends requests.
+pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>) -> Answer<()> {
+    let is_platform = service_of(config, stored) == Some(stored.service.as_str())
+        && is_root(stored)
+        && !stored.shadowed;
+    let keeps_target =
+        |next: &Route| next.service == stored.service && next.port == stored.port && is_root(next);
+    if !is_platform || next.is_some_and(keeps_target) {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "cannot remove or redirect the route {}: it is part of the platform. You can change its certificate, \
+         or add a route for another domain",
+        stored.domain
+    )))
+}
+
+/// Refuses a route for a path of one of the platform's domains: it would take over part of the API.
+pub(crate) fn check_new(config: &Config, route: &Route) -> Answer<()> {
+    if is_root(route) || service_of(config, route).is_none() {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "cannot add a route below {}: it is part of the platform. Use another domain",
+        route.domain
+    )))
+}

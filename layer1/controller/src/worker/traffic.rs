@@ -1,0 +1,64 @@
+//! Waits until a release that was scaled to zero gets no new requests. A job leaves its services before it gets
+//! SIGTERM, so this does not wait for open requests or for the process to exit.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use controller_api::Release;
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+
+use super::Worker;
+use super::ages::Ages;
+use crate::failure::Answer;
+use crate::rows;
+
+/// How long a job may stay registered before the deployment finishes anyway. The registrations of an unreachable
+/// host expire within this time.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for routers to receive the deregistration from discoverd.
+const PROPAGATION: Duration = Duration::from_millis(300);
+/// The instance metadata with the id of the job, which ends with its UUID.
+const META_JOB: &str = "FLYNN_JOB_ID";
+
+/// Whether the release's jobs have left their services, or the wait has timed out.
+pub(super) async fn has_stopped(
+    worker: &Worker,
+    db: &impl GenericClient,
+    app: &AppId,
+    release: &Release,
+    ages: &mut Ages,
+) -> Answer<bool> {
+    let Some(discoverd) = &worker.0.config.discoverd else { return Ok(true) };
+    let ports = release.processes.values().flat_map(|process| &process.ports);
+    let services: BTreeSet<_> =
+        ports.filter_map(|port| Some(&port.service.as_ref()?.name)).collect();
+    let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
+    let query = "SELECT uuid::text AS uuid FROM jobs WHERE app_id = $1::text::uuid \
+         AND release_id = $2::text::uuid AND type <> '' AND state IN ('starting', 'up', 'stopping')";
+    let jobs = db.query(query, &[&app.as_str(), &id]).await?;
+    let jobs: Vec<String> =
+        jobs.iter().map(|row| rows::text(row, "uuid")).collect::<Result<_, _>>()?;
+    if services.is_empty() || jobs.is_empty() {
+        return Ok(true);
+    }
+    if ages.of(format!("deregistration of {id}")) >= TIMEOUT {
+        tracing::warn!(%app, release = %id, "finishing the deployment although stopped jobs may still get requests");
+        return Ok(true);
+    }
+    for service in services {
+        let instances =
+            match tokio::time::timeout(LOOKUP_TIMEOUT, discoverd.instances(service)).await {
+                Ok(Ok(instances)) => instances,
+                Ok(Err(error)) if error.is_not_found() => continue,
+                Ok(Err(_)) | Err(_) => return Ok(false),
+            };
+        let mut registered = instances.iter().filter_map(|instance| instance.meta.get(META_JOB));
+        if registered.any(|job| jobs.iter().any(|uuid| job.ends_with(uuid.as_str()))) {
+            return Ok(false);
+        }
+    }
+    tokio::time::sleep(PROPAGATION).await;
+    Ok(true)
+}

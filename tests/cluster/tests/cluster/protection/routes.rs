@@ -1,0 +1,202 @@
+//! Every route of the controller that changes something, with the destructive requests to try on it.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::SystemApp;
+
+/// The path and body of each request.
+type Requests = Vec<(String, Value)>;
+
+/// What a route can do to the platform.
+pub(super) enum Effect {
+    /// These requests must be refused for every system app.
+    Destructive(fn(&SystemApp) -> Requests),
+    /// It cannot destroy anything, for this reason.
+    Safe(&'static str),
+}
+
+use Effect::{Destructive, Safe};
+
+const CREATES: Effect = Safe("it only adds an object");
+const DATABASE: Effect =
+    Safe("the database servers refuse it unless it loses nothing, or the loss is accepted");
+
+pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
+    ("POST", "/apps", CREATES),
+    ("POST", "/apps/{app}", Destructive(|app| updates(app, ""))),
+    ("DELETE", "/apps/{app}", Destructive(|app| vec![(app.path(""), Value::Null)])),
+    ("POST", "/apps/{app}/meta", Destructive(|app| updates(app, "/meta"))),
+    ("PUT", "/apps/{app}/release", Destructive(|app| empty_release(app, "/release"))),
+    (
+        "DELETE",
+        "/apps/{app}/releases/{id}",
+        Destructive(|app| vec![(app.of_release("releases"), Value::Null)]),
+    ),
+    ("POST", "/apps/{app}/gc", Safe("it keeps current and running releases")),
+    ("PUT", "/apps/{app}/formations/{release}", Destructive(formations)),
+    ("DELETE", "/apps/{app}/formations/{release}", Destructive(formation_deletion)),
+    ("PUT", "/apps/{app}/scale/{release}", Destructive(scale_requests)),
+    ("POST", "/apps/{app}/jobs", CREATES),
+    ("PUT", "/apps/{app}/jobs/{id}", Safe("it changes a record, which the scheduler corrects")),
+    ("DELETE", "/apps/{app}/jobs/{id}", Destructive(kills)),
+    ("POST", "/apps/{app}/deploy", Destructive(|app| empty_release(app, "/deploy"))),
+    ("POST", "/apps/{app}/routes", Destructive(path_routes)),
+    ("PUT", "/apps/{app}/routes/{kind}/{id}", Destructive(route_changes)),
+    ("DELETE", "/apps/{app}/routes/{kind}/{id}", Destructive(route_changes)),
+    ("DELETE", "/apps/{app}/volumes", Destructive(volume_removals)),
+    ("POST", "/apps/{app}/volumes/restore", Safe("it only undoes a removal")),
+    ("PUT", "/apps/{app}/volumes/{id}/decommission", Destructive(decommissions)),
+    ("POST", "/artifacts", CREATES),
+    ("POST", "/releases", CREATES),
+    ("POST", "/scheduler-turns", Safe("the leading scheduler takes the next token")),
+    ("POST", "/providers", CREATES),
+    ("POST", "/providers/{provider}/resources", CREATES),
+    ("PUT", "/providers/{provider}/resources/{id}", Destructive(|app| resources(app, &[""]))),
+    (
+        "DELETE",
+        "/providers/{provider}/resources/{id}",
+        Destructive(|app| resources(app, &["", "?now=true"])),
+    ),
+    ("PUT", "/providers/{provider}/resources/{id}/apps/{app}", CREATES),
+    (
+        "DELETE",
+        "/providers/{provider}/resources/{id}/apps/{app}",
+        Destructive(|app| resources(app, &[&app.path("")])),
+    ),
+    (
+        "POST",
+        "/providers/{provider}/resources/{id}/credentials",
+        Destructive(|app| resources(app, &["/credentials"])),
+    ),
+    ("PUT", "/volumes/{id}", Destructive(destroyed_volumes)),
+    ("POST", "/databases/{service}/failover", DATABASE),
+    ("POST", "/databases/{service}/alone", DATABASE),
+    ("POST", "/databases/{service}/restores", CREATES),
+];
+
+pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap()
+}
+
+fn updates(app: &SystemApp, suffix: &str) -> Requests {
+    let mut bodies = vec![json!({"meta": {}}), json!({"meta": {"flynn-system-app": "false"}})];
+    if ["postgres", "discoverd", "controller", "scheduler"].contains(&app.name.as_str()) {
+        bodies.push(json!({"strategy": "one-down-one-up"}));
+    }
+    bodies.into_iter().map(|body| (app.path(suffix), body)).collect()
+}
+
+fn empty_release(app: &SystemApp, suffix: &str) -> Requests {
+    app.types.iter().take(1).map(|_| (app.path(suffix), json!({"id": app.empty_release}))).collect()
+}
+
+fn formation_deletion(app: &SystemApp) -> Requests {
+    app.types.iter().take(1).map(|_| (app.of_release("formations"), json!({}))).collect()
+}
+
+fn formations(app: &SystemApp) -> Requests {
+    let bodies = app.types.iter().flat_map(|kind| {
+        [
+            json!({"processes": {kind: 0}}),
+            json!({"processes": {kind: 1}, "tags": {kind: {"no": "host"}}}),
+        ]
+    });
+    let requests = bodies.map(|body| (app.of_release("formations"), body));
+    requests.chain(formation_deletion(app)).collect()
+}
+
+fn scale_requests(app: &SystemApp) -> Requests {
+    let bodies = app.types.iter().flat_map(|kind| {
+        [
+            json!({"state": "pending", "new_processes": {kind: 0}}),
+            json!({"state": "pending", "new_tags": {kind: {"no": "host"}}}),
+        ]
+    });
+    bodies.map(|body| (app.of_release("scale"), body)).collect()
+}
+
+/// The scheduler replaces the jobs of all other apps.
+fn kills(app: &SystemApp) -> Requests {
+    let is_needed = ["scheduler", "discoverd"].contains(&app.name.as_str());
+    let jobs = app.jobs.iter().filter(|_| is_needed);
+    jobs.map(|job| (app.path(&format!("/jobs/{}", text(job, "id"))), Value::Null)).collect()
+}
+
+fn path_routes(app: &SystemApp) -> Requests {
+    let body = |route: &Value| json!({"type": "http", "domain": route["domain"], "path": "/apps/", "service": "other"});
+    app.routes.iter().map(|route| (app.path("/routes"), body(route))).collect()
+}
+
+fn route_changes(app: &SystemApp) -> Requests {
+    let request = |route: &Value| {
+        let body = json!({"type": "http", "domain": route["domain"], "service": "other"});
+        (app.path(&format!("/routes/http/{}", text(route, "id"))), body)
+    };
+    app.routes.iter().map(request).collect()
+}
+
+fn volume_removals(app: &SystemApp) -> Requests {
+    let query = |volume: &Value| {
+        format!("/volumes?type={}&path={}", text(volume, "job_type"), text(volume, "path"))
+    };
+    app.volumes.iter().map(|volume| (app.path(&query(volume)), Value::Null)).collect()
+}
+
+fn decommissions(app: &SystemApp) -> Requests {
+    let path = |volume: &Value| app.path(&format!("/volumes/{}/decommission", text(volume, "id")));
+    app.volumes.iter().map(|volume| (path(volume), volume.clone())).collect()
+}
+
+fn destroyed_volumes(app: &SystemApp) -> Requests {
+    let request = |volume: &Value| {
+        let mut body = volume.clone();
+        body["state"] = json!("destroyed");
+        (format!("/volumes/{}", text(volume, "id")), body)
+    };
+    app.volumes.iter().map(request).collect()
+}
+
+fn resources(app: &SystemApp, suffixes: &[&str]) -> Requests {
+    let mut requests = Vec::new();
+    for resource in &app.resources {
+        let path = format!("/providers/postgres/resources/{}", text(resource, "id"));
+        let body = json!({"external_id": "/databases/other:other"});
+        requests.extend(suffixes.iter().map(|suffix| (format!("{path}{suffix}"), body.clone())));
+    }
+    requests
+}
+
+#[test]
+fn every_route_that_changes_something_is_in_the_table() {
+    let source = include_str!("../../../../../layer1/controller/src/server/mod.rs");
+    let mut served = BTreeSet::new();
+    for call in source.split(".route(").skip(1) {
+        let path = call.split('"').nth(1).unwrap();
+        let mut depth = 1;
+        let end = call.find(|symbol| {
+            depth += i32::from(symbol == '(') - i32::from(symbol == ')');
+            depth == 0
+        });
+        for before in
+            call[..end.unwrap()].split_inclusive('(').filter_map(|part| part.strip_suffix('('))
+        {
+            let function =
+                before.rsplit(|symbol: char| !symbol.is_alphanumeric() && symbol != '_').next();
+            if let Some(method @ ("post" | "put" | "patch" | "delete" | "any")) = function {
+                served.insert(format!("{} {path}", method.to_uppercase()));
+            }
+        }
+    }
+    let mut listed = BTreeSet::new();
+    for (method, path, effect) in ROUTES {
+        assert!(
+            !matches!(effect, Safe(reason) if reason.is_empty()),
+            "{method} {path} needs a reason"
+        );
+        listed.insert(format!("{method} {path}"));
+    }
+    let differences: Vec<_> = served.symmetric_difference(&listed).collect();
+    assert!(differences.is_empty(), "add these routes to ROUTES, or remove them: {differences:?}");
+}
