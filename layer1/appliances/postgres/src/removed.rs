@@ -36,9 +36,12 @@ pub(crate) async fn remove(client: &Client, user: &str, name: &str) -> Result<()
     }
     let now = Utc::now().to_rfc3339_opts(SecondsFormat::Secs, true);
     let mark = literal(&format!("{MARK}{now}"));
-    order(client, &format!("COMMENT ON DATABASE \"{name}\" IS {mark}")).await?;
-    order(client, &format!("ALTER ROLE \"{user}\" WITH NOLOGIN")).await?;
-    order(client, &format!("ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS false")).await?;
+    // The statements of one query are one transaction.
+    let close = format!(
+        "COMMENT ON DATABASE \"{name}\" IS {mark}; ALTER ROLE \"{user}\" WITH NOLOGIN; \
+         ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS false"
+    );
+    order(client, &close).await?;
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1";
     rows(client, end, &[&name]).await.map(drop)
 }
@@ -54,8 +57,11 @@ pub(crate) async fn restore(client: &Client, user: &str, name: &str) -> Result<D
     let password = Database::random_password();
     let role = format!("ALTER ROLE \"{user}\" WITH LOGIN PASSWORD {}", literal(&password.0));
     order(client, &role).await?;
-    order(client, &format!("COMMENT ON DATABASE \"{name}\" IS NULL")).await?;
-    order(client, &format!("ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS true")).await?;
+    // One transaction: a closed database without its comment could be neither listed nor restored.
+    let open = format!(
+        "ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS true; COMMENT ON DATABASE \"{name}\" IS NULL"
+    );
+    order(client, &open).await?;
     Ok(Database { user: user.to_owned(), password, name: name.to_owned() })
 }
 
