@@ -37,6 +37,22 @@ pub enum FromBackupError {
     Occupied(std::path::PathBuf),
 }
 
+/// What a restore could not bring back as it was.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreProblems {
+    /// No data is missing, but a constraint is NOT VALID or an index was not created, for example.
+    pub warnings: Vec<String>,
+    /// Rows or whole databases are missing.
+    pub errors: Vec<String>,
+}
+
+impl RestoreProblems {
+    /// The problems of the restore that is recorded in `data_dir`.
+    pub fn read(data_dir: &std::path::Path) -> Result<Self, RecordError> {
+        Ok(Record::open(data_dir)?.data(RESTORE)?.unwrap_or_default())
+    }
+}
+
 /// An app of the old platform's own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OldApp {

@@ -19,7 +19,7 @@ mod steps;
 mod values;
 
 pub use actions::ActionError;
-pub use backup::FromBackupError;
+pub use backup::{FromBackupError, RestoreProblems};
 pub use cluster::{Host, HostsMissing};
 pub use engine::{
     BootstrapError, Outcome, UpdateMode, Updated, has_platform, run, run_steps, update,

@@ -63,6 +63,7 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     options.job_timeout = Duration::from_secs(args.job_timeout);
     options.steps = args.steps;
     options.manifest = args.manifest;
+    let is_restore = args.from_backup.is_some();
     options.from_backup = args.from_backup;
     options.env = std::env::vars().collect();
     if let Some(url) = &target.host_url {
@@ -71,6 +72,20 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     if let Some(command) = bootstrap(options, args.json, target).await?.cluster_add {
         say(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
     }
+    if is_restore { report_restore(&args.data_dir) } else { Ok(()) }
+}
+
+/// Fails if data is missing, so that a script does not take the restore for a complete one.
+fn report_restore(data_dir: &std::path::Path) -> anyhow::Result<()> {
+    let problems = bootstrap::RestoreProblems::read(data_dir)?;
+    for warning in &problems.warnings {
+        say(&format!("warning: {warning}\n"));
+    }
+    anyhow::ensure!(
+        problems.errors.is_empty(),
+        "the platform is running, but some data was not restored:\n{}",
+        problems.errors.join("\n")
+    );
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use appliance_postgres::{backup, peer, provision};
+use appliance_postgres::{backup, load, peer, provision};
 use clap::{Parser, Subcommand};
 use kit_tasks::{Running, Tasks};
 
@@ -35,6 +35,11 @@ enum Component {
     PostgresApi,
     /// Continuous backup of all databases. Configured by environment variables.
     PostgresBackup,
+    /// Load the databases of a cluster backup from standard input, and print a report as JSON.
+    PostgresLoad {
+        /// The platform's own databases. With these, all existing databases are dropped first.
+        platform: Vec<String>,
+    },
 }
 
 /// Time limit for the shutdown of a component.
@@ -55,8 +60,8 @@ impl Arguments {
     }
 }
 
-/// Starts the chosen component below `tasks`.
-pub(crate) async fn start(arguments: Arguments, tasks: &Tasks) -> anyhow::Result<Running> {
+/// Starts the chosen component below `tasks`. Returns `None` for a command that has finished.
+pub(crate) async fn start(arguments: Arguments, tasks: &Tasks) -> anyhow::Result<Option<Running>> {
     let (name, running) = match arguments.component {
         Component::Discoverd(arguments) => {
             let running = ::discoverd::start(arguments.into_config()?, tasks).await;
@@ -81,13 +86,20 @@ pub(crate) async fn start(arguments: Arguments, tasks: &Tasks) -> anyhow::Result
             let running = backup::start(backup::Config::from_env(env)?, tasks).await;
             ("postgres-backup", running.context("cannot start the database's backup")?)
         }
+        Component::PostgresLoad { platform } => {
+            let connection = provision::Config::from_env(env)?.connection;
+            let reports =
+                load::load_cluster(tasks, &connection, &platform, std::io::stdin()).await?;
+            load::write_reports(&reports, std::io::stdout())?;
+            return Ok(None);
+        }
         Component::PostgresApi => {
             let running = provision::start(provision::Config::from_env(env)?, tasks).await;
             ("postgres-api", running.context("cannot start the database API")?)
         }
     };
     tracing::info!(component = name, addrs = ?running.addrs, "started");
-    Ok(running)
+    Ok(Some(running))
 }
 
 fn env(name: &str) -> Option<String> {

@@ -31,7 +31,8 @@ async fn run(command: component::Arguments) -> anyhow::Result<()> {
     kit_tls::install_provider();
     let (tasks, grace) = (Tasks::root("flynn-core"), command.grace());
     let ended = match component::start(command, &tasks).await {
-        Ok(running) => run_until_stopped(&running).await,
+        Ok(Some(running)) => run_until_stopped(&running).await,
+        Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
     tasks.shutdown(grace).await;

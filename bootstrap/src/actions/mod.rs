@@ -125,7 +125,7 @@ pub(crate) async fn perform(
     match action {
         Action::RequireEnv(names) => require_env(names, context.options).map(|()| None),
         Action::ResourceCheck(ports) => ports::check(ports, &context).await.map(|()| None),
-        Action::Restore => restore::run(&context).await.map(|()| None),
+        Action::Restore => restore::run(&mut context).await.map(|()| None),
         Action::RunApp(app) => run_app::run(app, context).await.map(|()| None),
         Action::WaitHosts => wait_hosts::wait(&context).await.map(|()| None),
         Action::GenRandom(spec) => random::make(spec, &mut context).map(|()| None),

@@ -1,6 +1,8 @@
 //! Puts the databases of a backup into the new cluster's server, by jobs of the database's image, and makes the
 //! controller's records fit the new hosts.
 
+mod databases;
+
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
 
@@ -13,10 +15,9 @@ use serde_json::Value;
 
 use super::run_app::{Plan, add};
 use super::{ActionError, Context, call};
-use crate::backup::OldPlatform;
+use crate::backup::{OldPlatform, RESTORE};
 use crate::cluster::Host;
 
-const DATABASES: &str = include_str!("restore/databases.sh");
 const BLOBS: &str = include_str!("restore/blobs.sh");
 const CONTROLLER: &str = include_str!("restore/controller.sh");
 const RECORDS: &str = include_str!("restore/controller.sql");
@@ -24,9 +25,11 @@ const RECORDS: &str = include_str!("restore/controller.sql");
 const PIECE: usize = 64 << 10;
 /// Bytes that are kept of what a job says.
 const SAID: usize = 2000;
+/// The most that a job may write to standard output.
+const MAX_OUTPUT: usize = 64 << 20;
 
 /// All of it, also after an attempt that was interrupted anywhere.
-pub(super) async fn run(context: &Context<'_>) -> Result<(), ActionError> {
+pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let backup = context.backup.ok_or(ActionError::NoBackup)?;
     let plan: Plan = context.record.data("postgres")?.ok_or(ActionError::NotRun("postgres"))?;
     let database = |app: &'static str| {
@@ -36,11 +39,11 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), ActionError> {
     };
     let (controller, blobs) = (database("controller")?, database("blobstore")?);
     let records = records(&images(context.hosts).await?);
-    let databases = backup.stream("postgres.sql.gz")?;
     let contents = backup.stream("blobs.pgcopy")?;
-    psql(&plan, &[DATABASES, "databases"], databases, context).await?;
+    let problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
     psql(&plan, &[BLOBS, "blobs", &blobs], contents, context).await?;
-    psql(&plan, &[CONTROLLER, "controller", &controller], Cursor::new(records), context).await
+    psql(&plan, &[CONTROLLER, "controller", &controller], Cursor::new(records), context).await?;
+    Ok(context.record.keep(RESTORE, &problems)?)
 }
 
 /// The script for the controller's records, with the images of the new hosts.
@@ -62,15 +65,25 @@ async fn images(hosts: &[Host]) -> Result<BTreeMap<String, Value>, ActionError> 
     Ok(all)
 }
 
-/// Runs a script of bash beside the database until it ends well.
+/// Runs a bash script with its arguments, and returns its output.
 async fn psql(
     plan: &Plan,
     script: &[&str],
     input: impl Read,
     context: &Context<'_>,
-) -> Result<(), ActionError> {
+) -> Result<Vec<u8>, ActionError> {
+    run_job(plan, &[&["bash", "-c"], script].concat(), input, context).await
+}
+
+/// Runs a command in the database's image, and returns its output.
+async fn run_job(
+    plan: &Plan,
+    command: &[&str],
+    input: impl Read,
+    context: &Context<'_>,
+) -> Result<Vec<u8>, ActionError> {
     let host = context.hosts.first().ok_or(ActionError::NotRun("postgres"))?;
-    let args = ["bash", "-c"].iter().chain(script).map(|word| (*word).to_owned()).collect();
+    let args = command.iter().map(|word| (*word).to_owned()).collect();
     let request = NewJob {
         release_env: true,
         disable_log: true,
@@ -94,7 +107,7 @@ async fn psql(
     pass(attachment, input).await
 }
 
-async fn pass(attachment: Attachment, input: impl Read) -> Result<(), ActionError> {
+async fn pass(attachment: Attachment, input: impl Read) -> Result<Vec<u8>, ActionError> {
     let (reader, writer) = attachment.split();
     tokio::select! {
         ended = until_end(reader) => ended,
@@ -119,16 +132,19 @@ async fn send(mut writer: FrameWriter, mut input: impl Read) -> std::io::Error {
     }
 }
 
-async fn until_end(mut reader: FrameReader) -> Result<(), ActionError> {
-    let mut said = Vec::new();
+async fn until_end(mut reader: FrameReader) -> Result<Vec<u8>, ActionError> {
+    let (mut output, mut said) = (Vec::new(), Vec::new());
     loop {
         match reader.next_frame().await? {
-            Some(ServerFrame::Data(Stream::Stdout, _)) => {}
+            Some(ServerFrame::Data(Stream::Stdout, bytes)) => {
+                output.extend_from_slice(&bytes);
+                output.truncate(MAX_OUTPUT);
+            }
             Some(ServerFrame::Data(Stream::Stderr | Stream::Init, bytes)) => {
                 said.extend_from_slice(&bytes);
                 said.drain(..said.len().saturating_sub(SAID));
             }
-            Some(ServerFrame::Exit(0)) => return Ok(()),
+            Some(ServerFrame::Exit(0)) => return Ok(output),
             Some(ServerFrame::Exit(status)) => {
                 let said = String::from_utf8_lossy(&said).trim().to_owned();
                 return Err(ActionError::Script { status, said });

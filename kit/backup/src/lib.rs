@@ -2,16 +2,20 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod databases;
 mod reader;
 mod writer;
 
 use serde::{Deserialize, Serialize};
 
+pub use databases::{
+    DATABASES, DatabaseEntry, FORMAT_1_SCRIPT, ROLES, database_entry, describe_database,
+};
 pub use reader::{Backup, BackupError, Stream};
 pub use writer::{Splitter, Writer};
 
-/// The format that this version writes, and the only one it reads.
-pub const FORMAT: u32 = 1;
+/// The format that this version writes. It also reads the earlier ones.
+pub const FORMAT: u32 = 2;
 /// The first entry: who wrote the backup, and in which format.
 const DESCRIPTION: &str = "backup.json";
 /// The last entry: the checksums of all others.

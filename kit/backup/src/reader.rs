@@ -34,12 +34,13 @@ pub enum BackupError {
     #[error("the backup lacks {0}")]
     Missing(String),
     #[error(
-        "the backup was made by the original Flynn, which this version cannot restore: move its apps one by one, \
-         by flynn export there and flynn import here"
+        "the backup was made by the original Flynn or by its `flynn` client, whose file has no checksums and lacks \
+         settings that a restore needs. If the cluster runs this Flynn, run `flynn cluster backup` again with this \
+         version's client. If it runs the original Flynn, move its apps with `flynn export` and `flynn import`"
     )]
     Original,
     #[error(
-        "the backup was made by Flynn {version} in format {format}, and this version restores format {FORMAT}: restore it \
+        "the backup was made by Flynn {version} in format {format}, and this version restores formats up to {FORMAT}: restore it \
          with the version that made it"
     )]
     Format { format: u32, version: String },
@@ -56,6 +57,7 @@ struct Place {
 pub struct Backup {
     path: PathBuf,
     entries: BTreeMap<String, Place>,
+    format: u32,
 }
 
 impl Backup {
@@ -69,7 +71,7 @@ impl Backup {
             last: "its beginning".to_owned(),
         };
         let (entries, sums) = scan.entries()?;
-        let backup = Self { path: path.to_owned(), entries };
+        let backup = Self { path: path.to_owned(), entries, format: FORMAT };
         if !backup.entries.contains_key(DESCRIPTION) && backup.entries.contains_key("flynn.json") {
             return Err(BackupError::Original);
         }
@@ -80,11 +82,17 @@ impl Backup {
         let damaged = |_| BackupError::Damaged(DESCRIPTION.to_owned());
         let description: Description =
             serde_json::from_slice(&backup.read(DESCRIPTION)?).map_err(damaged)?;
-        if description.format != FORMAT {
+        if !(1..=FORMAT).contains(&description.format) {
             let Description { format, version } = description;
             return Err(BackupError::Format { format, version });
         }
-        Ok(backup)
+        Ok(Self { format: description.format, ..backup })
+    }
+
+    /// The format that the backup was written in.
+    #[must_use]
+    pub fn format(&self) -> u32 {
+        self.format
     }
 
     /// Reads an entry that is short enough for memory.
@@ -370,6 +378,6 @@ mod tests {
         writer.add("flynn.json", b"{}").unwrap();
         let bytes = writer.finish().unwrap();
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        assert!(text.contains("\"format\": 1"));
+        assert!(text.contains("\"format\": 2"));
     }
 }

@@ -227,7 +227,7 @@ impl Node {
     }
 
     /// Gives a new host all system images. They are imported once and then linked, because they have 1.5 GB.
-    pub(crate) fn import_platform(&self) -> anyhow::Result<()> {
+    pub fn import_platform(&self) -> anyhow::Result<()> {
         static IS_IMPORTED: Mutex<bool> = Mutex::new(false);
         let shared = self.host.dir.with_file_name("system-images");
         let mut is_imported = IS_IMPORTED.lock().unwrap_or_else(PoisonError::into_inner);

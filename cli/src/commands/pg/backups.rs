@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use controller_api::{DatabaseBackups, Formation, JobState, Mount, Release};
+use controller_api::{
+    DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Formation, JobState, Mount, Release,
+    Timestamp,
+};
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Storage};
 use tokio::time::{Instant, sleep};
 
@@ -53,6 +56,12 @@ enum Action {
         #[arg(value_parser = fork::parse_time)]
         time: DateTime<Utc>,
     },
+    /// Store the app's database as it was at some time as a SQL file beside the backups
+    Dump {
+        /// "2026-03-01 14:30" in UTC, or "20 minutes ago"
+        #[arg(value_parser = fork::parse_time)]
+        time: DateTime<Utc>,
+    },
 }
 
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
@@ -62,6 +71,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         Some(Action::Enable { to, keep_days }) => {
             enable(&controller, &to, keep_days, context).await
         }
+        Some(Action::Dump { time }) => dump(time, context).await,
         Some(Action::Disable) => {
             scale(&controller, 0).await?;
             context.tell("No more backups are made. The stored ones stay.")
@@ -71,6 +81,25 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
             fork::run(fork::Args { yes, at: Some(time), from }, context).await
         }
     }
+}
+
+async fn dump(time: DateTime<Utc>, context: &mut Context<'_>) -> Outcome {
+    let (controller, app) = context.controller_and_app()?;
+    require_enabled(&controller).await?;
+    let from = fork::database_at(&controller, &app, time).await?;
+    let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
+    let request = DatabaseRestoreRequest { database, at: Timestamp(time), into: [].into() };
+    let mut dump: DatabaseRestore =
+        controller.post(Path::of(&["databases", PROVIDER, "restores"]), &request).await?;
+    while !dump.is_finished {
+        sleep(POLL_INTERVAL).await;
+        dump = controller.get(Path::of(&["databases", PROVIDER, "restores", &dump.id])).await?;
+    }
+    if let Some(error) = dump.error {
+        return Err(Failure::said(error));
+    }
+    context.tell("The dump is in the directory or bucket of the backups for two days, as:")?;
+    context.print(&format!("{}\n", dump.id))
 }
 
 /// Fails if anything is wrong, so that monitoring can run it.

@@ -86,7 +86,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
 }
 
 /// The database that an app used at some time. After a restore, that is not its present one.
-async fn database_at(
+pub(super) async fn database_at(
     controller: &Controller,
     app: &str,
     at: DateTime<Utc>,

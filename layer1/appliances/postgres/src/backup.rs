@@ -6,6 +6,7 @@
 mod archiver;
 mod catalog;
 mod context;
+mod dumps;
 mod recovery;
 mod schedule;
 
@@ -63,13 +64,18 @@ async fn backups(State(context): State<Arc<Context>>) -> Json<DatabaseBackups> {
     })
 }
 
-/// A repeated request starts nothing twice.
+/// A repeated request starts nothing twice. Without a database to restore into, the dump is stored as a file.
 async fn begin_restore(
     State(context): State<Arc<Context>>,
     Json(request): Json<DatabaseRestoreRequest>,
 ) -> Result<Json<DatabaseRestore>, ApiError> {
-    let id = request.into.get("PGDATABASE").cloned();
-    let id = id.ok_or_else(|| ApiError::validation("into", "names no database"))?;
+    let id = if request.into.is_empty() {
+        let name = dumps::name(&request.database, chrono::Utc::now());
+        name.ok_or_else(|| ApiError::validation("database", "is not a valid database name"))?
+    } else {
+        let id = request.into.get("PGDATABASE").cloned();
+        id.ok_or_else(|| ApiError::validation("into", "names no database"))?
+    };
     let restores = &mut context.status.lock().restores;
     if let Some(known) = restores.iter().find(|restore| restore.id == id) {
         return Ok(Json(known.clone()));
@@ -79,16 +85,22 @@ async fn begin_restore(
         let busy = || ApiError::conflict(format!("{RESTORES} restores wait already: try later"));
         restores.remove(oldest.ok_or_else(busy)?);
     }
-    let begun = DatabaseRestore { id: id.clone(), is_finished: false, error: None };
+    let begun =
+        DatabaseRestore { id: id.clone(), is_finished: false, error: None, warnings: Vec::new() };
     restores.push(begun.clone());
     let owned = context.clone();
     context.tasks.spawn_until_stop("restore", async move {
-        let error =
-            recovery::restore(&owned, &request).await.err().map(|error| with_causes(&error));
+        let result = if request.into.is_empty() {
+            recovery::store_dump(&owned, &request, &id).await.map(|()| Vec::new())
+        } else {
+            recovery::restore(&owned, &request).await
+        };
+        let error = result.as_ref().err().map(|error| with_causes(error));
         tracing::info!(database = %request.database, into = %id, error, "a restore has ended");
         let restores = &mut owned.status.lock().restores;
         if let Some(restore) = restores.iter_mut().find(|restore| restore.id == id) {
             (restore.is_finished, restore.error) = (true, error);
+            restore.warnings = result.unwrap_or_default();
         }
     });
     Ok(Json(begun))

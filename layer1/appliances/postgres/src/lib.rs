@@ -14,6 +14,7 @@ mod disk_guard;
 pub mod engine;
 mod environment;
 mod extensions;
+pub mod load;
 mod memory;
 mod orphans;
 pub mod peer;

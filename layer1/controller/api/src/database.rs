@@ -114,7 +114,8 @@ pub struct DatabaseRestoreRequest {
     /// The name of the database in the backup.
     pub database: String,
     pub at: Timestamp,
-    /// The variables of the empty resource that gets the contents.
+    /// The variables of the empty resource that gets the contents. If there are none, the dump is stored as a file
+    /// beside the backups, and the restore's id is the file's name.
     pub into: BTreeMap<String, String>,
 }
 
@@ -125,4 +126,7 @@ pub struct DatabaseRestore {
     pub id: String,
     pub is_finished: bool,
     pub error: Option<String>,
+    /// Constraints that were restored as NOT VALID, and objects without data that were not restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

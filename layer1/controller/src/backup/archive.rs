@@ -6,25 +6,28 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use controller_api::{App, Client, ClientError, NewJob, Partition, ProcessCounts, Release};
-use host_api::frame::{ClientFrame, ServerFrame, Stream};
-use host_api::{AttachError, Attachment};
-use kit_backup::{Splitter, Writer};
+use controller_api::{App, Client, ClientError, ProcessCounts, Release};
+use host_api::AttachError;
+use kit_backup::{DATABASES, DatabaseEntry, ROLES, Writer, database_entry, describe_database};
 use kit_http::ApiError;
 use serde::Serialize;
 use sha2::{Digest as _, Sha512};
 use tokio::sync::mpsc;
 
+use super::dump_job::DumpJob;
 use crate::failure::{Answer, Failure};
 use crate::state::Controller;
 
 /// The app whose image has the database's tools, and whose release has its account.
-const DATABASE: &str = "postgres";
-const DATABASES: &str = include_str!("databases.sh");
-const BLOBS: &str = include_str!("blobs.sql");
-/// Bytes that are kept of what a job says.
-const SAID: usize = 2000;
-const SIGKILL: u32 = 9;
+pub(super) const DATABASE: &str = "postgres";
+/// The longest list of databases that is read.
+const MAX_LIST: usize = 16 << 20;
+/// The width of the length that precedes the blob store's dump.
+const LENGTH_DIGITS: usize = 20;
+/// The database and the name of each app that uses one.
+const DATABASE_APPS: &str = "SELECT DISTINCT resources.env ->> 'PGDATABASE', apps.name::text FROM resources \
+     JOIN app_resources ON resource_id = resources.id JOIN apps ON apps.id = app_id \
+     WHERE resources.env ->> 'PGDATABASE' IS NOT NULL AND apps.deleted_at IS NULL ORDER BY 2";
 
 /// Why a backup has no end.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +40,8 @@ pub(super) enum ArchiveError {
     Attached(&'static str, #[source] AttachError),
     #[error("the job that reads {what} ended with status {status}: {said}")]
     Ended { what: &'static str, status: u32, said: String },
+    #[error("the job that reads {0} wrote nothing for {1} s, probably because it waits for a lock")]
+    Stalled(&'static str, u64),
     #[error("the backup could not be put together")]
     Archive(#[from] io::Error),
 }
@@ -56,6 +61,8 @@ pub(super) struct Archive {
     /// This controller, asked as any client does.
     client: Client,
     apps: BTreeMap<String, PlatformApp>,
+    /// The names of the apps that use each database.
+    database_apps: BTreeMap<String, Vec<String>>,
     version: String,
 }
 
@@ -68,7 +75,11 @@ impl Archive {
         let client = Client::new(&format!("http://{ip}:{port}"), key);
         let client = client.map_err(|error| Failure::internal(&error))?;
         let apps = apps(&client).await.map_err(|error| Failure::internal(&error))?;
-        let archive = Self { client, apps, version: config.version.clone() };
+        let mut database_apps = BTreeMap::<String, Vec<String>>::new();
+        for row in controller.client().await?.query(DATABASE_APPS, &[]).await? {
+            database_apps.entry(row.try_get(0)?).or_default().push(row.try_get(1)?);
+        }
+        let archive = Self { client, apps, database_apps, version: config.version.clone() };
         // A platform without these has nothing to save yet.
         archive.release(DATABASE)?;
         archive.database("controller")?;
@@ -87,12 +98,16 @@ impl Archive {
         name.ok_or_else(|| Failure::invalid(format!("the release of {app} names no database")))
     }
 
+    /// Returns a message for each app database that could not be dumped.
+    ///
+    /// Each database is dumped as it is at one moment. The controller's comes first: whatever it refers to is in the
+    /// entries that follow, even if apps are deployed and databases are created meanwhile.
     pub(super) async fn write(
         &self,
         name: &str,
         now: DateTime<Utc>,
         outlet: &mut Outlet,
-    ) -> Result<(), ArchiveError> {
+    ) -> Result<Vec<String>, ArchiveError> {
         let time = u64::try_from(now.timestamp()).unwrap_or(0);
         let mut writer = Writer::begin(Vec::new(), name, time, &self.version)?;
         let mut apps = serde_json::to_vec_pretty(&self.apps).map_err(io::Error::from)?;
@@ -100,69 +115,67 @@ impl Archive {
         writer.add("flynn.json", &apps)?;
         let database = |app| self.database(app).unwrap_or_default();
         let (records, blobs) = (database("controller"), database("blobstore"));
-        let databases = ["bash", "-c", DATABASES, "backup", records, blobs];
-        self.add(&mut writer, ("postgres.sql.gz", "the databases"), &databases, outlet).await?;
-        let contents = ["psql", "-qX", "--dbname", blobs, "-c", BLOBS];
-        self.add(&mut writer, ("blobs.pgcopy", "stored files"), &contents, outlet).await?;
-        outlet.send(writer.finish()?).await
+        let mut job = self.start("the controller's database", &["database", records]).await?;
+        job.copy(&database_entry(records), usize::MAX, &mut writer, outlet).await?;
+        self.add_blobstore(blobs, &mut writer, outlet).await?;
+        let failures = self.add_app_databases([records, blobs], &mut writer, outlet).await?;
+        outlet.send(writer.finish()?).await?;
+        Ok(failures)
     }
 
-    /// Adds what a job of the database's image writes.
-    async fn add(
+    async fn start(&self, what: &'static str, args: &[&str]) -> Result<DumpJob, ArchiveError> {
+        DumpJob::start(&self.client, self.release(DATABASE).ok(), what, args).await
+    }
+
+    async fn add_blobstore(
         &self,
+        database: &str,
         writer: &mut Writer<Vec<u8>>,
-        (entry, what): (&str, &'static str),
-        command: &[&str],
         outlet: &mut Outlet,
     ) -> Result<(), ArchiveError> {
-        let job = NewJob {
-            release: self.apps.get(DATABASE).and_then(|app| app.release.id.clone()),
-            release_env: true,
-            disable_log: true,
-            partition: Some(Partition::System),
-            args: command.iter().map(|word| (*word).to_owned()).collect(),
-            ..NewJob::default()
-        };
-        let job = self.client.run_job_attached(DATABASE, &job).await;
-        let job = job.map_err(|error| ArchiveError::Job(what, error))?;
-        let (mut output, mut input) = Attachment::over(job).split();
-        let mut parts = Splitter::new(entry);
-        let mut said = Vec::new();
-        loop {
-            let frame = output.next_frame().await;
-            match frame.map_err(|error| ArchiveError::Attached(what, error))? {
-                Some(ServerFrame::Data(Stream::Stdout, bytes)) => {
-                    let Some((name, content)) = parts.push(&bytes) else { continue };
-                    writer.add(&name, &content)?;
-                    drop(content);
-                    if let Err(error) = outlet.send(std::mem::take(writer.output())).await {
-                        // Nobody reads what it has still to say.
-                        drop(input.send(&ClientFrame::Signal(SIGKILL)).await);
-                        return Err(error);
+        let mut job = self.start("stored files", &["blobstore", database]).await?;
+        let length = job.read(LENGTH_DIGITS).await?;
+        let length = String::from_utf8_lossy(&length).parse().map_err(io::Error::other)?;
+        job.copy(&database_entry(database), length, writer, outlet).await?;
+        job.copy("blobs.pgcopy", usize::MAX, writer, outlet).await
+    }
+
+    /// Adds the roles, the databases other than `platform`, and their list. A dump that fails does not stop the others.
+    async fn add_app_databases(
+        &self,
+        platform: [&str; 2],
+        writer: &mut Writer<Vec<u8>>,
+        outlet: &mut Outlet,
+    ) -> Result<Vec<String>, ArchiveError> {
+        let listed = self.list_databases().await?;
+        // Roles are dumped after the list is taken, so that every listed database has its owner.
+        self.start("the roles", &["roles"]).await?.copy(ROLES, usize::MAX, writer, outlet).await?;
+        let (mut databases, mut failures) = (Vec::new(), Vec::new());
+        for mut database in listed.into_iter().filter(|it| !platform.contains(&it.name.as_str())) {
+            database.entry = database_entry(&database.name);
+            database.apps = self.database_apps.get(&database.name).cloned().unwrap_or_default();
+            let mut job = self.start("an app's database", &["database", &database.name]).await?;
+            match job.copy(&database.entry, usize::MAX, writer, outlet).await {
+                Err(error @ (ArchiveError::Ended { .. } | ArchiveError::Stalled(..))) => {
+                    // It may have been removed since it was listed.
+                    if !self.list_databases().await?.iter().any(|it| it.name == database.name) {
+                        continue;
                     }
+                    let which = describe_database(&database.name, &database.apps);
+                    failures.push(format!("{which} is not in the backup: {error}"));
+                    database.error = Some(error.to_string());
                 }
-                Some(ServerFrame::Data(Stream::Stderr | Stream::Init, bytes)) => {
-                    said.extend_from_slice(&bytes);
-                    said.drain(..said.len().saturating_sub(SAID));
-                }
-                Some(ServerFrame::Exit(0)) => break,
-                Some(ServerFrame::Exit(status)) => {
-                    let said = String::from_utf8_lossy(&said).trim().to_owned();
-                    return Err(ArchiveError::Ended { what, status, said });
-                }
-                Some(ServerFrame::Error(said)) => {
-                    return Err(ArchiveError::Ended { what, status: 1, said });
-                }
-                None => {
-                    let error = AttachError::Connection(io::ErrorKind::UnexpectedEof.into());
-                    return Err(ArchiveError::Attached(what, error));
-                }
+                other => other?,
             }
+            databases.push(database);
         }
-        if let Some((name, content)) = parts.end() {
-            writer.add(&name, &content)?;
-        }
-        outlet.send(std::mem::take(writer.output())).await
+        writer.add(DATABASES, &serde_json::to_vec_pretty(&databases).map_err(io::Error::from)?)?;
+        Ok(failures)
+    }
+
+    async fn list_databases(&self) -> Result<Vec<DatabaseEntry>, ArchiveError> {
+        let list = self.start("the list of databases", &["list"]).await?.read(MAX_LIST).await?;
+        Ok(serde_json::from_slice(&list).map_err(io::Error::from)?)
     }
 }
 
@@ -205,7 +218,7 @@ impl Outlet {
         drop(self.pieces.send(Err(io::Error::other("the backup failed"))).await);
     }
 
-    async fn send(&mut self, bytes: Vec<u8>) -> Result<(), ArchiveError> {
+    pub(super) async fn send(&mut self, bytes: Vec<u8>) -> Result<(), ArchiveError> {
         self.size += i64::try_from(bytes.len()).unwrap_or(i64::MAX);
         self.sum.update(&bytes);
         self.pieces.send(Ok(bytes.into())).await.map_err(|_| ArchiveError::ClientLeft)

@@ -2,6 +2,7 @@
 //! how each backup ended, because a client sees of a failure only that the tar has no end.
 
 mod archive;
+mod dump_job;
 
 use axum::body::Body;
 use axum::extract::State;
@@ -65,10 +66,19 @@ pub(crate) async fn get(
     Ok((headers, Body::from_stream(ReceiverStream::new(body))).into_response())
 }
 
-fn ended(backup: ClusterBackup, done: Result<&(), String>, outlet: &Outlet) -> ClusterBackup {
+fn ended(
+    backup: ClusterBackup,
+    done: Result<&Vec<String>, String>,
+    outlet: &Outlet,
+) -> ClusterBackup {
     let now = Some(Timestamp(Utc::now()));
     match done {
-        Ok(()) => {
+        Ok(failures) => {
+            let (error, failed_databases) = (failures.join("\n"), failures.clone());
+            if !failures.is_empty() {
+                tracing::warn!(error, "a backup is incomplete");
+            }
+            let backup = ClusterBackup { error, failed_databases, ..backup };
             let (size, sha512) = outlet.written();
             let status = Some(BackupStatus::Complete);
             ClusterBackup { status, size, sha512, updated_at: now, completed_at: now, ..backup }

@@ -34,6 +34,8 @@ fn a_dropped_table_comes_back_and_is_copied_for_staging() {
         let time = platform.sql("ledger", "SELECT now()")?;
         platform.sql("ledger", "DROP TABLE entries")?;
         platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
+        let dump = platform.flynn(&["-a", "ledger", "pg", "backups", "dump", &time])?;
+        ensure!(folder.join(dump.trim()).is_file(), "{dump}");
         flynn("pg backups disable")?;
         flynn(&format!("-a ledger resource remove -y postgres {first}"))?;
 

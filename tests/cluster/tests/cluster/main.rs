@@ -27,6 +27,7 @@ mod platform;
 mod protection;
 mod pushes;
 mod released_state;
+mod restore_problems;
 mod several_hosts;
 mod talking;
 mod tutorial;

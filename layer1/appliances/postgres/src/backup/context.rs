@@ -73,6 +73,12 @@ pub enum BackupError {
     Replay(DateTime<Utc>),
     #[error("the database did not exist at {0}, or had been removed")]
     NoDatabase(DateTime<Utc>),
+    #[error(transparent)]
+    Load(#[from] crate::load::LoadError),
+    #[error("{0}. To get the dump as a file, run `flynn pg backups dump TIME`")]
+    Incomplete(String),
+    #[error("{0}")]
+    Drill(String),
 }
 
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! Replays a base backup up to a point in time in a temporary server, and reads databases from it.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,6 +10,8 @@ use tokio_postgres::Client;
 
 use super::context::{BackupError, Context};
 use crate::data::{DataDirectory, create_owned};
+use crate::databases::{Connection, Database, Secret};
+use crate::load::{DUMP_OPTIONS, LoadError, Report, Target};
 use crate::server::{Program, Server, ServerError};
 use crate::sql;
 
@@ -16,44 +19,86 @@ use crate::sql;
 const PORT: u16 = 5432;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STOP_GRACE: Duration = Duration::from_secs(10);
+/// The superuser needs no password. The drill's role does, so that the code it runs cannot log in as anyone else.
+const PG_HBA: &str = "local all postgres trust\nlocal all all scram-sha-256\n";
 
-/// Fills an empty database with what another one had at some time, in one transaction.
+/// Fills an empty database with another one's contents at some time, and returns the warnings.
 pub(super) async fn restore(
     context: &Context,
     request: &DatabaseRestoreRequest,
-) -> Result<(), BackupError> {
-    let (database, time) = (&request.database, request.at.0);
+) -> Result<Vec<String>, BackupError> {
+    let variable = |name: &str| request.into.get(name).cloned().unwrap_or_default();
+    let password = Secret(variable("PGPASSWORD"));
+    let into = Database { user: variable("PGUSER"), password, name: variable("PGDATABASE") };
     let work = |dir: PathBuf| async move {
-        let mut past = PastServer::start(context, &dir, time).await?;
-        let dump = dir.join("dump");
-        let dumped = match past.databases.contains(database) {
-            true => past.dump(database, &dump).await.map_err(BackupError::from),
-            false => Err(BackupError::NoDatabase(time)),
-        };
-        past.server.stop(STOP_GRACE).await;
-        dumped?;
-        // As the new owner: a dump has functions that the app wrote, which must not run as a superuser.
-        let mut program = context.client("pg_restore");
-        for name in ["PGUSER", "PGPASSWORD", "PGDATABASE"] {
-            program = program.env(name, request.into.get(name).map_or("", String::as_str));
-        }
-        let options =
-            ["--no-owner", "--no-acl", "--single-transaction", "--dbname=keepalives_idle=30"];
-        Ok(program.args(options).args([&dump]).run().await?)
+        let (dump, owner) = dump_at(context, &dir, request).await?;
+        let target = Target { tasks: &context.tasks, connection: &context.config.connection };
+        warnings(target.load(&into, &owner, File::open(dump)?).await?)
     };
     context.in_workspace(work).await
 }
 
-/// Restores `time` and reads every row of every database; returns the number of databases.
+/// Stores a database's dump at some time as the file `name` in the storage.
+pub(super) async fn store_dump(
+    context: &Context,
+    request: &DatabaseRestoreRequest,
+    name: &str,
+) -> Result<(), BackupError> {
+    let work = |dir: PathBuf| async move {
+        let (dump, _) = dump_at(context, &dir, request).await?;
+        Ok(context.config.storage.store(name, &dump).await?)
+    };
+    context.in_workspace(work).await
+}
+
+/// Returns the dump's file and the database's owner.
+async fn dump_at(
+    context: &Context,
+    dir: &Path,
+    request: &DatabaseRestoreRequest,
+) -> Result<(PathBuf, String), BackupError> {
+    let mut past = PastServer::start(context, dir, request.at.0).await?;
+    let dumped = async {
+        let found = past.databases.iter().find(|(name, _)| *name == request.database);
+        let (name, owner) = found.ok_or(BackupError::NoDatabase(request.at.0))?;
+        Ok::<_, BackupError>((past.dump(name).await?, owner.clone()))
+    };
+    let dumped = dumped.await;
+    past.server.stop(STOP_GRACE).await;
+    dumped
+}
+
+/// A load that lacks data has failed.
+fn warnings(report: Report) -> Result<Vec<String>, BackupError> {
+    if report.errors.is_empty() {
+        Ok(report.warnings)
+    } else {
+        Err(BackupError::Incomplete([report.errors, report.warnings].concat().join("; ")))
+    }
+}
+
+/// Restores every database at `time` within the temporary server; returns the number of databases.
 pub(super) async fn drill(context: &Context, time: DateTime<Utc>) -> Result<usize, BackupError> {
     let work = |dir: PathBuf| async move {
         let mut past = PastServer::start(context, &dir, time).await?;
-        let mut read = Ok(());
-        for database in &past.databases {
-            read = read.and(past.dump(database, Path::new("/dev/null")).await);
+        let mut failures = Vec::new();
+        for (name, owner) in &past.databases {
+            match past.reload(name, owner).await {
+                Ok(warnings) if warnings.is_empty() => {}
+                Ok(warnings) => {
+                    tracing::warn!(database = name, ?warnings, "restored with warnings")
+                }
+                Err(error) => {
+                    failures.push(format!("database {name}: {}", kit_errors::with_causes(&error)));
+                }
+            }
         }
         past.server.stop(STOP_GRACE).await;
-        Ok(read.map(|()| past.databases.len())?)
+        if failures.is_empty() {
+            Ok(past.databases.len())
+        } else {
+            Err(BackupError::Drill(failures.join("\n")))
+        }
     };
     context.in_workspace(work).await
 }
@@ -63,7 +108,9 @@ struct PastServer<'a> {
     context: &'a Context,
     server: Server,
     socket_dir: String,
-    databases: Vec<String>,
+    client: Client,
+    /// The name and the owner of each database.
+    databases: Vec<(String, String)>,
 }
 
 impl<'a> PastServer<'a> {
@@ -82,31 +129,60 @@ impl<'a> PastServer<'a> {
         let socket_dir = dir.to_string_lossy().into_owned();
         data.write("postgresql.conf", &settings(&socket_dir, time))?;
         data.write("postgresql.auto.conf", "")?;
+        data.write("pg_hba.conf", PG_HBA)?;
         data.write("recovery.signal", "")?;
         let mut server = Server::start(context.installation, &data).await?;
         // It accepts connections once it has reached the time, and ends if it cannot.
         while server.exit_status().is_none() {
             tokio::time::sleep(POLL_INTERVAL).await;
             if let Ok(client) = sql::connect_local(&context.tasks, &socket_dir, PORT).await {
-                return Ok(Self {
-                    context,
-                    server,
-                    socket_dir,
-                    databases: databases(&client).await?,
-                });
+                let databases = databases(&client).await?;
+                return Ok(Self { context, server, socket_dir, client, databases });
             }
         }
         Err(BackupError::Replay(time))
     }
 
-    async fn dump(&self, database: &str, file: &Path) -> Result<(), ServerError> {
+    /// Returns the file, which the next dump replaces.
+    async fn dump(&self, database: &str) -> Result<PathBuf, ServerError> {
+        let file = Path::new(&self.socket_dir).join("dump.sql.gz");
         let dump = self.context.installation.command("pg_dump", self.context.account);
         let dump = dump.env("PGHOST", &self.socket_dir).env("PGPORT", &PORT.to_string());
         let dump = dump.env("PGUSER", "postgres").env("PGDATABASE", database);
-        dump.args(["--format=custom", "--compress=1", "--no-sync", "--file"])
-            .args([file])
+        let options = ["--no-owner", "--no-acl", "--encoding=UTF8", "--compress=1", "--no-sync"];
+        dump.env("PGOPTIONS", DUMP_OPTIONS)
+            .args(options)
+            .args(["--file"])
+            .args([&file])
             .run()
-            .await
+            .await?;
+        Ok(file)
+    }
+
+    /// Dumps a database and loads it as a restore does. The copy replaces the original, to save disk space.
+    async fn reload(&self, database: &str, owner: &str) -> Result<Vec<String>, BackupError> {
+        let dump = self.dump(database).await?;
+        let (original, copy) = (database.replace('"', "\"\""), Database::random());
+        let Database { user, password, name } = &copy;
+        for statement in [
+            format!("ALTER DATABASE \"{original}\" IS_TEMPLATE false"),
+            format!("DROP DATABASE \"{original}\" WITH (FORCE)"),
+            format!("CREATE ROLE \"{user}\" LOGIN PASSWORD {}", sql::literal(&password.0)),
+            format!("CREATE DATABASE \"{name}\" OWNER \"{user}\" TEMPLATE template0"),
+        ] {
+            self.client.batch_execute(&statement).await.map_err(LoadError::from)?;
+        }
+        let connection = Connection {
+            host: self.socket_dir.clone(),
+            port: PORT,
+            user: "postgres".to_owned(),
+            password: Secret(String::new()),
+        };
+        let target = Target { tasks: &self.context.tasks, connection: &connection };
+        let report = target.load(&copy, owner, File::open(dump)?).await;
+        let drop_copy = format!("DROP DATABASE \"{name}\" WITH (FORCE)");
+        self.client.batch_execute(&drop_copy).await.map_err(LoadError::from)?;
+        warnings(report?)
     }
 }
 
@@ -144,6 +220,7 @@ fn settings(socket_dir: &str, time: DateTime<Utc>) -> String {
          hot_standby = off\n\
          fsync = off\n\
          autovacuum = off\n\
+         full_page_writes = off\n\
          max_locks_per_transaction = 1024\n\
          log_timezone = 'UTC'\n\
          restore_command = 'test -f ../%f.gz && gzip -dc ../%f.gz > %p'\n\
@@ -153,9 +230,9 @@ fn settings(socket_dir: &str, time: DateTime<Utc>) -> String {
     )
 }
 
-async fn databases(client: &Client) -> Result<Vec<String>, BackupError> {
-    let question = "SELECT datname::text FROM pg_database \
-                    WHERE datallowconn AND NOT datistemplate AND datname <> 'postgres'";
+async fn databases(client: &Client) -> Result<Vec<(String, String)>, BackupError> {
+    let question = "SELECT datname::text, pg_get_userbyid(datdba)::text FROM pg_database \
+                    WHERE datallowconn AND datname NOT IN ('postgres', 'template0', 'template1')";
     let rows = sql::with_timeout(client.query(question, &[])).await?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }

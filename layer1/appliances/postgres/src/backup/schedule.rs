@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use controller_api::{RestoreDrill, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use super::catalog::Base;
 use super::context::{BackupError, Context};
-use super::recovery;
+use super::{dumps, recovery};
 
 /// How often the storage is checked for work that is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
@@ -18,6 +19,15 @@ const DRILL_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 const DRILL_RETRY: Duration = Duration::from_secs(6 * 3600);
 /// The file in the storage with the result of the last drill.
 const DRILL_FILE: &str = "restore-drill.json";
+
+/// The contents of [`DRILL_FILE`].
+#[derive(Serialize, Deserialize)]
+struct StoredDrill {
+    #[serde(flatten)]
+    drill: RestoreDrill,
+    /// The system identifier of the cluster that was tested. A restored cluster has another one.
+    system: String,
+}
 
 pub(super) async fn run(context: Arc<Context>) {
     // A base backup is of no use without the WAL that is written meanwhile.
@@ -42,6 +52,11 @@ async fn renew(context: &Context) -> Result<(), BackupError> {
     for name in context.catalog().await?.expired(head.time - config.keep) {
         config.storage.delete(&name).await?;
     }
+    for (name, _) in config.storage.list().await? {
+        if dumps::is_expired(&name, head.time) {
+            config.storage.delete(&name).await?;
+        }
+    }
     Ok(())
 }
 
@@ -61,11 +76,14 @@ async fn take_base(context: &Context, dir: PathBuf) -> Result<(), BackupError> {
 async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
     let (storage, file) = (&context.config.storage, context.config.work_dir.join(DRILL_FILE));
     let is_known = context.status.lock().drill.is_some();
-    // Without a readable result, a drill is due.
+    let head = context.head().await?;
+    let (now, system) = (head.time, head.segment.system.to_string());
+    // Without a readable result of this cluster, a drill is due.
     if !is_known && storage.fetch(DRILL_FILE, &file).await.is_ok() {
-        context.status.lock().drill = serde_json::from_slice(&std::fs::read(&file)?).ok();
+        let stored = serde_json::from_slice::<StoredDrill>(&std::fs::read(&file)?).ok();
+        context.status.lock().drill =
+            stored.filter(|stored| stored.system == system).map(|stored| stored.drill);
     }
-    let now = context.head().await?.time;
     let is_recent = |last: &RestoreDrill| {
         now < last.at.0 + if last.error.is_some() { DRILL_RETRY } else { DRILL_INTERVAL }
     };
@@ -84,7 +102,8 @@ async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
         databases: *read.as_ref().unwrap_or(&0),
         error: read.err(),
     };
-    std::fs::write(&file, serde_json::to_vec(&drill).map_err(io::Error::from)?)?;
+    let result = StoredDrill { drill: drill.clone(), system };
+    std::fs::write(&file, serde_json::to_vec(&result).map_err(io::Error::from)?)?;
     let stored = storage.store(DRILL_FILE, &file).await;
     context.status.lock().drill = Some(drill);
     Ok(stored?)

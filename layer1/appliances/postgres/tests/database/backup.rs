@@ -21,6 +21,14 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     let create = async || provider.post_json::<_, Value>("/databases", &Value::Null).await.unwrap();
     let (shop, storage, too_early) = (create().await, volume(), Utc::now());
     run(&shop, "CREATE EXTENSION citext; CREATE TABLE orders AS SELECT 'in base'::citext").await;
+    run(&shop, "CREATE TABLE offers (until timestamptz CHECK (until > now()))").await;
+    run(&shop, "INSERT INTO offers VALUES (now() + '1 ms')").await;
+    let database = shop["env"]["PGDATABASE"].as_str().unwrap();
+    let in_shop = superuser(port).replace("/postgres?", &format!("/{database}?"));
+    query(&in_shop, "CREATE EXTENSION dblink").await.unwrap();
+    let other_cluster =
+        json!({"at": Utc::now(), "seconds": 1, "databases": 9, "error": null, "system": "1"});
+    std::fs::write(storage.path().join("restore-drill.json"), other_cluster.to_string()).unwrap();
     let service = Service::start(port, storage.path(), &tasks).await;
     let drill = service.until(|status| status["drill"].is_object()).await["drill"].take();
     assert_eq!((&drill["databases"], &drill["error"]), (&json!(1), &Value::Null));
@@ -45,6 +53,16 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     let copy = create().await;
     assert_eq!(service.restore(&shop, before_mistake, &copy).await, "");
     assert_eq!(run(&copy, "TABLE orders").await, ["in base", "service down", "storage down"]);
+    assert_eq!(run(&copy, "SELECT count(*) FROM offers, dblink_get_connections()").await, ["1"]);
+    let copy_name = copy["env"]["PGDATABASE"].as_str().unwrap();
+    let result = until_answer(&service.api, &format!("/restores/{copy_name}"), |_| true).await;
+    assert!(result["warnings"][0].as_str().unwrap().contains("offers_until_check"), "{result}");
+
+    assert_eq!(service.restore(&shop, before_mistake, &json!({"env": {}})).await, "");
+    let mut files = std::fs::read_dir(storage.path()).unwrap().map(|entry| entry.unwrap().path());
+    let dump = files.find(|path| path.to_string_lossy().ends_with(".sql.gz")).unwrap();
+    let dump = flate2::read::GzDecoder::new(std::fs::File::open(dump).unwrap());
+    assert!(std::io::read_to_string(dump).unwrap().contains("storage down"));
     let status = service.until(|status| status["problems"] == json!([])).await;
     assert_eq!(status["bases"].as_array().unwrap().len(), 1, "the archive has no gap");
     for (source, time, reason) in [
@@ -79,6 +97,19 @@ async fn a_new_base_backup_follows_a_gap_in_the_archive() {
     }
     let service = Service::start(port, storage.path(), &tasks).await;
     service.until(|status| status["bases"][1].is_object() && status["problems"] == json!([])).await;
+    tasks.shutdown(PATIENCE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_drill_fails_for_rows_that_can_be_dumped_but_not_loaded() {
+    let (data, port, tasks, storage) = (known_volume(), free_port(), Tasks::root("test"), volume());
+    until_running(&start(data.path(), port, &tasks).await).await;
+    let provider = provisioner(port, &tasks).await;
+    let shop: Value = provider.post_json("/databases", &Value::Null).await.unwrap();
+    run(&shop, crate::load::UNLOADABLE).await;
+    let service = Service::start(port, storage.path(), &tasks).await;
+    let drill = service.until(|status| status["drill"].is_object()).await["drill"].take();
+    assert!(drill["error"].as_str().unwrap().contains("COPY public.broken"), "{drill}");
     tasks.shutdown(PATIENCE).await;
 }
 

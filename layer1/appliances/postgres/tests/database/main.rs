@@ -6,6 +6,7 @@ mod backup;
 mod cluster;
 mod engine;
 mod full_disk;
+mod load;
 mod long_queries;
 mod replicas;
 mod single_server;

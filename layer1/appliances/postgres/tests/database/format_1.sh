@@ -1,3 +1,4 @@
+# The script with which Flynn 0d0a3d3 wrote postgres.sql.gz (backup format 1).
 # Writes roles and databases as one script for psql, packed. Arguments: the controller's database and the blob store's.
 #
 # Each database is dumped as it is at one moment. The controller's comes first and the blob store's last: whatever the

@@ -1,0 +1,160 @@
+//! Loads plain-text dumps. Cluster restores, point-in-time restores and the restore drill all use this loader.
+//!
+//! An app's dump contains the app's code, which runs while the dump is loaded: CHECK constraints, generated columns, index
+//! expressions and materialized views. So the dump runs in a session of the database's owner. The superuser only creates
+//! the database, the extensions and foreign servers that an operator had set up, and the database's settings.
+
+mod cluster;
+mod script;
+mod session;
+
+use std::io::{Read, Write};
+
+use kit_tasks::Tasks;
+use serde::Serialize;
+use tokio_postgres::Client;
+
+pub use self::cluster::load_cluster;
+use self::script::Script;
+use self::session::Session;
+use crate::databases::{Connection, Database, Secret};
+use crate::sql::{self, SqlError};
+
+/// Overrides what an app may have set for its role or database. The timeout ends a statement that would never finish.
+const SESSION_OPTIONS: &str = "-c role=none -c default_transaction_read_only=off -c synchronous_commit=off \
+     -c idle_session_timeout=0 -c statement_timeout=12h";
+/// The same for `pg_dump`, which connects to an app's database as the superuser.
+pub(crate) const DUMP_OPTIONS: &str =
+    "-c role=none -c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=0";
+/// How many warnings, and how many errors, are listed for one database.
+const MAX_PROBLEMS: usize = 20;
+/// How many characters of a statement or of an error message are quoted.
+const MAX_QUOTE: usize = 300;
+
+/// Why a load stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    #[error("cannot read the dump")]
+    Read(#[from] std::io::Error),
+    #[error("cannot connect to the database server")]
+    Connect(#[from] SqlError),
+    #[error("a statement failed")]
+    Statement(#[from] tokio_postgres::Error),
+    #[error("the dump does not name the database's owner")]
+    NoOwner,
+    #[error("cannot restore the platform's database {name}: {problem}")]
+    Platform { name: String, problem: String },
+}
+
+impl LoadError {
+    fn describe(&self) -> String {
+        kit_errors::with_causes(self)
+    }
+}
+
+/// What could not be restored in one database.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    pub database: String,
+    /// Constraints that are NOT VALID now, and objects without data, such as indexes, that were not created.
+    pub warnings: Vec<String>,
+    /// Data that was not loaded.
+    pub errors: Vec<String>,
+}
+
+impl Report {
+    fn warn(&mut self, outcome: &str, sql: &str, reason: &str) {
+        push_problem(&mut self.warnings, outcome, sql, reason);
+    }
+
+    fn fail(&mut self, sql: &str, reason: &str) {
+        push_problem(&mut self.errors, "data not loaded", sql, reason);
+    }
+}
+
+/// Writes the reports that have a problem, each as one line of JSON.
+pub fn write_reports(reports: &[Report], mut output: impl Write) -> std::io::Result<()> {
+    for report in reports.iter().filter(|it| !it.warnings.is_empty() || !it.errors.is_empty()) {
+        serde_json::to_writer(&mut output, report)?;
+        writeln!(output)?;
+    }
+    output.flush()
+}
+
+fn push_problem(problems: &mut Vec<String>, outcome: &str, sql: &str, reason: &str) {
+    // A user mapping's options have a password.
+    let sql = sql.split(" OPTIONS (").next().unwrap_or(sql);
+    if problems.len() < MAX_PROBLEMS {
+        problems.push(format!("{outcome}: {}: {}", one_line(sql), one_line(reason)));
+    } else if problems.len() == MAX_PROBLEMS {
+        problems.push("further problems are not listed".to_owned());
+    }
+}
+
+fn one_line(text: &str) -> String {
+    let words = text.trim_end_matches(';').split_whitespace();
+    let characters = words.flat_map(|word| word.chars().chain([' '])).filter(|c| !c.is_control());
+    characters.take(MAX_QUOTE).collect::<String>().trim_end().to_owned()
+}
+
+/// The server's message without its detail, which would quote the app's rows.
+fn describe(error: &tokio_postgres::Error) -> String {
+    error.as_db_error().map_or_else(|| error.to_string(), |error| error.message().to_owned())
+}
+
+/// The server that is loaded, with the superuser's credentials.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) tasks: &'a Tasks,
+    pub(crate) connection: &'a Connection,
+}
+
+impl Target<'_> {
+    /// Loads a dump that was made with `--no-owner --no-acl` into an empty database.
+    pub(crate) async fn load(
+        self,
+        into: &Database,
+        former_owner: &str,
+        input: impl Read + Send + 'static,
+    ) -> Result<Report, LoadError> {
+        let client = self.connect_owner(&into.name, &into.user, &into.password).await?;
+        // The app uses the database as soon as this returns.
+        client.batch_execute("SET synchronous_commit = on").await?;
+        let admin = self.connect_admin(&into.name).await?;
+        let report = Report { database: into.name.clone(), ..Report::default() };
+        let owners = (into.user.clone(), Some(former_owner.to_owned()));
+        let mut session = Session::new(client, admin, owners, report);
+        let mut script = Script::new(input)?;
+        while let Some(sql) = script.next_statement()? {
+            session.run(&sql, &mut script).await?;
+        }
+        Ok(session.finish().await)
+    }
+
+    async fn connect_admin(self, database: &str) -> Result<Client, SqlError> {
+        let options = format!("{SESSION_OPTIONS} -c search_path=pg_catalog");
+        self.connect(database, (&self.connection.user, &self.connection.password), &options).await
+    }
+
+    async fn connect_owner(
+        self,
+        database: &str,
+        user: &str,
+        password: &Secret,
+    ) -> Result<Client, SqlError> {
+        self.connect(database, (user, password), SESSION_OPTIONS).await
+    }
+
+    async fn connect(
+        self,
+        database: &str,
+        (user, password): (&str, &Secret),
+        options: &str,
+    ) -> Result<Client, SqlError> {
+        let mut config = tokio_postgres::Config::new();
+        config.host(&self.connection.host).port(self.connection.port).dbname(database);
+        config.user(user).password(&password.0).options(options).application_name("flynn-restore");
+        config.keepalives_idle(std::time::Duration::from_secs(30));
+        sql::connect(self.tasks, config).await
+    }
+}

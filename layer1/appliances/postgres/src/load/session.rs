@@ -1,0 +1,207 @@
+//! Loads the objects and rows of one database.
+
+use bytes::Bytes;
+use futures_util::SinkExt as _;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::script::{Script, quote_identifier, split_identifier};
+use super::{LoadError, Report, describe};
+
+const CHECKS: &str = include_str!("checks.sql");
+/// The statements that `pg_dump` writes before its last `CREATE EXTENSION`. None of them creates code.
+const BEFORE_EXTENSIONS: [&str; 9] = [
+    "SET ",
+    "SELECT pg_catalog.set_config(",
+    "CREATE SCHEMA ",
+    "ALTER SCHEMA ",
+    "COMMENT ON ",
+    "CREATE COLLATION ",
+    "ALTER COLLATION ",
+    "CREATE EXTENSION ",
+    "SECURITY LABEL ",
+];
+/// Foreign servers are set up by an operator. These statements run no code but the wrapper's validator.
+const FOREIGN_SERVERS: [&str; 5] = [
+    "CREATE SERVER ",
+    "ALTER SERVER ",
+    "CREATE USER MAPPING ",
+    "GRANT ALL ON FOREIGN ",
+    "COMMENT ON SERVER ",
+];
+/// The statements that give the role `$2` access to the dumped tables and sequences of extension `$1`.
+const EXTENSION_GRANTS: &str = "SELECT format('GRANT %s ON %s TO %I', \
+     CASE relkind WHEN 'S' THEN 'SELECT, UPDATE' ELSE 'SELECT, INSERT, UPDATE, DELETE' END, oid::regclass, $2::text) \
+     FROM pg_class WHERE oid IN (SELECT unnest(extconfig) FROM pg_extension WHERE extname = $1::text)";
+
+/// A CHECK constraint that is dropped while the rows are loaded.
+struct SuspendedCheck {
+    add: String,
+    comment: String,
+}
+
+/// The load of one database. A statement that fails is reported, and the load continues.
+pub(super) struct Session {
+    /// Logged in as the owner. `SET ROLE` would not do, because the app's functions could reset it.
+    client: Client,
+    /// A superuser's connection to the same database, for extensions and foreign servers.
+    admin: Client,
+    owner: String,
+    /// The owner of the dumped database, if it is another role. Its user mappings go to the new owner.
+    former_owner: Option<String>,
+    /// Whether the database may have objects that an extension's script could call.
+    has_objects: bool,
+    /// `None` until the first rows are loaded.
+    checks: Option<Vec<SuspendedCheck>>,
+    report: Report,
+}
+
+impl Session {
+    pub(super) fn new(
+        client: Client,
+        admin: Client,
+        (owner, former_owner): (String, Option<String>),
+        report: Report,
+    ) -> Self {
+        Self { client, admin, owner, former_owner, has_objects: false, checks: None, report }
+    }
+
+    /// Runs a statement, and reads its data from `script` if it is a `COPY`.
+    pub(super) async fn run(&mut self, sql: &[u8], script: &mut Script) -> Result<(), LoadError> {
+        let Ok(sql) = str::from_utf8(sql) else {
+            self.report.fail(&String::from_utf8_lossy(sql), "the statement is not valid UTF-8");
+            return Ok(());
+        };
+        if script.in_copy() {
+            self.suspend_checks().await;
+            return self.copy(sql, script).await;
+        }
+        let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| sql.starts_with(prefix));
+        // The connection has a timeout of its own, and an extension comes with its comment.
+        if starts_with(&["SET statement_timeout ", "COMMENT ON EXTENSION "]) {
+            return Ok(());
+        }
+        self.has_objects |= !starts_with(&BEFORE_EXTENSIONS);
+        let result = if sql.starts_with("CREATE EXTENSION ") {
+            self.create_extension(sql).await
+        } else if starts_with(&FOREIGN_SERVERS) {
+            self.set_up_foreign_server(sql).await
+        } else if starts_with(&["ALTER TABLE ", "ALTER DOMAIN "])
+            && sql.contains(" ADD CONSTRAINT ")
+        {
+            self.add_constraint(sql.trim_end_matches(';')).await
+        } else {
+            self.client.batch_execute(sql).await
+        };
+        match result {
+            Ok(()) => {}
+            Err(error) if starts_with(&["SELECT pg_catalog.lo", "SELECT pg_catalog.setval("]) => {
+                self.report.fail(sql, &describe(&error));
+            }
+            Err(error) => self.warn(sql, &error),
+        }
+        Ok(())
+    }
+
+    /// Restores the CHECK constraints, children first, so that a parent's constraint is merged with theirs.
+    pub(super) async fn finish(mut self) -> Report {
+        for check in self.checks.take().unwrap_or_default().into_iter().rev() {
+            let result = match self.add_constraint(&check.add).await {
+                Ok(()) => self.client.batch_execute(&check.comment).await,
+                failed => failed,
+            };
+            if let Err(error) = result {
+                self.warn(&check.add, &error);
+            }
+        }
+        self.report
+    }
+
+    fn warn(&mut self, sql: &str, error: &tokio_postgres::Error) {
+        if self.client.is_closed() {
+            self.report.fail(sql, &describe(error));
+        } else {
+            self.report.warn("not restored", sql, &describe(error));
+        }
+    }
+
+    async fn copy(&mut self, sql: &str, script: &mut Script) -> Result<(), LoadError> {
+        let copied = async {
+            let mut sink = Box::pin(self.client.copy_in::<_, Bytes>(sql).await?);
+            while let Some(chunk) = script.next_data()? {
+                sink.send(chunk.into()).await?;
+            }
+            sink.as_mut().finish().await?;
+            Ok::<_, LoadError>(())
+        };
+        match copied.await {
+            Err(LoadError::Statement(error)) => self.report.fail(sql, &describe(&error)),
+            other => other?,
+        }
+        Ok(())
+    }
+
+    /// `COPY` enforces even a NOT VALID constraint, so the only way to load a row that fails one is to drop it.
+    async fn suspend_checks(&mut self) {
+        if self.checks.is_some() {
+            return;
+        }
+        let mut checks = Vec::new();
+        let result = async {
+            for row in self.client.query(CHECKS, &[]).await? {
+                self.client.batch_execute(row.try_get(0)?).await?;
+                checks.push(SuspendedCheck { add: row.try_get(1)?, comment: row.try_get(2)? });
+            }
+            // The dump qualifies all names, but the functions that generated columns and constraints call may not.
+            self.client.batch_execute("RESET search_path").await
+        };
+        if let Err(error) = result.await {
+            self.warn("suspend the CHECK constraints", &error);
+        }
+        self.checks = Some(checks);
+    }
+
+    /// Falls back to NOT VALID, which accepts the existing rows and checks new ones.
+    async fn add_constraint(&mut self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        let Err(error) = self.client.batch_execute(sql).await else { return Ok(()) };
+        if self.client.batch_execute(&format!("{sql} NOT VALID")).await.is_err() {
+            return Err(error);
+        }
+        self.report.warn("restored as NOT VALID", sql, &describe(&error));
+        Ok(())
+    }
+
+    /// An extension that the owner may not create was created by an operator, so the superuser creates it again.
+    async fn create_extension(&self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        let Err(error) = self.client.batch_execute(sql).await else { return Ok(()) };
+        let is_denied = error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE);
+        let name = sql.strip_prefix("CREATE EXTENSION IF NOT EXISTS ").and_then(split_identifier);
+        let Some((name, _)) = name.filter(|_| is_denied && !self.has_objects) else {
+            return Err(error);
+        };
+        // Unlike `batch_execute`, this accepts a single statement only.
+        self.admin.execute(sql, &[]).await?;
+        for row in self.admin.query(EXTENSION_GRANTS, &[&name, &self.owner]).await? {
+            self.admin.batch_execute(row.try_get(0)?).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_up_foreign_server(&self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        let owner = quote_identifier(&self.owner);
+        let sql = match sql.strip_prefix("CREATE USER MAPPING FOR ").and_then(split_identifier) {
+            Some((role, rest)) if Some(&role) == self.former_owner.as_ref() => {
+                format!("CREATE USER MAPPING FOR {owner}{rest}")
+            }
+            _ => sql.to_owned(),
+        };
+        self.admin.execute(&sql, &[]).await?;
+        // The dump's grants come last, but the owner needs this one to create its foreign tables.
+        if let Some((server, _)) = sql.strip_prefix("CREATE SERVER ").and_then(split_identifier) {
+            let server = quote_identifier(&server);
+            let grant = format!("GRANT USAGE ON FOREIGN SERVER {server} TO {owner}");
+            self.admin.batch_execute(&grant).await?;
+        }
+        Ok(())
+    }
+}

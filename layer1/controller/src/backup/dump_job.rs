@@ -1,0 +1,126 @@
+//! A job of the database's image that writes one part of a backup.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use controller_api::{Client, NewJob, Partition, Release};
+use host_api::frame::{ClientFrame, ServerFrame, Stream};
+use host_api::{AttachError, Attachment, FrameReader, FrameWriter};
+use kit_backup::{Splitter, Writer};
+
+use super::archive::{ArchiveError, DATABASE, Outlet};
+
+const SCRIPT: &str = include_str!("dump.sh");
+/// How many bytes of a job's error output are kept.
+const STDERR_TAIL: usize = 2000;
+/// How long a job may write nothing. The lock timeout of `pg_dump` covers only the locks on tables.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const SIGKILL: u32 = 9;
+
+pub(super) struct DumpJob {
+    what: &'static str,
+    output: FrameReader,
+    input: FrameWriter,
+    /// Output that was received and not read yet.
+    pending: Bytes,
+    stderr: Vec<u8>,
+}
+
+impl DumpJob {
+    /// Runs `dump.sh` with `args`. Error messages say that the job reads `what`.
+    pub(super) async fn start(
+        client: &Client,
+        release: Option<&Release>,
+        what: &'static str,
+        args: &[&str],
+    ) -> Result<Self, ArchiveError> {
+        let command = ["bash", "-c", SCRIPT, "backup"];
+        let job = NewJob {
+            release: release.and_then(|release| release.id.clone()),
+            release_env: true,
+            disable_log: true,
+            partition: Some(Partition::System),
+            args: command.iter().chain(args).map(|word| (*word).to_owned()).collect(),
+            ..NewJob::default()
+        };
+        let job = client.run_job_attached(DATABASE, &job).await;
+        let job = job.map_err(|error| ArchiveError::Job(what, error))?;
+        let (output, input) = Attachment::over(job).split();
+        Ok(Self { what, output, input, pending: Bytes::new(), stderr: Vec::new() })
+    }
+
+    /// Reads `limit` bytes, or fewer if the job exits first.
+    pub(super) async fn read(&mut self, limit: usize) -> Result<Vec<u8>, ArchiveError> {
+        let mut all = Vec::new();
+        while let Some(bytes) = self.next(limit - all.len()).await? {
+            all.extend_from_slice(&bytes);
+        }
+        Ok(all)
+    }
+
+    /// Adds `limit` bytes to the backup as `entry`, or fewer if the job exits first.
+    pub(super) async fn copy(
+        &mut self,
+        entry: &str,
+        mut limit: usize,
+        writer: &mut Writer<Vec<u8>>,
+        outlet: &mut Outlet,
+    ) -> Result<(), ArchiveError> {
+        let mut parts = Splitter::new(entry);
+        while let Some(bytes) = self.next(limit).await? {
+            limit -= bytes.len();
+            let Some((name, content)) = parts.push(&bytes) else { continue };
+            writer.add(&name, &content)?;
+            drop(content);
+            if let Err(error) = outlet.send(std::mem::take(writer.output())).await {
+                self.kill().await;
+                return Err(error);
+            }
+        }
+        if let Some((name, content)) = parts.end() {
+            writer.add(&name, &content)?;
+        }
+        outlet.send(std::mem::take(writer.output())).await
+    }
+
+    /// Returns at most `limit` bytes, or `None` if the limit is 0 or the job has exited successfully.
+    async fn next(&mut self, limit: usize) -> Result<Option<Bytes>, ArchiveError> {
+        let what = self.what;
+        if limit == 0 {
+            return Ok(None);
+        }
+        while self.pending.is_empty() {
+            let Ok(frame) = tokio::time::timeout(IDLE_TIMEOUT, self.output.next_frame()).await
+            else {
+                self.kill().await;
+                return Err(ArchiveError::Stalled(what, IDLE_TIMEOUT.as_secs()));
+            };
+            match frame.map_err(|error| ArchiveError::Attached(what, error))? {
+                Some(ServerFrame::Data(Stream::Stdout, bytes)) => self.pending = bytes,
+                Some(ServerFrame::Data(Stream::Stderr | Stream::Init, bytes)) => {
+                    self.stderr.extend_from_slice(&bytes);
+                    self.stderr.drain(..self.stderr.len().saturating_sub(STDERR_TAIL));
+                }
+                Some(ServerFrame::Exit(0)) => return Ok(None),
+                Some(ServerFrame::Exit(status)) => {
+                    let said = String::from_utf8_lossy(&self.stderr).trim().to_owned();
+                    return Err(ArchiveError::Ended { what, status, said });
+                }
+                Some(ServerFrame::Error(said)) => {
+                    return Err(ArchiveError::Ended { what, status: 1, said });
+                }
+                None => {
+                    let error = AttachError::Connection(io::ErrorKind::UnexpectedEof.into());
+                    return Err(ArchiveError::Attached(what, error));
+                }
+            }
+        }
+        Ok(Some(self.pending.split_to(limit.min(self.pending.len()))))
+    }
+
+    /// If the signal cannot be sent, the job has exited already.
+    async fn kill(&mut self) {
+        drop(self.input.send(&ClientFrame::Signal(SIGKILL)).await);
+    }
+}
