@@ -242,6 +242,7 @@ fn network_config(
         bridge: args.bridge_name.parse()?,
         table: args.nft_table.parse()?,
         guarded_ports: defaults.guarded_ports.iter().copied().chain([args.http_port]).collect(),
+        api_port: args.http_port,
         fast_path: !args.no_fast_path,
         closed_networks: args.closed_networks.clone(),
         isolate_apps: args.isolate_apps,

@@ -101,6 +101,15 @@ pub(crate) fn app_of(job: &Job) -> Option<AppId> {
     named.and_then(|app| app.parse().ok())
 }
 
+/// Whether a job is a database server or belongs to one. These system jobs run the apps' SQL, so
+/// they cannot use the host API. The test uses only what releases of every version contain.
+pub(crate) fn is_database(job: &Job) -> bool {
+    let app = job.meta("flynn-controller.app_name");
+    job.partition == "system"
+        && (job.config.env.contains_key("SIRENIA_PROCESS")
+            || matches!(app, Some("postgres" | "postgres-backup")))
+}
+
 /// Whether a job's output goes to the attached client only, not into the log.
 pub(crate) fn is_direct(job: &Job) -> bool {
     job.config.tty || job.config.disable_log

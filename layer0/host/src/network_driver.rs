@@ -17,6 +17,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn attach_job(&self, request: JobRequest) -> Result<JobNetwork, NetworkError>;
     /// Removes both; a job that has none is fine.
     async fn detach_job(&self, job: &JobId) -> Result<(), NetworkError>;
+    /// Applies the rules of database servers to a job that is already attached.
+    async fn restrict_database(&self, _job: &JobId) -> Result<(), NetworkError> {
+        Ok(())
+    }
     /// Extends the quarantine of ended jobs' addresses.
     async fn extend_quarantine(&self) {}
     /// Keeps the networks of running jobs and removes all others.
@@ -51,6 +55,9 @@ impl NetworkDriver for Network {
     }
     async fn detach_job(&self, job: &JobId) -> Result<(), NetworkError> {
         Self::detach_job(self, job).await
+    }
+    async fn restrict_database(&self, job: &JobId) -> Result<(), NetworkError> {
+        Self::restrict_database(self, job).await
     }
     async fn extend_quarantine(&self) {
         Self::extend_quarantine(self).await;

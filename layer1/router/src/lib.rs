@@ -12,6 +12,7 @@ mod admission;
 mod api;
 mod app_log;
 mod backend_stream;
+mod callers;
 mod certificates;
 mod client_network;
 mod config;

@@ -29,7 +29,7 @@ use crate::source::{BackendSource, ControllerRoutes, Discovery, Registration, Ro
 use crate::table::Tables;
 use crate::tcp::TcpRoutes;
 use crate::worker::{self, Shared, Worker};
-use crate::{listen, takeover};
+use crate::{callers, listen, takeover};
 
 /// Interfaces to other components.
 #[derive(Clone, Debug)]
@@ -42,13 +42,15 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The id of the router's job, for lines in the logs of apps.
     pub job: String,
+    /// The API of the router's host, which lists who may call the router's API.
+    pub host: Option<kit_http::Client>,
 }
 
 impl Deps {
     /// These sources, with the system clock and without registration.
     pub fn new(routes: Arc<dyn RouteSource>, backends: Arc<dyn BackendSource>) -> Self {
         let (clock, job) = (Arc::new(SystemClock::start()), "router".to_owned());
-        Self { routes, backends, registration: None, clock, job }
+        Self { routes, backends, registration: None, clock, job, host: None }
     }
 }
 
@@ -75,7 +77,9 @@ impl Deps {
             None => None,
         };
         let deps = Self::new(Arc::new(routes), Arc::new(backends));
-        Ok(Self { registration, job: env("FLYNN_JOB_ID").unwrap_or(deps.job), ..deps })
+        let host = env(host_api::HOST_API_VARIABLE).map(|url| callers::host_client(&url));
+        let host = host.transpose().map_err(FromEnvError::Host)?;
+        Ok(Self { registration, host, job: env("FLYNN_JOB_ID").unwrap_or(deps.job), ..deps })
     }
 }
 
@@ -118,6 +122,9 @@ pub enum FromEnvError {
     /// `CONTROLLER_URL` is no URL.
     #[error("CONTROLLER_URL cannot be used")]
     Controller(#[source] kit_http::ClientError),
+    /// `FLYNN_HOST_API` is not a valid URL.
+    #[error("invalid FLYNN_HOST_API")]
+    Host(#[source] kit_http::ClientError),
 }
 
 /// The reason why a router cannot start. It starts without controller and discoverd.
@@ -192,6 +199,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
         node.spawn_until_stop("error-page", save_page(url, disk, shared));
     }
     let api = Api { hub, status_report, tcp, workers }.router(&config.version);
+    let api = callers::guard(api, deps.host.clone());
     let api = kit_http::serve(&node, tokio::net::TcpListener::from_std(api_socket)?, api)?;
     addrs.push(api.addr());
     if let Some(registration) = &deps.registration {

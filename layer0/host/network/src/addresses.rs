@@ -25,6 +25,9 @@ pub(crate) struct Lease {
     /// Ports that jobs of partition `background` may reach.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub(crate) for_builds: Vec<u16>,
+    /// Whether the job is a database server.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub(crate) database: bool,
 }
 
 /// Every address of the subnet is in use or in quarantine.
@@ -107,7 +110,8 @@ impl Addresses {
         })?;
         let allow = request.allow.iter().copied().collect();
         let for_builds = request.for_builds.iter().copied().collect();
-        let lease = Lease { ip, partition: request.partition, app, allow, for_builds };
+        let JobRequest { partition, database, .. } = *request;
+        let lease = Lease { ip, partition, app, allow, for_builds, database };
         self.leases.insert(job.clone(), lease.clone());
         Ok(lease)
     }
@@ -118,6 +122,12 @@ impl Addresses {
         let before = lease.clone();
         lease.allow = allow;
         Some((before, lease.clone()))
+    }
+
+    /// Marks a job as a database server; returns its address if it was not marked before.
+    pub(crate) fn mark_database(&mut self, job: &JobId) -> Option<Ipv4Addr> {
+        let lease = self.leases.get_mut(job)?;
+        (!std::mem::replace(&mut lease.database, true)).then_some(lease.ip)
     }
 
     /// Releases a job's address, whose quarantine starts now.

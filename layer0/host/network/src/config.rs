@@ -11,6 +11,9 @@ use crate::names::{BridgeName, TableName, VethPrefix};
 use crate::policy::Policy;
 use crate::ruleset::PortRange;
 
+/// The only guarded port that database servers need.
+pub(crate) const DISCOVERD_PORT: u16 = 1111;
+
 /// Names, addresses and ports. Two hosts in one network namespace need different names.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -36,6 +39,8 @@ pub struct Config {
     pub database_ports: BTreeSet<u16>,
     /// TCP ports of this host that only members and system jobs may reach.
     pub guarded_ports: BTreeSet<u16>,
+    /// The port of the host API, which database servers cannot reach at any address.
+    pub api_port: u16,
     /// UDP ports of this host that only members may reach: that of the tunnel.
     pub guarded_udp_ports: BTreeSet<u16>,
     /// Whether jobs reach those of other apps through the router only.
@@ -71,7 +76,8 @@ impl Config {
                 PortRange { first: 3000, last: 3500 },
             ],
             database_ports: BTreeSet::from([3306, 5432, 6379, 27017]),
-            guarded_ports: BTreeSet::from([1111, 1113, 5002]),
+            guarded_ports: BTreeSet::from([DISCOVERD_PORT, 1113, 5000, 5002]),
+            api_port: 1113,
             guarded_udp_ports: BTreeSet::from([8472]),
             isolate_apps: false,
             closed_networks: Vec::new(),

@@ -73,12 +73,15 @@ pub struct JobRequest {
     pub allow: BTreeSet<Endpoint>,
     /// Its TCP ports that jobs of partition `background` may reach.
     pub for_builds: BTreeSet<u16>,
+    /// Whether it is a database server: a system job that cannot reach the hosts' APIs.
+    pub database: bool,
 }
 
 impl JobRequest {
     /// A job without an app and with its partition's rules.
     pub fn new(job: JobId, partition: Partition) -> Self {
-        Self { job, partition, app: None, allow: BTreeSet::new(), for_builds: BTreeSet::new() }
+        let (allow, for_builds) = (BTreeSet::new(), BTreeSet::new());
+        Self { job, partition, app: None, allow, for_builds, database: false }
     }
 
     /// Sets the app that the job belongs to.

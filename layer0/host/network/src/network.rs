@@ -282,6 +282,14 @@ impl Network {
         self.save_and_apply(&state, Some(&rules)).await
     }
 
+    /// Applies the rules of database servers to a job that an older version attached without them.
+    pub async fn restrict_database(&self, job: &JobId) -> Result<(), NetworkError> {
+        let mut state = self.state.lock().await;
+        let Some(ip) = state.addresses.mark_database(job) else { return Ok(()) };
+        let rules = ruleset::add_database(&self.config, ip);
+        self.save_and_apply(&state, Some(&rules)).await
+    }
+
     /// Prepares spare resources for the next job.
     pub async fn make_ready(&self) -> Result<(), NetworkError> {
         Ok(self.nft.make_ready().await?)

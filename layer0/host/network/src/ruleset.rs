@@ -19,7 +19,7 @@ use std::net::Ipv4Addr;
 use kit_ids::JobId;
 
 use crate::addresses::Lease;
-use crate::config::Config;
+use crate::config::{Config, DISCOVERD_PORT};
 use crate::job::Partition;
 use crate::link::{job_mac, veth_name};
 use crate::overlay::{Overlay, OverlayBackend};
@@ -126,7 +126,15 @@ pub(crate) fn attach(config: &Config, lease: &Lease) -> String {
     for (set, element) in app_elements(config, lease) {
         let _ = writeln!(text, "add element inet {table} {set} {{ {element} }}");
     }
+    if lease.database {
+        text += &add_database(config, lease.ip);
+    }
     text + &source_filter(config, lease.ip)
+}
+
+/// Applies the rules of database servers to an address.
+pub(crate) fn add_database(config: &Config, ip: Ipv4Addr) -> String {
+    format!("add element inet {} databases {{ {ip} }}\n", config.table)
 }
 
 /// Removes a job. Each element is added first, because deleting a missing one is an error.
@@ -137,6 +145,7 @@ pub(crate) fn detach(config: &Config, lease: &Lease) -> String {
     elements.extend(allowed(lease).into_iter().map(|element| ("allowed", element)));
     elements.extend(for_builds(lease).into_iter().map(|element| ("for_builds", element)));
     elements.extend(app_elements(config, lease));
+    elements.extend(lease.database.then(|| ("databases", lease.ip.to_string())));
     for (set, element) in elements {
         for verb in ["add", "delete"] {
             let _ = writeln!(text, "{verb} element inet {table} {set} {{ {element} }}");
@@ -216,6 +225,8 @@ fn sets(
     text += &set("allowed", "ipv4_addr . ipv4_addr . inet_service", "", &allowed);
     let builds = list(leases.values().flat_map(for_builds));
     text += &set("for_builds", "ipv4_addr . inet_service", "", &builds);
+    let databases = leases.values().filter(|lease| lease.database).map(|lease| lease.ip);
+    text += &set("databases", "ipv4_addr", "", &list(databases));
     text += &set("known_hosts", "ipv4_addr", "", &list(known_hosts));
     text += &set("guarded_ports", "inet_service", "", &list(&config.guarded_ports));
     let mut udp = config.guarded_udp_ports.clone();
@@ -345,6 +356,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
         if closed.is_empty() { String::new() } else { format!("ip daddr {{ {closed} }} drop") };
     let (share, lookups) = job_limits(config).unwrap_or_default();
     let jobs = reachable_by_users(config);
+    let api_port = config.api_port;
     let PeerRules { inside, host, through, relay, out, .. } = peers;
     format!(
         "
@@ -353,6 +365,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
     iifname \"lo\" accept
     iifname \"{bridge}\" goto job_to_host
     udp dport @guarded_udp_ports ip saddr != @known_hosts drop
+    meta nfproto ipv6 udp dport @guarded_udp_ports drop
     {host}
     tcp dport @guarded_ports goto guard
     ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 drop
@@ -361,11 +374,24 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
   chain job_to_host {{
     {lookups}
     ct state vmap {{ established : accept, related : accept, invalid : drop }}
+    ip saddr @databases jump database_to_host
     ip saddr @system accept
     ip saddr . ip daddr . tcp dport @allowed accept
     ip saddr @user goto user_to_host
     ip saddr @background goto user_to_host
     drop
+  }}
+
+  chain database_to_host {{
+    tcp dport {DISCOVERD_PORT} return
+    tcp dport @guarded_ports drop
+  }}
+
+  chain database_to_net {{
+    tcp dport {api_port} drop
+    ip daddr @known_hosts jump database_to_host
+    ip daddr {inside} jump database_to_host
+    ip daddr {LINK_LOCAL} drop
   }}
 
   chain user_to_host {{
@@ -387,6 +413,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
   }}
 
   chain job_to_net {{
+    ip saddr @databases jump database_to_net
     ip saddr @system accept
     ip saddr . ip daddr . tcp dport @allowed accept
     ip saddr @user goto user_to_net

@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use host_api::AllowedCallers;
+use host_api::{AllowedCallers, Job};
 use host_network::Partition;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -17,7 +17,7 @@ use kit_auth::{Credentials, Keys};
 use kit_http::{ApiError, Json};
 use kit_ids::AppId;
 
-use crate::host::{Host, app_of};
+use crate::host::{Host, app_of, is_database};
 use crate::{members, registration_proxy};
 
 /// Where a request comes from.
@@ -28,7 +28,7 @@ pub(super) enum Caller {
     Remote,
 }
 
-/// Refuses jobs of apps and builds, and callers from other machines without the host credential.
+/// Refuses apps, builds, database servers, and callers from other machines without the host credential.
 /// Until it is required, other hosts of the cluster may call without it.
 pub(super) async fn check(
     State(host): State<Arc<Host>>,
@@ -59,11 +59,12 @@ async fn caller_at(
     headers: &HeaderMap,
     is_public: bool,
 ) -> Result<Caller, ApiError> {
-    match partition_of(host, ip).await {
-        Some(Partition::System) => Ok(Caller::Own),
-        Some(Partition::User | Partition::Background) => {
-            Err(ApiError::unauthorized("jobs of apps may not use a host's API"))
+    match job_at(host, ip).await {
+        Some(job) if is_database(&job) => {
+            Err(ApiError::unauthorized("database servers may not use a host's API"))
         }
+        Some(job) if job.partition.parse() == Ok(Partition::System) => Ok(Caller::Own),
+        Some(_) => Err(ApiError::unauthorized("jobs of apps may not use a host's API")),
         None if is_own_address(host, ip) => Ok(Caller::Own),
         None if is_public => Ok(Caller::Remote),
         None => check_remote(host, ip, headers).map(|()| Caller::Remote),
@@ -104,14 +105,11 @@ pub(super) async fn apps(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAddr,
     Json(running.filter_map(|active| Some((active.internal_ip?, app_of(&active.job)?))).collect())
 }
 
-/// The partition of the running job with this address.
-async fn partition_of(host: &Host, ip: IpAddr) -> Option<Partition> {
-    let jobs = host.jobs.list().await;
-    let job = jobs
-        .iter()
-        .map(|record| &record.active)
-        .find(|active| active.internal_ip == Some(ip) && !active.status.has_ended())?;
-    Some(job.job.partition.parse().unwrap_or(Partition::User))
+/// The running job with this address.
+async fn job_at(host: &Host, ip: IpAddr) -> Option<Job> {
+    let mut jobs = host.jobs.list().await.into_iter().map(|record| record.active);
+    let found = jobs.find(|active| active.internal_ip == Some(ip) && !active.status.has_ended());
+    found.map(|active| active.job)
 }
 
 fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {

@@ -34,6 +34,12 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
     }
     sweep_processes(host, &live).await;
     restore_network(host, &live).await;
+    let jobs = stages.iter().map(|(record, _)| &record.active.job);
+    for job in jobs.filter(|job| crate::host::is_database(job)) {
+        if let Err(error) = host.network.restrict_database(&job.id).await {
+            tracing::error!(job = %job.id, %error, "cannot apply a database server's firewall rules");
+        }
+    }
     host.scratch.sweep(&live).await;
     sweep_layers(host).await;
     sweep_folders(host, &stages.iter().map(|(record, _)| &record.active.job.id).collect());

@@ -70,6 +70,8 @@ pub(super) enum InvalidJob {
     StopSignal(String),
     #[error("unsupported check type")]
     Check,
+    #[error("host: invalid health check path {0:?}: it must begin with \"/\", for example /health")]
+    CheckPath(String),
     #[error("host: invalid empty mount target")]
     MountTarget,
     #[error("host: mounts of the host's file system need partition \"system\"")]
@@ -181,7 +183,7 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
     let discoverd =
         discoverd_of(partition, made.discoverd.as_deref(), made.registration.as_deref());
     let mut env = environment(config, job, discoverd);
-    if partition == Partition::System {
+    if partition == Partition::System && !crate::host::is_database(job) {
         let host = || host_api_url(config);
         env.entry(host_api::HOST_API_VARIABLE.to_owned()).or_insert_with(host);
     }
@@ -318,11 +320,15 @@ fn check_ports(ports: &[Port]) -> Result<(), InvalidJob> {
         if !matches!(port.proto.as_str(), "" | "tcp" | "udp") {
             return Err(InvalidJob::Proto(port.proto.clone()));
         }
-        if let Some(check) = port.service.as_ref().and_then(|service| service.check.as_ref())
-            && check_kind(&check.kind)? == CheckKind::Command
-            && check.command.is_empty()
-        {
+        let Some(check) = port.service.as_ref().and_then(|service| service.check.as_ref()) else {
+            continue;
+        };
+        let kind = check_kind(&check.kind)?;
+        if kind == CheckKind::Command && check.command.is_empty() {
             return Err(InvalidJob::Check);
+        }
+        if kind == CheckKind::Https && !check.path.is_empty() && !check.path.starts_with('/') {
+            return Err(InvalidJob::CheckPath(check.path.clone()));
         }
     }
     Ok(())

@@ -116,6 +116,39 @@ async fn a_job_can_only_register_in_services_of_its_own_app() {
 }
 
 #[tokio::test]
+async fn database_servers_cannot_use_the_host_api() {
+    for (app, variable, status) in [
+        ("controller", "OTHER", 200),
+        ("postgres", "OTHER", 401),
+        ("postgres-backup", "OTHER", 401),
+        ("another-database", "SIRENIA_PROCESS", 401),
+    ] {
+        let machine = Machine::new();
+        let host = machine.start().await;
+        let network = NetworkConfig { subnet: format!("{BRIDGE}/24"), ..NetworkConfig::default() };
+        host.client.configure_network(&network).await.unwrap();
+        let mut job = machine.job("host1-server", &["wait", ""]).await;
+        (job.config.host_network, job.partition) = (false, "system".to_owned());
+        job.config.env.extend(["DISCOVERD", variable].map(|name| (name.into(), "none".into())));
+        job.metadata.insert("flynn-controller.app_name".to_owned(), app.to_owned());
+        let mut events = host.client.events(Some(&job.id)).await.unwrap();
+        host.client.add_job(&job).await.unwrap();
+        loop {
+            let event = tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap();
+            if event.unwrap().unwrap().event == EventKind::Start {
+                break;
+            }
+        }
+        let api = host.url.strip_prefix("http://").unwrap().parse().unwrap();
+        for path in ["/host/jobs", "/host/credential/key"] {
+            let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
+            assert_eq!(ask(JOB_IP, api, &request).await, status, "{app} {path}");
+        }
+        host.stop_with_jobs().await;
+    }
+}
+
+#[tokio::test]
 async fn a_host_keeps_the_address_of_discoverd() {
     let machine = Machine::new();
     let host = machine.start().await;

@@ -36,7 +36,7 @@ async fn expectations(platform: &Platform) -> anyhow::Result<BTreeMap<String, bo
     let host = platform.node.host.ip;
     let network = platform.node.client.status().await?.network.context("no network")?;
     let bridge = network.subnet.split('/').next().unwrap_or_default().to_owned();
-    for port in [1111, 1113, 5002] {
+    for port in [1111, 1113, 5000, 5002] {
         open.insert(format!("{host}:{port}"), false);
         open.insert(format!("{bridge}:{port}"), false);
     }

@@ -6,9 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use cluster_tests::{Platform, on_shared_platform};
 
-/// A part of the API of the host, and one of discoverd.
-const GUARDED: [(u16, &str); 2] =
-    [(1113, "/host/status"), (1111, "/services/controller/instances")];
+/// A part of the API of the host, one of discoverd, and one of the router.
+const GUARDED: [(u16, &str); 3] = [
+    (1113, "/host/status"),
+    (1111, "/services/controller/instances"),
+    (5000, "/.well-known/status"),
+];
 /// How long the rules may be missing.
 const RESTORED: Duration = Duration::from_secs(5);
 /// What curl prints without an answer.
@@ -17,17 +20,17 @@ const NO_ANSWER: &str = "000";
 #[test]
 fn strangers_are_refused_while_the_firewall_is_down() {
     on_shared_platform(async |platform| {
-        ensure!(answers(&platform)? == [NO_ANSWER; 2], "the ports are open");
+        ensure!(answers(&platform)? == [NO_ANSWER; 3], "the ports are open");
         // The rules may come back at any moment, also right after they were removed.
         let mut seen = Vec::new();
         for _ in 0..5 {
             platform.node.success(platform.node.host.command("nft").args(["flush", "ruleset"]))?;
             let removed = Instant::now();
             seen = answers(&platform)?;
-            while answers(&platform)? != [NO_ANSWER; 2] {
-                ensure!(removed.elapsed() < RESTORED + Duration::from_secs(2), "still open");
+            while answers(&platform)? != [NO_ANSWER; 3] {
+                ensure!(removed.elapsed() < RESTORED + Duration::from_secs(3), "still open");
             }
-            if seen == ["401"; 2] {
+            if seen == ["401"; 3] {
                 return Ok(());
             }
         }

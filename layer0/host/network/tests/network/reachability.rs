@@ -169,6 +169,43 @@ fn an_interrupted_change_is_made_by_the_next_request() {
 }
 
 #[test]
+fn database_servers_reach_discoverd_but_no_other_guarded_port() {
+    in_a_world(|world| async move {
+        let network = world.network().await;
+        let request = JobRequest::new(job("new"), Partition::System);
+        let new = network.attach_job(JobRequest { database: true, ..request }).await.unwrap();
+        let adopted = attach(&network, "adopted", Partition::System).await;
+        network.restrict_database(&job("adopted")).await.unwrap();
+        let system = attach(&network, "system", Partition::System).await;
+        let ports = [1111, 1113, 5000, 5002];
+        ports.into_iter().for_each(|port| serve(HOST, port));
+        serve_inside(&world.outside(), PEER, &ports);
+        serve_inside(&world.outside(), STRANGER, &[1113, 5000]);
+        serve_inside(&system.netns, system.ip, &[5432]);
+        let mut wrong = Vec::new();
+        for (name, job) in [("new", new), ("adopted", adopted)] {
+            let from = From(Some(job.netns), None);
+            for host in [HOST, PEER] {
+                wrong.extend(check(name, &from, host, &[1111], true));
+                wrong.extend(check(name, &from, host, &[1113, 5000, 5002], false));
+            }
+            wrong.extend(check(name, &from, STRANGER, &[1113], false));
+            // Object storage for backups may use any other port.
+            wrong.extend(check(name, &from, STRANGER, &[5000], true));
+            wrong.extend(check(name, &from, system.ip, &[5432], true));
+        }
+        for host in [HOST, PEER] {
+            let from = From(Some(system.netns.clone()), None);
+            wrong.extend(check("system", &from, host, &ports, true));
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+        network.detach_job(&job("adopted")).await.unwrap();
+        let set = output_of("nft", &["list", "set", "inet", "flynn", "databases"]);
+        assert!(!set.contains(','), "only one address is left: {set}");
+    });
+}
+
+#[test]
 fn the_addresses_for_builds_can_change() {
     in_a_world(|world| async move {
         let network = world.network().await;
