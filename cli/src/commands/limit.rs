@@ -90,7 +90,8 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     let changed = deploy::change(&controller, &app, context, |release| {
         is_known = release.processes.contains_key(process_type) || process_type == "slugbuilder";
         let process = release.processes.entry(process_type.to_owned()).or_default();
-        if process.resources.0.is_empty() {
+        // Builds have defaults of their own.
+        if process.resources.0.is_empty() && process_type != "slugbuilder" {
             process.resources = defaults();
         }
         apply(&limits, &mut process.resources);

@@ -47,6 +47,7 @@ pub async fn build(
             None => steps(config, source, output, &stage).await,
         }
     };
+    let steps = crate::memory_budget::within(output, Box::pin(steps));
     match tokio::time::timeout(config.timeout, steps).await {
         Ok(result) => result.map_err(|error| disk::explain(error, &config.directories.tmp)),
         Err(_) => Err(BuildError::Timeout { step: stage.now(), after: config.timeout }),

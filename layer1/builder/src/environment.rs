@@ -44,6 +44,9 @@ pub(crate) fn of_buildpacks(config: &Config, layout: &Layout) -> io::Result<Vari
     set("CURL_TIMEOUT", "600");
     set("GIT_TERMINAL_PROMPT", "0");
     set("GIT_SSH_COMMAND", "ssh -o BatchMode=yes -o ConnectTimeout=15");
+    if let Some(limit) = crate::memory_budget::go_memory_limit() {
+        set("GOMEMLIMIT", &limit);
+    }
     // A host that says nothing is given up.
     set("GIT_HTTP_LOW_SPEED_LIMIT", "1");
     set("GIT_HTTP_LOW_SPEED_TIME", "20");

@@ -18,6 +18,7 @@ mod image;
 mod layout;
 mod libraries;
 mod memory;
+mod memory_budget;
 mod output;
 mod pack;
 mod process;

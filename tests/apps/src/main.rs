@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         "crasher" => process::crash_on_term(),
         "signal" => process::say_signal(),
         "oom" => process::take_memory(),
+        "thrash" => process::thrash(),
         "limits" => process::limits(),
         "lines" => process::lines(&rest),
         "paced" => process::paced(&rest),

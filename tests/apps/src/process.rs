@@ -222,3 +222,27 @@ pub(crate) fn stamp() -> ExitCode {
     println!("{}", now.tv_sec * 1_000_000_000 + now.tv_nsec);
     ExitCode::SUCCESS
 }
+
+/// With a limit of 128 MB: allocates most of it, then rereads a file that no longer fits the page
+/// cache, for two minutes.
+pub(crate) fn thrash() -> ExitCode {
+    let run = || -> std::io::Result<()> {
+        let mut file = std::fs::File::create("/thrash")?;
+        std::io::copy(&mut std::io::repeat(1).take(40 << 20), &mut file)?;
+        file.sync_all()?;
+        let taken = vec![1_u8; 102 << 20];
+        for _ in 0..240 {
+            std::io::copy(&mut std::fs::File::open("/thrash")?, &mut std::io::sink())?;
+            std::hint::black_box(&taken);
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        Ok(())
+    };
+    run().map_or_else(
+        |error| {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}

@@ -7,6 +7,7 @@ mod addresses;
 mod admission;
 mod eviction;
 mod limits;
+mod memory;
 mod restart;
 mod state;
 
@@ -14,5 +15,6 @@ pub use addresses::{AddressPool, AddressRange, AssignedAddress, NoAddress};
 pub use admission::{Ledger, NotEnoughMemory, Reservation};
 pub use eviction::{EndedJob, KEPT_PER_APP, evictions};
 pub use limits::{Limits, Stated, StatedResources, WireDefaults, shares};
+pub use memory::{StarvationDetector, build_memory};
 pub use restart::{Decision, NoRestart, Outcome, RestartRule};
 pub use state::{Change, Event, JobState, Status};

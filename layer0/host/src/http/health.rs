@@ -37,7 +37,7 @@ pub(super) fn disk(folder: &Path) -> Space {
     })
 }
 
-fn memory() -> Space {
+pub(crate) fn memory() -> Space {
     fs::read_to_string(MEMINFO).map_or(Space::default(), |text| of_meminfo(&text))
 }
 

@@ -4,7 +4,7 @@ mod attach;
 mod callers;
 mod credential;
 mod direct;
-mod health;
+pub(crate) mod health;
 mod jobs;
 mod layers;
 mod logged;

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::disk_watch::DiskWatch;
 use super::ending::{self, ExitContext};
+use super::memory::MemoryWatch;
 use super::pump::{LogStart, Pump};
 use super::{https, retry_until_stored, stop};
 use crate::host::{Host, is_direct};
@@ -61,6 +62,8 @@ struct Follower<'a> {
     exit: Option<ExitRecord>,
     /// `None` for jobs without a log.
     disk: Option<DiskWatch>,
+    /// Checked together with the disk.
+    memory: Option<MemoryWatch>,
     /// Why the job is not up and when that will be logged.
     problem: Option<(Instant, String)>,
     problems_logged: u32,
@@ -76,6 +79,8 @@ pub(super) async fn follow(
     let pump = pump_of(host, job, log).await;
     let (waits_for_attachers, resumed, started) = (false, false, false);
     let disk = if pump.is_some() { disk_of(host, job).await } else { None };
+    let record = host.jobs.get(job).await.ok().flatten();
+    let memory = record.and_then(|record| MemoryWatch::new(host, &record.active.job));
     let (exit, problem, problems_logged) = (None, None, 0);
     let mut follower = Follower {
         host,
@@ -86,6 +91,7 @@ pub(super) async fn follow(
         started,
         exit,
         disk,
+        memory,
         problem,
         problems_logged,
     };
@@ -176,6 +182,7 @@ impl Follower<'_> {
                 }
                 () = disk_is_due(self.disk.as_ref()), if self.started && self.disk.is_some() => {
                     self.check_disk();
+                    self.check_memory();
                     continue;
                 }
                 text = problem_is_due(self.problem.as_ref()) => {
@@ -302,6 +309,13 @@ impl Follower<'_> {
     fn check_disk(&mut self) {
         let notice = self.disk.as_mut().and_then(DiskWatch::look);
         if let (Some(pump), Some(text)) = (&mut self.pump, notice) {
+            pump.write_for_app(self.host, &text);
+        }
+    }
+
+    fn check_memory(&mut self) {
+        let warning = self.memory.as_mut().and_then(MemoryWatch::check);
+        if let (Some(pump), Some(text)) = (&mut self.pump, warning) {
             pump.write_for_app(self.host, &text);
         }
     }

@@ -9,6 +9,7 @@ mod disk_watch;
 mod ending;
 mod follow;
 mod https;
+mod memory;
 mod prepare;
 mod pump;
 mod restart;

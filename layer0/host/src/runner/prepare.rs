@@ -15,7 +15,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::description::{self, IdSpace, InvalidJob};
-use crate::host::{Host, app_of};
+use crate::host::{Host, app_of, is_database};
 use crate::registration_proxy;
 use crate::supervisor::Supervisor;
 
@@ -71,6 +71,7 @@ pub(super) async fn prepare(
     let mut job = host.jobs.get(id).await?.ok_or(PrepareError::Gone)?.active.job;
     let place = description::id_space_of(&job)?;
     let permit = wait_until_configured(host, &job, permit).await;
+    super::memory::size_build(&mut job, host.config.capacity().memory);
     let limits = host.limits(&job);
     // The steps run in parallel. All are awaited even if one fails, so that none continues during
     // the clean-up.
@@ -224,6 +225,7 @@ async fn network(host: &Host, job: &Job) -> Result<Option<JobNetwork>, PrepareEr
     }
     let partition = description::partition_of(job)?;
     let mut request = JobRequest::new(job.id.clone(), partition);
+    request.database = is_database(job);
     if let Some(app) = app_of(job) {
         request = request.of_app(app);
     }

@@ -37,8 +37,8 @@ pub(crate) async fn create(
     if let Some(only) = release.artifact.as_ref().filter(|_| release.artifacts.is_empty()) {
         release.artifacts = vec![only.clone()];
     }
-    for process in release.processes.values_mut() {
-        convert(process);
+    for (name, process) in &mut release.processes {
+        convert(name, process);
     }
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
@@ -256,7 +256,7 @@ fn check_env(release: &Release) -> Answer<()> {
 }
 
 /// Turns deprecated fields into present ones and fills in default limits.
-fn convert(process: &mut ProcessType) {
+fn convert(name: &str, process: &mut ProcessType) {
     if process.args.is_empty() {
         process.args = [process.entrypoint.clone(), process.cmd.clone()].concat();
     }
@@ -264,5 +264,8 @@ fn convert(process: &mut ProcessType) {
         process.volumes = vec![VolumeReq { path: DATA_PATH.to_owned(), ..VolumeReq::default() }];
         process.data = false;
     }
-    process.resources = with_defaults(std::mem::take(&mut process.resources));
+    // Builds have defaults of their own: their memory limit depends on the host.
+    if name != "slugbuilder" {
+        process.resources = with_defaults(std::mem::take(&mut process.resources));
+    }
 }

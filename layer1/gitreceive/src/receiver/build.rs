@@ -30,6 +30,8 @@ pub(crate) const BUILD_TYPE: &str = "slugbuilder";
 pub(crate) const META_JOB: &str = "gitreceive.job";
 /// Metadata of a build job: the push it belongs to.
 pub(crate) const META_PUSH: &str = "gitreceive.push";
+/// Metadata of a build job: with the value `auto`, its host chooses the memory limit.
+const META_MEMORY: &str = "flynn-host.memory";
 /// Metadata of a build job: the artifact it makes.
 const META_SLUG: &str = "gitreceive.slug";
 
@@ -140,6 +142,10 @@ fn request(
     let own = context.settings.own_job().map(|job| (META_JOB.to_owned(), job.to_owned()));
     let push = std::env::var(push_context::PUSH).ok().map(|push| (META_PUSH.to_owned(), push));
     meta.extend(own.into_iter().chain(push));
+    let resources = resources(context);
+    if resources.get(ResourceKind::Memory).limit.is_none() {
+        meta.insert(META_MEMORY.to_owned(), "auto".to_owned());
+    }
     Ok(NewJob {
         release: Some(release.ok_or(BuildError::NoRelease)?),
         artifacts: std::iter::once(image).chain(runtimes).collect(),
@@ -148,7 +154,7 @@ fn request(
         meta,
         disable_log: true,
         partition: Some(Partition::Background),
-        resources: resources(context),
+        resources,
         profiles: context.method.profiles(),
         ..NewJob::default()
     })
@@ -200,7 +206,7 @@ fn resources(context: &StageContext<'_>) -> Resources {
     let release = context.target.release.as_ref();
     let stated = release.and_then(|release| release.processes.get(BUILD_TYPE));
     let mut resources = stated.map(|process| process.resources.clone()).unwrap_or_default();
-    if stated.is_none()
+    if resources.get(ResourceKind::Memory).limit.is_none()
         && let Some(memory) = context.settings.default_memory()
         && let Ok(memory) = i64::try_from(memory.0)
     {

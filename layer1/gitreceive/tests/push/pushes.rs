@@ -76,6 +76,7 @@ async fn the_build_job_gets_what_it_needs_and_no_key() {
         request["resources"]["memory"],
         json!({"request": 1_u64 << 31, "limit": 1_u64 << 31})
     );
+    assert!(request["meta"]["flynn-host.memory"].is_null(), "an explicit limit wins");
     let env = &request["env"];
     for (name, value) in [
         ("STACK", "heroku-24"),

@@ -112,6 +112,11 @@ impl JobCgroup {
         })
     }
 
+    /// The text of `memory.stat`.
+    pub fn memory_stat(&self) -> Option<String> {
+        fs::read_to_string(self.memory_files()?.0.join("memory.stat")).ok()
+    }
+
     /// CPU time used so far.
     pub fn cpu_time(&self) -> Option<Duration> {
         if let Some(unified) = &self.trees.unified {

@@ -50,7 +50,9 @@ compile_ruby() {
 }
 
 install_gems() {
-  export BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=${BUNDLE_WITHOUT:-development:test} BUNDLE_JOBS=4 BUNDLE_RETRY=2
+  export BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=${BUNDLE_WITHOUT:-development:test} BUNDLE_RETRY=2
+  # Each job may compile a native extension, and nproc reflects the memory limit.
+  export BUNDLE_JOBS=$(($(nproc) < 4 ? $(nproc) : 4))
   export BUNDLE_APP_CONFIG=$TMPDIR/bundle-config BUNDLE_GLOBAL_GEM_CACHE=true BUNDLE_USER_CACHE=$cache/gems
   # The installed Bundler reads lock files of all others; it need not be the one that wrote this one.
   export BUNDLE_VERSION=system BUNDLE_SILENCE_ROOT_WARNING=1
