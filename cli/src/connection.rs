@@ -67,6 +67,18 @@ impl Controller {
         Ok(self.http.post_json(path.as_str(), body).await?)
     }
 
+    /// POST of a gzip-compressed file of any size.
+    pub(crate) async fn upload<T: DeserializeOwned>(
+        &self,
+        path: Path,
+        file: tokio::fs::File,
+    ) -> Result<T, Failure> {
+        let request = Request::new(Method::POST, path.as_str())
+            .header(http::header::CONTENT_TYPE, "application/gzip")?
+            .body_stream(tokio_util::io::ReaderStream::with_capacity(file, 64 << 10));
+        Ok(self.http.call(request.timeout(host_api::VOLUME_UPLOAD_TIMEOUT)).await?)
+    }
+
     /// PUT of an object.
     pub(crate) async fn put<T: DeserializeOwned>(
         &self,

@@ -2,6 +2,7 @@
 //! controller's records fit the new hosts.
 
 mod databases;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
@@ -40,8 +41,11 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let (controller, blobs) = (database("controller")?, database("blobstore")?);
     let records = records(&images(context.hosts).await?);
     let contents = backup.stream("blobs.pgcopy")?;
-    let problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
+    let mut problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
     psql(&plan, &[BLOBS, "blobs", &blobs], contents, context).await?;
+    let volumes = volumes::restore(backup, context.hosts).await?;
+    problems.errors.extend(volumes.errors);
+    let records = records + &volumes.records;
     psql(&plan, &[CONTROLLER, "controller", &controller], Cursor::new(records), context).await?;
     Ok(context.record.keep(RESTORE, &problems)?)
 }

@@ -2,6 +2,7 @@
 //! collected in a folder, so that a failure leaves no half of an archive.
 
 mod files;
+pub(super) mod volumes;
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-pub(super) use files::{Files, is_stored, manifest_of};
+pub(super) use files::{Files, is_stored, layer_name, manifest_of};
 
 use crate::failure::Failure;
 

@@ -102,21 +102,20 @@ async fn is_scaled(
     Ok(formation.is_some())
 }
 
-/// Creates a copy of `release` for an app that has none, and starts so many processes of it.
+/// Deploys the first release of an app, and starts so many processes of it.
 pub(super) async fn first(
     controller: &Controller,
     app: &str,
-    release: Release,
+    release: &ReleaseId,
     processes: &ProcessCounts,
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
-    let id = create(controller, app, release).await?;
-    let deployment = controller.api().deploy_from(app, &id, None, processes).await?;
+    let deployment = controller.api().deploy_from(app, release, None, processes).await?;
     finish(controller, app, &deployment, context).await
 }
 
 /// Creates a copy of `release` for the app.
-async fn create(
+pub(super) async fn create(
     controller: &Controller,
     app: &str,
     release: Release,

@@ -1,22 +1,22 @@
-//! `flynn export`: an app with its code, settings and database as one file, or its code as a container image.
+//! `flynn export`: an app with its code, settings, database and volumes as one file, or its code as a container image.
 
 mod image;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use controller_api::{App, Artifact, Formation, Release, Route};
 
-use super::archive::{self, Files, Parts, is_stored, manifest_of};
+use super::archive::{self, Files, Parts, is_stored, layer_name, manifest_of};
 use super::{deploy, pg};
 use crate::attached::Output;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 
-/// Export an app with its code, settings and PostgreSQL database, for flynn import on this or another cluster
+/// Export an app with its code, settings, PostgreSQL database and volumes, for flynn import on this or another cluster
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn export [-f <file>] [-q]\n\
+#[command(override_usage = "flynn export [-f <file>] [-q] [--no-volumes]\n\
     flynn export --oci <file> [--process <type>]")]
 pub(crate) struct Args {
     /// Where to; standard output otherwise
@@ -25,6 +25,9 @@ pub(crate) struct Args {
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
+    /// Leave out the files of the app's volumes
+    #[arg(long, conflicts_with = "oci")]
+    no_volumes: bool,
     /// Write a container image that runs without Flynn: for docker load, podman load or any registry. It has the
     /// app's environment, secrets too
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
@@ -44,20 +47,31 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     parts.add_json(archive::APP, &app)?;
     let routes: Vec<Route> = controller.get(Path::of(&["apps", &name, "routes"])).await?;
     parts.add_json(archive::ROUTES, &routes)?;
+    let mut missing = Vec::new();
     if let Some(release) = deploy::current(&controller, &name).await? {
         add_release(&controller, &name, &release, &mut parts, context).await?;
+        if !args.no_volumes {
+            missing = archive::volumes::export(&controller, &app, &mut parts).await?;
+        }
     }
     let folder = if app.name.is_empty() { &name } else { &app.name };
     let file = args.file.filter(|file| file.as_os_str() != "-");
     let failed = || Failure::io("could not write the archive");
     match file.map(|file| context.environment.directory.join(file)) {
-        None => parts.write(folder, context.streams.out).map_err(failed()),
+        None => parts.write(folder, context.streams.out).map_err(failed())?,
         Some(file) => {
             let mut output = Output::begin(&file)?;
             parts.write(folder, &mut output).map_err(failed())?;
-            output.finish()
+            output.finish()?;
         }
     }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::said(format!(
+        "{}\nThe rest of the app was exported. Use --no-volumes to export it without volumes.",
+        missing.join("\n")
+    )))
 }
 
 async fn add_release(
@@ -94,16 +108,18 @@ async fn add_layers(
     parts: &mut Parts,
     context: &mut Context<'_>,
 ) -> Outcome {
-    let mut layers = BTreeSet::new();
+    let mut layers = BTreeMap::new();
     for artifact in artifacts.iter().filter(|artifact| is_stored(artifact)) {
-        layers.extend(manifest_of(artifact)?.layers().map(|layer| layer.id.clone()));
+        for layer in manifest_of(artifact)?.layers() {
+            layers.insert(layer.id.clone(), layer_name(artifact, &layer.id)?);
+        }
     }
     if layers.is_empty() {
         return Ok(());
     }
     let files = Files::of(controller).await?;
-    for layer in &layers {
-        files.get_layer(layer, &parts.add(&format!("{layer}.layer")), context).await?;
+    for (layer, name) in &layers {
+        files.get_layer(name, &parts.add(&format!("{layer}.layer")), context).await?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use controller_api::{App, Artifact, Formation, ProcessCounts, Release, Route};
 use kit_ids::ArtifactId;
 
-use super::archive::{self, Files, Parts, is_stored, manifest_of};
+use super::archive::{self, Files, Parts, is_stored, layer_name, manifest_of};
 use super::{deploy, pg};
 use crate::connection::{Controller, Path};
 use crate::context::Context;
@@ -15,7 +15,9 @@ const RUNNER: &str = "SLUGRUNNER_18_IMAGE_ID";
 
 /// Create an app from a file that flynn export wrote
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>]")]
+#[command(
+    override_usage = "flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>] [--no-volumes]"
+)]
 pub(crate) struct Args {
     /// Where from; standard input otherwise
     #[arg(short, long)]
@@ -29,6 +31,9 @@ pub(crate) struct Args {
     /// Make the app's routes, too
     #[arg(short, long)]
     routes: bool,
+    /// Ignore the files of volumes in the archive: the app starts with empty volumes
+    #[arg(long)]
+    no_volumes: bool,
     /// Taken for scripts that name a number: a database is restored in one transaction
     #[arg(short, long, hide = true)]
     jobs: Option<u32>,
@@ -47,7 +52,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     };
     let app = controller.api().create_app(&new).await;
     let app = app.map_err(|error| Failure::said(format!("error creating app: {error}")))?;
-    let import = Import { controller, parts, old: old.name, app };
+    let import = Import { controller, parts, old: old.name, app, no_volumes: args.no_volumes };
     let resources = match import.fill(context).await {
         Ok(resources) => resources,
         Err(failure) => {
@@ -78,6 +83,7 @@ struct Import {
     /// What the app was called.
     old: String,
     app: App,
+    no_volumes: bool,
 }
 
 impl Import {
@@ -95,7 +101,12 @@ impl Import {
         let formation: Option<Formation> = self.parts.json(archive::FORMATION)?;
         let counts: ProcessCounts =
             formation.and_then(|formation| formation.processes).unwrap_or_default();
-        deploy::first(&self.controller, &self.app.name, release, &counts, context).await?;
+        let release = deploy::create(&self.controller, &self.app.name, release).await?;
+        if !self.no_volumes {
+            let owner = (self.app.name.as_str(), &release);
+            archive::volumes::import(&self.controller, owner, &self.parts, context).await?;
+        }
+        deploy::first(&self.controller, &self.app.name, &release, &counts, context).await?;
         Ok(usize::from(has_dump))
     }
 
@@ -130,9 +141,11 @@ impl Import {
             if !self.parts.has(&name) {
                 return Err(Failure::said(format!("the archive lacks {name}")));
             }
-            files.put_layer(&layer.id, &self.parts.path(&name), context).await?;
+            files
+                .put_layer(&layer_name(artifact, &layer.id)?, &self.parts.path(&name), context)
+                .await?;
         }
-        files.put_manifest(&manifest, context).await?;
+        files.put_manifest(artifact, &manifest, context).await?;
         let new = Artifact { id: None, created_at: None, ..artifact.clone() };
         let made: Artifact = self.controller.post(Path::of(&["artifacts"]), &new).await?;
         made.id.ok_or_else(|| Failure::said("the controller answered an artifact without an id"))

@@ -3,6 +3,9 @@
 //! own (`volumes/disk.rs`).
 
 mod disk;
+mod pack;
+mod transfer;
+mod unpack;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -47,6 +50,12 @@ pub(crate) enum VolumeError {
     BadId,
     #[error("the host's disk has room for {room}, the volume needs {size}")]
     NoRoom { size: Bytes, room: Bytes },
+    #[error("the host's disk does not have enough free space for the volume's files")]
+    HostFull,
+    #[error("the files do not fit into a volume of {0}")]
+    TooSmall(Bytes),
+    #[error("cannot extract the volume's archive: {0}")]
+    Archive(std::io::Error),
     #[error("cannot change the volume's directory")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
@@ -57,6 +66,7 @@ impl Volumes {
     /// Reads the stored volumes. One whose directory is missing is left out.
     pub(crate) fn open(dir: PathBuf, store: Store) -> Result<Self, VolumeError> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+        transfer::remove_incomplete(&dir)?;
         let all = store.all::<VolumeInfo>(VOLUMES)?;
         let known = all.into_iter().filter(|(id, _)| {
             let there = dir.join(id).is_dir();
@@ -79,10 +89,7 @@ impl Volumes {
         if info.id.is_empty() {
             info.id = uuid::Uuid::new_v4().to_string();
         }
-        let safe = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-        if info.id.len() > 64 || !info.id.chars().all(safe) {
-            return Err(VolumeError::BadId);
-        }
+        check_id(&info.id)?;
         if known.contains_key(&info.id) {
             return Err(VolumeError::Exists(info.id));
         }
@@ -184,6 +191,12 @@ impl Volumes {
         // Fails only when nobody has subscribed.
         drop(self.events.send(VolumeEvent { kind, volume: volume.clone() }));
     }
+}
+
+fn check_id(id: &str) -> Result<(), VolumeError> {
+    let safe = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_valid = (1..=64).contains(&id.len()) && id.chars().all(safe);
+    if is_valid { Ok(()) } else { Err(VolumeError::BadId) }
 }
 
 /// The space that the files below `path` take, without those of other file systems. What cannot be read counts nothing.

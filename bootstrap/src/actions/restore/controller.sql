@@ -1,8 +1,7 @@
 -- Makes the records of a backup fit the new cluster. The table `given` has the images of its hosts by name.
 
--- The old cluster's hosts are gone, and with them their jobs and data volumes.
+-- The old cluster's hosts are gone, and with them their jobs.
 UPDATE jobs SET state = 'down' WHERE state NOT IN ('down', 'crashed', 'failed');
-DELETE FROM volumes;
 DELETE FROM events WHERE object_type = 'cluster_backup' AND data ->> 'status' = 'running';
 UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL;
 

@@ -45,18 +45,18 @@ impl<'a> Files<'a> {
     /// Writes a layer into a file.
     pub(in crate::commands) async fn get_layer(
         &self,
-        id: &LayerId,
+        name: &str,
         to: &FilePath,
         context: &mut Context<'_>,
     ) -> Outcome {
         let ends = Ends { input: Source::Nothing, output: Some(to.to_owned()) };
-        self.run(&["get", &layer_name(id)], ends, context).await
+        self.run(&["get", name], ends, context).await
     }
 
     /// Stores a layer, unless it is there.
     pub(in crate::commands) async fn put_layer(
         &self,
-        id: &LayerId,
+        name: &str,
         from: &FilePath,
         context: &mut Context<'_>,
     ) -> Outcome {
@@ -64,17 +64,19 @@ impl<'a> Files<'a> {
         let mut file = std::fs::File::open(from).map_err(failed())?;
         let length = file.metadata().map_err(failed())?.len().to_string();
         let input = Source::Made(Box::new(move |job| std::io::copy(&mut file, job).map(drop)));
-        self.run(&["put", &layer_name(id), &length], Ends { input, output: None }, context).await
+        self.run(&["put", name, &length], Ends { input, output: None }, context).await
     }
 
     /// Stores a manifest where its artifact says that it is.
     pub(in crate::commands) async fn put_manifest(
         &self,
+        artifact: &Artifact,
         manifest: &ImageManifest,
         context: &mut Context<'_>,
     ) -> Outcome {
         let (text, id) = manifest.canonical().map_err(|error| Failure::said(error.to_string()))?;
-        let (name, length) = (format!("/slugs/images/{id}.json"), text.len().to_string());
+        let (name, length) =
+            (format!("{}/images/{id}.json", directory(artifact)?), text.len().to_string());
         let input = Source::Made(Box::new(move |job| job.write_all(&text)));
         self.run(&["put", &name, &length], Ends { input, output: None }, context).await
     }
@@ -94,6 +96,38 @@ impl<'a> Files<'a> {
     }
 }
 
-fn layer_name(id: &LayerId) -> String {
-    format!("/slugs/layers/{id}.squashfs")
+/// The name of one of an artifact's layers in the blob store.
+pub(in crate::commands) fn layer_name(
+    artifact: &Artifact,
+    id: &LayerId,
+) -> Result<String, Failure> {
+    Ok(format!("{}/layers/{id}.squashfs", directory(artifact)?))
+}
+
+/// The directory of slugs or that of container images. An archive cannot name any other place in the store.
+fn directory(artifact: &Artifact) -> Result<&'static str, Failure> {
+    let template = &artifact.layer_url_template;
+    let is_used =
+        |directory: &&str| template.ends_with(&format!("{directory}/layers/{{id}}.squashfs"));
+    ["/slugs", "/tarreceive"].into_iter().find(is_used).ok_or_else(|| {
+        Failure::said(format!("unsupported layer URL {template:?} in artifact {}", artifact.uri))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn layers_are_where_the_artifact_says() {
+        let id: LayerId = "ab".repeat(32).parse().unwrap();
+        let name = |directory: &str| {
+            let layer_url_template =
+                format!("http://blobstore.discoverd{directory}/layers/{{id}}.squashfs");
+            layer_name(&Artifact { layer_url_template, ..Artifact::default() }, &id).ok()
+        };
+        assert_eq!(name("/slugs"), Some(format!("/slugs/layers/{id}.squashfs")));
+        assert_eq!(name("/tarreceive"), Some(format!("/tarreceive/layers/{id}.squashfs")));
+        assert_eq!(name("/repos"), None);
+    }
 }

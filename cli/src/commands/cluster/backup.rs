@@ -162,8 +162,12 @@ async fn ending(controller: &Controller, id: &str) -> Result<ClusterBackup, Fail
     backup.ok_or_else(|| Failure::said("the controller does not know how the backup ended"))
 }
 
-/// The volumes of people's apps, whose files are on their hosts only. None where there are none.
+/// The volumes of apps, if the controller is too old to include them in its backups.
 async fn volumes(controller: &Controller) -> Result<Option<String>, Failure> {
+    let probe = ApiPath::of(&["apps", "controller", "volumes", "persistent"]);
+    if controller.find::<Vec<Volume>>(probe).await?.is_some() {
+        return Ok(None);
+    }
     let apps = controller.api().apps().await?.into_iter().filter(|app| !app.is_system());
     let apps: BTreeMap<_, _> = apps.filter_map(|app| Some((app.id?, app.name))).collect();
     let volumes = controller.api().volumes().await?;

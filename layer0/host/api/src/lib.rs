@@ -22,6 +22,7 @@ mod status;
 mod tags;
 mod timestamp;
 mod volume;
+mod volume_files;
 
 pub use active::{ActiveJob, Event, EventKind, JobStatus, UnknownStatus};
 pub use attach::{AttachFlags, AttachReq, Offsets, UPGRADE_PROTOCOL};
@@ -49,3 +50,4 @@ pub use status::{
 pub use tags::parse_tags;
 pub use timestamp::Timestamp;
 pub use volume::{ProviderSpec, VolumeEvent, VolumeEventKind, VolumeInfo};
+pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};

@@ -11,6 +11,7 @@ mod logged;
 mod package;
 mod sinks;
 mod status;
+mod volume_files;
 mod volumes;
 
 use std::sync::Arc;
@@ -59,6 +60,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/storage/providers/{provider}/volumes", post(volumes::create))
         .route("/storage/volumes", get(volumes::list))
         .route("/storage/volumes/{id}", get(volumes::get).delete(volumes::destroy))
+        .route("/storage/volumes/{id}/files", get(volume_files::export).put(volume_files::import))
         .route("/storage/volumes/{id}/snapshot", put(volumes::no_snapshot))
         .route("/storage/volumes/{id}/pull_snapshot", post(volumes::no_snapshot))
         .route("/storage/volumes/{id}/send", get(volumes::no_snapshot))

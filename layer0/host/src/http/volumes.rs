@@ -83,12 +83,15 @@ fn unknown(id: &str) -> ApiError {
     ApiError::object_not_found(VolumeError::Unknown(id.to_owned()).to_string())
 }
 
-fn volume_error(error: VolumeError) -> ApiError {
+pub(super) fn volume_error(error: VolumeError) -> ApiError {
     match error {
         VolumeError::Unknown(_) => ApiError::object_not_found(error.to_string()),
         VolumeError::Exists(_) => ApiError::object_exists(error.to_string()),
         VolumeError::BadId => ApiError::validation("id", error),
-        VolumeError::NoRoom { .. } => ApiError::conflict(error.to_string()),
+        VolumeError::Archive(_) => ApiError::validation_plain(error.to_string()),
+        VolumeError::NoRoom { .. } | VolumeError::HostFull | VolumeError::TooSmall(_) => {
+            ApiError::conflict(error.to_string())
+        }
         VolumeError::Store(error) => store_error(&error),
         VolumeError::Io(_) => ApiError::internal(&error),
     }

@@ -22,7 +22,7 @@ pub struct ClusterBackup {
     /// Why there is none.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub error: String,
-    /// One message for each app database that could not be dumped. The rest of the backup can be restored.
+    /// One message for each app database or volume that could not be read. The rest of the backup can be restored.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub failed_databases: Vec<String>,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]

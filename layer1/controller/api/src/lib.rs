@@ -53,7 +53,7 @@ pub use names::UnknownName;
 pub use release::{Port, ProcessType, Release, ReleaseDeletion, ReleaseDeletionEvent, VolumeReq};
 pub use resource::{Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
 pub use service::{free_service_name, service_name, taken_service};
-pub use volume::{Volume, VolumeState, VolumeType};
+pub use volume::{SavedVolume, Volume, VolumeState, VolumeType};
 
 pub use host_api::{
     Device, HealthCheck, Mount, Nanoseconds, Profile, Resources, Service, Timestamp,

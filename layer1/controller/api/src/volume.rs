@@ -64,6 +64,45 @@ pub struct Volume {
     pub app_deleted: bool,
 }
 
+/// A volume in the list of a backup or an export.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SavedVolume {
+    pub volume: Volume,
+    pub app_name: String,
+    /// The tags that the host of its job must have.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+    /// Why its files are missing from the archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl SavedVolume {
+    /// The entry that lists the volumes, least recently used first.
+    pub const LIST: &'static str = "volumes.json";
+
+    pub fn id(&self) -> &str {
+        self.volume.id.as_ref().map_or("", VolumeId::as_str)
+    }
+
+    /// The entry with its files, a gzip-compressed tar archive.
+    pub fn entry(&self) -> String {
+        format!("volume-{}.tgz", self.id())
+    }
+
+    /// Volumes of the same group may belong to one job, so they are recreated on the same host.
+    pub fn group(&self) -> (&str, &str, Option<&HostId>) {
+        (&self.app_name, &self.volume.job_type, self.volume.host_id.as_ref())
+    }
+}
+
+impl std::fmt::Display for SavedVolume {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "volume {}:{} of app {}", self.volume.job_type, self.volume.path, self.app_name)
+    }
+}
+
 crate::names::text_enum! {
     /// What a volume is.
     VolumeType {

@@ -98,12 +98,13 @@ impl Archive {
         name.ok_or_else(|| Failure::invalid(format!("the release of {app} names no database")))
     }
 
-    /// Returns a message for each app database that could not be dumped.
+    /// Returns a message for each app database or volume that could not be read.
     ///
     /// Each database is dumped as it is at one moment. The controller's comes first: whatever it refers to is in the
     /// entries that follow, even if apps are deployed and databases are created meanwhile.
     pub(super) async fn write(
         &self,
+        controller: &Controller,
         name: &str,
         now: DateTime<Utc>,
         outlet: &mut Outlet,
@@ -118,7 +119,8 @@ impl Archive {
         let mut job = self.start("the controller's database", &["database", records]).await?;
         job.copy(&database_entry(records), usize::MAX, &mut writer, outlet).await?;
         self.add_blobstore(blobs, &mut writer, outlet).await?;
-        let failures = self.add_app_databases([records, blobs], &mut writer, outlet).await?;
+        let mut failures = self.add_app_databases([records, blobs], &mut writer, outlet).await?;
+        failures.extend(super::volumes::write(controller, &mut writer, outlet).await?);
         outlet.send(writer.finish()?).await?;
         Ok(failures)
     }

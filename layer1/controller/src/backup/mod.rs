@@ -3,6 +3,7 @@
 
 mod archive;
 mod dump_job;
+mod volumes;
 
 use axum::body::Body;
 use axum::extract::State;
@@ -53,7 +54,7 @@ pub(crate) async fn get(
     let tasks = controller.tasks().clone();
     tasks.spawn("backup", async move {
         let mut outlet = Outlet::new(pieces);
-        let done = archive.write(&name, now, &mut outlet).await;
+        let done = archive.write(&controller, &name, now, &mut outlet).await;
         let ended = ended(backup, done.as_ref().map_err(|error| with_causes(error)), &outlet);
         if let Err(failure) = announce(&controller, &ended, Op::Update).await {
             tracing::warn!(?failure, "the end of a backup was not recorded");

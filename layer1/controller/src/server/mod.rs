@@ -120,7 +120,12 @@ fn app_routes() -> Router<Controller> {
             "/apps/{app}/routes/{kind}/{id}",
             get(routes::get).put(routes::update).delete(routes::delete),
         )
-        .route("/apps/{app}/volumes", get(volumes::list_of_app).delete(volumes::remove))
+        .route(
+            "/apps/{app}/volumes",
+            get(volumes::list_of_app).post(volumes::files::import).delete(volumes::remove),
+        )
+        .route("/apps/{app}/volumes/persistent", get(volumes::files::list))
+        .route("/apps/{app}/volumes/{id}/files", get(volumes::files::export))
         .route("/apps/{app}/volumes/restore", post(volumes::restore))
         .route("/apps/{app}/volumes/{id}", get(volumes::get))
         .route("/apps/{app}/volumes/{id}/decommission", put(volumes::decommission))

@@ -1,5 +1,6 @@
 //! Records of volumes: the scheduler writes them, users decommission them.
 
+pub(crate) mod files;
 mod removal;
 mod returning;
 

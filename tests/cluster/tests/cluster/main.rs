@@ -34,3 +34,4 @@ mod starvation;
 mod talking;
 mod tutorial;
 mod update;
+mod volume_files;

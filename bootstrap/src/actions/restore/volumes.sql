@@ -1,0 +1,17 @@
+-- Points the records of volumes to their new hosts. The table `saved` lists the backup's volumes, least recently used
+-- first, each with its new host or null.
+CREATE TEMPORARY TABLE restored AS
+    SELECT (volume ->> 'id')::uuid AS id, volume ->> 'host' AS host, place
+    FROM saved, jsonb_array_elements(saved.list) WITH ORDINALITY AS each (volume, place);
+DELETE FROM volumes WHERE id NOT IN (SELECT id FROM restored);
+
+-- A volume without its files is on a host that does not exist, so that its job waits and does not start empty.
+-- The next job gets the volume that was updated last.
+UPDATE volumes SET host_id = coalesce(host, 'unrestored'), job_id = NULL,
+        updated_at = now() - interval '1 hour' + place * interval '1 millisecond'
+    FROM restored WHERE restored.id = volumes.id;
+
+-- A volume that was created after the controller's database was dumped has no job here. The scheduler destroys it.
+INSERT INTO volumes (id, host_id, type, state, decommissioned_at, kept_until)
+    SELECT id, host, 'data', 'created', now(), now() FROM restored WHERE host IS NOT NULL
+    ON CONFLICT (id) DO NOTHING;

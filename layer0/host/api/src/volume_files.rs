@@ -1,0 +1,58 @@
+//! Transfers of a volume's files, as a gzip-compressed tar archive.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::Stream;
+use kit_http::{ApiError, ClientError, ErrorCode, Request, encode_component};
+
+use crate::{HostClient, VolumeInfo};
+
+/// How long the upload of a volume may take.
+pub const VOLUME_UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// How long the download of a volume may stall.
+pub const VOLUME_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+impl HostClient {
+    /// Streams the files of a volume. The stream ends with an error if the archive is incomplete.
+    pub async fn export_volume(
+        &self,
+        id: &str,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + Send + use<>, ClientError> {
+        match self.http().send(Request::get(&files_path(id))).await {
+            // The route is unknown. An unknown volume has a JSON error.
+            Err(ClientError::NotFound { .. }) => {
+                let error = ApiError::precondition_failed(
+                    "this version of flynn-host cannot transfer the files of volumes: run `flynn-host update`",
+                );
+                Err(ClientError::Api { status: error.status(), error: Box::new(error) })
+            }
+            response => Ok(response?.into_stream(Some(VOLUME_IDLE_TIMEOUT))),
+        }
+    }
+
+    /// Creates a volume of `size` bytes (0: unlimited) from an archive. A failure leaves no volume.
+    pub async fn import_volume<S, E>(
+        &self,
+        id: &str,
+        size: u64,
+        archive: S,
+    ) -> Result<VolumeInfo, ClientError>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send + 'static,
+        E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static,
+    {
+        // An older host would close the connection during the upload, without a usable error.
+        if let Some(error) = self.export_volume(id).await.err()
+            && error.api_code() != Some(ErrorCode::ObjectNotFound)
+        {
+            return Err(error);
+        }
+        let request = Request::new(http::Method::PUT, &format!("{}?size={size}", files_path(id)));
+        self.http().call(request.body_stream(archive).timeout(VOLUME_UPLOAD_TIMEOUT)).await
+    }
+}
+
+fn files_path(id: &str) -> String {
+    format!("/storage/volumes/{}/files", encode_component(id))
+}

@@ -1,0 +1,187 @@
+//! Round trips of volumes, and archives that must be refused.
+
+use std::io::Cursor;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
+use std::time::{Duration, UNIX_EPOCH};
+
+use flate2::write::GzEncoder;
+use tar::EntryType;
+
+use super::*;
+use crate::store::Store;
+
+fn open(dir: &Path) -> Volumes {
+    Volumes::open(dir.join("volumes"), Store::open(dir).unwrap()).unwrap()
+}
+
+fn info(id: &str, size: u64) -> VolumeInfo {
+    VolumeInfo { id: id.to_owned(), size, ..VolumeInfo::default() }
+}
+
+async fn root(volumes: &Volumes, id: &str) -> PathBuf {
+    volumes.path_for(id, (0, 0)).await.unwrap().unwrap()
+}
+
+async fn export(volumes: &Volumes, id: &str) -> Vec<u8> {
+    let mut archive = Vec::new();
+    volumes.exporter(id).await.unwrap()(&mut archive).unwrap();
+    archive
+}
+
+/// One line for each entry, with everything that an archive preserves.
+fn describe(path: &Path, name: &Path) -> Vec<String> {
+    let it = fs::symlink_metadata(path).unwrap();
+    let content = it.is_file().then(|| fs::read(path).unwrap());
+    let content = content.map(|bytes| (bytes.len(), bytes.into_iter().map(u64::from).sum::<u64>()));
+    let (owner, link) = ((it.uid(), it.gid()), fs::read_link(path).ok());
+    let (mode, time, links) = (it.mode(), it.mtime(), it.nlink());
+    let links = it.is_file().then_some(links);
+    let mut lines =
+        vec![format!("{name:?} {mode:o} {owner:?} {time} {links:?} {link:?} {content:?}")];
+    if it.is_dir() {
+        for entry in fs::read_dir(path).unwrap().map(Result::unwrap) {
+            lines.extend(describe(&entry.path(), &name.join(entry.file_name())));
+        }
+    }
+    lines.sort();
+    lines
+}
+
+fn archive(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
+    let mut builder = tar::Builder::new(GzEncoder::new(Vec::new(), flate2::Compression::fast()));
+    for (kind, path, link) in entries {
+        let mut header = tar::Header::new_gnu();
+        header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+        header.as_old_mut().linkname[..link.len()].copy_from_slice(link.as_bytes());
+        header.set_entry_type(*kind);
+        header.set_size(0);
+        header.set_mode(0o777);
+        header.set_uid(7);
+        header.set_gid(7);
+        header.set_mtime(1);
+        header.set_cksum();
+        builder.append(&header, io::empty()).unwrap();
+    }
+    builder.into_inner().unwrap().finish().unwrap()
+}
+
+#[tokio::test]
+async fn files_and_metadata_survive_a_round_trip() {
+    let dir = tempfile::tempdir().unwrap();
+    let volumes = open(dir.path());
+    volumes.import(info("old", 0), Cursor::new(archive(&[]))).await.unwrap();
+    let old = root(&volumes, "old").await;
+    let long = old.join("d".repeat(200));
+    fs::create_dir_all(long.join("empty")).unwrap();
+    fs::write(long.join("file"), "content").unwrap();
+    fs::hard_link(long.join("file"), old.join("hard")).unwrap();
+    lchown(old.join("hard"), Some(33), Some(34)).unwrap();
+    fs::set_permissions(old.join("hard"), fs::Permissions::from_mode(0o4750)).unwrap();
+    fs::write(dir.path().join("outside"), "secret").unwrap();
+    symlink(dir.path(), old.join("link")).unwrap();
+    symlink(format!("..//{}/.", "t".repeat(150)), old.join("dangling")).unwrap();
+    let sparse = fs::File::create(old.join("sparse")).unwrap();
+    (&sparse).write_all(b"start").unwrap();
+    sparse.set_len(20 << 20).unwrap();
+    lchown(&old, Some(5000), Some(5000)).unwrap();
+    for path in [&old, &long, &old.join("hard")] {
+        let time = UNIX_EPOCH + Duration::from_secs(1_000_000);
+        fs::File::open(path).unwrap().set_modified(time).unwrap();
+    }
+    let saved = export(&volumes, "old").await;
+    for (id, size) in [("plain", 0), ("sized", 16 << 20)] {
+        volumes.import(info(id, size), Cursor::new(saved.clone())).await.unwrap();
+        let new = root(&volumes, id).await;
+        assert_eq!(describe(&new, Path::new("")), describe(&old, Path::new("")));
+        assert_eq!(export(&volumes, id).await, saved);
+        let again = volumes.import(info(id, size), Cursor::new(saved.clone())).await;
+        assert!(matches!(again, Err(VolumeError::Exists(_))));
+        volumes.destroy(id).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn invalid_archives_are_refused_and_leave_nothing() {
+    use EntryType::{Char, Directory, Link, Regular, Symlink};
+    let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fs::create_dir_all(dir.path().join("volumes/.incoming-earlier/deep")).unwrap();
+    let volumes = open(dir.path());
+    let (out, file) = (outside.path().to_str().unwrap(), outside.path().join("file"));
+    fs::write(&file, "kept").unwrap();
+    let (file, before) = (file.to_str().unwrap(), describe(outside.path(), Path::new("")));
+    let valid = archive(&[(Regular, "a", "")]);
+    for bad in [
+        archive(&[(Regular, "../escaped", "")]),
+        archive(&[(Regular, &format!("{out}/new"), "")]),
+        archive(&[(Symlink, "a", out), (Regular, "a/new", "")]),
+        archive(&[(Symlink, "a", out), (Directory, "a", "")]),
+        archive(&[(Symlink, "a", file), (Regular, "a", "")]),
+        archive(&[(Symlink, "a", out), (Link, "b", "a/file")]),
+        archive(&[(Link, "a", file)]),
+        archive(&[(Char, "null", "")]),
+        valid[..valid.len() - 4].to_vec(),
+        b"not an archive".to_vec(),
+        Vec::new(),
+    ] {
+        let refused = volumes.import(info("new", 0), Cursor::new(bad)).await;
+        assert!(matches!(refused, Err(VolumeError::Archive(_))), "{refused:?}");
+        assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 0);
+    }
+    let linked = archive(&[(Symlink, "a", file), (Link, "b", "a")]);
+    volumes.import(info("new", 0), Cursor::new(linked)).await.unwrap();
+    assert_eq!(describe(outside.path(), Path::new("")), before);
+}
+
+#[tokio::test]
+async fn an_import_stops_when_space_runs_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let volumes = open(dir.path());
+    volumes.import(info("old", 0), Cursor::new(archive(&[]))).await.unwrap();
+    fs::write(root(&volumes, "old").await.join("large"), vec![1; 17 << 20]).unwrap();
+    let saved = export(&volumes, "old").await;
+    let refused = volumes.import(info("new", 16 << 20), Cursor::new(saved.clone())).await;
+    assert!(matches!(refused, Err(VolumeError::TooSmall(_))), "{refused:?}");
+    assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 1);
+    let refused = unpack(&saved[..], tempfile::tempdir().unwrap().path(), u64::MAX);
+    assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::StorageFull);
+}
+
+/// Runs a function once, when enough output shows that the first file is being read.
+struct Interrupting<F>(Vec<u8>, Option<F>);
+
+impl<F: FnOnce()> Write for Interrupting<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(change) = self.1.take_if(|_| self.0.len() > 1000) {
+            change();
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn changes_during_an_export_do_not_corrupt_the_archive() {
+    let [old, new, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let at = |name: &str| old.path().join(name);
+    let noise: Vec<u8> = (0..1 << 20).map(|_| rand::random()).collect();
+    fs::write(at("a-shrinks"), noise.repeat(9)).unwrap();
+    fs::write(at("b-deleted"), "").unwrap();
+    fs::create_dir(at("c-replaced")).unwrap();
+    fs::write(at("d-kept"), "kept").unwrap();
+    let change = || {
+        fs::write(at("a-shrinks"), "").unwrap();
+        fs::remove_file(at("b-deleted")).unwrap();
+        fs::remove_dir(at("c-replaced")).unwrap();
+        symlink(outside.path(), at("c-replaced")).unwrap();
+    };
+    let mut output = Interrupting(Vec::new(), Some(change));
+    pack(old.path(), &mut output).unwrap();
+    unpack(&output.0[..], new.path(), 0).unwrap();
+    assert_eq!(fs::metadata(new.path().join("a-shrinks")).unwrap().len(), 9 << 20);
+    assert!(!new.path().join("b-deleted").exists());
+    assert!(new.path().join("c-replaced").is_symlink());
+    assert_eq!(fs::read_to_string(new.path().join("d-kept")).unwrap(), "kept");
+}

@@ -1,0 +1,96 @@
+//! Adds the files of apps' volumes to a backup: one archive per volume, and their list.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use controller_api::{SavedVolume, Volume};
+use futures_util::StreamExt as _;
+use kit_backup::{Splitter, Writer};
+use kit_errors::with_causes;
+use kit_pg::Json as Jsonb;
+
+use super::archive::{ArchiveError, Outlet};
+use crate::failure::{Answer, Failure};
+use crate::state::Controller;
+use crate::volumes::files;
+
+/// Returns a message for each volume that could not be read. Such a volume does not stop the others.
+pub(super) async fn write(
+    controller: &Controller,
+    writer: &mut Writer<Vec<u8>>,
+    outlet: &mut Outlet,
+) -> Result<Vec<String>, ArchiveError> {
+    let unlisted = |failure| io::Error::other(format!("cannot list volumes: {}", message(failure)));
+    let (mut volumes, mut failures) = (Vec::new(), Vec::new());
+    for mut saved in list(controller).await.map_err(unlisted)? {
+        saved.error = copy(controller, &saved, writer, outlet).await?.err();
+        if let Some(error) = &saved.error {
+            // It may have been removed since it was listed.
+            if !is_persistent(controller, &saved.volume).await.map_err(unlisted)? {
+                continue;
+            }
+            failures.push(format!("{saved} is not in the backup: {error}"));
+        }
+        volumes.push(saved);
+    }
+    writer
+        .add(SavedVolume::LIST, &serde_json::to_vec_pretty(&volumes).map_err(io::Error::from)?)?;
+    Ok(failures)
+}
+
+async fn list(controller: &Controller) -> Answer<Vec<SavedVolume>> {
+    let client = controller.client().await?;
+    let query = "SELECT name::text, coalesce(nullif(tags -> $2::text, 'null'), '{}') FROM apps \
+         WHERE id = $1::text::uuid";
+    let mut list = Vec::new();
+    for volume in files::persistent(&client, None).await? {
+        let app = volume.app.as_ref().map(|app| app.as_str());
+        let row = client.query_one(query, &[&app, &volume.job_type]).await?;
+        let Jsonb::<BTreeMap<String, String>>(tags) = row.try_get(1)?;
+        list.push(SavedVolume { volume, app_name: row.try_get(0)?, tags, error: None });
+    }
+    Ok(list)
+}
+
+async fn is_persistent(controller: &Controller, volume: &Volume) -> Answer<bool> {
+    let volumes = files::persistent(&controller.client().await?, volume.app.as_ref()).await?;
+    Ok(volumes.iter().any(|it| it.id == volume.id))
+}
+
+/// The outer error ends the backup; the inner one says why this volume could not be read.
+async fn copy(
+    controller: &Controller,
+    saved: &SavedVolume,
+    writer: &mut Writer<Vec<u8>>,
+    outlet: &mut Outlet,
+) -> Result<Result<(), String>, ArchiveError> {
+    let mut archive = match files::read(controller, &saved.volume).await {
+        Ok(archive) => archive,
+        Err(failure) => return Ok(Err(message(failure))),
+    };
+    let mut parts = Splitter::new(&saved.entry());
+    while let Some(chunk) = archive.next().await {
+        let chunk = match chunk {
+            Ok(chunk) => chunk,
+            Err(error) => {
+                let cause = with_causes(&error);
+                return Ok(Err(format!("the transfer was aborted, see the host's log: {cause}")));
+            }
+        };
+        if let Some((name, content)) = parts.push(&chunk) {
+            writer.add(&name, &content)?;
+            outlet.send(std::mem::take(writer.output())).await?;
+        }
+    }
+    if let Some((name, content)) = parts.end() {
+        writer.add(&name, &content)?;
+    }
+    outlet.send(std::mem::take(writer.output())).await.map(Ok)
+}
+
+fn message(failure: Failure) -> String {
+    match failure {
+        Failure::NotFound => "not found".to_owned(),
+        Failure::Api(error) => error.message,
+    }
+}
