@@ -61,7 +61,7 @@ pub(crate) async fn online(
     }
 }
 
-async fn ask(url: &str) -> Result<Host, ClientError> {
+pub(crate) async fn ask(url: &str) -> Result<Host, ClientError> {
     let client = HostClient::new(url)?;
     let status = client.status().await?;
     let ip = external_ip(&status).unwrap_or_else(|| host_of(url).to_owned());

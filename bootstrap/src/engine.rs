@@ -40,6 +40,8 @@ pub enum BootstrapError {
     FromBackup(#[from] FromBackupError),
     #[error(transparent)]
     Hosts(#[from] HostsMissing),
+    #[error("another update is running on host {0}: wait until it has finished")]
+    UpdateRunning(String),
     #[error("step {step} failed")]
     Step { step: &'static str, source: ActionError },
 }

@@ -8,6 +8,7 @@
 mod actions;
 mod backup;
 mod cluster;
+mod coordination;
 mod engine;
 #[cfg(test)]
 mod old_formats;
@@ -21,6 +22,7 @@ mod values;
 pub use actions::ActionError;
 pub use backup::{FromBackupError, RestoreProblems};
 pub use cluster::{Host, HostsMissing};
+pub use coordination::Members;
 pub use engine::{
     BootstrapError, Outcome, UpdateMode, Updated, has_platform, run, run_steps, update,
 };

@@ -19,6 +19,8 @@ const VERSION: u32 = 1;
 pub(crate) struct Record {
     path: PathBuf,
     form: Form,
+    /// Whether changes stay in memory.
+    is_read_only: bool,
     /// Held as long as the record: the lock goes with the file.
     _lock: File,
 }
@@ -41,7 +43,7 @@ struct StepRecord {
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// Two runs at the same time.
-    #[error("another bootstrap is running: {} is locked", .0.display())]
+    #[error("another bootstrap is running, or an update: {} is locked", .0.display())]
     Locked(PathBuf),
     /// A file operation failed.
     #[error("cannot {action} {}", path.display())]
@@ -77,7 +79,7 @@ impl Record {
         if form.version != VERSION {
             return Err(RecordError::Version(path));
         }
-        Ok(Self { path, form, _lock: lock })
+        Ok(Self { path, form, is_read_only: false, _lock: lock })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -116,20 +118,40 @@ impl Record {
         self.save()
     }
 
+    /// Sets one text of a step's result.
+    pub(crate) fn set_field(
+        &mut self,
+        step: &str,
+        field: &str,
+        text: &str,
+    ) -> Result<(), RecordError> {
+        let mut data: BTreeMap<String, Value> = self.data(step)?.unwrap_or_default();
+        data.insert(field.to_owned(), text.into());
+        self.keep(step, &data)
+    }
+
+    /// Keeps later changes in memory, until it is called with `false`.
+    pub(crate) fn set_read_only(&mut self, is_read_only: bool) {
+        self.is_read_only = is_read_only;
+    }
+
     /// Writes down that a step is done.
     pub(crate) fn finish(&mut self, step: &str) -> Result<(), RecordError> {
         self.form.steps.entry(step.to_owned()).or_default().done = true;
         self.save()
     }
 
-    fn save(&self) -> Result<(), RecordError> {
+    pub(crate) fn save(&self) -> Result<(), RecordError> {
+        if self.is_read_only {
+            return Ok(());
+        }
         let text = serde_json::to_vec_pretty(&self.form).map_err(io::Error::from);
         let written = text.and_then(|text| kit_atomic_file::replace(&self.path, &text, 0o600));
         written.map_err(io_error("write", &self.path))
     }
 }
 
-fn lock(path: &Path) -> Result<File, RecordError> {
+pub(crate) fn lock(path: &Path) -> Result<File, RecordError> {
     let mut options = OpenOptions::new();
     let open = options.write(true).create(true).truncate(false).mode(0o600).open(path);
     let file = open.map_err(io_error("open", path))?;

@@ -26,7 +26,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-pub use ::bootstrap::{Options as BootstrapOptions, UpdateMode, has_platform};
+pub use ::bootstrap::{Members, Options as BootstrapOptions, UpdateMode, has_platform};
 
 pub use self::bootstrap::{NoDiscoveryServer, bootstrap};
 pub use self::update::{OtherHosts, update};

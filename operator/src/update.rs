@@ -20,11 +20,19 @@ pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<bool>
     for (name, reason) in &updated.kept {
         say(&format!("{name} keeps its release: {reason}\n"));
     }
-    if updated.changed.is_empty() {
+    if updated.has_no_platform {
+        say("no platform runs on these hosts, so there are no components to update\n");
+    } else if updated.changed.is_empty() {
         let other = if updated.kept.is_empty() { "" } else { "other " };
         say(&format!("all {other}components are of this version\n"));
     } else if mode == UpdateMode::Check {
         say(&format!("of another version: {}\n", updated.changed.join(", ")));
     }
+    anyhow::ensure!(
+        updated.offline.is_empty(),
+        "the update is incomplete: skipped hosts that do not respond: {}. Start them and run the \
+         update again, or remove them with `flynn-host forget`",
+        updated.offline.join(", ")
+    );
     Ok(!updated.changed.is_empty())
 }

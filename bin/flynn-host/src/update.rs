@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use operator::{OtherHosts, UpdateMode, say};
+use operator::{Members, OtherHosts, UpdateMode};
 
 use self::dpkg::Package;
 use crate::install::{IMAGES, platform_options};
@@ -64,12 +64,6 @@ pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
     }
     let mut options = platform_options(&args.data_dir)?;
     options.restart_database = args.restart_database;
-    if !operator::has_platform(&options)? {
-        say(
-            "for the platform's components, run `flynn-host update` on the host where it was bootstrapped\n",
-        );
-        return Ok(());
-    }
     let mode = if args.check { UpdateMode::Check } else { UpdateMode::Apply };
     operator::update(&options, mode).await.map(drop)
 }
@@ -83,8 +77,20 @@ async fn install(file: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
     } else {
         OtherHosts::find(&start::client()?, package.room.saturating_add(package.size)).await?
     };
-    this_host::install(&package, &restart, &args.data_dir).await?;
-    others.install(&package.file).await?;
+    // A host that only fetched the layers of the installed version must name them, or it may lose the old run image.
+    if Path::new(IMAGES).is_dir() {
+        image::import_all(&args.data_dir, Path::new(IMAGES), image::LOCAL_URL).await?;
+    }
+    if others.is_empty() {
+        this_host::install(&package, &restart, &args.data_dir).await?;
+    } else {
+        let options = platform_options(&args.data_dir)?;
+        let members = Members::find(&options).await?;
+        // The local installation must not be cancelled before its rollback, so the lock is only tested before it.
+        members.exclusively(&options, async {}).await?;
+        this_host::install(&package, &restart, &args.data_dir).await?;
+        members.exclusively(&options, others.install(&package.file)).await??;
+    }
     let mut next = Command::new(this_host::PROGRAM);
     next.args(["update", "--data-dir"]).arg(&args.data_dir);
     if let Some(images) = &args.images {

@@ -1,7 +1,9 @@
 //! Steps that are done through the controller: telling it of apps that run already, having it run the
 //! others, routes to them. Each may be done again: what exists already is taken as it is.
 
+pub(super) mod baseline;
 mod in_place;
+mod running;
 mod update;
 
 use std::collections::BTreeMap;
@@ -18,7 +20,8 @@ use super::run_app::{Plan, image, planned};
 use super::{ActionError, Context, call};
 use crate::steps::{AppSpec, RouteSpec};
 
-pub(crate) use self::in_place::recover;
+pub(crate) use self::in_place::{recover, recover_local};
+pub(crate) use self::running::{controller_key, read_platform, require_images};
 pub(crate) use self::update::{Change, refresh};
 
 /// Where the controller is, as discoverd knows it.
@@ -38,8 +41,13 @@ pub(super) async fn deploy_app(
     spec: &AppSpec,
     context: &mut Context<'_>,
 ) -> Result<(), ActionError> {
-    let plan = planned(spec, context).await?;
+    let mut plan = planned(spec, context).await?;
     let client = client(context).await?;
+    // An interrupted update on another host may have created the app.
+    if let Some(app) = client.app(spec.name).await.ok().filter(controller_api::App::is_system) {
+        plan.release.app_id.clone_from(&app.id);
+        plan.app.id = app.id;
+    }
     register(&plan, &client).await?;
     until_up(&plan, plan.processes.clone(), &client, context).await
 }

@@ -14,7 +14,9 @@ use discoverd_api::{DiscoverdResolver, Servers};
 use kit_backup::Backup;
 use kit_http::ClientError;
 
-pub(crate) use self::controller::{Change, recover, refresh};
+pub(crate) use self::controller::{
+    Change, controller_key, read_platform, recover, recover_local, refresh, require_images,
+};
 use crate::cluster::Host;
 use crate::options::Options;
 use crate::record::{Record, RecordError};
@@ -61,6 +63,22 @@ pub enum ActionError {
     /// No host has such an image.
     #[error("no host has image {0:?}: import it with `flynn-host image import {0} DIR`")]
     NoImage(String),
+    #[error(
+        "this host lacks the system image {0:?}: install the package here, or pass --images DIR"
+    )]
+    NoLocalImage(String),
+    #[error(
+        "the platform's bootstrap is incomplete: run it again on the host where it was started"
+    )]
+    BootstrapIncomplete,
+    #[error("no controller is running on the hosts that respond: run `flynn-host doctor`")]
+    NoController,
+    #[error(
+        "host {host} runs version {version} and this host runs {own}: install the same package on all hosts with `flynn-host update --file PACKAGE`"
+    )]
+    VersionMismatch { host: String, version: String, own: String },
+    #[error("the stored state of the update is invalid")]
+    UpdateState(#[source] serde_json::Error),
     /// A host's image is not what it should be.
     #[error("image {image:?} of host {host} is not an artifact")]
     BadImage { image: String, host: String, source: serde_json::Error },

@@ -16,6 +16,7 @@ use kit_ids::{AppId, ArtifactId, HostId, JobId, ReleaseId, ResourceId, VolumeId}
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::controller::baseline::Baseline;
 use super::placement::hosts_of;
 use super::{ActionError, Context, call};
 use crate::backup::OldPlatform;
@@ -38,6 +39,14 @@ pub(super) struct Plan {
     pub(super) resources: Vec<(ProviderRef, Resource)>,
     pub(super) processes: BTreeMap<String, u32>,
     jobs: Vec<PlannedJob>,
+}
+
+impl Plan {
+    /// The plan of an app that the controller already runs.
+    pub(super) fn from_release(app: App, release: Release) -> Self {
+        let (artifacts, resources, jobs) = (Vec::new(), Vec::new(), Vec::new());
+        Self { app, release, artifacts, resources, processes: BTreeMap::new(), jobs }
+    }
 }
 
 /// Who made a resource.
@@ -141,6 +150,7 @@ async fn make_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Action
         processes.insert(process.name.to_owned(), count(process, planned.len()));
         jobs.extend(planned);
     }
+    Baseline::new(spec, &release).write(&mut release)?;
     Ok(Plan { app, release, artifacts: vec![artifact], resources, processes, jobs })
 }
 

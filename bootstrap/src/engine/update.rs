@@ -4,14 +4,17 @@
 
 use kit_errors::with_causes;
 
-use super::{BootstrapError, find_hosts, run_step, tell};
-use crate::actions::{self, Change, Context};
+use super::{BootstrapError, run_step, tell};
+use crate::actions::{self, ActionError, Change, Context};
 use crate::cluster::Host;
+use crate::coordination::{self, Members};
 use crate::options::Options;
 use crate::output::{Sink, StepState};
 use crate::record::Record;
 use crate::steps::{self, Action, Step};
 
+/// The name in errors from before the first component is changed.
+const PREPARE: &str = "prepare-update";
 /// Their update needs the scheduler and the worker of this version.
 const LAST: [&str; 2] = ["discoverd", "postgres"];
 
@@ -32,39 +35,118 @@ pub struct Updated {
     pub changed: Vec<String>,
     /// Components that keep their release, and why.
     pub kept: Vec<(String, String)>,
+    /// Addresses of hosts that did not respond.
+    pub offline: Vec<String>,
+    /// Whether the hosts run no platform, so that there are no components.
+    pub has_no_platform: bool,
 }
 
-/// Updates the platform whose record is in the data directory.
+/// Updates the platform that the local host is part of.
 pub async fn update(
     options: &Options,
     mode: UpdateMode,
     sink: &mut dyn Sink,
 ) -> Result<Updated, BootstrapError> {
     let mut record = Record::open(&options.data_dir)?;
-    let hosts = find_hosts(options, sink).await?;
+    let members = Members::find(options).await?;
+    let (hosts, offline) = (&members.online[..], members.offline.clone());
+    let failed = |source| BootstrapError::Step { step: PREPARE, source };
+    if !record.is_done("gitreceive") {
+        if record.is_done("require-env") {
+            return Err(failed(ActionError::BootstrapIncomplete));
+        }
+        if actions::controller_key(hosts).await.map_err(failed)?.is_none() {
+            if runs_platform_jobs(hosts).await.map_err(failed)? {
+                return Err(failed(ActionError::NoController));
+            }
+            return Ok(Updated { offline, has_no_platform: true, ..Updated::default() });
+        }
+    }
+    let mut options = options.clone();
+    options.min_hosts = Some(hosts.len() + offline.len());
+    actions::require_images(&steps::all(), hosts).await.map_err(failed)?;
+    if mode == UpdateMode::Check {
+        let updated = update_components(hosts, &options, record, mode, sink).await?;
+        return Ok(Updated { offline, ..updated });
+    }
+    require_same_version(hosts).await.map_err(failed)?;
+    // The lock needs discoverd, which may be the job that an interrupted run has stopped.
+    if !coordination::is_available(hosts).await {
+        let (options, record) = (&options, &mut record);
+        let mut context = Context { step: PREPARE, hosts, options, record, backup: None };
+        actions::recover_local(&mut context).await.map_err(failed)?;
+    }
+    let work = Box::pin(update_components(hosts, &options, record, mode, sink));
+    let updated = members.exclusively(&options, work).await??;
+    Ok(Updated { offline, ..updated })
+}
+
+async fn runs_platform_jobs(hosts: &[Host]) -> Result<bool, ActionError> {
+    let jobs = hosts[0].client.jobs().await;
+    let jobs =
+        jobs.map_err(|source| ActionError::Call { action: "listing jobs".into(), source })?;
+    Ok(jobs.values().any(|active| active.job.meta(controller_api::META_APP_NAME).is_some()))
+}
+
+/// A host that missed an update would otherwise downgrade the components to its own images.
+async fn require_same_version(hosts: &[Host]) -> Result<(), ActionError> {
+    let mut first = None;
+    for host in hosts {
+        let action = format!("querying host {}", host.id);
+        let status = host.client.status().await;
+        let version = status.map_err(|source| ActionError::Call { action, source })?.version;
+        let own = first.get_or_insert_with(|| version.clone()).clone();
+        if version != own {
+            return Err(ActionError::VersionMismatch { host: host.id.to_string(), version, own });
+        }
+    }
+    Ok(())
+}
+
+async fn update_components(
+    hosts: &[Host],
+    options: &Options,
+    mut record: Record,
+    mode: UpdateMode,
+    sink: &mut dyn Sink,
+) -> Result<Updated, BootstrapError> {
+    let failed = |source| BootstrapError::Step { step: PREPARE, source };
     let mut updated = Updated::default();
     let mut all = steps::all();
-    all.sort_by_key(|step| LAST.contains(&step.id));
+    let mut context = Context { step: PREPARE, hosts, options, record: &mut record, backup: None };
     if mode == UpdateMode::Apply {
-        let (step, record) = ("recover", &mut record);
-        let mut context = Context { step, hosts: &hosts, options, record, backup: None };
-        let recovered = actions::recover(&mut context).await;
-        recovered.map_err(|source| BootstrapError::Step { step, source })?;
+        actions::recover(&mut context).await.map_err(failed)?;
     }
-    until_it_answers(&all, &hosts, options, &mut record).await?;
+    // Later steps need the platform's ports, which the controller has.
+    let before_scheduler = all.iter().take_while(|step| step.id != "scheduler");
+    until_it_answers(before_scheduler, hosts, options, context.record).await?;
+    // A partial copy would look like an incomplete bootstrap.
+    context.record.set_read_only(true);
+    let settings = actions::read_platform(&all, &mut context).await.map_err(failed)?;
+    record.set_read_only(mode == UpdateMode::Check);
+    record.save()?;
+    let mut options = options.clone();
+    options.env.extend(settings);
+    let options = &options;
+    until_it_answers(all.iter(), hosts, options, &mut record).await?;
+    all.sort_by_key(|step| LAST.contains(&step.id));
     for step in &all {
         if !record.is_done(step.id) {
             if mode == UpdateMode::Apply {
-                run_step(step, (&hosts, None), options, &mut record, sink).await?;
+                run_step(step, (hosts, None), options, &mut record, sink).await?;
             }
             updated.changed.push(step.id.to_owned());
             continue;
         }
-        let (id, hosts, record) = (step.id, &hosts[..], &mut record);
+        let (id, record) = (step.id, &mut record);
         let context = Context { step: id, hosts, options, record, backup: None };
         match actions::refresh(&step.action, context, mode).await {
             Ok(Change::None) => {}
             Ok(Change::Differs) => updated.changed.push(id.to_owned()),
+            // It uses the result of a new step, which a check does not run.
+            Err(ActionError::Value(_)) if mode == UpdateMode::Check => {
+                updated.changed.push(id.to_owned());
+            }
             Ok(Change::Kept(reason)) => updated.kept.push((id.to_owned(), reason)),
             Ok(Change::Made) => {
                 tell(sink, id, "update", StepState::Done, Some("is updated".into()));
@@ -81,17 +163,15 @@ pub async fn update(
 
 /// After a boot, database, controller and router take a moment to answer.
 async fn until_it_answers(
-    all: &[Step],
+    steps: impl Iterator<Item = &Step>,
     hosts: &[Host],
     options: &Options,
     record: &mut Record,
 ) -> Result<(), BootstrapError> {
-    for step in all.iter().filter(|step| matches!(step.action, Action::Wait(_))) {
-        if record.is_done(step.id) {
-            let context = Context { step: step.id, hosts, options, record, backup: None };
-            let waited = actions::perform(&step.action, context).await;
-            waited.map_err(|source| BootstrapError::Step { step: step.id, source })?;
-        }
+    for step in steps.filter(|step| matches!(step.action, Action::Wait(_))) {
+        let context = Context { step: step.id, hosts, options, record, backup: None };
+        let waited = actions::perform(&step.action, context).await;
+        waited.map_err(|source| BootstrapError::Step { step: step.id, source })?;
     }
     Ok(())
 }

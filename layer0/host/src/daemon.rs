@@ -322,14 +322,31 @@ async fn collect(host: Arc<Host>) {
     }
 }
 
+/// The layers of all named images.
+fn named_layers(
+    images: &host_image::Images,
+) -> Result<Vec<host_image::LayerKey>, Box<dyn std::error::Error>> {
+    let mut keys = Vec::new();
+    for image in images.all()? {
+        for layer in image.layers()? {
+            keys.push(layer.key()?);
+        }
+    }
+    Ok(keys)
+}
+
 /// Returns the number of bytes that were removed.
 fn collect_once(host: &Host) -> u64 {
     let (Some(space), Ok(layers)) = (space(host.layers.dir()), host.layers.list()) else {
         return 0;
     };
-    let named = host.images.all().unwrap_or_default();
-    let named = named.iter().filter_map(|image| image.layers().ok()).flatten();
-    let mut in_use: Vec<_> = named.filter_map(|layer| layer.key().ok()).collect();
+    let mut in_use = match named_layers(&host.images) {
+        Ok(keys) => keys,
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the named images, so no layer is removed");
+            return 0;
+        }
+    };
     in_use.extend(host.mounts.in_use());
     let (mark, now) = (Watermark::default(), std::time::SystemTime::now());
     let mut removed = 0;
@@ -345,4 +362,17 @@ fn collect_once(host: &Host) -> u64 {
         }
     }
     removed
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_unreadable_image_list_is_not_an_empty_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("images.json");
+        let images = host_image::Images::open(path.clone());
+        assert!(super::named_layers(&images).unwrap().is_empty());
+        std::fs::write(path, "{").unwrap();
+        assert!(super::named_layers(&images).is_err());
+    }
 }

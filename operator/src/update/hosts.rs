@@ -40,6 +40,11 @@ impl OtherHosts {
         Ok(Self { hosts })
     }
 
+    /// Whether there are no other hosts to update.
+    pub fn is_empty(&self) -> bool {
+        self.hosts.is_empty()
+    }
+
     /// Stops at the first host that fails.
     pub async fn install(&self, package: &Path) -> anyhow::Result<()> {
         for host in &self.hosts {

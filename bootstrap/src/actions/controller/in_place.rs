@@ -2,7 +2,8 @@
 //!
 //! The scheduler leaves the app alone meanwhile. One job after the other is stopped, and a job of the new release
 //! starts with its volume. When that one does not work, all get their old release back. The old job is in the record
-//! while it is replaced, so that the next run can start it without the controller.
+//! while it is replaced, so that the next run can start it without the controller. For runs on other hosts, its id is
+//! in discoverd.
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use super::super::run_app::{add, reason};
 use super::super::{ActionError, Context, call, wait_hosts};
 use super::PAUSE;
 use crate::cluster::Host;
+use crate::coordination::{self, ReplacedJob};
 
 /// The entry of the record with the job that is being replaced.
 const UNDER_WAY: &str = "replaced-job";
@@ -61,8 +63,11 @@ pub(super) async fn deploy(
     for (at, old) in old_jobs.iter().enumerate() {
         let volumes = old.job.config.volumes.clone();
         let job = builder.formation_job(old.job.id.clone(), old.process_type(), volumes)?;
+        old.announce(context).await?;
         let Err(error) = old.replace(job, next, client, context).await else { continue };
-        for old in old_jobs[..=at].iter().rev() {
+        old.replace(old.job.clone(), current, client, context).await?;
+        for old in old_jobs[..at].iter().rev() {
+            old.announce(context).await?;
             old.replace(old.job.clone(), current, client, context).await?;
         }
         finish(name, client).await?;
@@ -91,8 +96,38 @@ pub(super) async fn finish(name: &str, client: &Client) -> Result<(), ActionErro
     client.set_app_meta(name, &app.meta).await.map(drop).map_err(asking())
 }
 
-/// Starts the old job again if an earlier run was interrupted while it replaced one.
+/// Starts the old job again if a run on any host was interrupted while it replaced one.
 pub(crate) async fn recover(context: &mut Context<'_>) -> Result<(), ActionError> {
+    let Some(replaced) = coordination::replaced_job(context.hosts).await? else {
+        return recover_local(context).await;
+    };
+    if let Some(ReplacedJob { host, id }) = replaced {
+        let reading = || call(format!("reading job {id} from host {host}"));
+        let url = format!("http://{host}");
+        let is_online = context.hosts.iter().any(|online| online.id.as_str() == id.host_part());
+        if is_online {
+            match HostClient::new(&url).map_err(reading())?.job(&id).await {
+                Ok(ActiveJob { job, .. }) => {
+                    let old = OldJob { host: host.clone(), job };
+                    old.start(old.job.clone(), context).await?;
+                }
+                // Hosts remove old jobs from their list; the local record may still have it.
+                Err(error) if error.is_not_found() => {
+                    let local = context.record.data::<OldJob>(UNDER_WAY)?;
+                    if local.is_some_and(|old| old.job.id == id) {
+                        recover_local(context).await?;
+                    }
+                }
+                Err(error) => return Err(reading()(error)),
+            }
+        }
+        coordination::set_replaced_job(context.hosts, None).await?;
+    }
+    Ok(context.record.keep(UNDER_WAY, &())?)
+}
+
+/// [`recover`] from the local record, which works without discoverd.
+pub(crate) async fn recover_local(context: &mut Context<'_>) -> Result<(), ActionError> {
     let Some(old) = context.record.data::<OldJob>(UNDER_WAY)? else { return Ok(()) };
     old.start(old.job.clone(), context).await?;
     Ok(context.record.keep(UNDER_WAY, &())?)
@@ -117,6 +152,12 @@ async fn jobs_with_data(app: &str, context: &Context<'_>) -> Result<Vec<OldJob>,
 impl OldJob {
     fn process_type(&self) -> &str {
         self.job.meta(META_TYPE).unwrap_or_default()
+    }
+
+    /// Tells later runs on other hosts that this job is about to be replaced.
+    async fn announce(&self, context: &Context<'_>) -> Result<(), ActionError> {
+        let job = ReplacedJob { host: self.host.clone(), id: self.job.id.clone() };
+        coordination::set_replaced_job(context.hosts, Some(job)).await
     }
 
     /// Runs `job`, which is of `release`, in this one's place, and waits until the platform works with it.
@@ -144,6 +185,7 @@ impl OldJob {
                 timeout(CHECK_TIMEOUT, check((&host, &id), service, client, context)).await;
             match checked.unwrap_or_else(|_| Err("no answer".to_owned())) {
                 Ok(()) if works_since.get_or_insert_with(Instant::now).elapsed() >= STABLE => {
+                    coordination::set_replaced_job(context.hosts, None).await?;
                     return Ok(context.record.keep(UNDER_WAY, &())?);
                 }
                 Ok(()) => {}

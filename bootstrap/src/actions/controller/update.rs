@@ -15,11 +15,12 @@ use tokio::time::Instant;
 
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
+use super::baseline::{Baseline, depends_on_version};
 use super::{client, create_artifact, formation, in_place, until_up};
 use crate::cluster::Host;
 use crate::engine::UpdateMode;
 use crate::steps::{Action, AppSpec};
-use crate::values::{Value, resolve_env};
+use crate::values::resolve_env;
 
 /// Between two looks at a deployment.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -106,9 +107,14 @@ async fn refresh_app(
         context.record.data(context.step)?.ok_or(ActionError::NotRun(context.step))?;
     let client = client(&context).await?;
     let asking = || call(format!("asking the controller about {}", spec.name));
+    if mode == UpdateMode::Apply {
+        // The deployment of an interrupted update continues in the controller.
+        let deadline = Instant::now() + OTHERS;
+        client.wait_for_running_deployment(spec.name, deadline).await.map_err(asking())?;
+    }
     let current = client.app_release(spec.name).await.map_err(asking())?;
     let artifact = image(spec.image, &this_host(&context).await?).await?;
-    let env = own_env(spec, &current, &context)?;
+    let env = own_env(spec, (&plan.release, &current), &context)?;
     let processes = processes(spec, &context)?;
     let mut next = current.clone();
     change_env(&mut next.env, &plan.release.env, &env);
@@ -130,6 +136,10 @@ async fn refresh_app(
     let known = client.create_artifact(&artifact).await.map_err(asking())?;
     next.artifacts = known.id.iter().cloned().collect();
     (next.id, next.artifact, next.created_at) = (Some(ReleaseId::random()), None, None);
+    // This is what the next version compares with.
+    plan.release.env.extend(env);
+    plan.release.processes = processes;
+    Baseline::new(spec, &plan.release).write(&mut next)?;
     let strategy = AppUpdate { strategy: Some(spec.strategy), ..AppUpdate::default() };
     client.update_app(spec.name, &strategy).await.map_err(asking())?;
     if restarts_database || spec.strategy == Strategy::DiscoverdMeta {
@@ -137,9 +147,6 @@ async fn refresh_app(
     } else {
         deploy(spec.name, &next, &current, &client).await?;
     }
-    // From now on, this is what the next version compares with.
-    plan.release.env.extend(env);
-    plan.release.processes = processes;
     plan.release.id.clone_from(&next.id);
     plan.artifacts = vec![artifact];
     start_new_types(spec, &mut plan, (&current, &next), &client, &context).await?;
@@ -186,27 +193,17 @@ async fn runs_image(
     Ok(known.hashes == wanted.hashes)
 }
 
-/// The variables that this version sets. Those that come from the surroundings of a bootstrap or from its hosts are kept
-/// as they are.
+/// The variables that this version sets. Secrets and settings of the installation are set only if they are new.
 fn own_env(
     spec: &AppSpec,
-    current: &Release,
+    (planned, current): (&Release, &Release),
     context: &Context<'_>,
 ) -> Result<BTreeMap<String, String>, ActionError> {
+    let is_new = |name: &str| !planned.env.contains_key(name) && !current.env.contains_key(name);
     let mut own = spec.env.clone();
-    own.retain(|(name, value)| !is_of_surroundings(value) || !current.env.contains_key(*name));
+    own.retain(|(name, value)| depends_on_version(value) || is_new(name));
     let host_ips = context.host_ips();
     Ok(resolve_env(&own, context.facts(&host_ips))?)
-}
-
-fn is_of_surroundings(value: &Value) -> bool {
-    match value {
-        Value::Env(_) | Value::EnvOr(..) | Value::Peers(_) | Value::Singleton | Value::Domain => {
-            true
-        }
-        Value::Text(_) | Value::Made { .. } => false,
-        Value::Joined(parts) => parts.iter().any(is_of_surroundings),
-    }
 }
 
 fn processes(
@@ -265,7 +262,6 @@ async fn deploy(
     client: &Client,
 ) -> Result<(), ActionError> {
     let deploying = || call(format!("deploying {app}"));
-    client.wait_for_running_deployment(app, Instant::now() + OTHERS).await.map_err(deploying())?;
     let made = client.create_release(next).await.map_err(deploying())?;
     let id = made.id.ok_or(ActionError::NotRun("release"))?;
     let counts = BTreeMap::new();

@@ -55,6 +55,12 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
             ensure!(!log.contains("did not stop in time"), "a daemon ended slowly:\n{log}");
             on(node, async |node| start_app(node, "hello", "user").await)?;
         }
+        several.nodes[2].kill_daemon()?;
+        let mut again = several.nodes[0].host.command("/usr/bin/flynn-host");
+        again.env("FLYNN_HOST_CONFIG", several.nodes[0].host.config_path());
+        again.args(["update", "--data-dir"]);
+        let said = format!("{:?}", run(again.arg(several.nodes[0].data_dir())));
+        ensure!(said.starts_with("Err") && said.contains("the update is incomplete"), "{said}");
         Ok(())
     });
 }

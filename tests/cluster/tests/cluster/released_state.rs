@@ -17,6 +17,11 @@ fn the_platform_of_the_first_release_goes_on() {
         let listed = until("the controller answers", async || apps().is_ok()).await;
         listed.with_context(|| format!("{:?}", apps()))?;
         has_everything(&platform).await?;
+        // Its releases store no plan. The update finds the same work with the bootstrap's record and without it.
+        let with_record = update(&platform, &["--check"])?;
+        std::fs::remove_file(platform.node.data_dir().join("bootstrap.json"))?;
+        let without = update(&platform, &["--check"])?;
+        ensure!(with_record == without, "{with_record}\n{without}");
         update(&platform, &["--restart-database"])?;
         has_everything(&platform).await?;
         let limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user";

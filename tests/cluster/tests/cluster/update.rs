@@ -4,8 +4,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Load, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Load, Node, Platform, on_platform, until};
+use kit_ids::JobId;
 use serde_json::json;
+
+/// What the controller of a later version leaves behind when it migrates the schema and then fails.
+const NEXT_MIGRATION: &str = "ALTER TABLE apps ADD COLUMN next_version text NOT NULL DEFAULT ''; \
+    CREATE TABLE schema_history AS TABLE refinery_schema_history; \
+    INSERT INTO schema_history SELECT version + 1, 'next', applied_on, checksum \
+    FROM refinery_schema_history ORDER BY version DESC LIMIT 1";
 
 #[test]
 fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
@@ -22,6 +29,15 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
             .await?;
         let load = Load::start(&host);
 
+        // Ports, secrets and plans come from the running platform, as on a host that did not bootstrap it.
+        let record = platform.node.data_dir().join("bootstrap.json");
+        let with_record = update(&platform, &["--check"])?;
+        std::fs::remove_file(&record)?;
+        std::fs::write(platform.node.data_dir().join("up.conf"), "http-port=8080\n")?;
+        let said = update(&platform, &["--check"])?;
+        ensure!(said == with_record && !said.contains("controller"), "{said}");
+        platform.sql("controller", NEXT_MIGRATION)?;
+
         for (image, program, app) in [
             ("postgres", "usr/bin/flynn-core", "postgres"),
             ("component", "usr/bin/flynn-component", "controller"),
@@ -33,12 +49,16 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
             ensure!(platform.sql("hello", "TABLE kept")? == "42");
         }
 
+        restart_controller(&platform).await?;
+
         let old_jobs = platform.node.client.active_jobs().await?;
         for image in ["core", "component", "postgres", "gitreceive", "registry"] {
             import_with(&platform, image, "etc/next-version")?;
         }
         let said = update(&platform, &[])?;
         ensure!(said.contains("postgres keeps its release"), "{said}");
+        kill_update_while_database_is_stopped(&platform).await?;
+        std::fs::remove_file(&record)?;
         update(&platform, &["--restart-database"])?;
         until("of the old jobs, only the app's is left", async || {
             let jobs = platform.node.client.active_jobs().await.unwrap_or_default();
@@ -54,19 +74,69 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
     });
 }
 
+async fn jobs_of(platform: &Platform, app: &str, process: &str) -> anyhow::Result<Vec<JobId>> {
+    let mut jobs = platform.node.client.active_jobs().await?;
+    jobs.retain(|_, active| {
+        active.job.meta("flynn-controller.app_name") == Some(app)
+            && active.job.meta("flynn-controller.type") == Some(process)
+    });
+    ensure!(!jobs.is_empty(), "{app} has no {process} job");
+    Ok(jobs.into_keys().collect())
+}
+
+/// The release that an update was rolled back to must start on the migrated schema.
+async fn restart_controller(platform: &Platform) -> anyhow::Result<()> {
+    let old = jobs_of(platform, "controller", "web").await?;
+    for id in &old {
+        platform.node.client.signal_job(id, 9).await?;
+    }
+    until("a new controller responds", async || {
+        let jobs = jobs_of(platform, "controller", "web").await;
+        jobs.is_ok_and(|jobs| jobs.iter().all(|id| !old.contains(id)))
+            && platform.flynn(&["apps"]).is_ok()
+    })
+    .await
+}
+
+async fn kill_update_while_database_is_stopped(platform: &Platform) -> anyhow::Result<()> {
+    let node = &platform.node;
+    let old = jobs_of(platform, "postgres", "postgres").await?;
+    let mut command = node.operator(&["update", "--restart-database", "--data-dir"])?;
+    let mut child = command.arg(node.data_dir()).spawn()?;
+    let stopped = until("the update stops the database", async || {
+        node.client.job(&old[0]).await.is_ok_and(|job| job.force_stop)
+    })
+    .await;
+    let second = update(platform, &[]);
+    let killed = node.host.kill("flynn-host", "--restart-database");
+    child.wait()?;
+    stopped?;
+    ensure!(format!("{second:?}").contains("is locked"), "{second:?}");
+    ensure!(killed > 0, "the update finished before it was killed");
+    Ok(())
+}
+
 /// Imports a system image with one more layer, in which `file` is a program that fails at once.
 pub(crate) fn import_with(platform: &Platform, image: &str, file: &str) -> anyhow::Result<()> {
-    let layer = tempfile::tempdir_in(platform.home())?;
+    import_on(&platform.node, image, file)
+}
+
+pub(crate) fn import_on(node: &Node, image: &str, file: &str) -> anyhow::Result<()> {
+    let layer = tempfile::tempdir_in(&node.host.dir)?;
     std::fs::set_permissions(&layer, std::fs::Permissions::from_mode(0o755))?;
     let file = layer.path().join(file);
     std::fs::create_dir_all(file.parent().unwrap_or(Path::new("/")))?;
     std::fs::copy(cluster_tests::binaries()?.join("test-apps"), file)?;
-    platform.node.import_with(image, &[layer.path()])
+    node.import_with(image, &[layer.path()])
 }
 
 pub(crate) fn update(platform: &Platform, options: &[&str]) -> anyhow::Result<String> {
-    let mut command = platform.node.operator(&["update", "--data-dir"])?;
-    let done = command.arg(platform.node.data_dir()).args(options).output()?;
+    update_on(&platform.node, options)
+}
+
+pub(crate) fn update_on(node: &Node, options: &[&str]) -> anyhow::Result<String> {
+    let mut command = node.operator(&["update", "--data-dir"])?;
+    let done = command.arg(node.data_dir()).args(options).output()?;
     let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
     ensure!(done.status.success(), "{said}");
     Ok(said)

@@ -1,0 +1,139 @@
+//! Reads the state of an update from the running platform: which steps are done, their results, the domain and the
+//! ports. The local record is only a copy, which is missing or outdated on most hosts.
+
+use std::collections::BTreeMap;
+
+use controller_api::{App, Client, META_APP_NAME, Release};
+
+use super::super::run_app::{Plan, image};
+use super::super::{ActionError, Context, call};
+use super::baseline::Baseline;
+use super::client;
+use crate::cluster::Host;
+use crate::steps::{Action, AppSpec, Step};
+use crate::values::Value;
+
+const KEY_STEP: &str = "controller-key";
+
+/// The key of a controller that runs on one of the hosts.
+pub(crate) async fn controller_key(hosts: &[Host]) -> Result<Option<String>, ActionError> {
+    for host in hosts {
+        let jobs = host.client.active_jobs().await;
+        let jobs = jobs.map_err(call(format!("listing the jobs of host {}", host.id)))?;
+        let key = jobs
+            .values()
+            .filter(|active| active.job.meta(META_APP_NAME) == Some("controller"))
+            .find_map(|active| active.job.config.env.get("AUTH_KEY")?.split(',').next());
+        if let Some(key) = key {
+            return Ok(Some(key.to_owned()));
+        }
+    }
+    Ok(None)
+}
+
+/// Fails unless the local host, which is the first, has every system image.
+pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(), ActionError> {
+    for step in steps {
+        let name = if let Action::RunApp(spec) | Action::DeployApp(spec) = &step.action {
+            spec.image
+        } else if let Action::CreateArtifact { image } = &step.action {
+            image
+        } else {
+            continue;
+        };
+        match image(name, &hosts[..1]).await {
+            Err(ActionError::NoImage(name)) => return Err(ActionError::NoLocalImage(name)),
+            found => drop(found?),
+        }
+    }
+    Ok(())
+}
+
+/// Updates the record to match the platform. Returns the platform's settings as variables of a bootstrap.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others leave nothing in the controller")]
+pub(crate) async fn read_platform(
+    steps: &[Step],
+    context: &mut Context<'_>,
+) -> Result<BTreeMap<String, String>, ActionError> {
+    if let Some(key) = controller_key(context.hosts).await? {
+        context.record.set_field(KEY_STEP, "Data", &key)?;
+    }
+    let client = client(context).await?;
+    let reading = || call("reading the platform's state from the controller");
+    let mut apps = client.apps().await.map_err(reading())?;
+    apps.retain(|app| app.is_system() && app.release.is_some());
+    let find = |name: &str| apps.iter().find(|app| app.name == name);
+    if find("gitreceive").is_none() {
+        return Err(ActionError::BootstrapIncomplete);
+    }
+    let (mut settings, mut results) = (BTreeMap::new(), BTreeMap::new());
+    for step in steps {
+        let (Action::RunApp(spec) | Action::DeployApp(spec)) = &step.action else { continue };
+        let Some(app) = find(spec.name) else { continue };
+        let current = client.app_release(spec.name).await.map_err(reading())?;
+        let baseline = match Baseline::read(&current)? {
+            Some(baseline) => baseline,
+            None => legacy_baseline(spec, app, context.record.data(step.id)?, &client).await?,
+        };
+        for (name, value) in &spec.env {
+            let planned = baseline.env.get(*name).filter(|text| !text.is_empty());
+            let Some(text) = planned.or(current.env.get(*name)).cloned() else { continue };
+            match value {
+                Value::Env(variable) | Value::EnvOr(variable, _) => {
+                    settings.insert((*variable).to_owned(), text);
+                }
+                Value::Domain => drop(settings.insert("CLUSTER_DOMAIN".to_owned(), text)),
+                Value::Made { step, field } => drop(results.entry((*step, *field)).or_insert(text)),
+                _ => {}
+            }
+        }
+        let release = Release { env: baseline.env, processes: baseline.processes, ..current };
+        context.record.keep(step.id, &Plan::from_release(app.clone(), release))?;
+    }
+    for ((step, field), text) in results.iter().filter(|((step, _), _)| *step != KEY_STEP) {
+        context.record.set_field(step, field, text)?;
+    }
+    let providers = client.providers().await.map_err(reading())?;
+    for step in steps {
+        let is_done = match &step.action {
+            Action::RunApp(spec) | Action::DeployApp(spec) => find(spec.name).is_some(),
+            Action::AddApp(app) | Action::ScaleApp { app, .. } => find(app).is_some(),
+            Action::GenRandom(_) | Action::CreateArtifact { .. } => {
+                results.keys().any(|(made_by, _)| *made_by == step.id)
+            }
+            Action::AddProvider { name, .. } => providers.iter().any(|known| known.name == *name),
+            Action::AddRoute(route) => {
+                find(route.app).is_some()
+                    && !client.app_routes(route.app).await.map_err(reading())?.is_empty()
+            }
+            // The others check the hosts, wait, or precede the controller.
+            _ => true,
+        };
+        if is_done {
+            context.record.finish(step.id)?;
+        }
+    }
+    Ok(settings)
+}
+
+/// For a release of a version that stored no baseline: the plan in the local record, or else the app's first release.
+async fn legacy_baseline(
+    spec: &AppSpec,
+    app: &App,
+    local: Option<Plan>,
+    client: &Client,
+) -> Result<Baseline, ActionError> {
+    if let Some(plan) = local.filter(|plan| plan.app.id == app.id) {
+        return Ok(Baseline::new(spec, &plan.release));
+    }
+    let releases = client.app_releases(spec.name).await;
+    let releases = releases.map_err(call(format!("listing the releases of {}", spec.name)))?;
+    let mut first = releases.into_iter().last().ok_or(ActionError::NotRun("release"))?;
+    // The controller adds default limits, which look like an operator's. So the current limits stay.
+    for process in &spec.processes {
+        if let Some(planned) = first.processes.get_mut(process.name) {
+            planned.resources = process.process.resources.clone();
+        }
+    }
+    Ok(Baseline::new(spec, &first))
+}
