@@ -79,8 +79,16 @@ impl Members {
         let _local: File = record::lock(&options.data_dir.join("cluster-update.lock"))?;
         let client = discoverd(&self.online).map_err(failed)?;
         let own = Instance::new("tcp", &format!("{}:{}", self.online[0].ip, options.host_port));
-        let deadline = Instant::now() + LOCK_TIMEOUT;
         let run = async {
+            // After a boot, discoverd needs some time to elect a leader.
+            let deadline = Instant::now() + options.timeout;
+            while let Err(error) = other_holder(&client, &own).await {
+                if Instant::now() >= deadline {
+                    return Err(failed(error));
+                }
+                sleep(HEARTBEAT).await;
+            }
+            let deadline = Instant::now() + LOCK_TIMEOUT;
             while let Some(holder) = other_holder(&client, &own).await.map_err(failed)? {
                 if Instant::now() >= deadline {
                     return Err(BootstrapError::UpdateRunning(holder));

@@ -28,8 +28,11 @@ pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<bool>
     } else if mode == UpdateMode::Check {
         say(&format!("of another version: {}\n", updated.changed.join(", ")));
     }
+    if mode == UpdateMode::Check && !updated.offline.is_empty() {
+        say(&format!("hosts that do not respond: {}\n", updated.offline.join(", ")));
+    }
     anyhow::ensure!(
-        updated.offline.is_empty(),
+        mode == UpdateMode::Check || updated.offline.is_empty(),
         "the update is incomplete: skipped hosts that do not respond: {}. Start them and run the \
          update again, or remove them with `flynn-host forget`",
         updated.offline.join(", ")

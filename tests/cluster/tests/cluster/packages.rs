@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::several::{on, on_hosts, start_app};
 use cluster_tests::{Node, binaries};
+use discoverd_api::{Client, Instance, Servers};
 use host_api::{ActiveJob, HostStatus};
 
 /// A host with this file cannot install version 3.
@@ -55,6 +57,9 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
             ensure!(!log.contains("did not stop in time"), "a daemon ended slowly:\n{log}");
             on(node, async |node| start_app(node, "hello", "user").await)?;
         }
+        let holder = format!("{}:1113", several.nodes[1].host.ip);
+        on(&mut several.nodes[0], async |node| waits_for_lock(node, &holder, &third).await)?;
+
         several.nodes[2].kill_daemon()?;
         let mut again = several.nodes[0].host.command("/usr/bin/flynn-host");
         again.env("FLYNN_HOST_CONFIG", several.nodes[0].host.config_path());
@@ -63,6 +68,23 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
         ensure!(said.starts_with("Err") && said.contains("the update is incomplete"), "{said}");
         Ok(())
     });
+}
+
+/// An update is refused while the host at `holder` renews the cluster's update lock.
+async fn waits_for_lock(node: &Node, holder: &str, package: &Path) -> anyhow::Result<()> {
+    let client = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
+    let instance = Instance::new("tcp", holder);
+    client.put_instance("flynn-update", &instance).await?;
+    let mut child = update(node, package).stderr(Stdio::piped()).spawn()?;
+    while child.try_wait()?.is_none() {
+        client.put_instance("flynn-update", &instance).await?;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    let output = child.wait_with_output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let expected = format!("another update is running on host {holder}");
+    ensure!(!output.status.success() && errors.contains(&expected), "{errors}");
+    Ok(client.remove_instance("flynn-update", &instance.id).await?)
 }
 
 fn package(dir: &Path, version: &str, program: &Path) -> anyhow::Result<PathBuf> {
