@@ -133,6 +133,20 @@ pub(crate) struct Platform {
     pub(crate) routes: Vec<RouteReport>,
     /// Routes that are not served because an older one has their domain.
     pub(crate) shadowed: Vec<ShadowedRoute>,
+    /// None when the controller did not respond.
+    pub(crate) backups: Option<Backups>,
+}
+
+/// The state of cluster backups and of the continuous database backup.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Backups {
+    pub(crate) has_complete: bool,
+    /// The time since the last complete cluster backup, or since the installation if there is none.
+    pub(crate) unprotected_for: Duration,
+    /// Why the last cluster backup failed or is incomplete.
+    pub(crate) last_error: Option<String>,
+    pub(crate) drill_error: Option<String>,
+    pub(crate) continuous_problems: Vec<String>,
 }
 
 /// The observed state of one component.

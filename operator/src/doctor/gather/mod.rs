@@ -4,6 +4,7 @@
 //! It begins with this machine's daemon, its configuration and discoverd; each host that answers names
 //! others.
 
+mod backups;
 mod discovery;
 mod hosts;
 mod platform;

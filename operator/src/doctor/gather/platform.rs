@@ -11,15 +11,16 @@ use kit_errors::with_causes;
 use kit_http::{Client, ClientError, Health, Request, STATUS_PATH, StatusBody};
 use router_api::{Route, RouteKind};
 
-use super::{ANSWER, CONCURRENT_REQUESTS, CONNECT, brief};
+use super::{ANSWER, CONCURRENT_REQUESTS, CONNECT, backups, brief};
 use crate::doctor::report::{
-    ClusterReport, DesiredJobs, Observation, RouteReport, ShadowedRoute, Waiting,
+    Backups, ClusterReport, DesiredJobs, Observation, RouteReport, ShadowedRoute, Waiting,
 };
 
 /// Services that the platform needs.
 const NEEDED: [&str; 2] = ["controller-scheduler", "router-api"];
 const CONTROLLER: &str = "controller";
 const DATABASE: &str = "postgres";
+const DATABASE_BACKUP: &str = "postgres-backup";
 const OVERLAY: &str = "flannel";
 /// Routes that are checked at most: each costs a DNS look-up.
 const ROUTES: usize = 500;
@@ -136,6 +137,7 @@ struct Answer {
     jobs: Vec<controller_api::Job>,
     routes: Vec<Route>,
     apps: Vec<controller_api::App>,
+    backups: Option<Backups>,
 }
 
 /// Asks one controller; the error says why it does not answer.
@@ -153,17 +155,22 @@ async fn ask_controller(instance: &Instance, key: Option<&str>) -> Result<Answer
         controller.routes(),
         controller.apps(),
     );
+    let (formations, apps) = (formations.ok(), apps.unwrap_or_default());
+    let desired = desired(formations.as_deref().unwrap_or_default());
+    let is_continuous = desired.iter().any(|jobs| jobs.app == DATABASE_BACKUP && jobs.count > 0);
     Ok(Answer {
         seen,
-        formations: formations.ok(),
+        formations,
+        backups: backups::observe(&client, &apps, is_continuous).await,
         jobs: jobs.unwrap_or_default(),
         routes: routes.unwrap_or_default(),
-        apps: apps.unwrap_or_default(),
+        apps,
     })
 }
 
 async fn add_answer(report: &mut ClusterReport, registry: &Client, answer: Answer) {
-    let Answer { seen, formations, jobs, routes, apps } = answer;
+    let Answer { seen, formations, jobs, routes, apps, backups } = answer;
+    report.platform.backups = backups;
     let services = RouteServices::of(formations.as_deref().unwrap_or_default(), &apps);
     let names: BTreeMap<_, _> =
         apps.into_iter().filter_map(|app| Some((app.id?.to_string(), app.name))).collect();

@@ -4,6 +4,7 @@
 //! Findings that certainly follow from another one are left out: without a leader of discoverd no host is
 //! reported as unregistered.
 
+mod backups;
 mod discovery;
 mod hosts;
 mod jobs;
@@ -20,13 +21,14 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 6] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 7] = [
         hosts::findings,
         machines::findings,
         discovery::findings,
         platform::findings,
         routes::findings,
         jobs::findings,
+        backups::findings,
     ];
     let mut findings: Vec<_> = rules.iter().flat_map(|rule| rule(report)).collect();
     findings.sort_by_key(|finding| finding.severity);

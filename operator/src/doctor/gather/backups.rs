@@ -1,0 +1,72 @@
+//! The state of cluster backups and of the continuous database backup, from the controller.
+
+use chrono::{DateTime, Utc};
+use controller_api::{App, BackupStatus, ClusterBackup, DatabaseBackups, EventFilter, EventType};
+use kit_http::Client;
+
+use crate::doctor::report::Backups;
+
+/// How many events are searched for the last complete backup. Each backup has two.
+const EVENTS: u32 = 200;
+
+/// None if the controller does not return its events. `is_continuous` says whether the backup service is enabled.
+pub(super) async fn observe(client: &Client, apps: &[App], is_continuous: bool) -> Option<Backups> {
+    let controller = controller_api::Client::from_http(client.clone());
+    let filter = EventFilter::default().types(&[EventType::ClusterBackup]);
+    let events = controller.events(&filter, Some(EVENTS)).await.ok()?;
+    let history: Vec<ClusterBackup> =
+        events.iter().filter_map(|event| event.data_as().ok()).collect();
+    let installed = apps.iter().filter_map(|app| app.created_at).min()?;
+    let mut backups = summarize(&history, installed.0, Utc::now());
+    if is_continuous
+        && let Ok(found) = client.get_json::<DatabaseBackups>("/databases/postgres/backups").await
+    {
+        backups.drill_error = found.drill.and_then(|drill| drill.error);
+        backups.continuous_problems = found.problems;
+    }
+    Some(backups)
+}
+
+fn summarize(history: &[ClusterBackup], installed: DateTime<Utc>, now: DateTime<Utc>) -> Backups {
+    let finished = || history.iter().filter(|backup| backup.status != Some(BackupStatus::Running));
+    let complete = finished().filter(|backup| backup.error.is_empty());
+    let complete = complete.filter_map(|backup| backup.completed_at).max().map(|at| at.0);
+    let last = finished().max_by_key(|backup| backup.updated_at);
+    Backups {
+        has_complete: complete.is_some(),
+        unprotected_for: (now - complete.unwrap_or(installed)).to_std().unwrap_or_default(),
+        last_error: last.map(|backup| backup.error.clone()).filter(|error| !error.is_empty()),
+        ..Backups::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use controller_api::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn only_a_backup_without_errors_counts() {
+        let at = |seconds| DateTime::from_timestamp(seconds, 0).unwrap();
+        let backup = |seconds, status, error: &str| ClusterBackup {
+            status: Some(status),
+            error: error.to_owned(),
+            updated_at: Some(Timestamp(at(seconds))),
+            completed_at: Some(Timestamp(at(seconds))),
+            ..ClusterBackup::default()
+        };
+        let history = [
+            backup(90, BackupStatus::Running, ""),
+            backup(80, BackupStatus::Complete, "shop is missing"),
+            backup(30, BackupStatus::Complete, ""),
+        ];
+        let found = summarize(&history, at(10), at(100));
+        assert!(found.has_complete);
+        assert_eq!(found.unprotected_for, Duration::from_secs(70));
+        assert_eq!(found.last_error.as_deref(), Some("shop is missing"));
+        assert_eq!(summarize(&[], at(10), at(100)).unprotected_for, Duration::from_secs(90));
+    }
+}

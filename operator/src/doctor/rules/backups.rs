@@ -1,0 +1,71 @@
+//! Backups that are missing, old or failing.
+
+use std::time::Duration;
+
+use crate::doctor::finding::Finding;
+use crate::doctor::report::ClusterReport;
+
+const DAY: u64 = 24 * 60 * 60;
+/// A nightly backup may be missed once.
+const MAX_AGE: Duration = Duration::from_secs(2 * DAY);
+const BACK_UP: &str = "flynn cluster backup --to DIRECTORY";
+
+pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
+    let Some(backups) = &report.platform.backups else { return Vec::new() };
+    let old = (backups.unprotected_for > MAX_AGE).then(|| {
+        let days = backups.unprotected_for.as_secs() / DAY;
+        let seen = if backups.has_complete {
+            format!("the last complete cluster backup is {days} days old")
+        } else {
+            "there is no record of a complete cluster backup".to_owned()
+        };
+        Finding::warning("backup-old", seen)
+            .why("if the hosts are lost, so is everything since the last backup")
+            .next(BACK_UP)
+    });
+    let failed = backups.last_error.as_ref().map(|error| {
+        Finding::warning("backup-failed", format!("the last cluster backup failed: {error}"))
+            .why("what it does not contain cannot be restored from it")
+            .next(BACK_UP)
+    });
+    let drill = backups.drill_error.as_ref().map(|error| {
+        Finding::warning("drill-failed", format!("the last restore drill failed: {error}"))
+            .why("a point-in-time restore will probably fail too")
+            .next("flynn pg backups")
+    });
+    let continuous = (!backups.continuous_problems.is_empty()).then(|| {
+        let problems = backups.continuous_problems.join("; ");
+        Finding::warning("database-backup-failing", format!("database backups fail: {problems}"))
+            .why("recent writes cannot be restored")
+            .next("flynn pg backups")
+    });
+    [old, failed, drill, continuous].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::report::Backups;
+
+    fn codes(backups: Backups) -> Vec<&'static str> {
+        let mut report = ClusterReport::default();
+        report.platform.backups = Some(backups);
+        findings(&report).iter().map(|finding| finding.code).collect()
+    }
+
+    #[test]
+    fn old_and_failing_backups_are_reported() {
+        assert!(codes(Backups { unprotected_for: MAX_AGE, ..Backups::default() }).is_empty());
+        let bad = Backups {
+            has_complete: true,
+            unprotected_for: MAX_AGE * 2,
+            last_error: Some("disk full".to_owned()),
+            drill_error: Some("permission denied".to_owned()),
+            continuous_problems: vec!["bucket unavailable".to_owned()],
+        };
+        assert_eq!(
+            codes(bad),
+            ["backup-old", "backup-failed", "drill-failed", "database-backup-failing"]
+        );
+    }
+}
