@@ -4,14 +4,15 @@ mod encryption;
 mod place;
 mod progress;
 mod reserve;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
-use chrono::{DateTime, Utc};
+use chrono::{SubsecRound as _, Utc};
 use controller_api::{
-    BackupStatus, ClusterBackup, EventFilter, EventType, Volume, VolumeState, VolumeType,
+    App, BackupStatus, ClusterBackup, EventFilter, EventType, Volume, VolumeState, VolumeType,
 };
 use futures_util::StreamExt as _;
 use http::HeaderName;
@@ -22,6 +23,7 @@ use sha2::{Digest as _, Sha512};
 use self::encryption::Encryption;
 use self::place::Place;
 use self::progress::Progress;
+use self::retention::{BackupName, CLUSTER_ID_LENGTH};
 use crate::attached::Output;
 use crate::connection::{Controller, Path as ApiPath};
 use crate::context::Context;
@@ -39,7 +41,7 @@ pub(super) struct Args {
     /// AWS_SECRET_ACCESS_KEY and AWS_REGION or AWS_ENDPOINT_URL in the environment
     #[arg(long, value_name = "FOLDER|s3://BUCKET/FOLDER", conflicts_with = "file")]
     to: Option<String>,
-    /// Keep so many backups there and delete the oldest ones
+    /// Keep this many complete backups of this cluster there, and delete its older ones
     #[arg(long, value_name = "COUNT", requires = "to", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
     /// Show the backups that are there, and make none
@@ -72,54 +74,107 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         if args.quiet { Ok(()) } else { context.tell(line) }
     };
     say("Creating cluster backup...", context)?;
-    let suffix = if args.encrypt_to.is_empty() { "" } else { place::ENCRYPTED };
-    let name = place::file_name(Utc::now()) + suffix;
-    match &place {
+    let missing = match &place {
         None => make(&controller, file.as_deref(), &args, context).await?,
-        Some(Place(Storage::Folder(folder))) => {
-            let file = folder.join(name);
-            reserve::keeping(folder, make(&controller, Some(&file), &args, context)).await?;
+        Some(place) => {
+            let (name, missing) = store(&controller, place, &args, context).await?;
+            if let Some(keep) = args.keep {
+                let foreign = place.delete_expired(&name, usize::from(keep)).await?;
+                if foreign > 0 {
+                    let kept = "backups of other clusters or earlier versions";
+                    say(
+                        &format!("--keep does not count or delete {kept}: {foreign} found."),
+                        context,
+                    )?;
+                }
+            }
+            missing
         }
-        Some(Place(bucket)) => {
-            let folder = tempfile::tempdir().map_err(Failure::io("no folder for the backup"))?;
-            let file = folder.path().join(&name);
-            reserve::keeping(folder.path(), make(&controller, Some(&file), &args, context)).await?;
-            bucket.store(&name, &file).await?;
-        }
-    }
+    };
     if let Some(missing) = volumes(&controller).await? {
         say(&format!("Not in the backup: the files in {missing}"), context)?;
     }
-    if let (Some(place), Some(keep)) = (place, args.keep) {
-        place.delete_all_but(usize::from(keep)).await?;
+    if !missing.is_empty() {
+        return Err(Failure::said(format!(
+            "{}\nThe backup is incomplete. It was saved, and everything else in it can be restored.",
+            missing.join("\n")
+        )));
     }
     say("Backup complete.", context)
 }
 
-/// Writes a new backup into a file, which is there only if it is whole, or to standard output.
+/// Stores a new backup in a directory or bucket. Returns its name, and what is missing from it.
+async fn store(
+    controller: &Controller,
+    Place(storage): &Place,
+    args: &Args,
+    context: &mut Context<'_>,
+) -> Result<(BackupName, Vec<String>), Failure> {
+    // It is named as complete only once that is known.
+    let mut name = BackupName {
+        time: Utc::now().trunc_subsecs(0),
+        cluster: Some(cluster_id(controller).await?),
+        is_complete: false,
+        is_encrypted: !args.encrypt_to.is_empty(),
+    };
+    let temporary;
+    let directory = if let Storage::Folder(directory) = storage {
+        directory.as_path()
+    } else {
+        temporary =
+            tempfile::tempdir().map_err(Failure::io("cannot create a temporary directory"))?;
+        temporary.path()
+    };
+    let file = directory.join(name.file_name());
+    let missing = reserve::keeping(directory, make(controller, Some(&file), args, context)).await?;
+    name.is_complete = missing.is_empty();
+    if matches!(storage, Storage::Folder(_)) {
+        // Synced before older backups are deleted.
+        let renamed = std::fs::rename(&file, directory.join(name.file_name()))
+            .and_then(|()| std::fs::File::open(directory)?.sync_all());
+        renamed.map_err(Failure::io(format!("cannot rename {}", file.display())))?;
+    } else {
+        storage.store(&name.file_name(), &file).await?;
+    }
+    Ok((name, missing))
+}
+
+/// Identifies a cluster by its controller app, which keeps its id in a restore and gets a new one in a new installation.
+async fn cluster_id(controller: &Controller) -> Result<String, Failure> {
+    let app: App = controller.get(ApiPath::of(&["apps", "controller"])).await?;
+    let id = app.id.ok_or_else(|| Failure::said("the controller app has no id"))?;
+    Ok(id.as_str().chars().take(CLUSTER_ID_LENGTH).collect())
+}
+
+/// Writes a new backup to standard output, or into a file that appears only once its checksum is verified. Returns one
+/// message for each database or volume that is missing from it.
 async fn make(
     controller: &Controller,
     file: Option<&Path>,
     args: &Args,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<Vec<String>, Failure> {
     let Some(file) = file else {
         return receive(controller, &mut *context.streams.out, args.quiet).await;
     };
     let mut output = Output::begin_private(file)?;
     if args.encrypt_to.is_empty() {
-        receive(controller, &mut output, args.quiet).await?;
-        return output.finish();
+        let missing = receive(controller, &mut output, args.quiet).await?;
+        return output.finish().map(|()| missing);
     }
     let mut encryption = Encryption::begin(&args.encrypt_to, output)?;
     let received = receive(controller, &mut encryption.input, args.quiet).await;
     // When age has failed, its reason says more than the broken pipe.
     let output = encryption.finish()?;
-    received?;
-    output.finish()
+    let missing = received?;
+    output.finish().map(|()| missing)
 }
 
-async fn receive(controller: &Controller, output: &mut dyn Write, quiet: bool) -> Outcome {
+async fn receive(
+    controller: &Controller,
+    output: &mut dyn Write,
+    quiet: bool,
+) -> Result<Vec<String>, Failure> {
     let answer = controller.tar(ApiPath::of(&["backup"])).await?;
     let id = answer.headers().get(ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
     let id = id.to_owned();
@@ -128,13 +183,13 @@ async fn receive(controller: &Controller, output: &mut dyn Write, quiet: bool) -
     let said = ending(controller, &id).await;
     match (sum, said) {
         (Err(failure @ Failure::Io { .. }), _) => Err(failure),
-        (_, Ok(ClusterBackup { error, .. })) if !error.is_empty() => {
-            Err(Failure::said(format!("no backup was made: {error}")))
-        }
         (Ok(sum), Ok(said))
             if said.status == Some(BackupStatus::Complete) && said.sha512 == sum =>
         {
-            Ok(())
+            Ok(said.failed_databases)
+        }
+        (_, Ok(ClusterBackup { status: Some(BackupStatus::Error), error, .. })) => {
+            Err(Failure::said(format!("no backup was made: {error}")))
         }
         (Err(failure), _) | (Ok(_), Err(failure)) => Err(failure),
         (Ok(_), Ok(_)) => Err(Failure::said("the backup did not arrive as it was sent: try again")),
@@ -188,9 +243,4 @@ fn is_kept(volume: &Volume) -> bool {
         && !volume.app_deleted
         && volume.decommissioned_at.is_none()
         && volume.state != Some(VolumeState::Destroyed)
-}
-
-/// The name of a backup, without the end of its file's name.
-fn name_of(time: DateTime<Utc>) -> String {
-    format!("flynn-backup-{}", time.format("%Y-%m-%d_%H%M%S"))
 }

@@ -1,62 +1,52 @@
-//! Where backups are collected under names with their time: a folder or a bucket.
+//! Where backups are collected under names with their time: a directory or a bucket.
 
 use std::path::Path;
 
-use chrono::{DateTime, NaiveDateTime, Utc};
 use kit_storage::Storage;
 
-use super::name_of;
+use super::retention::{self, BackupName};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::render::{Table, show_size};
 
-const END: &str = ".tar";
-/// What follows the name of an encrypted backup.
-pub(super) const ENCRYPTED: &str = ".age";
-
 pub(super) struct Place(pub(super) Storage);
 
 impl Place {
-    /// A folder, or a bucket written as `s3://BUCKET/PREFIX`.
+    /// A directory, or a bucket written as `s3://BUCKET/PREFIX`.
     pub(super) fn new(text: &str, directory: &Path) -> Result<Self, Failure> {
         Ok(Self(Storage::new(text, directory, |name| std::env::var(name).ok())?))
     }
 
     /// Names and sizes of the backups, the oldest first. Other files are left out.
-    async fn backups(&self) -> Result<Vec<(String, u64)>, Failure> {
-        let mut found = self.0.list().await?;
-        found.retain(|(name, _)| is_backup(name));
-        found.sort_unstable();
+    async fn backups(&self) -> Result<Vec<(BackupName, u64)>, Failure> {
+        let files = self.0.list().await?.into_iter();
+        let mut found: Vec<_> =
+            files.filter_map(|(name, size)| Some((BackupName::parse(&name)?, size))).collect();
+        found.sort_by_key(|(name, _)| name.time);
         Ok(found)
     }
 
-    /// Deletes the oldest backups.
-    pub(super) async fn delete_all_but(&self, count: usize) -> Outcome {
-        let found = self.backups().await?;
-        for (name, _) in &found[..found.len().saturating_sub(count)] {
-            self.0.delete(name).await?;
+    /// Deletes the expired backups of `new`'s cluster. Returns the number of backups that belong to other clusters or
+    /// do not name one.
+    pub(super) async fn delete_expired(
+        &self,
+        new: &BackupName,
+        keep: usize,
+    ) -> Result<usize, Failure> {
+        let stored: Vec<_> = self.backups().await?.into_iter().map(|(name, _)| name).collect();
+        for name in retention::expired(&stored, new, keep) {
+            self.0.delete(&name.file_name()).await?;
         }
-        Ok(())
+        Ok(stored.iter().filter(|name| name.cluster != new.cluster).count())
     }
 
     pub(super) async fn print(&self, context: &mut Context<'_>) -> Outcome {
         let mut table = Table::with_header(&["NAME", "SIZE"]);
         for (name, size) in self.backups().await? {
-            table.row([name, show_size(i64::try_from(size).unwrap_or(i64::MAX))]);
+            table.row([name.file_name(), show_size(i64::try_from(size).unwrap_or(i64::MAX))]);
         }
         context.print(&table.render())
     }
-}
-
-/// The name of a backup's file.
-pub(super) fn file_name(time: DateTime<Utc>) -> String {
-    name_of(time) + END
-}
-
-fn is_backup(name: &str) -> bool {
-    let name = name.strip_suffix(ENCRYPTED).unwrap_or(name);
-    let time = name.strip_suffix(END).and_then(|name| name.strip_prefix("flynn-backup-"));
-    time.is_some_and(|time| NaiveDateTime::parse_from_str(time, "%Y-%m-%d_%H%M%S").is_ok())
 }
 
 #[cfg(test)]
@@ -64,25 +54,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_newest_backups_and_all_other_files_are_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        for day in 1..=4 {
-            let time = DateTime::from_timestamp(day * 86_400, 0).unwrap();
-            std::fs::write(folder.path().join(file_name(time)), "").unwrap();
+    async fn only_expired_backups_of_this_cluster_are_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let kept = [
+            "flynn-backup-2026-01-01_030000.tar",
+            "flynn-backup-2026-01-02_030000-bbbbbbbb.tar",
+            "flynn-backup-2026-01-04_030000-aaaaaaaa.tar",
+            "notes.txt",
+        ];
+        for name in kept.into_iter().chain(["flynn-backup-2026-01-03_030000-aaaaaaaa.tar.age"]) {
+            std::fs::write(directory.path().join(name), "").unwrap();
         }
-        let others = ["flynn-backup-1970-01-01_000000.tar.gz", "flynn-backup-old.tar", "notes.txt"];
-        for other in others {
-            std::fs::write(folder.path().join(other), "").unwrap();
-        }
-        let place = Place::new(".", folder.path()).unwrap();
-        place.delete_all_but(2).await.unwrap();
-        place.delete_all_but(9).await.unwrap();
-        let names = |found: Vec<(String, u64)>| -> Vec<_> {
-            found.into_iter().map(|(name, _)| name).collect()
-        };
-        let kept = ["flynn-backup-1970-01-04_000000.tar", "flynn-backup-1970-01-05_000000.tar"];
-        assert_eq!(names(place.backups().await.unwrap()), kept);
-        let all = names(place.0.list().await.unwrap());
-        assert!(others.iter().all(|other| all.iter().any(|name| name == other)), "{all:?}");
+        let place = Place::new(".", directory.path()).unwrap();
+        let new = BackupName::parse(kept[2]).unwrap();
+        assert_eq!(place.delete_expired(&new, 1).await.unwrap(), 2);
+        let left = place.0.list().await.unwrap();
+        let mut left: Vec<_> = left.into_iter().map(|(name, _)| name).collect();
+        left.sort();
+        assert_eq!(left, kept);
     }
 }

@@ -3,14 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::Failure;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A tenth of the disk stays free, but no more than this. Databases become read-only with less.
 const MAX_RESERVE: u64 = 5 << 30;
 
 /// Runs `work`, which writes into `folder`, as long as its disk has more than the reserve.
-pub(super) async fn keeping(folder: &Path, work: impl Future<Output = Outcome>) -> Outcome {
+pub(super) async fn keeping<T>(
+    folder: &Path,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     tokio::select! {
         biased;
         () = until_reached(folder) => Err(Failure::said(format!(
