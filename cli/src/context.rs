@@ -30,6 +30,8 @@ pub(crate) struct Context<'a> {
     pub(crate) environment: &'a Environment,
     /// `-a` and `-c`, or their variables.
     pub(crate) args: TargetArgs,
+    /// The words after the command's name, as typed.
+    pub(crate) words: Vec<String>,
     pub(crate) streams: Streams<'a>,
 }
 

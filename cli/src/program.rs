@@ -20,7 +20,7 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
         app: invocation.app.or_else(|| environment.app.clone()),
         cluster: invocation.cluster.or_else(|| environment.cluster.clone()),
     };
-    let mut context = Context { environment, args, streams };
+    let mut context = Context { environment, args, words: invocation.rest.clone(), streams };
     match dispatch(&invocation.command, &invocation.rest, &mut context).await {
         Ok(()) => 0,
         Err(failure) => {

@@ -5,6 +5,7 @@ mod chain;
 mod credentials;
 mod fork;
 mod format;
+pub(super) mod names;
 mod restore;
 mod script;
 mod statement;
@@ -15,6 +16,7 @@ use std::path::PathBuf;
 use controller_api::{NewJob, Release, Resource, ResourceReq};
 
 use super::deploy;
+use super::resource::variables::{parse_name, url_variable};
 use crate::attached::{self, Ends, Source};
 use crate::connection::Controller;
 use crate::context::Context;
@@ -24,6 +26,8 @@ use crate::failure::{Failure, Outcome};
 const DATABASE_APP: &str = "FLYNN_POSTGRES";
 /// Who makes such databases.
 const PROVIDER: &str = "postgres";
+const NO_DATABASE: &str =
+    "No postgres database found. Provision one with `flynn resource add postgres`";
 /// What the tools need to know.
 const NEEDED: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
 
@@ -45,6 +49,9 @@ const PLAIN: &str =
     flynn pg backups restore [-y] <time>"
 )]
 pub(crate) struct Args {
+    /// Use the database in NAME_URL, as added with flynn resource add --as NAME
+    #[arg(long, global = true, value_name = "name", value_parser = parse_name)]
+    db: Option<String>,
     #[command(subcommand)]
     action: Action,
 }
@@ -107,19 +114,25 @@ enum Tool {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+    let db = args.db.as_deref();
     match args.action {
+        Action::Status | Action::Failover(_) if db.is_some() => Err(all_databases()),
         Action::Status => chain::status(context).await,
         Action::Failover(args) => chain::fail_over(args, context).await,
-        Action::Fork(args) => fork::run(args, context).await,
-        Action::Credentials(credentials::Action::Rotate) => credentials::rotate(context).await,
-        Action::Backups(args) => backups::run(args, context).await,
-        Action::Tool(tool) => run_tool(tool, context).await,
+        Action::Fork(args) => fork::run(args, db, context).await,
+        Action::Credentials(credentials::Action::Rotate) => credentials::rotate(db, context).await,
+        Action::Backups(args) => backups::run(args, db, context).await,
+        Action::Tool(tool) => run_tool(tool, db, context).await,
     }
 }
 
-async fn run_tool(tool: Tool, context: &mut Context<'_>) -> Outcome {
+fn all_databases() -> Failure {
+    Failure::said("this command applies to all databases of the cluster: remove --db")
+}
+
+async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
-    let database = Database::of(&controller, &app).await?;
+    let database = Database::of(&controller, &app, db).await?;
     match tool {
         Tool::Psql { arguments } => {
             let mut job = database.job("psql", &arguments);
@@ -198,21 +211,30 @@ struct Database {
 type Vars = BTreeMap<String, String>;
 
 impl Database {
-    async fn of(controller: &Controller, app: &str) -> Result<Self, Failure> {
+    /// The app's database with this name, or its default one.
+    async fn of(controller: &Controller, app: &str, db: Option<&str>) -> Result<Self, Failure> {
         let release = deploy::current(controller, app).await?;
         let release = release.ok_or_else(|| {
             Failure::said("error getting app release: controller: resource not found")
         })?;
-        Self::named_in(controller, &release.env).await
+        if let Some(vars) = names::variables(&release.env, db) {
+            return Self::named_in(controller, &vars).await;
+        }
+        let others = names::additional(&release.env).join(", ");
+        let hint =
+            if others.is_empty() { String::new() } else { format!("; --db accepts: {others}") };
+        Err(Failure::said(match db {
+            Some(db) => {
+                format!("{app} has no database of this cluster in {}{hint}", url_variable(db))
+            }
+            None if others.is_empty() => NO_DATABASE.to_owned(),
+            None => format!("{app} has no default database{hint}"),
+        }))
     }
 
     /// The database that an app's variables name.
     async fn named_in(controller: &Controller, vars: &Vars) -> Result<Self, Failure> {
-        let name = vars.get(DATABASE_APP).ok_or_else(|| {
-            Failure::said(
-                "No postgres database found. Provision one with `flynn resource add postgres`",
-            )
-        })?;
+        let name = vars.get(DATABASE_APP).ok_or_else(|| Failure::said(NO_DATABASE))?;
         let mut env = Vars::new();
         for key in NEEDED {
             let value = vars.get(key);

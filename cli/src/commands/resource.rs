@@ -1,9 +1,11 @@
 //! `flynn resource`: databases and the like for an app.
 
+pub(super) mod variables;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use controller_api::{Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
+use controller_api::{App, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
 use kit_ids::ReleaseId;
 use tokio::time::timeout;
 
@@ -18,10 +20,10 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Manage the app's resources
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn resource\nflynn resource add <provider>\n\
+#[command(override_usage = "flynn resource\nflynn resource add [--as <name>] <provider>\n\
     flynn resource remove [-y] <provider> [<resource>]\n\
     flynn resource removed <provider>\n\
-    flynn resource restore <provider> <removed>")]
+    flynn resource restore [--as <name>] <provider> <removed>")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Option<Action>,
@@ -29,8 +31,10 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Have a provider make one
+    /// Create a resource and add its variables to the app
     Add {
+        #[command(flatten)]
+        name: Name,
         /// The provider
         provider: String,
     },
@@ -51,6 +55,8 @@ enum Action {
     },
     /// Give a removed one to the app, with its data
     Restore {
+        #[command(flatten)]
+        name: Name,
         /// The provider
         provider: String,
         /// As `flynn resource removed` lists it
@@ -58,15 +64,24 @@ enum Action {
     },
 }
 
+#[derive(Debug, clap::Args)]
+struct Name {
+    /// Set NAME_URL instead of the provider's variables, such as DATABASE_URL
+    #[arg(long = "as", value_name = "name", value_parser = variables::parse_name)]
+    alias: Option<String>,
+}
+
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     match args.action {
         None => list(context).await,
-        Some(Action::Add { provider }) => add(&provider, context).await,
+        Some(Action::Add { name, provider }) => add(&provider, name.alias, context).await,
         Some(Action::Remove { yes, provider, resource }) => {
             remove(yes, &provider, resource, context).await
         }
         Some(Action::Removed { provider }) => removed(&provider, context).await,
-        Some(Action::Restore { provider, removed }) => restore(&provider, &removed, context).await,
+        Some(Action::Restore { name, provider, removed }) => {
+            restore(&provider, &removed, name.alias, context).await
+        }
     }
 }
 
@@ -100,8 +115,9 @@ async fn list(context: &mut Context<'_>) -> Outcome {
     problems.iter().try_for_each(|problem| context.tell(problem))
 }
 
-async fn add(provider: &str, context: &mut Context<'_>) -> Outcome {
+async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
+    require_free(&controller, &app, name.as_deref()).await?;
     let resource = match unused(&controller, &app, provider).await? {
         Some(resource) => {
             context.tell(format!(
@@ -119,7 +135,7 @@ async fn add(provider: &str, context: &mut Context<'_>) -> Outcome {
             }
         }
     };
-    let release = give(&controller, &app, provider, &resource, context).await?;
+    let release = give(&controller, &app, provider, &resource, name, context).await?;
     context.tell(format!("Created resource {} and release {release}.", id_of(&resource)))
 }
 
@@ -136,35 +152,63 @@ async fn unused(
     let provider: Option<Provider> = controller.find(Path::of(&["providers", provider])).await?;
     let provider = provider.and_then(|provider| provider.id);
     let env = deploy::current(controller, app).await?.unwrap_or_default().env;
-    let is_used =
-        |resource: &Resource| resource.env.iter().any(|(name, value)| env.get(name) == Some(value));
     let is_free = |resource: &Resource| {
         provider.is_some()
             && resource.provider == provider
             && !resource.env.is_empty()
-            && !is_used(resource)
+            && !variables::is_in_use(&env, resource)
     };
     Ok(known.into_iter().find(is_free))
 }
 
-/// Puts the resource's variables into the app's environment.
+/// Fails if `--as` names a variable that the app already has.
+async fn require_free(controller: &Controller, app: &str, name: Option<&str>) -> Outcome {
+    let Some(variable) = name.map(variables::url_variable) else { return Ok(()) };
+    if deploy::current(controller, app).await?.unwrap_or_default().env.contains_key(&variable) {
+        return Err(Failure::said(format!(
+            "{app} already has {variable}: choose another name, or unset the variable first"
+        )));
+    }
+    Ok(())
+}
+
+/// Puts the resource's variables into the app's environment, without replacing those of its other resources.
 async fn give(
     controller: &Controller,
     app: &str,
     provider: &str,
     resource: &Resource,
+    name: Option<String>,
     context: &mut Context<'_>,
 ) -> Result<ReleaseId, Failure> {
+    let env = deploy::current(controller, app).await?.unwrap_or_default().env;
+    let others = controller.find::<Vec<Resource>>(Path::of(&["apps", app, "resources"])).await?;
+    let others = others.unwrap_or_default();
+    let name = name.or_else(|| variables::automatic_name(&env, provider, resource, &others));
+    let added = name.as_ref().map_or(resource.env.clone(), |name| variables::named(resource, name));
     let given = deploy::change(controller, app, context, |release| {
-        release.env.extend(resource.env.clone());
+        release.env.extend(added.clone());
         Ok(())
     });
-    let given = given.await;
-    if given.is_err() {
-        context.tell(format!(
-            "Resource {} is there, but {app} does not use it yet. To try again: flynn -a {app} resource add {provider}",
-            id_of(resource)
-        ))?;
+    let (given, id) = (given.await, id_of(resource));
+    let is_replaced = |key: &&String| env.get(*key).is_some_and(|old| added.get(*key) != Some(old));
+    let replaced: Vec<_> = added.keys().filter(is_replaced).cloned().collect();
+    match (&given, &name) {
+        (Ok(_), None) if replaced.is_empty() => {}
+        (Ok(_), None) => context.tell(format!(
+            "Replaced {}. To undo this: flynn -a {app} release rollback",
+            replaced.join(", ")
+        ))?,
+        (Ok(_), Some(_)) => {
+            let keys: Vec<_> = added.keys().cloned().collect();
+            context.tell(format!("Set {} for resource {id}.", keys.join(", ")))?;
+        }
+        (Err(_), None) => context.tell(format!(
+            "Resource {id} exists, but {app} does not use it yet. To try again: flynn -a {app} resource add {provider}"
+        ))?,
+        (Err(_), Some(_)) => context.tell(format!(
+            "Resource {id} exists, but {app} does not use it. Before you try again: flynn -a {app} resource remove {provider} {id}"
+        ))?,
     }
     given
 }
@@ -181,6 +225,20 @@ async fn remove(
         None => only_one(&controller, &app, provider).await?,
     };
     let id = id_of(&resource);
+    let all = controller.find::<Vec<Resource>>(Path::of(&["apps", &app, "resources"])).await?;
+    let (own, staying): (Vec<_>, Vec<_>) =
+        all.into_iter().flatten().partition(|other| other.id == resource.id);
+    if own.is_empty() {
+        return Err(Failure::said(format!(
+            "{app} does not have resource {id}. To list its resources: flynn -a {app} resource"
+        )));
+    }
+    // The controller refuses the removal, but only after the release without the resource was deployed.
+    if controller.get::<App>(Path::of(&["apps", &app])).await?.is_system() {
+        return Err(Failure::said(format!(
+            "{app} is a system app, and its resources hold the platform's data: they cannot be removed"
+        )));
+    }
     let others = if resource.apps.len() > 1 { ", which other apps use as well," } else { "" };
     let question = format!(
         "Are you sure you want to remove the {provider} resource {id:?}{others} with its data?"
@@ -188,34 +246,16 @@ async fn remove(
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
-    let all = controller.find::<Vec<Resource>>(Path::of(&["apps", &app, "resources"])).await?;
-    let staying: Vec<_> =
-        all.into_iter().flatten().filter(|other| other.id != resource.id).collect();
     // First the release without it: when that fails, the app goes on with its data.
     let release = deploy::change(&controller, &app, context, |release| {
-        remove_variables(&mut release.env, &resource, &staying);
+        variables::remove(&mut release.env, &resource, &staying);
         Ok(())
     });
     let release = release.await?;
-    let _: Resource =
-        controller.delete_for(Path::of(&["providers", provider, "resources", &id])).await?;
+    let path = Path::of(&["providers", provider, "resources", &id]).with("app", &app);
+    let _: Resource = controller.delete_for(path).await?;
     context.tell(format!("Deleted resource {id}, created release {release}."))?;
     tell_way_back(&controller, &app, provider, &resource, context).await
-}
-
-/// A variable that a person has changed since is theirs. Those that another resource in use has too, such as the
-/// host of two databases, stay.
-fn remove_variables(env: &mut BTreeMap<String, String>, resource: &Resource, staying: &[Resource]) {
-    let has = |env: &BTreeMap<String, String>, (key, value): (&String, &String)| {
-        env.get(key) == Some(value)
-    };
-    let is_used = |other: &&Resource| {
-        other.env.iter().any(|pair| has(env, pair) && !has(&resource.env, pair))
-    };
-    let used: Vec<_> = staying.iter().filter(is_used).collect();
-    env.retain(|key, value| {
-        !has(&resource.env, (key, value)) || used.iter().any(|other| has(&other.env, (key, value)))
-    });
 }
 
 /// Says until when the data can be had back, where the provider keeps it.
@@ -261,13 +301,19 @@ async fn removed(provider: &str, context: &mut Context<'_>) -> Outcome {
     context.print(&table.render())
 }
 
-async fn restore(provider: &str, removed: &str, context: &mut Context<'_>) -> Outcome {
+async fn restore(
+    provider: &str,
+    removed: &str,
+    name: Option<String>,
+    context: &mut Context<'_>,
+) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
+    require_free(&controller, &app, name.as_deref()).await?;
     let resource = match controller.api().restore_resource(provider, removed, &[&app]).await {
         Ok(resource) => resource,
         Err(error) => return Err(no_provider(&controller, provider, error.into()).await),
     };
-    let release = give(&controller, &app, provider, &resource, context).await?;
+    let release = give(&controller, &app, provider, &resource, name, context).await?;
     context.tell(format!("Restored resource {} and created release {release}.", id_of(&resource)))
 }
 

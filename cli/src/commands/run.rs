@@ -1,5 +1,7 @@
 //! `flynn run`: a job of its own with the app's code and environment.
 
+mod app_flag;
+
 use std::path::Path as FilePath;
 
 use controller_api::{Job, NewJob, Release};
@@ -54,6 +56,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
+    app_flag::check(&controller, &app, &context.words, &args.command).await?;
     let release = deploy::chosen(&controller, &app, args.release.as_deref()).await?;
     let Some(release) = release else {
         return Err(Failure::said("No app release, specify a release with -release"));

@@ -62,7 +62,7 @@ async fn a_database_goes_after_the_release_without_it() {
     let resource = format!(
         r#"{{"id":"{D}","provider":"{F}","external_id":"/databases/x","env":{{"FOO":"bar"}},"apps":["{A}"]}}"#
     );
-    let delete = format!("DELETE /providers/postgres/resources/{D}");
+    let delete = format!("DELETE /providers/postgres/resources/{D}?app=demo");
     let removed = r#"[{"id":"/databases/x","destroyed_at":"2026-12-24T18:00:00Z"}]"#;
     controller
         .answer("GET /providers/postgres", &format!(r#"{{"id":"{F}","name":"postgres"}}"#))
@@ -97,6 +97,7 @@ async fn a_database_stays_when_the_release_without_it_fails() {
     controller
         .answer("GET /apps/bad", &format!(r#"{{"id":"{A}","name":"bad"}}"#))
         .answer(&format!("GET /providers/postgres/resources/{D}"), &resource)
+        .answer("GET /apps/bad/resources", &format!("[{resource}]"))
         .answer("POST /apps/bad/deploy", &format!(r#"{{"id":"{Q}","status":"pending"}}"#));
     controller.events(
         &stream.replace("app_id=demo", "app_id=bad"),

@@ -12,3 +12,4 @@ mod invocation;
 mod mistakes;
 mod registry;
 mod volumes;
+mod wrong_app;

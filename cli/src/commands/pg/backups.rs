@@ -10,7 +10,7 @@ use controller_api::{
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Storage};
 use tokio::time::{Instant, sleep};
 
-use super::{PROVIDER, fork};
+use super::{PROVIDER, all_databases, fork};
 use crate::commands::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
@@ -64,29 +64,30 @@ enum Action {
     },
 }
 
-pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
     let controller = context.controller()?;
     match args.action {
+        None | Some(Action::Enable { .. } | Action::Disable) if db.is_some() => Err(all_databases()),
         None => show(&controller, context).await,
         Some(Action::Enable { to, keep_days }) => {
             enable(&controller, &to, keep_days, context).await
         }
-        Some(Action::Dump { time }) => dump(time, context).await,
+        Some(Action::Dump { time }) => dump(time, db, context).await,
         Some(Action::Disable) => {
             scale(&controller, 0).await?;
             context.tell("No more backups are made. The stored ones stay.")
         }
         Some(Action::Restore { yes, time }) => {
             let (_, from) = context.controller_and_app()?;
-            fork::run(fork::Args { yes, at: Some(time), from }, context).await
+            fork::run(fork::Args { yes, at: Some(time), from }, db, context).await
         }
     }
 }
 
-async fn dump(time: DateTime<Utc>, context: &mut Context<'_>) -> Outcome {
+async fn dump(time: DateTime<Utc>, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
     require_enabled(&controller).await?;
-    let from = fork::database_at(&controller, &app, time).await?;
+    let from = fork::database_at(&controller, &app, db, time).await?;
     let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
     let request = DatabaseRestoreRequest { database, at: Timestamp(time), into: [].into() };
     let mut dump: DatabaseRestore =

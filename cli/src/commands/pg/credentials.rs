@@ -15,9 +15,9 @@ pub(super) enum Action {
     Rotate,
 }
 
-pub(super) async fn rotate(context: &mut Context<'_>) -> Outcome {
+pub(super) async fn rotate(db: Option<&str>, context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
-    let old = Database::of(&controller, &app).await?.resource(&controller, &app).await?;
+    let old = Database::of(&controller, &app, db).await?.resource(&controller, &app).await?;
     let old = old.ok_or_else(|| {
         Failure::said(format!(
             "the database of {app} is none of its resources: run this for the app that has it"
@@ -46,8 +46,9 @@ pub(super) async fn rotate(context: &mut Context<'_>) -> Outcome {
                     "{} has the old password, which opens no new connections.",
                     user.name
                 ))?;
+                let option = db.map(|db| format!(" --db {db}")).unwrap_or_default();
                 outcome = Err(Failure::said(format!(
-                    "To try again: flynn -a {app} pg credentials rotate"
+                    "To try again: flynn -a {app} pg credentials rotate{option}"
                 )));
             }
         }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
 use controller_api::{
-    DatabaseRestore, DatabaseRestoreRequest, DeploymentStatus, ResourceReq, Timestamp,
+    DatabaseRestore, DatabaseRestoreRequest, DeploymentStatus, Release, ResourceReq, Timestamp,
 };
 
-use super::{Database, PROVIDER, backups, has_database, restore};
+use super::{Database, PROVIDER, backups, names, restore};
 use crate::attached::{self, Ends, Source};
 use crate::commands::deploy;
-use crate::commands::resource::id_of;
+use crate::commands::resource::{id_of, variables};
 use crate::connection::{Controller, Path};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
@@ -30,25 +30,23 @@ pub(super) struct Args {
     pub(super) from: String,
 }
 
-pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
     let from = match args.at {
-        None => Database::of(&controller, &args.from).await?,
+        None => Database::of(&controller, &args.from, db).await?,
         Some(at) => {
             backups::require_enabled(&controller).await?;
-            database_at(&controller, &args.from, at).await?
+            database_at(&controller, &args.from, db, at).await?
         }
     };
+    let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
     let mut old = None;
-    if let Some(release) = deploy::current(&controller, &app).await?.filter(has_database) {
+    if let Some(vars) = names::variables(&env, db) {
         let question = format!("{app} will use the copy; its present database is kept. Go on?");
         if !args.yes && !context.confirm(&question)? {
             return Ok(());
         }
-        old = Database::named_in(&controller, &release.env)
-            .await?
-            .resource(&controller, &app)
-            .await?;
+        old = Some(Database::named_in(&controller, &vars).await?);
     }
     let request = ResourceReq { apps: vec![app.clone()], ..ResourceReq::default() };
     let made = controller.api().provision_resource(PROVIDER, &request).await?;
@@ -59,7 +57,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         id_of(&made)
     ))?;
     let copied = match args.at {
-        Some(at) => from_backup(&controller, &from, &to, at).await,
+        Some(at) => from_backup(&controller, &from, &to, at, context).await,
         None => {
             let ends = Ends { input: Source::Nothing, output: None };
             attached::run(&controller, &app, &restore::copy(&from, &to), ends, context).await
@@ -72,23 +70,44 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
     copied?;
     let release = deploy::change(&controller, &app, context, |release| {
-        release.env.extend(made.env.clone());
+        if let Some(old) = &old {
+            names::replace_copies(&mut release.env, &old.env, &made.env);
+        }
+        release.env.extend(db.map_or(made.env.clone(), |db| variables::named(&made, db)));
         Ok(())
     });
     let release = release.await?;
     context.tell(format!("Created resource {} and release {release}.", id_of(&made)))?;
     let Some(old) = old else { return Ok(()) };
-    context.tell(format!(
-        "To return to the old database: flynn -a {app} release rollback\n\
-         To remove it: flynn -a {app} resource remove {PROVIDER} {}",
-        id_of(&old)
-    ))
+    context.tell(format!("To return to the old database: flynn -a {app} release rollback"))?;
+    let users = apps_using(&controller, &old).await?;
+    if !users.is_empty() {
+        return context.tell(format!(
+            "These apps still use the old database: {}. Change their variables before you remove it.",
+            users.join(", ")
+        ));
+    }
+    let Some(old) = old.resource(&controller, &app).await? else { return Ok(()) };
+    context.tell(format!("To remove it: flynn -a {app} resource remove {PROVIDER} {}", id_of(&old)))
+}
+
+/// The apps whose current release refers to the database.
+async fn apps_using(controller: &Controller, database: &Database) -> Result<Vec<String>, Failure> {
+    let mut users = Vec::new();
+    for app in controller.api().apps().await?.into_iter().filter(|app| !app.is_system()) {
+        let env = deploy::current(controller, &app.name).await?.unwrap_or_default().env;
+        if names::refers_to(&env, &database.env) {
+            users.push(app.name);
+        }
+    }
+    Ok(users)
 }
 
 /// The database that an app used at some time. After a restore, that is not its present one.
 pub(super) async fn database_at(
     controller: &Controller,
     app: &str,
+    db: Option<&str>,
     at: DateTime<Utc>,
 ) -> Result<Database, Failure> {
     let mut deployments = controller.api().deployments(app).await?;
@@ -97,13 +116,13 @@ pub(super) async fn database_at(
             && deployment.finished_at > Some(Timestamp(at))
     });
     let next = deployments.into_iter().min_by_key(|deployment| deployment.finished_at);
-    let release = match next.and_then(|deployment| deployment.old_release) {
+    let release: Option<Release> = match next.and_then(|deployment| deployment.old_release) {
         Some(id) => controller.find(Path::of(&["releases", id.as_str()])).await?,
         None => None,
     };
-    match release.filter(has_database) {
-        Some(release) => Database::named_in(controller, &release.env).await,
-        None => Database::of(controller, app).await,
+    match release.and_then(|release| names::variables(&release.env, db)) {
+        Some(vars) => Database::named_in(controller, &vars).await,
+        None => Database::of(controller, app, db).await,
     }
 }
 
@@ -112,6 +131,7 @@ async fn from_backup(
     from: &Database,
     to: &Database,
     at: DateTime<Utc>,
+    context: &mut Context<'_>,
 ) -> Outcome {
     let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
     let request = DatabaseRestoreRequest { database, at: Timestamp(at), into: to.env.clone() };
@@ -122,6 +142,7 @@ async fn from_backup(
         restore =
             controller.get(Path::of(&["databases", PROVIDER, "restores", &restore.id])).await?;
     }
+    restore.warnings.iter().try_for_each(|warning| context.tell(format!("warning: {warning}")))?;
     restore.error.map_or(Ok(()), |error| Err(Failure::said(error)))
 }
 
