@@ -1,29 +1,88 @@
-//! A backup of a platform in use, restored on empty hosts: clients, pages and databases go on as before.
-//! `script/soak restore` restores it on several hosts.
+//! A backup of a platform in use, restored on a different number of empty hosts and then updated from another host.
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{History, Platform, on_bare_host, on_restored_cluster, on_shared_platform};
+use cluster_tests::{History, Node, Platform, on_bare_host, on_platform, on_restored_cluster, until};
 
 use crate::archives::{save_image, shows_its_page};
+use crate::examples::{Example, know_cluster};
+use crate::update::{import_on, update_on};
 
+/// The image app.
 const APP: &str = "kept";
+/// The pushed app.
+const SITE: &str = "static";
+/// The app's databases: the default one, one with a stale `CHECK`, and a read-only one.
+const DATABASES: [&str; 3] = ["DATABASE", "STALE", "FULL"];
 const ROWS: &str =
     "CREATE TABLE rows AS SELECT n, md5(n::text) AS word FROM generate_series(1, 50000) AS n";
 const SUM: &str = "SELECT count(*), md5(string_agg(word, '' ORDER BY n)) FROM rows";
+/// The rows pass the check only in the transaction that adds it.
+const STALE: &str =
+    "ALTER TABLE rows ADD until timestamptz DEFAULT now(), ADD CHECK (until >= now())";
+/// The setting that the disk guard makes.
+const READ_ONLY: &str = "DO $$BEGIN EXECUTE format('ALTER DATABASE %I SET default_transaction_read_only = on', \
+     current_database()); END$$";
+/// The name of a file with random contents in the app's volume.
+const UPLOAD: &str = "upload.bin";
 
-/// An app whose image is in the blob store, with a database and a variable.
-async fn fill(platform: &Platform) -> anyhow::Result<()> {
+fn sql(platform: &Platform, database: &str, text: &str) -> anyhow::Result<String> {
+    platform.flynn(&["-a", APP, "pg", "psql", "--db", database, "--", "-At", "-c", text])
+}
+
+/// The output of `find` in the volumes of a host.
+fn find_in_volumes(node: &Node, arguments: &[&str]) -> anyhow::Result<String> {
+    let mut find = node.host.command("find");
+    let output = find.arg(node.data_dir().join("volumes")).args(arguments).output()?;
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The checksums of all rows, and of the file in the volume.
+fn checksums(platform: &Platform, nodes: &[&Node]) -> anyhow::Result<Vec<String>> {
+    let mut sums = Vec::new();
+    for database in DATABASES {
+        sums.push(sql(platform, database, SUM)?);
+    }
+    for node in nodes {
+        let found = find_in_volumes(node, &["-name", UPLOAD, "-exec", "sha256sum", "{}", "+"])?;
+        sums.extend(found.lines().map(|line| line.chars().take(64).collect()));
+    }
+    Ok(sums)
+}
+
+/// An image app with three databases, a variable and a volume.
+async fn create_image_app(platform: &Platform) -> anyhow::Result<()> {
+    let flynn = |args: &[&str]| platform.flynn(&[&["-a", APP], args].concat());
     let image = platform.home().join("kept.tar");
     save_image(&image)?;
     platform.flynn(&["create", "--remote", "", APP])?;
+    flynn(&["resource", "add", "postgres"])?;
+    for name in &DATABASES[1..] {
+        flynn(&["resource", "add", "postgres", "--as", name])?;
+    }
+    flynn(&["env", "set", "GREETING=it's kept"])?;
+    for database in DATABASES {
+        sql(platform, database, ROWS)?;
+    }
+    sql(platform, "STALE", STALE)?;
+    sql(platform, "FULL", READ_ONLY)?;
     let image = format!("docker-archive:{}", image.display());
-    platform.flynn(&["-a", APP, "deploy", "--image", &image])?;
-    platform.flynn(&["-a", APP, "resource", "add", "postgres"])?;
-    platform.flynn(&["-a", APP, "env", "set", "GREETING=it's kept"])?;
-    platform.sql(APP, ROWS)?;
+    flynn(&["deploy", "--image", &image, "--process", "worker=diary /data/starts"])?;
+    flynn(&["volume", "add", "worker:/data"])?;
+    flynn(&["scale", "worker=1"])?;
+
+    let mut starts = String::new();
+    until("the worker has written to its volume", async || {
+        starts = find_in_volumes(&platform.node, &["-name", "starts"]).unwrap_or_default();
+        !starts.is_empty()
+    })
+    .await?;
+    let (host, starts) = (&platform.node.host, starts.trim());
+    let upload = Path::new(starts).with_file_name(UPLOAD).to_string_lossy().into_owned();
+    host.run(&["dd", "if=/dev/urandom", &format!("of={upload}"), "bs=1M", "count=20", "status=none"])?;
+    host.run(&["chown", "--reference", starts, &upload])?;
     shows_its_page(platform, APP).await
 }
 
@@ -63,31 +122,56 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
     let folder = tempfile::tempdir().unwrap();
     let (file, settings) = (folder.path().join("backup.tar"), folder.path().join("flynnrc"));
     let mut saved = None;
-    on_shared_platform(async |platform| {
-        fill(&platform).await?;
+    on_platform("original", async |platform| {
+        create_image_app(&platform).await?;
+        know_cluster(&platform)?;
+        let site = Example::new(&platform, SITE)?;
+        site.git(&platform, &["push", "flynn", "main"])?;
+        let commit = site.git(&platform, &["rev-parse", "HEAD"])?;
         refuses_full_disk(&platform)?;
+
         let history = History::start(&platform, APP)?;
         history.until_written().await?;
-        let (sum, begun) = (platform.sql(APP, SUM)?, Instant::now());
-        platform.flynn(&["cluster", "backup", "--file", &file.to_string_lossy()])?;
+        let (sums, begun) = (checksums(&platform, &[&platform.node])?, Instant::now());
+        ensure!(sums.len() == 4 && sums[0].starts_with("50000|"), "{sums:?}");
+        let directory = folder.path().join("backups");
+        std::fs::create_dir(&directory)?;
+        platform.flynn(&["cluster", "backup", "--keep", "1", "--to", &directory.to_string_lossy()])?;
         history.stop_clients();
-        saved = Some((sum, history, begun));
+        let stored = std::fs::read_dir(&directory)?.next().context("no backup")??;
+        ensure!(!stored.file_name().to_string_lossy().contains("incomplete"), "{stored:?}");
+        std::fs::rename(stored.path(), &file)?;
+        saved = Some((sums, commit, history, begun));
         std::fs::copy(platform.home().join("flynnrc"), &settings)?;
         Ok(())
     });
-    let (sum, history, begun) = saved.unwrap();
+    let (sums, commit, history, begun) = saved.unwrap();
     on_bare_host("damaged", async |node| refuses_damage(&node, &file));
-    let hosts = std::env::var("RESTORE_HOSTS").map_or(1, |count| count.parse().unwrap());
+    let hosts = std::env::var("RESTORE_HOSTS").map_or(3, |count| count.parse().unwrap());
     on_restored_cluster("restored", hosts, &file.to_string_lossy(), async |cluster| {
         let platform = &cluster.platform;
         // Key and pin are the old ones, so that nobody has to add the cluster again.
         std::fs::copy(&settings, platform.home().join("flynnrc"))?;
         shows_its_page(platform, APP).await?;
         history.check(platform, begun)?;
-        let found = platform.sql(APP, SUM)?;
-        ensure!(found == sum && found.starts_with("50000|"), "{found} is not {sum}");
+        let nodes: Vec<_> = cluster.nodes().collect();
+        let found = checksums(platform, &nodes)?;
+        ensure!(found == sums, "{found:?} is not {sums:?}");
         let env = platform.flynn(&["-a", APP, "env", "get", "GREETING"])?;
         ensure!(env.trim() == "it's kept", "{env}");
+        know_cluster(platform)?;
+        let site = Example::clone_app(platform, SITE)?;
+        site.until_page(platform, "This page is a file.").await?;
+        ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
+
+        let last = cluster.others.last().unwrap_or(&platform.node);
+        last.import_platform()?;
+        import_on(last, "gitreceive", "etc/next-version")?;
+        update_on(last, &[])?;
+        let checked = update_on(last, &["--check"])?;
+        ensure!(checked.ends_with("all components are of this version\n"), "{checked}");
+        site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
+        site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
         platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;
         Ok(())
     });
