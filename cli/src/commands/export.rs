@@ -96,6 +96,12 @@ async fn add_release(
     if let Some(formation) = formation {
         parts.add_json(archive::FORMATION, &formation)?;
     }
+    for name in pg::names::additional(&release.env) {
+        context.tell(format!(
+            "warning: the database in {name}_URL is not exported, and an imported app would still point to it. \
+             To save it: flynn -a {app} pg dump --db {name}"
+        ))?;
+    }
     if pg::has_database(release) {
         pg::dump_to(controller, app, release, parts.add(archive::POSTGRES), context).await?;
     }

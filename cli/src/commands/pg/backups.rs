@@ -67,7 +67,9 @@ enum Action {
 pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
     let controller = context.controller()?;
     match args.action {
-        None | Some(Action::Enable { .. } | Action::Disable) if db.is_some() => Err(all_databases()),
+        None | Some(Action::Enable { .. } | Action::Disable) if db.is_some() => {
+            Err(all_databases())
+        }
         None => show(&controller, context).await,
         Some(Action::Enable { to, keep_days }) => {
             enable(&controller, &to, keep_days, context).await

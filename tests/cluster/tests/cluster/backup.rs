@@ -4,15 +4,17 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{History, Node, Platform, on_bare_host, on_platform, on_restored_cluster, until};
+use cluster_tests::{
+    History, Node, Platform, on_bare_host, on_platform, on_restored_cluster, until,
+};
 
 use crate::archives::{save_image, shows_its_page};
 use crate::examples::{Example, know_cluster};
 use crate::update::{import_on, update_on};
 
-/// The image app.
+/// The app that is deployed from an image.
 const APP: &str = "kept";
-/// The pushed app.
+/// The app that is deployed by a push.
 const SITE: &str = "static";
 /// The app's databases: the default one, one with a stale `CHECK`, and a read-only one.
 const DATABASES: [&str; 3] = ["DATABASE", "STALE", "FULL"];
@@ -81,7 +83,14 @@ async fn create_image_app(platform: &Platform) -> anyhow::Result<()> {
     .await?;
     let (host, starts) = (&platform.node.host, starts.trim());
     let upload = Path::new(starts).with_file_name(UPLOAD).to_string_lossy().into_owned();
-    host.run(&["dd", "if=/dev/urandom", &format!("of={upload}"), "bs=1M", "count=20", "status=none"])?;
+    host.run(&[
+        "dd",
+        "if=/dev/urandom",
+        &format!("of={upload}"),
+        "bs=1M",
+        "count=20",
+        "status=none",
+    ])?;
     host.run(&["chown", "--reference", starts, &upload])?;
     shows_its_page(platform, APP).await
 }
@@ -136,7 +145,14 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         ensure!(sums.len() == 4 && sums[0].starts_with("50000|"), "{sums:?}");
         let directory = folder.path().join("backups");
         std::fs::create_dir(&directory)?;
-        platform.flynn(&["cluster", "backup", "--keep", "1", "--to", &directory.to_string_lossy()])?;
+        platform.flynn(&[
+            "cluster",
+            "backup",
+            "--keep",
+            "1",
+            "--to",
+            &directory.to_string_lossy(),
+        ])?;
         history.stop_clients();
         let stored = std::fs::read_dir(&directory)?.next().context("no backup")??;
         ensure!(!stored.file_name().to_string_lossy().contains("incomplete"), "{stored:?}");
