@@ -27,7 +27,9 @@ pub(crate) async fn check_scale(
                 )));
             }
             if kind == "postgres" {
-                check_servers(count, running(db, app, kind).await?)?;
+                // A job on a lost host may still be recorded as up beside its replacement.
+                let scaled_to = before.get(kind).copied().unwrap_or_default();
+                check_servers(count, running(db, app, kind).await?.min(scaled_to))?;
             }
         }
         let tags = request.wanted_tags().and_then(|tags| tags.get(kind));

@@ -78,6 +78,7 @@ fn expected_refusal(method: &str, route: &str) -> &'static str {
     match (method, route) {
         ("DELETE", "/apps/{app}/releases/{id}") => "cannot delete current app release",
         ("PUT", "/providers/{provider}/resources/{id}") => "object_exists",
+        ("POST", "/apps/{app}/volumes") => "the volumes of system apps",
         _ => "platform",
     }
 }

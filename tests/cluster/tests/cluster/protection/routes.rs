@@ -45,6 +45,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps/{app}/routes", Destructive(path_routes)),
     ("PUT", "/apps/{app}/routes/{kind}/{id}", Destructive(route_changes)),
     ("DELETE", "/apps/{app}/routes/{kind}/{id}", Destructive(route_changes)),
+    ("POST", "/apps/{app}/volumes", Destructive(volume_imports)),
     ("DELETE", "/apps/{app}/volumes", Destructive(volume_removals)),
     ("POST", "/apps/{app}/volumes/restore", Safe("it only undoes a removal")),
     ("PUT", "/apps/{app}/volumes/{id}/decommission", Destructive(decommissions)),
@@ -135,6 +136,11 @@ fn route_changes(app: &SystemApp) -> Requests {
         (app.path(&format!("/routes/http/{}", text(route, "id"))), body)
     };
     app.routes.iter().map(request).collect()
+}
+
+fn volume_imports(app: &SystemApp) -> Requests {
+    let query = |kind| format!("/volumes?release={}&type={kind}&path=/data", app.release);
+    app.types.iter().map(|kind| (app.path(&query(kind)), Value::Null)).collect()
 }
 
 fn volume_removals(app: &SystemApp) -> Requests {
