@@ -58,20 +58,19 @@ pub(super) async fn restore(backup: &Backup, hosts: &[Host]) -> Result<Restored,
         targets.push(Target { host, tags, existing, placed: Vec::new() });
     }
     let mut groups = BTreeMap::<_, Vec<&SavedVolume>>::new();
-    for saved in &volumes {
-        groups.entry(saved.group()).or_default().push(saved);
-    }
     let (mut placed, mut errors) = (BTreeMap::new(), Vec::new());
+    for saved in &volumes {
+        match &saved.error {
+            None => groups.entry(saved.group()).or_default().push(saved),
+            Some(error) => {
+                errors.push(not_restored(saved, &format!("it is not in the backup ({error})")));
+            }
+        }
+    }
     for group in groups.values() {
         match place(backup, group, &mut targets).await {
             Ok(host) => placed.extend(group.iter().map(|saved| (saved.id(), host.clone()))),
-            Err(cause) => errors.extend(group.iter().map(|saved| {
-                let (app, id) = (&saved.app_name, saved.id());
-                format!(
-                    "{saved} was not restored: {cause}. Its job does not start; to start it with an empty volume, \
-                     run `flynn -a {app} volume decommission {id}`"
-                )
-            })),
+            Err(cause) => errors.extend(group.iter().map(|saved| not_restored(saved, &cause))),
         }
     }
     let rows =
@@ -82,15 +81,21 @@ pub(super) async fn restore(backup: &Backup, hosts: &[Host]) -> Result<Restored,
     Ok(Restored { records, errors })
 }
 
+/// The scheduler places a job by its first volume only, so only that one makes it wait.
+fn not_restored(saved: &SavedVolume, cause: &str) -> String {
+    let (app, id) = (&saved.app_name, saved.id());
+    format!(
+        "{saved} was not restored: {cause}. If it is the first volume of its process type, the job waits until you \
+         run `flynn -a {app} volume decommission {id}`; otherwise the job starts with an empty volume there"
+    )
+}
+
 /// Creates a group's volumes on the best host that accepts all of them.
 async fn place<'a>(
     backup: &Backup,
     group: &[&'a SavedVolume],
     targets: &mut [Target<'a>],
 ) -> Result<HostId, String> {
-    if let Some(error) = group.iter().find_map(|saved| saved.error.as_ref()) {
-        return Err(format!("the backup could not read it ({error})"));
-    }
     targets.sort_by_key(|target| target.rank(group));
     let mut refusals = Vec::new();
     for target in targets {

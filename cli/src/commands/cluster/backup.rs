@@ -32,7 +32,7 @@ use crate::failure::{Failure, Outcome};
 /// The id of the events about a backup.
 const ID: HeaderName = HeaderName::from_static("flynn-backup");
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct Args {
     /// Where to; standard output otherwise
     #[arg(short, long)]
@@ -50,6 +50,9 @@ pub(super) struct Args {
     /// Encrypt the backup for this public key of age or SSH; needs the program age
     #[arg(long, value_name = "KEY", conflicts_with = "list")]
     encrypt_to: Vec<String>,
+    /// Leave out the files of apps' volumes
+    #[arg(long, conflicts_with = "list")]
+    no_volumes: bool,
     /// Say nothing unless it fails
     #[arg(short, long)]
     quiet: bool,
@@ -91,7 +94,9 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
             missing
         }
     };
-    if let Some(missing) = volumes(&controller).await? {
+    if (args.no_volumes || !includes_volumes(&controller).await?)
+        && let Some(missing) = volumes(&controller).await?
+    {
         say(&format!("Not in the backup: the files in {missing}"), context)?;
     }
     if !missing.is_empty() {
@@ -126,7 +131,7 @@ async fn store(
         temporary.path()
     };
     let file = directory.join(name.file_name());
-    let missing = reserve::keeping(directory, make(controller, Some(&file), args, context)).await?;
+    let missing = make_within_reserve(controller, directory, &file, args, context).await?;
     name.is_complete = missing.is_empty();
     if matches!(storage, Storage::Folder(_)) {
         // Synced before older backups are deleted.
@@ -137,6 +142,33 @@ async fn store(
         storage.store(&name.file_name(), &file).await?;
     }
     Ok((name, missing))
+}
+
+/// If the backup does not fit on the disk, makes one without volumes, so that the databases are still saved.
+async fn make_within_reserve(
+    controller: &Controller,
+    directory: &Path,
+    file: &Path,
+    args: &Args,
+    context: &mut Context<'_>,
+) -> Result<Vec<String>, Failure> {
+    let made = reserve::keeping(directory, make(controller, Some(file), args, context)).await?;
+    if let Some(missing) = made {
+        return Ok(missing);
+    }
+    let full = format!("the disk of {} is nearly full", directory.display());
+    let advice = "Free some space, or use another disk";
+    if !args.no_volumes
+        && let Some(names) = volumes(controller).await?
+    {
+        let smaller = Args { no_volumes: true, ..args.clone() };
+        let retry = make(controller, Some(file), &smaller, context);
+        if let Some(mut missing) = reserve::keeping(directory, retry).await? {
+            missing.push(format!("the files in {names} are not in the backup: {full}. {advice}"));
+            return Ok(missing);
+        }
+    }
+    Err(Failure::said(format!("no backup was made: {full}. {advice}")))
 }
 
 /// Identifies a cluster by its controller app, which keeps its id in a restore and gets a new one in a new installation.
@@ -155,15 +187,15 @@ async fn make(
     context: &mut Context<'_>,
 ) -> Result<Vec<String>, Failure> {
     let Some(file) = file else {
-        return receive(controller, &mut *context.streams.out, args.quiet).await;
+        return receive(controller, &mut *context.streams.out, args).await;
     };
     let mut output = Output::begin_private(file)?;
     if args.encrypt_to.is_empty() {
-        let missing = receive(controller, &mut output, args.quiet).await?;
+        let missing = receive(controller, &mut output, args).await?;
         return output.finish().map(|()| missing);
     }
     let mut encryption = Encryption::begin(&args.encrypt_to, output)?;
-    let received = receive(controller, &mut encryption.input, args.quiet).await;
+    let received = receive(controller, &mut encryption.input, args).await;
     // When age has failed, its reason says more than the broken pipe.
     let output = encryption.finish()?;
     let missing = received?;
@@ -173,12 +205,14 @@ async fn make(
 async fn receive(
     controller: &Controller,
     output: &mut dyn Write,
-    quiet: bool,
+    args: &Args,
 ) -> Result<Vec<String>, Failure> {
-    let answer = controller.tar(ApiPath::of(&["backup"])).await?;
+    let path = ApiPath::of(&["backup"]);
+    let path = if args.no_volumes { path.with("volumes", "false") } else { path };
+    let answer = controller.tar(path).await?;
     let id = answer.headers().get(ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
     let id = id.to_owned();
-    let sum = copy(answer, output, quiet).await;
+    let sum = copy(answer, output, args.quiet).await;
     // The answer's end does not tell whether all of it was sent.
     let said = ending(controller, &id).await;
     match (sum, said) {
@@ -217,12 +251,14 @@ async fn ending(controller: &Controller, id: &str) -> Result<ClusterBackup, Fail
     backup.ok_or_else(|| Failure::said("the controller does not know how the backup ended"))
 }
 
-/// The volumes of apps, if the controller is too old to include them in its backups.
-async fn volumes(controller: &Controller) -> Result<Option<String>, Failure> {
+/// Whether the controller's version includes volumes in its backups.
+async fn includes_volumes(controller: &Controller) -> Result<bool, Failure> {
     let probe = ApiPath::of(&["apps", "controller", "volumes", "persistent"]);
-    if controller.find::<Vec<Volume>>(probe).await?.is_some() {
-        return Ok(None);
-    }
+    Ok(controller.find::<Vec<Volume>>(probe).await?.is_some())
+}
+
+/// The names of the volumes of apps. None if there are none.
+async fn volumes(controller: &Controller) -> Result<Option<String>, Failure> {
     let apps = controller.api().apps().await?.into_iter().filter(|app| !app.is_system());
     let apps: BTreeMap<_, _> = apps.filter_map(|app| Some((app.id?, app.name))).collect();
     let volumes = controller.api().volumes().await?;

@@ -105,6 +105,7 @@ impl Archive {
     pub(super) async fn write(
         &self,
         controller: &Controller,
+        with_volumes: bool,
         name: &str,
         now: DateTime<Utc>,
         outlet: &mut Outlet,
@@ -120,7 +121,8 @@ impl Archive {
         job.copy(&database_entry(records), usize::MAX, &mut writer, outlet).await?;
         self.add_blobstore(blobs, &mut writer, outlet).await?;
         let mut failures = self.add_app_databases([records, blobs], &mut writer, outlet).await?;
-        failures.extend(super::volumes::write(controller, &mut writer, outlet).await?);
+        failures
+            .extend(super::volumes::write(controller, with_volumes, &mut writer, outlet).await?);
         outlet.send(writer.finish()?).await?;
         Ok(failures)
     }

@@ -13,7 +13,7 @@ use controller_api::{BackupStatus, ClusterBackup, EventType, Timestamp};
 use http::header::{ACCEPT, CONTENT_DISPOSITION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName};
 use kit_errors::with_causes;
-use kit_http::Json;
+use kit_http::{Json, Query};
 use kit_pg::Json as Jsonb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,9 +28,16 @@ const ID: HeaderName = HeaderName::from_static("flynn-backup");
 /// Pieces that wait for the client.
 const AHEAD: usize = 2;
 
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct Options {
+    /// `false` leaves out the files of volumes.
+    volumes: Option<bool>,
+}
+
 /// The newest backup for clients that accept JSON, a new one for all others.
 pub(crate) async fn get(
     State(controller): State<Controller>,
+    Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Answer<Response> {
     let accepts = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
@@ -54,7 +61,8 @@ pub(crate) async fn get(
     let tasks = controller.tasks().clone();
     tasks.spawn("backup", async move {
         let mut outlet = Outlet::new(pieces);
-        let done = archive.write(&controller, &name, now, &mut outlet).await;
+        let with_volumes = options.volumes.unwrap_or(true);
+        let done = archive.write(&controller, with_volumes, &name, now, &mut outlet).await;
         let ended = ended(backup, done.as_ref().map_err(|error| with_causes(error)), &outlet);
         if let Err(failure) = announce(&controller, &ended, Op::Update).await {
             tracing::warn!(?failure, "the end of a backup was not recorded");

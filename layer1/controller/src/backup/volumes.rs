@@ -14,15 +14,22 @@ use crate::failure::{Answer, Failure};
 use crate::state::Controller;
 use crate::volumes::files;
 
-/// Returns a message for each volume that could not be read. Such a volume does not stop the others.
+/// Returns a message for each volume that could not be read. Such a volume does not stop the others. Without
+/// `with_files` only the list is written, so that a restore can name the missing volumes.
 pub(super) async fn write(
     controller: &Controller,
+    with_files: bool,
     writer: &mut Writer<Vec<u8>>,
     outlet: &mut Outlet,
 ) -> Result<Vec<String>, ArchiveError> {
     let unlisted = |failure| io::Error::other(format!("cannot list volumes: {}", message(failure)));
     let (mut volumes, mut failures) = (Vec::new(), Vec::new());
     for mut saved in list(controller).await.map_err(unlisted)? {
+        if !with_files {
+            let error = Some("the backup was made without volumes".to_owned());
+            volumes.push(SavedVolume { error, ..saved });
+            continue;
+        }
         saved.error = copy(controller, &saved, writer, outlet).await?.err();
         if let Some(error) = &saved.error {
             // It may have been removed since it was listed.

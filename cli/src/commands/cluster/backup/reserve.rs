@@ -9,18 +9,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A tenth of the disk stays free, but no more than this. Databases become read-only with less.
 const MAX_RESERVE: u64 = 5 << 30;
 
-/// Runs `work`, which writes into `folder`, as long as its disk has more than the reserve.
+/// Runs `work`, which writes into `folder`, as long as its disk has more than the reserve. None if it was
+/// stopped.
 pub(super) async fn keeping<T>(
     folder: &Path,
     work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+) -> Result<Option<T>, Failure> {
     tokio::select! {
         biased;
-        () = until_reached(folder) => Err(Failure::said(format!(
-            "no backup was made: the disk of {} is nearly full. Make room, or use another disk",
-            folder.display()
-        ))),
-        outcome = work => outcome,
+        () = until_reached(folder) => Ok(None),
+        outcome = work => outcome.map(Some),
     }
 }
 
