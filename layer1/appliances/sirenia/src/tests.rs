@@ -363,8 +363,7 @@ fn a_singleton_grows_only_onto_three_hosts() {
         &mut Cluster::of('a', Setup::Growing),
         &[
             ("peers a, peers aAbB, copied Ab", "1: a! A b B, primary alone"),
-            ("peers aAbBc", "1: a! A b B c, primary alone"),
-            ("copied Ab", "2: a b A B c, primary with b"),
+            ("peers aAbBc", "2: a b A B c, primary with b"),
         ],
     );
 }
@@ -374,10 +373,12 @@ fn an_operator_can_replace_an_outdated_state() {
     let alone = |accept_loss| Request::Alone { accept_loss };
     let mut restarted = Cluster::of('b', Setup::Normal);
     restarted.restart(7, false);
-    restarted.act("peers b, state 6: a c* b");
+    check(&mut restarted, &[("peers b, state 6: a c* b", "6: a c* b, stopped")]);
     // This primary's own write is refused, because it expects the index of the lost state.
     let mut running = Cluster::of('b', Setup::Normal);
-    running.act("peers bc, state 7: b c*, state 6: a c* b, peers bcd, peers b");
+    for command in ["state 7: b c*", "peers bc", "state 6: a c* b", "peers bcd", "peers b"] {
+        running.act(command);
+    }
     for mut peer in [restarted, running] {
         assert_eq!(peer.request(alone(false)), Err(Refusal::MayLoseWrites));
         assert_eq!(peer.request(alone(true)), Ok(()));

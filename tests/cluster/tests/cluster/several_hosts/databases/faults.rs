@@ -101,7 +101,7 @@ pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::
 
 /// The host stays down, and another one runs a second server until it is back. That server's volume is then deleted.
 pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
-    cluster.platform.flynn(&["-a", "controller", "env", "set", "STAND_IN_AFTER=35"])?;
+    cluster.platform.flynn(&["-a", "scheduler", "env", "set", "STAND_IN_AFTER=35"])?;
     cluster.node_mut(2)?.turn_off()?;
     until("two hosts have three servers", async || {
         ROLES.iter().all(|role| place_of_role(cluster, role).is_ok_and(|place| place < 2))
@@ -114,7 +114,7 @@ pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> an
     recover(cluster, history, "a host was lost").await?;
     let is_deleted = async || count_volumes(cluster).is_ok_and(|count| count == 3);
     until("the stand-in's volume is deleted", is_deleted).await.with_context(|| logs(cluster))?;
-    cluster.platform.flynn(&["-a", "controller", "env", "unset", "STAND_IN_AFTER"]).map(drop)
+    cluster.platform.flynn(&["-a", "scheduler", "env", "unset", "STAND_IN_AFTER"]).map(drop)
 }
 
 pub(super) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
