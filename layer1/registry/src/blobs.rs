@@ -36,11 +36,6 @@ impl Blobs {
         Self { store, folder: folder.to_owned(), recent }
     }
 
-    /// A blob's length, if there is one.
-    pub(crate) async fn size(&self, digest: &Digest) -> Result<Option<u64>, ClientError> {
-        self.store.size(&names::blob(digest)).await
-    }
-
     /// Stores a blob for good.
     pub(crate) async fn keep(&self, blob: Blob) -> Result<(), ClientError> {
         // One that is there is written again: it may be about to be collected.

@@ -45,7 +45,10 @@ impl Registry {
             match self.controller.app_releases(app).await {
                 Ok(releases) => {
                     let running = releases.iter().filter_map(|release| digest_of(&release.meta));
-                    self.collect_manifests(app, running.collect(), &mut named).await?;
+                    let mut of_app = BTreeSet::new();
+                    self.collect_manifests(app, running.collect(), &mut of_app).await?;
+                    self.collect_upload_records(app, &of_app).await?;
+                    named.append(&mut of_app);
                 }
                 Err(error) if error.is_not_found() => {
                     self.store.delete_folder(&format!("{APPS}/{app}")).await?;
@@ -90,6 +93,19 @@ impl Registry {
             } else if let Some(Document::Manifest(manifest)) = self.document(&any, &digest).await? {
                 named.insert(manifest.config.digest);
                 named.extend(manifest.layers.into_iter().map(|part| part.digest));
+            }
+        }
+        Ok(())
+    }
+
+    async fn collect_upload_records(
+        &self,
+        app: &str,
+        referenced: &BTreeSet<Digest>,
+    ) -> Result<(), ClientError> {
+        for name in self.ownership.unreferenced(&Folder::listed(app, ""), referenced).await? {
+            if self.is_old(&name).await? {
+                self.store.delete(&name).await?;
             }
         }
         Ok(())

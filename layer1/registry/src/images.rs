@@ -18,6 +18,7 @@ use crate::blobs::Blobs;
 use crate::layer::Layers;
 use crate::manifests::Manifests;
 use crate::names::{self, Folder};
+use crate::ownership::Ownership;
 use crate::refusal::{Code, Refusal};
 use crate::request::Reference;
 use crate::store::Store;
@@ -33,6 +34,7 @@ const META_BUILD: &str = "image.build";
 pub(crate) struct Images {
     pub(crate) store: Store,
     pub(crate) blobs: Blobs,
+    pub(crate) ownership: Ownership,
     pub(crate) manifests: Manifests,
     pub(crate) layers: Layers,
     pub(crate) controller: Client,
@@ -70,6 +72,7 @@ impl Images {
     /// what people know it by.
     pub(crate) async fn create(
         &self,
+        folder: &Folder,
         image: &Manifest,
         build: Option<&ArtifactId>,
         meta: BTreeMap<String, String>,
@@ -86,7 +89,7 @@ impl Images {
             return Err(Refusal::new(Code::ManifestInvalid, text));
         }
         let layers = image.layers.iter().zip(tars).enumerate();
-        let layers = layers.map(|(at, (part, tar))| self.layer(at + 1, part, tar));
+        let layers = layers.map(|(at, (part, tar))| self.layer(folder, at + 1, part, tar));
         let layers: Vec<_> = layers.collect();
         let layers = stream::iter(layers).buffered(AT_ONCE).try_collect().await?;
         let mut manifest = image_manifest(&config, layers).map_err(|error| invalid(&error))?;
@@ -136,11 +139,15 @@ impl Images {
 
     async fn layer(
         &self,
+        folder: &Folder,
         number: usize,
         part: &Descriptor,
         tar: &Digest,
     ) -> Result<Layer, Refusal> {
-        if let Some(known) = self.layers.find(tar).await? {
+        // The configuration only claims `tar`: an existing layer is reused once the app's blob has proved it.
+        if self.ownership.unpacks_to(folder, &part.digest, tar).await?
+            && let Some(known) = self.layers.find(tar).await?
+        {
             return Ok(known);
         }
         if Compression::of_layer(&part.media_type).is_none() {
@@ -149,7 +156,9 @@ impl Images {
         }
         let archive = self.blobs.open(&part.digest).await?.ok_or_else(|| gone(&part.digest))?;
         let made = self.layers.make(archive, tar).await.map_err(Refusal::from);
-        made.map_err(|refusal| refusal.about(&format!("layer {number}")))
+        let layer = made.map_err(|refusal| refusal.about(&format!("layer {number}")))?;
+        self.ownership.record_archive(folder, &part.digest, tar).await?;
+        Ok(layer)
     }
 }
 

@@ -12,6 +12,7 @@ mod locks;
 mod manifests;
 mod names;
 mod old_clients;
+mod ownership;
 mod push;
 mod refusal;
 mod request;

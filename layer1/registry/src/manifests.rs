@@ -3,8 +3,8 @@
 use kit_http::ClientError;
 use kit_oci::{Digest, Document, Tag};
 
-use crate::blobs::Blobs;
 use crate::names::{self, Folder};
+use crate::ownership::Ownership;
 use crate::refusal::{Code, Refusal};
 use crate::request::Reference;
 use crate::store::{Store, Text};
@@ -45,7 +45,7 @@ impl Manifests {
         Ok(text.and_then(|text| std::str::from_utf8(&text.bytes).ok()?.trim().parse().ok()))
     }
 
-    /// Stores a manifest under its digest. The blobs it names must be there; an index may name manifests for other
+    /// Stores a manifest under its digest. The app must own the blobs it names; an index may name manifests for other
     /// platforms that were never pushed.
     pub(crate) async fn put(
         &self,
@@ -53,11 +53,11 @@ impl Manifests {
         digest: &Digest,
         document: &Document,
         text: Text,
-        blobs: &Blobs,
+        ownership: &Ownership,
     ) -> Result<(), Refusal> {
         if let Document::Manifest(manifest) = document {
             for part in std::iter::once(&manifest.config).chain(&manifest.layers) {
-                if blobs.size(&part.digest).await? != Some(part.size) {
+                if ownership.size(folder, &part.digest).await? != Some(part.size) {
                     let digest = &part.digest;
                     let text = format!("the blob {digest} was not pushed before the manifest");
                     return Err(Refusal::new(Code::ManifestBlobUnknown, text));

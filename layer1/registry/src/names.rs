@@ -37,6 +37,15 @@ impl Folder {
         format!("{}/manifests", self.app)
     }
 
+    /// The directory with the app's upload records.
+    pub(crate) fn uploads(&self) -> String {
+        format!("{}/uploads", self.app)
+    }
+
+    pub(crate) fn upload(&self, blob: &Digest) -> String {
+        format!("{}/{}", self.uploads(), file(blob))
+    }
+
     pub(crate) fn tags(&self) -> &str {
         &self.tags
     }

@@ -83,7 +83,7 @@ impl Registry {
         let Pushed { target, reference, document, digest, text, holder } = pushed;
         let _one_at_a_time = self.pushes.lock(&target.id).await;
         let storing = self.in_use.enter().await;
-        self.manifests.put(&target.folder, &digest, &document, text, &self.blobs).await?;
+        self.manifests.put(&target.folder, &digest, &document, text, &self.ownership).await?;
         drop(storing);
         let mut artifact = None;
         if let Reference::Tag(tag) = &reference {
@@ -122,7 +122,7 @@ impl Registry {
             Holder::Build(scope) => Some(&scope.artifact),
             Holder::Key => None,
         };
-        let artifact = self.images.create(&image, build, meta).await?;
+        let artifact = self.images.create(&target.folder, &image, build, meta).await?;
         if build.is_none() && target.rest.is_empty() {
             let others = self.config.limits.others;
             deploy(&self.controller, &target.app, &artifact, others).await.map_err(not_deployed)?;

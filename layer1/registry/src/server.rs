@@ -25,6 +25,7 @@ use crate::layer::Layers;
 use crate::locks::Locks;
 use crate::manifests::Manifests;
 use crate::names::Folder;
+use crate::ownership::Ownership;
 use crate::refusal::{API_VERSION, Code, Refusal};
 use crate::request::{OldOperation, Operation, holder};
 use crate::store::Store;
@@ -98,6 +99,7 @@ pub(crate) struct Parts {
     pub(crate) config: Config,
     pub(crate) store: Store,
     pub(crate) blobs: Blobs,
+    pub(crate) ownership: Ownership,
     pub(crate) uploads: Uploads,
     pub(crate) manifests: Manifests,
     pub(crate) layers: Layers,
@@ -127,7 +129,9 @@ impl Parts {
         let blobs = Blobs::new(store.clone(), directory, limits.recent.0);
         let manifests = Manifests::new(store.clone());
         let layers = Layers::new(store.clone(), directory, limits);
+        let ownership = Ownership::new(store.clone());
         let images = Images {
+            ownership: ownership.clone(),
             store: store.clone(),
             blobs: blobs.clone(),
             manifests: manifests.clone(),
@@ -141,6 +145,7 @@ impl Parts {
             config,
             store,
             blobs,
+            ownership,
             uploads,
             manifests,
             layers,
@@ -200,6 +205,11 @@ impl Registry {
             let text = "docker login needs the cluster's key as password; the user may be anything";
             return Err(Refusal::new(Code::Unauthorized, text));
         };
+        if let Holder::Build(scope) = &holder
+            && self.store.has_build_ended(&scope.artifact).await?
+        {
+            return Err(Refusal::new(Code::Unauthorized, "the build of this token has ended"));
+        }
         let method = request.method().clone();
         match (Operation::parse(path)?, method) {
             (Operation::Check, Method::GET | Method::HEAD) => Ok(StatusCode::OK.into_response()),
@@ -219,10 +229,10 @@ impl Registry {
                 }
             }
             (Operation::Blob(name, digest), method) => {
-                self.target(name, &holder).await?;
+                let target = self.target(name, &holder).await?;
                 match method {
-                    Method::HEAD => self.blob_head(&digest).await,
-                    Method::GET => self.blob(&digest, request.headers()).await,
+                    Method::HEAD => self.blob_head(&target, &digest).await,
+                    Method::GET => self.blob(&target, &digest, request.headers()).await,
                     Method::DELETE => {
                         let text = "blobs are deleted when no manifest names them any more";
                         Err(Refusal::new(Code::Unsupported, text))

@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, IF_NONE_MATCH, LAST_MODIFIED, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use kit_http::{Client, ClientError, Request, Response};
+use kit_ids::ArtifactId;
 use kit_oci::MAX_DOCUMENT;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::ReaderStream;
@@ -56,6 +57,17 @@ impl Store {
         let stored = stored.and_then(|date| httpdate::parse_http_date(date).ok());
         // A date that cannot be read, or of a clock ahead of ours, makes the file new.
         Ok(Some(stored.and_then(|date| date.elapsed().ok()).unwrap_or_default()))
+    }
+
+    /// Whether the token of this build has been revoked.
+    pub(crate) async fn has_build_ended(&self, build: &ArtifactId) -> Result<bool, ClientError> {
+        let request = Request::new(Method::HEAD, &format!("/builds/{build}"));
+        let response = self.http.send_raw(request).await?;
+        match response.status() {
+            StatusCode::GONE => Ok(true),
+            StatusCode::NOT_FOUND => Ok(false),
+            _ => response.checked().await.map(|_| false),
+        }
     }
 
     async fn head(&self, name: &str) -> Result<Option<HeaderMap>, ClientError> {

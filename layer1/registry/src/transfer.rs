@@ -60,8 +60,12 @@ impl Registry {
         Ok(with(StatusCode::OK, headers, body))
     }
 
-    pub(crate) async fn blob_head(&self, digest: &Digest) -> Result<Response, Refusal> {
-        let size = self.blobs.size(digest).await?.ok_or_else(no_blob)?;
+    pub(crate) async fn blob_head(
+        &self,
+        target: &Target,
+        digest: &Digest,
+    ) -> Result<Response, Refusal> {
+        let size = self.ownership.size(&target.folder, digest).await?.ok_or_else(no_blob)?;
         let headers = [
             (CONTENT_LENGTH, size.to_string()),
             (CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -74,9 +78,11 @@ impl Registry {
     /// A blob or a part of it, as the blob store sends it.
     pub(crate) async fn blob(
         &self,
+        target: &Target,
         digest: &Digest,
         headers: &HeaderMap,
     ) -> Result<Response, Refusal> {
+        self.ownership.size(&target.folder, digest).await?.ok_or_else(no_blob)?;
         let name = crate::names::blob(digest);
         let found = self.store.get(&name, headers.get(RANGE)).await?.ok_or_else(no_blob)?;
         let mut response = Response::new(Body::empty());
@@ -93,7 +99,7 @@ impl Registry {
         Ok(response)
     }
 
-    /// Begins an upload; a blob that is there already, or comes with this request, needs no more.
+    /// Begins an upload; a blob that the app has already, or comes with this request, needs no more.
     pub(crate) async fn begin_upload(
         &self,
         target: &Target,
@@ -102,7 +108,7 @@ impl Registry {
         let parameters = Parameters::of(request.uri())?;
         if let Some(wanted) = &parameters.mount {
             let wanted = digest(wanted)?;
-            if self.blobs.size(&wanted).await?.is_some() {
+            if self.ownership.size(&target.folder, &wanted).await?.is_some() {
                 return Ok(created(target, &wanted));
             }
         }
@@ -156,6 +162,7 @@ impl Registry {
         self.uploads.append(&target.id, id, offset, request.into_body()).await?;
         let blob = self.uploads.finish(&target.id, id, digest).await?;
         self.blobs.keep(blob).await?;
+        self.ownership.record(&target.folder, digest).await?;
         Ok(created(target, digest))
     }
 }

@@ -25,7 +25,7 @@ use crate::store::{Replace, Store};
 pub(crate) use error::LayerError;
 pub(crate) use tree::Bounds;
 
-use squash::{Squashed, squash};
+use squash::{Squashed, archive_digest, squash};
 
 /// Makes and finds layers. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -69,11 +69,19 @@ impl Layers {
     /// Makes the layer of an archive and stores it. `tar` is the digest that its uncompressed form must have.
     pub(crate) async fn make(&self, mut archive: File, tar: &Digest) -> Result<Layer, MakeError> {
         let _alone = self.locks.lock(tar).await;
-        if let Some(known) = self.find(tar).await? {
-            return Ok(known);
-        }
+        let known = self.find(tar).await?;
         let slot = self.slots.clone().acquire_owned().await;
         let (folder, limits) = (self.folder.clone(), self.limits);
+        if let Some(known) = known {
+            let hashing = tokio::task::spawn_blocking(move || {
+                let _slot = slot;
+                archive_digest(&mut archive, limits.layer(), limits.conversion)
+            });
+            if hashing.await?? != *tar {
+                return Err(LayerError::Digest { want: tar.to_string() }.into());
+            }
+            return Ok(known);
+        }
         let squashing = tokio::task::spawn_blocking(move || {
             let _slot = slot;
             squash(&mut archive, &folder, limits.layer(), limits.conversion)

@@ -55,6 +55,18 @@ pub(crate) fn squash(
     Err(LayerError::Archive("too many members have one name"))
 }
 
+/// The digest of an archive's uncompressed form.
+pub(crate) fn archive_digest(
+    archive: &mut File,
+    bounds: Bounds,
+    timeout: Duration,
+) -> Result<Digest, LayerError> {
+    let mut source = Source::open(archive, bounds.size.0, Instant::now() + timeout, timeout)?;
+    let read = io::copy(&mut source, &mut io::sink());
+    read.map_err(|error| source.explain(LayerError::Read(error)))?;
+    source.finish()
+}
+
 fn layer(file: &Path, tar: &Digest) -> Result<Layer, LayerError> {
     let (mut digest, mut buffer) = (LayerDigest::new(), vec![0; 256 << 10]);
     let failed = LayerError::local;

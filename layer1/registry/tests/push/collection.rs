@@ -27,6 +27,8 @@ async fn blobs_go_with_their_last_manifest_and_repositories_with_their_app() {
     assert_eq!(world.send(Method::DELETE, &tag, "").await.status, StatusCode::ACCEPTED);
     let blobs = || world.files.below("/repos/images/blobs/").len();
     until(|| blobs() == 2).await;
+    let records = format!("/repos/images/apps/{}/uploads/", crate::controller::APP);
+    until(|| world.files.below(&records).len() == 2).await;
     let layer = format!("/v2/{NAME}/blobs/{}", Digest::of(&kept.layers[0]));
     assert_eq!(world.send(Method::GET, &layer, "").await.status, StatusCode::OK);
     world.controller.state().is_app_deleted = true;

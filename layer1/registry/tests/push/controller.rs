@@ -69,6 +69,7 @@ async fn app(State(controller): World, Path(app): Path<String>) -> Response {
     let is_deleted = controller.state().is_app_deleted;
     match app.as_str() {
         APP | NAME if !is_deleted => Json(json!({"id": APP, "name": NAME})).into_response(),
+        "second" => Json(json!({"id": id(999), "name": "second"})).into_response(),
         "router" => {
             let meta = json!({"flynn-system-app": "true"});
             Json(json!({"id": id(0), "name": "router", "meta": meta})).into_response()

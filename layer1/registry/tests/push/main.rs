@@ -5,6 +5,7 @@ mod collection;
 mod controller;
 mod image;
 mod old_clients;
+mod ownership;
 mod pulls;
 mod pushes;
 mod refusals;

@@ -168,6 +168,9 @@ async fn other_repositories_of_an_app_and_builds_store_only() {
     assert_eq!((state.artifacts.len(), state.orders.len()), (2, 0));
     let elsewhere = world.ask(put("/v2/router/manifests/abc")).await;
     assert!(elsewhere.error().starts_with("403 DENIED: this token is only good"), "{elsewhere:?}");
+    world.files.end_builds();
+    let late = world.ask(put(&path)).await;
+    assert_eq!(late.error(), "401 UNAUTHORIZED: the build of this token has ended");
     world.stop().await;
 }
 

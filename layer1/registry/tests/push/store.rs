@@ -21,6 +21,7 @@ struct Inner {
     files: BTreeMap<String, (String, Bytes)>,
     stored: Vec<String>,
     is_old: bool,
+    have_builds_ended: bool,
 }
 
 impl Files {
@@ -49,6 +50,10 @@ impl Files {
         self.lock().is_old = true;
     }
 
+    pub(crate) fn end_builds(&self) {
+        self.lock().have_builds_ended = true;
+    }
+
     pub(crate) fn remove(&self, name: &str) {
         self.lock().files.remove(name);
     }
@@ -63,6 +68,9 @@ async fn answer(State(files): State<Files>, request: Request<Body>) -> Response 
     let name = parts.uri.path().to_owned();
     let query = parts.uri.query().map(|query| query.replace('+', " "));
     let folder = query.as_deref().and_then(|query| query.strip_prefix("dir="));
+    if name.starts_with("/builds/") && files.lock().have_builds_ended {
+        return StatusCode::GONE.into_response();
+    }
     match (parts.method, folder) {
         (Method::GET, Some(folder)) => {
             let below = files.below(&format!("{folder}/"));
