@@ -15,6 +15,7 @@ use crate::environment::{self, Variables};
 use crate::error::BuildError;
 use crate::image::Image;
 use crate::layout::{self, Layout};
+use crate::leftovers;
 use crate::libraries;
 use crate::output::Output;
 use crate::pack::{self, GeneratedFile, Packed, TimestampPolicy, Tree};
@@ -105,15 +106,17 @@ async fn steps(
     cache::restore(&build).await;
     let known = runtime::restore(&build).await;
     ignore(&build)?;
-    let compiled = match select::compile(&build).await {
+    let compiled = select::compile(&build).await;
+    // Nothing fetches from here on.
+    drop(agent);
+    end_build_code(&build).await?;
+    let compiled = match compiled {
         Ok(compiled) => compiled,
         Err(error) => {
             keep_fetched(&build, known).await;
             return Err(error);
         }
     };
-    // Nothing fetches from here on.
-    drop(agent);
     let info = process_types(&build, &compiled)?;
     let stored = store_layers(&build, known).await?;
     publish(&build, stored, &info).await?;
@@ -136,6 +139,15 @@ async fn agent(
             None
         }
     }
+}
+
+/// After this, build code cannot change the files that the builder checks, reads and writes.
+async fn end_build_code(build: &Build<'_>) -> Result<(), BuildError> {
+    if let Some(user) = build.config.user.filter(|_| build.config.is_user_exclusive) {
+        let doing = "cannot stop the processes that the build left running";
+        blocking(move || leftovers::kill_all(user.uid).map_err(BuildError::io(doing))).await?;
+    }
+    build.layout.check_directories()
 }
 
 pub(crate) async fn unpack_source(

@@ -90,7 +90,7 @@ impl Buildpack {
         // A file or link of the app with that name is replaced.
         drop(fs::remove_file(&file));
         if !self.folder.join("bin/release").is_file() {
-            fs::write(&file, "--- {}\n").map_err(writing())?;
+            build.layout.replace_file(&file, b"--- {}\n").map_err(writing())?;
             return Ok(Release::default());
         }
         let step = format!("bin/release of {}", self.name);
@@ -100,8 +100,7 @@ impl Buildpack {
         let kills = memory::kills();
         let (ended, text) = release.captured(&build.output).await.map_err(BuildError::io(&step))?;
         verdict(step, ended, kills)?;
-        fs::write(&file, &text).map_err(writing())?;
-        layout.give(&file).map_err(writing())?;
+        layout.replace_file(&file, &text).map_err(writing())?;
         Release::parse(&String::from_utf8_lossy(&text))
             .map_err(|source| BuildError::Release { name: self.name.clone(), source })
     }

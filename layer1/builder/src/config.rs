@@ -73,6 +73,8 @@ pub struct Config {
     pub directories: Directories,
     /// The user that buildpacks run as; `None` for that of the builder.
     pub user: Option<User>,
+    /// Whether all processes of `user` belong to this build, as in a job. They are killed before packing.
+    pub is_user_exclusive: bool,
 }
 
 /// Where a builder works.
@@ -164,6 +166,7 @@ impl Config {
             directories: Directories::of_a_job(get("TMPDIR")),
             // Files of an image have the owners that its Dockerfile states.
             user: if dockerfile.is_none() { Some(User::FLYNN) } else { None },
+            is_user_exclusive: true,
             dockerfile,
         })
     }

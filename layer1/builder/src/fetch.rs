@@ -1,7 +1,5 @@
 //! Fetching a buildpack with git, as the user of builds.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -89,7 +87,11 @@ impl Origin {
                 self.run(&git(&modules, &folder)).await?;
             }
         }
-        make_executable(&folder.join("bin"));
+        // Some buildpacks were committed without the executable bit. One without `bin` is reported later.
+        let chmod =
+            ["find", "bin", "-maxdepth", "1", "-type", "f", "-exec", "chmod", "755", "{}", "+"];
+        let chmod = Program::new(chmod, &folder, env.clone()).user(layout.user);
+        chmod.silent().await.map_err(BuildError::io("cannot make the buildpack executable"))?;
         Ok(folder)
     }
 
@@ -176,15 +178,6 @@ fn free_folder(parent: &Path) -> PathBuf {
             return folder;
         }
         number += 1;
-    }
-}
-
-/// Some buildpacks were committed without the executable bit.
-fn make_executable(bin: &Path) {
-    for entry in fs::read_dir(bin).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_file()) {
-            drop(fs::set_permissions(entry.path(), fs::Permissions::from_mode(0o755)));
-        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! The folders of a build, and the account that buildpacks run as.
 
 use std::fs::{self, Permissions};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
 
 use crate::config::{Config, Directories, User};
 use crate::error::BuildError;
@@ -150,7 +152,33 @@ impl Layout {
 
     /// A variable of the app.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
-        fs::read_to_string(self.env.join(name)).ok()
+        // Build code owns the directory and could link to a file that only the builder may read.
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file =
+            fs::File::from(rustix::fs::open(self.env.join(name), flags, Mode::empty()).ok()?);
+        io::read_to_string(file.take(MAX_TEXT)).ok()
+    }
+
+    /// Fails if build code has replaced one of the directories that are packed, for example by a link.
+    pub(crate) fn check_directories(&self) -> Result<(), BuildError> {
+        let runtimes = self.runtimes.is_symlink().then(|| self.tmp.join("runtimes"));
+        for path in [self.tmp.join("build"), self.cache.clone()].into_iter().chain(runtimes) {
+            if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
+                let doing = format!("the build removed or replaced {}", path.display());
+                return Err(BuildError::Io { doing, source: io::ErrorKind::NotADirectory.into() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces whatever is at `path` by a new file of the build's user. A link there is not followed.
+    pub(crate) fn replace_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        // If something remains, the file cannot be created.
+        drop(fs::remove_file(path).or_else(|_| fs::remove_dir_all(path)));
+        let mut file = fs::File::create_new(path)?;
+        file.write_all(bytes)?;
+        let Some(user) = self.user else { return Ok(()) };
+        std::os::unix::fs::fchown(&file, Some(user.uid), Some(user.gid))
     }
 
     /// A small text of the app; None when it is not there. One that leads out of the app is refused:

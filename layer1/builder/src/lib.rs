@@ -16,6 +16,7 @@ mod error;
 mod fetch;
 mod image;
 mod layout;
+mod leftovers;
 mod libraries;
 mod memory;
 mod memory_budget;

@@ -18,7 +18,8 @@ use crate::config::User;
 use crate::error::BuildError;
 use crate::pack::{self, Packed, TimestampPolicy, Tree};
 
-/// The file in the build cache that names the runtimes of the build before.
+/// The file in the build cache that names the runtimes of the build before. It is removed before build code
+/// starts and written after all build code has exited, so build code cannot change it.
 const RECORD: &str = ".flynn-runtimes.json";
 /// The file in which buildpacks say which runtimes the app needs, and how many it may need.
 const USED: &str = "used";
@@ -88,7 +89,7 @@ impl Runtimes {
         all.extend(others);
         let text = serde_json::to_vec(&all).unwrap_or_default();
         let recording = BuildError::io("cannot record the runtimes");
-        fs::write(build.layout.cache.join(RECORD), text).map_err(recording)
+        build.layout.replace_file(&build.layout.cache.join(RECORD), &text).map_err(recording)
     }
 
     /// Lines for the person who pushes.
@@ -119,7 +120,11 @@ pub(crate) async fn restore(build: &Build<'_>) -> Known {
     let mut known = Vec::new();
     for runtime in recorded.into_iter().filter(is_plain) {
         if is_folder(&build.layout.runtimes, &runtime.name, &runtime.version) {
-            known.push(runtime);
+            // A layer that the app has not uploaded is packed again from the directory.
+            let url = layer_url(build.config, &runtime.layer.id);
+            if build.store.has(&url).await.unwrap_or(false) {
+                known.push(runtime);
+            }
             continue;
         }
         build.stage.at(&format!("fetching the runtime {} {}", runtime.name, runtime.version));
@@ -132,7 +137,7 @@ pub(crate) async fn restore(build: &Build<'_>) -> Known {
     Known(known)
 }
 
-/// The record comes from the cache, which buildpacks write.
+/// The record may come from an earlier version, in which buildpacks could write it.
 fn is_plain(runtime: &Runtime) -> bool {
     let here = runtime.architecture == std::env::consts::ARCH;
     is_name(&runtime.name) && is_name(&runtime.version) && here && runtime.layer.length <= MAX_SIZE

@@ -6,6 +6,7 @@ mod builds {
     mod dockerfiles;
     mod fakes;
     mod fixture;
+    mod isolation;
     mod packs;
     mod slugs;
     mod sources;

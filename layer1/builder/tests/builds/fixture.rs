@@ -111,6 +111,8 @@ impl Fixture {
             env.insert(name.to_owned(), value.to_owned());
         }
         let mut config = Config::from_env(env).unwrap();
+        // Tests run in parallel as the same user.
+        config.is_user_exclusive = false;
         config.directories = Directories {
             app: tmp.join("app"),
             runtimes: tmp.join("runtimes-link"),

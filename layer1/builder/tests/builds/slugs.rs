@@ -103,6 +103,7 @@ async fn a_runtime_is_a_layer_of_its_own_and_comes_back() {
     let brought = fixture.build_with(config, tar(&[("a", "2")])).await.ok();
     assert!(brought.out.contains("runtime is back: of the image"), "{}", brought.out);
     // A runtime that is gone from the store is installed again.
+    fixture.fakes.blobs.lock().unwrap().retain(|name, _| name.ends_with("-cache.tgz"));
     let third = fixture.build(&[("a", "2")]).await.ok();
     assert!(!third.out.contains("runtime is back"), "{}", third.out);
     assert!(fixture.newest_slug().contains_key("runtimes/lang/1.2.3/bin/lang"));

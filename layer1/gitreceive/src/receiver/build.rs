@@ -148,7 +148,8 @@ fn request(
     }
     Ok(NewJob {
         release: Some(release.ok_or(BuildError::NoRelease)?),
-        artifacts: std::iter::once(image).chain(runtimes).collect(),
+        // The builder's image is on top, so that no layer of an earlier build replaces its files.
+        artifacts: runtimes.into_iter().chain([image]).collect(),
         args: vec!["/builder/build.sh".to_owned()],
         env: env(context, slug)?,
         meta,

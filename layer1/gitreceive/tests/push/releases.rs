@@ -58,7 +58,7 @@ async fn a_build_job_has_the_runtimes_of_the_build_before() {
     let state = world.controller.snapshot();
     assert_eq!(state.builds[0].request["artifacts"], json!([BUILDER]));
     let ids: Vec<_> = state.images.iter().map(|image| image["id"].clone()).collect();
-    assert_eq!(state.builds[1].request["artifacts"], json!([BUILDER, ids[0], ids[1]]));
+    assert_eq!(state.builds[1].request["artifacts"], json!([ids[0], ids[1], BUILDER]));
     let layers = |image: usize| &state.images[image]["manifest"]["rootfs"][0]["layers"];
     assert_eq!(layers(0), &json!([layer("c")]), "a tool that the store has");
     assert_eq!(layers(1), &json!([layer("a")]), "all but the app");
