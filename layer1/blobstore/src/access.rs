@@ -1,6 +1,6 @@
-//! Who may read and write which files. Slugs and layers are readable without a key, because hosts fetch them
-//! and check their digests; repositories and build caches are not. A build may only write its app's cache and
-//! files named by their own digest, so it cannot replace files that others use.
+//! Who may read and write which files (docs/adr/0016-build-access.md). Everything is denied by default. Hosts may read
+//! everything but repositories and build caches. A build may write its app's cache and files named by their own
+//! digest, so it cannot replace files that others use; it may read its app's cache and what its app has uploaded.
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Method};
@@ -8,13 +8,14 @@ use kit_auth::{Credentials, Holder, Keys};
 use kit_clock::Wall;
 use kit_ids::AppId;
 
-/// Whether a request may do `method` with the file `name`.
+/// Whether a request may do `method` with the file `name`. For a build, the server also checks `builds`.
 pub(crate) fn is_allowed(
     keys: &Keys,
     now: Wall,
     method: &Method,
     headers: &HeaderMap,
     name: &str,
+    is_host: bool,
 ) -> bool {
     // Without a configured key everything is allowed.
     if keys.is_empty() {
@@ -23,22 +24,21 @@ pub(crate) fn is_allowed(
     let reads = *method == Method::GET || *method == Method::HEAD;
     match holder(keys, now, headers) {
         Some(Holder::Key) => true,
-        Some(Holder::Build(scope)) if reads => !is_private(name) || is_cache(name, &scope.app),
+        Some(Holder::Build(scope)) if reads => digest(name).is_some() || is_cache(name, &scope.app),
         Some(Holder::Build(scope)) => {
             let writes_whole = *method == Method::PUT && !reads_other_files(headers);
             writes_whole && (digest(name).is_some() || is_cache(name, &scope.app))
         }
-        None => reads && !is_private(name),
+        None => is_host && reads && !is_private(name),
     }
 }
 
-/// Whether a request may list names, or delete a directory. Slugs and layers are protected by their names
-/// alone, so a build must not be able to list them.
+/// Whether a request may list names, or delete a directory.
 pub(crate) fn is_allowed_directories(keys: &Keys, now: Wall, headers: &HeaderMap) -> bool {
     keys.is_empty() || matches!(holder(keys, now, headers), Some(Holder::Key))
 }
 
-fn holder(keys: &Keys, now: Wall, headers: &HeaderMap) -> Option<Holder> {
+pub(crate) fn holder(keys: &Keys, now: Wall, headers: &HeaderMap) -> Option<Holder> {
     let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     header.and_then(Credentials::parse).and_then(|shown| keys.holder(&shown, now))
 }
@@ -98,14 +98,14 @@ mod tests {
                 if let Some(name) = extra {
                     headers.insert(name, HeaderValue::from_static("/x"));
                 }
-                is_allowed(&keys, now, method, &headers, name)
+                is_allowed(&keys, now, method, &headers, name, true)
             })
         };
         let layer = format!("/slugs/layers/{hex}.squashfs");
         let manifest = format!("/slugs/images/{hex}.json");
         for (method, name, extra, want) in [
             (Method::GET, layer.as_str(), None, [true, true, true]),
-            (Method::GET, "/any", None, [true, true, true]),
+            (Method::GET, "/any", None, [true, false, true]),
             (Method::GET, &format!("/repos/{APP}.tar"), None, [false, false, true]),
             (Method::HEAD, &format!("/repos/{APP}.tar"), None, [false, false, true]),
             (Method::GET, &format!("/{APP}-cache.tgz"), None, [false, true, true]),

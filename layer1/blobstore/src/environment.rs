@@ -7,6 +7,7 @@ use kit_auth::Keys;
 use kit_pg::{Settings, SettingsError};
 
 use crate::contents::Backend;
+use crate::hosts::HostAddresses;
 use crate::server::Config;
 
 const PORT: u16 = 3001;
@@ -50,6 +51,9 @@ impl Config {
             backend,
             directory: directory.or_else(default),
             keys: Keys::parse(&set("CONTROLLER_KEY").unwrap_or_default()),
+            hosts: std::fs::read_to_string("/proc/net/route")
+                .ok()
+                .and_then(|table| HostAddresses::from_routes(&table)),
             max_size: MAX_SIZE,
             version: "dev".to_owned(),
         })

@@ -6,9 +6,11 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod builds;
 mod catalogue;
 mod contents;
 mod environment;
+mod hosts;
 mod name;
 mod ranges;
 mod read;
@@ -19,4 +21,5 @@ mod write;
 
 pub use contents::Backend;
 pub use environment::EnvironmentError;
+pub use hosts::HostAddresses;
 pub use server::{Config, start};

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{ConnectInfo, State};
 use axum::http::header::{CONTENT_TYPE, LOCATION};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use kit_auth::Keys;
+use kit_auth::{BuildScope, Holder, Keys};
 use kit_backoff::Backoff;
 use kit_clock::Clock;
 use kit_http::{Query, Status, serve, status_router};
@@ -22,11 +23,14 @@ use percent_encoding::percent_decode_str;
 use tokio::net::TcpListener;
 
 use crate::contents::{Backend, Contents, ContentsError};
+use crate::hosts::HostAddresses;
 use crate::name::{self, Target};
-use crate::{access, read, sweep, write};
+use crate::{access, builds, read, sweep, write};
 
-pub(crate) const MIGRATIONS: Migrations =
-    &[("V1__files", include_str!("../migrations/V1__files.sql"))];
+pub(crate) const MIGRATIONS: Migrations = &[
+    ("V1__files", include_str!("../migrations/V1__files.sql")),
+    ("V2__builds", include_str!("../migrations/V2__builds.sql")),
+];
 
 /// The settings of a blobstore.
 #[derive(Clone, Debug)]
@@ -37,8 +41,10 @@ pub struct Config {
     pub backend: Backend,
     /// The directory of the backend `fs`.
     pub directory: Option<PathBuf>,
-    /// The keys that give write access. Without any, everybody has it.
+    /// The keys that give full access. Without any, everybody has it.
     pub keys: Keys,
+    /// The addresses that may read layers without a key.
+    pub hosts: Option<HostAddresses>,
     /// The largest file in bytes.
     pub max_size: u64,
     /// Version shown by the status.
@@ -53,6 +59,7 @@ pub(crate) struct Store {
     pub backend: Backend,
     pub max_size: u64,
     keys: Keys,
+    hosts: Option<HostAddresses>,
     clock: Arc<dyn Clock>,
     /// Whether the schema is migrated.
     ready: Arc<AtomicBool>,
@@ -73,6 +80,7 @@ pub async fn start(
         backend: config.backend,
         max_size: config.max_size,
         keys: config.keys,
+        hosts: config.hosts,
         clock,
         ready: Arc::default(),
     };
@@ -126,8 +134,26 @@ impl Store {
         }
     }
 
-    fn allows(&self, method: &Method, headers: &HeaderMap, name: &str) -> bool {
-        access::is_allowed(&self.keys, self.clock.wall(), method, headers, name)
+    /// Checks a request for a file. Returns the build that sent it, if any.
+    async fn authorize(&self, request: &Parts, name: &str) -> Result<Option<BuildScope>, Failure> {
+        let (now, method, headers) = (self.clock.wall(), &request.method, &request.headers);
+        let peer = request.extensions.get::<ConnectInfo<SocketAddr>>();
+        let is_host = self.hosts.zip(peer).is_some_and(|(hosts, peer)| hosts.contains(peer.0.ip()));
+        if !access::is_allowed(&self.keys, now, method, headers, name, is_host) {
+            return Err(Failure::Unauthorized);
+        }
+        let Some(Holder::Build(build)) = access::holder(&self.keys, now, headers) else {
+            return Ok(None);
+        };
+        if builds::has_ended(&self.pool, &build.artifact).await? {
+            return Err(Failure::Unauthorized);
+        }
+        // Another app's file looks like a missing one, so a build that has the same contents uploads them.
+        let reads_shared = *method != Method::PUT && access::digest(name).is_some();
+        if reads_shared && !builds::has_uploaded(&self.pool, &build.app, name).await? {
+            return Err(Failure::NotFound);
+        }
+        Ok(Some(build))
     }
 
     fn allows_directories(&self, headers: &HeaderMap) -> bool {
@@ -164,20 +190,30 @@ async fn handle(
             _ => return StatusCode::NOT_FOUND.into_response(),
         },
         Target::File(name) => match parts.method {
-            Method::GET | Method::HEAD | Method::PUT | Method::DELETE
-                if !store.allows(&parts.method, &parts.headers, &name) =>
-            {
-                Err(Failure::Unauthorized)
+            Method::GET | Method::HEAD | Method::PUT | Method::DELETE => {
+                file(&store, &parts, &name, body).await
             }
-            Method::GET | Method::HEAD => {
-                read::file(&store, &parts.method, &parts.headers, &name).await
-            }
-            Method::PUT => write::put(&store, &parts.headers, &name, body).await,
-            Method::DELETE => write::delete(&store, &name).await,
             _ => return StatusCode::METHOD_NOT_ALLOWED.into_response(),
         },
     };
     outcome.unwrap_or_else(IntoResponse::into_response)
+}
+
+async fn file(store: &Store, request: &Parts, name: &str, body: Body) -> Result<Response, Failure> {
+    let build = store.authorize(request, name).await?;
+    match (&request.method, builds::of_path(name)) {
+        (&Method::DELETE, Some(ended)) => {
+            builds::end(&store.pool, &ended).await?;
+            Ok(StatusCode::OK.into_response())
+        }
+        (&Method::HEAD, Some(build)) => match builds::has_ended(&store.pool, &build).await? {
+            true => Ok(StatusCode::GONE.into_response()),
+            false => Err(Failure::NotFound),
+        },
+        (&Method::DELETE, None) => write::delete(store, name).await,
+        (&Method::PUT, _) => write::put(store, &request.headers, name, body, build).await,
+        (method, _) => read::file(store, method, &request.headers, name).await,
+    }
 }
 
 fn moved(to: &str) -> Response {
@@ -205,6 +241,7 @@ pub(crate) enum Failure {
     /// The contents do not match the digest in their name.
     Digest,
     TooLarge,
+    Quota,
     DiskFull,
     Unauthorized,
     Unavailable,
@@ -222,6 +259,9 @@ impl IntoResponse for Failure {
                 text(StatusCode::BAD_REQUEST, "the contents do not have the digest in their name\n")
             }
             Self::TooLarge => text(StatusCode::PAYLOAD_TOO_LARGE, "the file is too large\n"),
+            Self::Quota => {
+                text(StatusCode::PAYLOAD_TOO_LARGE, "the build has exceeded its upload quota\n")
+            }
             Self::DiskFull => {
                 let reason = "the disk of the platform is nearly full: see `flynn-host disk`, delete apps or \
                               releases or enlarge the disk, and try again";

@@ -39,6 +39,7 @@ async fn once(store: &Store, readers: Duration, uploads: Duration) -> Result<(),
             break;
         }
     }
+    crate::builds::sweep(&client).await?;
     let query = "DELETE FROM file_chunks AS chunk \
                  WHERE written_at < now() - make_interval(secs => $1) \
                  AND NOT EXISTS (SELECT 1 FROM files WHERE files.file_id = chunk.file_id)";

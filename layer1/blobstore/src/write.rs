@@ -9,15 +9,20 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
+use kit_auth::BuildScope;
+use kit_ids::ArtifactId;
 use sha2::{Digest as _, Sha512, Sha512_256};
 
 use crate::catalogue::{self, Expected, File, NewFile, Swap};
 use crate::contents::{CHUNK, ContentsError, Writer};
 use crate::server::{Failure, Store};
-use crate::{access, name};
+use crate::{access, builds, name};
 
 /// How long the rest of a refused upload is read.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A build's quota, as a multiple of the largest file.
+const QUOTA_FILES: u64 = 2;
 
 /// How a PUT makes the new contents.
 enum UploadMode {
@@ -33,6 +38,7 @@ pub(crate) async fn put(
     headers: &HeaderMap,
     name: &str,
     body: Body,
+    build: Option<BuildScope>,
 ) -> Result<Response, Failure> {
     let mode = mode(store, headers, name).await?;
     let seen = seen(store, headers, name).await?;
@@ -42,7 +48,8 @@ pub(crate) async fn put(
         UploadMode::Append(file) | UploadMode::Copy(file) => file.content_type.clone(),
     };
     let mut upload = Upload::new(store.contents.create(store.backend).await?, store.max_size);
-    let stored = fill(store, &mut upload, &mode, body).await;
+    let stored =
+        fill(store, &mut upload, &mode, body, build.as_ref().map(|build| &build.artifact)).await;
     if let Err(failure) = stored {
         upload.abandon(store).await;
         return Err(failure);
@@ -68,7 +75,12 @@ pub(crate) async fn put(
         sha512: &sha512,
     };
     match catalogue::swap(&store.pool, &new, expected).await {
-        Ok(Swap::Done) => Ok(StatusCode::OK.into_response()),
+        Ok(Swap::Done) => {
+            if let Some(build) = build {
+                builds::record_upload(&store.pool, &build.app, name).await?;
+            }
+            Ok(StatusCode::OK.into_response())
+        }
         Ok(swap) => {
             upload.abandon(store).await;
             Err(if swap == Swap::Incomplete { Failure::Unavailable } else { refused })
@@ -139,6 +151,7 @@ async fn fill(
     upload: &mut Upload,
     mode: &UploadMode,
     body: Body,
+    build: Option<&ArtifactId>,
 ) -> Result<(), Failure> {
     if let UploadMode::Append(file) | UploadMode::Copy(file) = mode {
         let bytes = store.contents.read(file.id, &file.backend, 0, file.size);
@@ -149,7 +162,16 @@ async fn fill(
     }
     if !matches!(mode, UploadMode::Copy(_)) {
         let mut body = body.into_data_stream();
+        let mut charged = 0;
         while let Some(piece) = body.next().await {
+            if let Some(build) = build.filter(|_| upload.size >= charged) {
+                charged += u64::from(builds::UNIT);
+                if builds::charge(&store.pool, build).await?
+                    > store.max_size.saturating_mul(QUOTA_FILES)
+                {
+                    return Err(Failure::Quota);
+                }
+            }
             let written = upload.write(piece.map_err(|_| Failure::BadRequest)?).await;
             if matches!(written, Err(Failure::DiskFull)) {
                 // Clients read the reason only after they have sent everything.

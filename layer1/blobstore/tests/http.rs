@@ -33,6 +33,7 @@ impl Store {
             backend,
             directory: Some(directory.path().to_owned()),
             keys: Keys::parse(keys),
+            hosts: None,
             max_size: 64 << 20,
             version: "test".to_owned(),
         };
@@ -207,7 +208,7 @@ async fn large_files_come_back_whole_whichever_chunk_they_end_in() {
 }
 
 #[tokio::test]
-async fn with_a_key_set_only_its_holder_writes_and_everybody_reads() {
+async fn with_a_key_set_only_its_holder_writes_and_reads() {
     let store = Store::start(Backend::Postgres, "k1,k2").await;
     assert_eq!(store.status(put("/a", &[], "no")).await, 401);
     assert_eq!(store.status(Request::new(Method::DELETE, "/a")).await, 401);
@@ -215,7 +216,8 @@ async fn with_a_key_set_only_its_holder_writes_and_everybody_reads() {
     let (key, stranger) = ([("authorization", "Basic Omsy")], [("authorization", "Basic Omsz")]);
     assert_eq!(store.status(put("/a", &stranger, "no")).await, 401);
     assert_eq!(store.status(put("/a", &key, "yes")).await, 200);
-    assert_eq!(store.body("/a").await, "yes");
+    assert_eq!(store.status(get("/a", &[])).await, 401);
+    assert_eq!(store.status(get("/a", &key)).await, 200);
     for path in ["/", "/?dir=/slugs"] {
         assert_eq!(store.status(get(path, &stranger)).await, 401, "{path}");
         assert_eq!(store.status(get(path, &key)).await, 200, "{path}");
@@ -362,4 +364,38 @@ async fn large_uploads_do_not_take_the_reserve_of_the_disk() {
     store.sql(&reserve("DEFAULT")).await;
     assert_eq!(store.status(put("/large", &[], &large)).await, 200);
     store.tasks.stop();
+}
+
+#[tokio::test]
+async fn a_build_token_reads_its_own_uploads_within_a_quota_until_the_build_ends() {
+    let store = Store::start(Backend::Fs, "k2").await;
+    let id = |number: u8| format!("0f0e0d0c-1111-4222-8333-{number:012}");
+    let token = |app, build| {
+        let expires = kit_clock::Wall::from_epoch(Duration::from_secs(8_000_000_000));
+        let (app, artifact) = (id(app).parse().unwrap(), id(build).parse().unwrap());
+        let scope = kit_auth::BuildScope { app, artifact, expires };
+        format!("Bearer {}", Keys::parse("k2").mint(&scope).unwrap())
+    };
+    let tokens = [token(1, 1), token(1, 2), token(2, 3)];
+    let [first, next, other] = tokens.each_ref().map(|token| [("authorization", token.as_str())]);
+    let key = [("authorization", "Basic Omsy")];
+    let layer = named("d58042e6aa5a335e03ad576c6a9e43b41591bfd2077f72dec9df7930e492055d");
+    assert_eq!(store.status(put(&layer, &first, "foo")).await, 200);
+    assert_eq!(store.status(get(&layer, &[])).await, 401);
+    assert_eq!(store.status(get(&layer, &next)).await, 200);
+    assert_eq!(store.status(put(&layer, &other, "a guess")).await, 400);
+    assert_eq!(store.status(get(&layer, &other)).await, 404);
+    // The quota is 128 MiB, and each upload counts as at least 8 MiB.
+    for _ in 0..15 {
+        assert_eq!(store.status(put(&layer, &other, "foo")).await, 200);
+    }
+    assert_eq!(store.status(put(&layer, &other, "foo")).await, 413);
+    assert_eq!(store.status(get(&layer, &other)).await, 200);
+
+    let build = |method| with(Request::new(method, &format!("/builds/{}", id(1))), &key);
+    assert_eq!(store.status(build(Method::HEAD)).await, 404);
+    assert_eq!(store.status(build(Method::DELETE)).await, 200);
+    assert_eq!(store.status(build(Method::HEAD)).await, 410);
+    assert_eq!(store.status(get(&layer, &first)).await, 401);
+    assert_eq!(store.status(get(&layer, &next)).await, 200);
 }

@@ -121,9 +121,16 @@ impl Settings {
     }
 
     fn client(&self, url: &str) -> Result<kit_http::ClientBuilder, SettingsError> {
-        let builder = kit_http::Client::builder(url)
-            .key(self.keys.first().unwrap_or_default())
-            .connect_timeout(Duration::from_secs(5));
+        Ok(self.anonymous_client(url)?.key(self.keys.first().unwrap_or_default()))
+    }
+
+    /// A client of the blob store for requests that have their own credentials.
+    pub(crate) fn anonymous_blobstore(&self) -> Result<kit_http::Client, SettingsError> {
+        Ok(self.anonymous_client(self.blobstore_url())?.build()?)
+    }
+
+    fn anonymous_client(&self, url: &str) -> Result<kit_http::ClientBuilder, SettingsError> {
+        let builder = kit_http::Client::builder(url).connect_timeout(Duration::from_secs(5));
         let Some(servers) = self.get("DISCOVERD").filter(|list| *list != "none") else {
             return Ok(builder);
         };

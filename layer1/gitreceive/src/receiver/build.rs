@@ -192,7 +192,7 @@ fn env(
 }
 
 /// In place of the cluster's key: good for this slug, and not for long.
-fn token(context: &StageContext<'_>, slug: &ArtifactId) -> Result<String, BuildError> {
+pub(super) fn token(context: &StageContext<'_>, slug: &ArtifactId) -> Result<String, BuildError> {
     let now = SystemClock::start().wall().since_epoch();
     let scope = BuildScope {
         app: context.target.id.clone(),

@@ -13,6 +13,7 @@ mod release;
 mod rollout;
 mod runtimes;
 mod stack;
+mod token;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -86,6 +87,10 @@ pub(crate) enum ReceiveError {
     Build(#[from] BuildError),
     #[error("Error getting slug image")]
     Slug(#[source] ClientError),
+    #[error("the slug's manifest is invalid")]
+    Manifest(#[source] serde_json::Error),
+    #[error("the slug contains the layer {0}, which this app has not uploaded: push again")]
+    ForeignLayer(String),
     #[error("Error creating release")]
     CreateRelease(#[source] ClientError),
     #[error("Error storing the repository; nothing was deployed")]
@@ -160,7 +165,12 @@ pub(crate) async fn receive(
     let slug = ArtifactId::random();
     let built = build::run(&context, &slug, source, terminal, asked_to_end.as_mut()).await;
     terminal.end_line().await;
-    built?;
+    let checked = match built {
+        Ok(()) => unless(asked_to_end.as_mut(), token::check_layers(&context, &slug)).await,
+        Err(error) => Err(error.into()),
+    };
+    token::revoke(&context, &slug).await;
+    checked?;
     rollout::run(&context, &slug, push, terminal, asked_to_end.as_mut()).await
 }
 

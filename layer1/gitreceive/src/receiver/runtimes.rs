@@ -63,7 +63,7 @@ fn runtimes_of(slug: &Artifact) -> Vec<Layer> {
     layers
 }
 
-fn tools_of(slug: &Artifact) -> Vec<Layer> {
+pub(super) fn tools_of(slug: &Artifact) -> Vec<Layer> {
     let stated = slug.meta.get(slug::META_TOOLS);
     stated.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }

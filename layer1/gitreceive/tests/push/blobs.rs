@@ -48,6 +48,10 @@ impl Blobs {
         self.lock().files.insert(name.to_owned(), (0, bytes.into()));
     }
 
+    pub(crate) fn remove(&self, name: &str) {
+        self.lock().files.remove(name);
+    }
+
     /// From now on everything fails, or nothing.
     pub(crate) fn fail(&self, fails: bool) {
         self.lock().fails = fails;

@@ -203,8 +203,9 @@ async fn artifact(State(controller): World, Path(id): Path<String>) -> Response 
     let manifest = json!({"_type": "application/vnd.flynn.image.manifest.v1+json",
         "rootfs": [{"layers": state.plan.layers}],
         "entrypoints": {"_default": {"args": ["/serve"]}}});
-    Json(json!({"id": id, "type": "flynn", "uri": "http://y", "meta": meta, "manifest": manifest}))
-        .into_response()
+    Json(json!({"id": id, "type": "flynn", "uri": "http://y", "meta": meta, "manifest": manifest,
+        "layer_url_template": "http://y/slugs/layers/{id}.squashfs"}))
+    .into_response()
 }
 
 async fn create_artifact(State(controller): World, Json(mut image): Json<Value>) -> Response {

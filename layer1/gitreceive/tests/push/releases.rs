@@ -49,12 +49,16 @@ async fn a_build_job_has_the_runtimes_of_the_build_before() {
         state.plan.layers = vec![layer("a"), layer("b")];
         state.plan.tools = vec![layer("c"), layer("d")];
     }
-    world.blobs.put(&format!("/slugs/layers/{}.squashfs", "c".repeat(64)), Vec::new());
-    for message in ["one", "two"] {
-        work.commit(message).await;
-        let (accepted, said) = work.push(&world.url(), &["master"]).await;
-        assert!(accepted, "{said}");
+    let path = |digit: &str| format!("/slugs/layers/{}.squashfs", digit.repeat(64));
+    for digit in ["a", "b", "c", "d"] {
+        world.blobs.put(&path(digit), Vec::new());
     }
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(accepted, "{said}");
+    world.blobs.remove(&path("d"));
+    work.commit("two").await;
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(!accepted && said.contains("which this app has not uploaded"), "{said}");
     let state = world.controller.snapshot();
     assert_eq!(state.builds[0].request["artifacts"], json!([BUILDER]));
     let ids: Vec<_> = state.images.iter().map(|image| image["id"].clone()).collect();
