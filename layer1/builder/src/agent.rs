@@ -1,4 +1,4 @@
-//! The operator's ssh key in a build: an ssh-agent has it, so that git can use it and nobody can read it.
+//! The app's deploy key in a build: an ssh-agent has it, so that git can use it and nobody can read it.
 //! `ssh-add -D` takes it away for good: buildpacks of ours do so before install scripts and the app's own
 //! code run.
 

@@ -87,12 +87,7 @@ async fn steps(
     stage: &BuildStage,
 ) -> Result<(), BuildError> {
     let layout = Layout::prepare(config)?;
-    let env = environment::of_buildpacks(config, &layout);
-    let mut env = env.map_err(BuildError::io("cannot write the CA bundle"))?;
-    let agent = agent(config, &layout, &env, output).await;
-    if let Some(agent) = &agent {
-        env.insert("SSH_AUTH_SOCK".to_owned(), agent.socket.clone().into());
-    }
+    let (env, agent) = environment_with_agent(config, &layout, output).await?;
     let build = Build {
         env,
         config,
@@ -102,6 +97,7 @@ async fn steps(
         store: Store::new(config).map_err(|error| BuildError::Store(Box::new(error)))?,
     };
     unpack_source(&build, source).await?;
+    crate::submodules::fetch(&build, &build.env).await?;
     source::prepare(&build)?;
     cache::restore(&build).await;
     let known = runtime::restore(&build).await;
@@ -123,7 +119,22 @@ async fn steps(
     cache::save(&build).await
 }
 
-/// The platform's ssh key, ready to be used. Most builds do without it.
+/// The environment of buildpacks and git, and the agent that it refers to.
+pub(crate) async fn environment_with_agent(
+    config: &Config,
+    layout: &Layout,
+    output: &Output,
+) -> Result<(Variables, Option<Agent>), BuildError> {
+    let env = environment::of_buildpacks(config, layout);
+    let mut env = env.map_err(BuildError::io("cannot write the CA bundle"))?;
+    let agent = agent(config, layout, &env, output).await;
+    if let Some(agent) = &agent {
+        env.insert("SSH_AUTH_SOCK".to_owned(), agent.socket.clone().into());
+    }
+    Ok((env, agent))
+}
+
+/// The app's deploy key, ready to be used. Most builds do without it.
 async fn agent(
     config: &Config,
     layout: &Layout,
@@ -134,7 +145,7 @@ async fn agent(
         Ok(agent) => Some(agent),
         Err(error) => {
             output.complaint(&format!(
-                "The platform's SSH_CLIENT_KEY cannot be used, so that nothing is fetched by ssh: {error}"
+                "The deploy key cannot be used, so that nothing is fetched by ssh: {error}"
             ));
             None
         }

@@ -64,6 +64,8 @@ pub struct Config {
     pub dockerfile: Option<Dockerfile>,
     /// A private key for git over ssh, and the hosts known to it.
     pub ssh: Option<Ssh>,
+    /// What is fetched into the source before it is built.
+    pub submodules: slug::Submodules,
     /// Certificates (PEM) to trust beside the system's.
     pub extra_ca: Option<String>,
     /// What operators set for all builds, such as the address of a registry.
@@ -125,6 +127,8 @@ pub enum ConfigError {
     Slug(#[source] kit_ids::ParseIdError),
     #[error("BUILD_TIMEOUT={0:?} is not a number of seconds")]
     Timeout(String),
+    #[error("GIT_SUBMODULES is not a valid list of submodules")]
+    Submodules(#[source] serde_json::Error),
 }
 
 impl Config {
@@ -146,6 +150,7 @@ impl Config {
                 Ok(_) | Err(_) => return Err(ConfigError::Timeout(text)),
             },
         };
+        let submodules = get(slug::SUBMODULES_VARIABLE).map(|json| serde_json::from_str(&json));
         let dockerfile = get("DOCKERFILE_PATH").zip(get("IMAGE_DESTINATION"));
         let dockerfile = dockerfile.map(|(path, to)| Dockerfile::of_a_job(path, to));
         Ok(Self {
@@ -160,6 +165,10 @@ impl Config {
             buildpack_url: get("BUILDPACK_URL"),
             ssh: get("SSH_CLIENT_KEY")
                 .map(|key| Ssh { key, hosts: get("SSH_CLIENT_HOSTS").unwrap_or_default() }),
+            submodules: submodules
+                .transpose()
+                .map_err(ConfigError::Submodules)?
+                .unwrap_or_default(),
             extra_ca: get("BUILD_CA_BUNDLE"),
             build_env: build_env(&all),
             timeout,

@@ -28,6 +28,7 @@ mod select;
 mod slugignore;
 mod source;
 mod store;
+mod submodules;
 
 pub use build::build;
 pub use config::{Config, ConfigError, Directories, User};

@@ -10,4 +10,5 @@ mod builds {
     mod packs;
     mod slugs;
     mod sources;
+    mod submodules;
 }

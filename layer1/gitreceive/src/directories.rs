@@ -78,7 +78,7 @@ const TOLERATED: [&str; 11] = [
 ];
 
 /// The hooks of the stored repository are never looked at: `core.hooksPath` is ours. Shallow clones may push,
-/// because the hook refuses what is incomplete. Fetching a submodule ends when its host sends nothing for 30 s.
+/// because the hook refuses what is incomplete.
 /// The objects of a push stay in their pack, so that they can be stored as one file.
 fn git_settings(hooks: &Path, body: Bytes) -> String {
     let quoted = hooks.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
@@ -86,11 +86,9 @@ fn git_settings(hooks: &Path, body: Bytes) -> String {
     let tolerated: String = TOLERATED.iter().map(|id| format!("\t{id} = ignore\n")).collect();
     format!(
         "[core]\n\thooksPath = \"{quoted}\"\n\
-         \tsshCommand = ssh -o BatchMode=yes -o ConnectTimeout=15 -o ServerAliveInterval=15\n\
          [init]\n\tdefaultBranch = master\n\
          [gc]\n\tautoDetach = false\n\
          [transfer]\n\tunpackLimit = 1\n\
-         [http]\n\tlowSpeedLimit = 1\n\tlowSpeedTime = 30\n\
          [receive]\n\tdenyCurrentBranch = ignore\n\tdenyDeleteCurrent = ignore\n\tmaxInputSize = {max}\n\
          \tautogc = false\n\tshallowUpdate = true\n\tfsckObjects = true\n\
          [receive \"fsck\"]\n{tolerated}\

@@ -49,11 +49,7 @@ impl Git {
         command.env("PATH", &self.path).env("HOME", home()).env("LC_ALL", "C.UTF-8");
         command.env("GIT_CONFIG_NOSYSTEM", "1").env("GIT_CONFIG_GLOBAL", &self.config);
         command.env("GIT_TERMINAL_PROMPT", "0").env("GIT_ALLOW_PROTOCOL", &self.protocols);
-        for name in PASSED_ON {
-            if let Some(value) = std::env::var_os(name) {
-                command.env(name, value);
-            }
-        }
+        command.envs(std::env::var_os("TMPDIR").map(|path| ("TMPDIR", path)));
         command
     }
 
@@ -104,24 +100,8 @@ impl Git {
     }
 }
 
-/// How the way out of this machine is configured; git's submodules may need it.
-const PASSED_ON: [&str; 12] = [
-    "ALL_PROXY",
-    "GIT_SSL_CAINFO",
-    "HTTPS_PROXY",
-    "HTTP_PROXY",
-    "NO_PROXY",
-    "SSL_CERT_DIR",
-    "SSL_CERT_FILE",
-    "TMPDIR",
-    "all_proxy",
-    "http_proxy",
-    "https_proxy",
-    "no_proxy",
-];
-
-/// Where ssh's files are; a job without a home has that of root.
-pub(crate) fn home() -> PathBuf {
+/// A job without a home has that of root.
+fn home() -> PathBuf {
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty() && home != "/");
     PathBuf::from(home.unwrap_or_else(|| "/root".into()))
 }

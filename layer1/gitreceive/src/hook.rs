@@ -70,7 +70,8 @@ pub(crate) async fn run(
     let staged = staged::stage(&directories, context, &received, &updates).await;
     let staged = staged.map_err(|refusal| refused(&refusal))?;
     let git = &staged.git;
-    let time = check_out(git, &deployed.new, terminal).await?;
+    let time = check_out(git, &deployed.new).await?;
+    let submodules = submodules::list(git, terminal).await.map_err(|error| refused(&error))?;
     let blobs = settings.blobs().map_err(|error| refused(&error))?;
     let files = Files { app: &context.app, blobs: &blobs, limit: context.limit.0 };
     complete(&git.directory, files, terminal).await?;
@@ -91,7 +92,7 @@ pub(crate) async fn run(
         defaults: BTreeMap::new(),
         meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
     };
-    let source = Source::Tree { directory: git.directory.clone(), time };
+    let source = Source::Tree { directory: git.directory.clone(), time, submodules };
     let push = Push { repositories: &repositories, staged: &staged, updates: &updates };
     receiver::receive(settings, order, source, Some(push), terminal).await?;
     // git needs room on this disk for the refs it writes when this hook has ended.
@@ -128,11 +129,10 @@ fn git_of_hook() -> Result<Git, Rejected> {
     })
 }
 
-/// Puts the revision and its submodules into the working copy; gives the time of the commit.
-async fn check_out(git: &Git, revision: &str, terminal: &mut Terminal) -> Result<u64, Rejected> {
+/// Puts the revision into the working copy; gives the time of the commit.
+async fn check_out(git: &Git, revision: &str) -> Result<u64, Rejected> {
     let of_git = |error: GitError| refused(&error);
     git.output(&["read-tree", "-u", "--reset", revision]).await.map_err(of_git)?;
-    submodules::check_out(git, terminal).await.map_err(|error| refused(&error))?;
     let time = git.output(&["show", "-s", "--format=%ct", revision]).await.map_err(of_git)?;
     // Times before the epoch exist in old histories.
     Ok(String::from_utf8_lossy(&time).trim().parse().unwrap_or(0))

@@ -31,7 +31,6 @@ mod server;
 mod session;
 mod settings;
 mod source;
-mod ssh;
 mod staged;
 mod submodules;
 mod terminal;

@@ -29,7 +29,6 @@ use crate::repository::{Repositories, Repository};
 use crate::request::{GitRequest, Operation, Refusal, Service, is_admitted};
 use crate::session::{self, Ending, Input, OUTPUT_BOUND, Output};
 use crate::settings::SettingsError;
-use crate::ssh;
 
 /// Why the server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -51,10 +50,7 @@ pub enum StartError {
 /// When it cannot listen or has no directory to work in.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let node = tasks.child("gitreceive");
-    let prepared = Directories::prepare(&config).and_then(|directories| {
-        ssh::write_files(&config.settings)?;
-        Ok(directories)
-    });
+    let prepared = Directories::prepare(&config);
     let directories = prepared.map_err(|source| {
         let directory = config.directory.display().to_string();
         StartError::Directory { directory, source }

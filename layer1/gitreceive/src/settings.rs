@@ -30,7 +30,7 @@ const DOCKERBUILDER: &str = "DOCKERBUILDER_IMAGE_ID";
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// The variables the receiver reads.
-const KNOWN: [&str; 16] = [
+const KNOWN: [&str; 17] = [
     "BLOBSTORE_URL",
     BUILD_TIMEOUT,
     CA_BUNDLE,
@@ -47,6 +47,7 @@ const KNOWN: [&str; 16] = [
     "SLUGRUNNER_18_IMAGE_ID",
     "SSH_CLIENT_HOSTS",
     "SSH_CLIENT_KEY",
+    "SSH_CLIENT_KEY_APPS",
 ];
 
 /// Why the environment cannot be used.
@@ -170,6 +171,11 @@ impl Settings {
     /// Key and known hosts for fetching from other git servers.
     pub(crate) fn ssh(&self) -> (Option<&str>, Option<&str>) {
         (self.get("SSH_CLIENT_KEY"), self.get("SSH_CLIENT_HOSTS"))
+    }
+
+    /// Whether the operator has given the cluster-wide SSH key to this app. `None` if the list is not set.
+    pub(crate) fn shares_ssh_key_with(&self, app: &str) -> Option<bool> {
+        Some(self.get("SSH_CLIENT_KEY_APPS")?.split(',').any(|name| name.trim() == app))
     }
 
     /// Registry settings and certificates for builds, by the names the builder knows them by.

@@ -45,11 +45,26 @@ pub(crate) enum Source {
         directory: PathBuf,
         /// Seconds since the epoch.
         time: u64,
+        /// Their directories are empty until the build job fetches them.
+        submodules: slug::Submodules,
     },
     Archive(Box<dyn Read + Send>),
 }
 
 impl Source {
+    /// The submodules that the build job has to fetch, if there are any.
+    pub(crate) fn submodules(&self) -> Option<&slug::Submodules> {
+        let Self::Tree { submodules, .. } = self else { return None };
+        Some(submodules).filter(|list| !list.modules.is_empty())
+    }
+
+    /// Whether a path of the app's folder is inside a submodule, whose files are not known here.
+    pub(crate) fn is_in_submodule(&self, env: &BTreeMap<String, String>, path: &Path) -> bool {
+        let path = app_folder(env).join(path);
+        self.submodules()
+            .is_some_and(|list| list.modules.iter().any(|module| path.starts_with(&module.path)))
+    }
+
     /// Whether the app's folder has this file, be it a link; unknown for an archive.
     pub(crate) fn has_file(&self, env: &BTreeMap<String, String>, path: &Path) -> Option<bool> {
         let found = self.look_at(env, path)?;
@@ -93,6 +108,7 @@ impl Source {
         path: &Path,
     ) -> Option<io::Result<std::fs::Metadata>> {
         match self {
+            Self::Tree { .. } if self.is_in_submodule(env, path) => None,
             Self::Tree { directory, .. } => {
                 Some(std::fs::symlink_metadata(directory.join(app_folder(env)).join(path)))
             }
@@ -104,7 +120,7 @@ impl Source {
     pub(crate) fn send(self, env: &BTreeMap<String, String>, to: PipeWriter) -> io::Result<()> {
         let mut archive = Archive::new(to);
         let time = match self {
-            Self::Tree { directory, time } => {
+            Self::Tree { directory, time, .. } => {
                 let leaves_out = |path: &Path| VCS.iter().any(|vcs| path.ends_with(vcs));
                 let link =
                     |name: &[u8], target: &[u8]| tree::link_inside(name, target, &app_folder(env));
@@ -172,7 +188,11 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, name).unwrap();
         }
-        let source = Source::Tree { directory: dir.path().to_owned(), time: 1 };
+        let source = Source::Tree {
+            directory: dir.path().to_owned(),
+            time: 1,
+            submodules: slug::Submodules::default(),
+        };
         let env = [("FOO", "bar"), ("../x", "no"), ("", "no")];
         let names: Vec<_> =
             sent(source, &env).await.unwrap().into_iter().map(|(name, _)| name).collect();

@@ -8,12 +8,14 @@ mod app_json;
 mod info;
 mod procfile;
 mod release;
+mod submodules;
 mod text;
 
 pub use app_json::{AppJson, AppJsonError, Variable};
 pub use info::SlugInfo;
 pub use procfile::{Procfile, is_process_type};
 pub use release::{Release, ReleaseError};
+pub use submodules::{SUBMODULES_VARIABLE, Submodule, Submodules};
 pub use text::text;
 
 /// Metadata of a slug's artifact: layers with what only builds need, such as compilers, for the app's next build. JSON.

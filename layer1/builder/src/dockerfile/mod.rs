@@ -61,6 +61,11 @@ pub(crate) async fn build(
         store: Store::new(config).map_err(|error| BuildError::Store(Box::new(error)))?,
     };
     unpack_source(&build, source).await?;
+    if !config.submodules.modules.is_empty() {
+        // The agent stops before the Dockerfile's commands run.
+        let (env, _agent) = crate::build::environment_with_agent(config, &layout, output).await?;
+        crate::submodules::fetch(&build, &env).await?;
+    }
     source::choose_folder(&build)?;
     let text = layout.app_text(&dockerfile.path)?.ok_or_else(|| BuildError::NoDockerfile {
         path: dockerfile.path.clone(),

@@ -151,7 +151,7 @@ async fn the_platforms_ssh_key_can_be_used_but_not_read() {
     assert!(done.out.contains("The agent has no identities"), "{}", done.out);
     fixture.set("SSH_CLIENT_KEY", "no key");
     let done = fixture.build(&[("a", "")]).await.ok();
-    assert!(done.err.contains("The platform's SSH_CLIENT_KEY cannot be used"), "{}", done.err);
+    assert!(done.err.contains("The deploy key cannot be used"), "{}", done.err);
     fixture.end().await;
 }
 

@@ -204,7 +204,7 @@ fn collect(root: &Path, at: &Path, found: &mut BTreeMap<String, String>) {
     }
 }
 
-fn git(folder: &Path, arguments: &[&str]) {
+pub(crate) fn git(folder: &Path, arguments: &[&str]) {
     // Repositories belong to the user of builds.
     let identity = ["-c", "user.name=t", "-c", "user.email=t@localhost", "-c", "safe.directory=*"];
     let status = Command::new("git").current_dir(folder).args(identity).args(arguments).status();

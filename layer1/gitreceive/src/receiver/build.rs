@@ -79,7 +79,8 @@ pub(super) async fn run(
         terminal.say(&format!("WARNING: {name:?} is no name for a variable of builds")).await;
     }
     let runtimes = runtimes::images(context).await;
-    let request = request(context, slug, runtimes)?;
+    let mut request = request(context, slug, runtimes)?;
+    request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();
     let connection = tokio::select! {
         () = &mut asked_to_end => Err(BuildError::Cancelled),
@@ -90,7 +91,13 @@ pub(super) async fn run(
     let outcome = match connection {
         Ok(connection) => {
             let (reader, mut writer) = tokio::io::split(connection);
-            let talk = talk(reader, &mut writer, context.env(), source, terminal);
+            let talk = talk(
+                reader,
+                &mut writer,
+                super::fetching::without_key(context.env()),
+                source,
+                terminal,
+            );
             let outcome = tokio::select! {
                 () = &mut asked_to_end => Err(BuildError::Cancelled),
                 outcome = talk => outcome,
@@ -170,9 +177,6 @@ fn env(
     let mut set = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
     GIT_PATIENCE.iter().for_each(|(name, value)| set(name, value));
     settings.build_env().for_each(|(name, value)| set(name, value));
-    let (key, hosts) = settings.ssh();
-    let ssh = [("SSH_CLIENT_KEY", key), ("SSH_CLIENT_HOSTS", hosts)];
-    ssh.iter().for_each(|(name, value)| value.iter().for_each(|value| set(name, value)));
     if let Some(url) = context.env().get("BUILDPACK_URL") {
         set("BUILDPACK_URL", url);
     }

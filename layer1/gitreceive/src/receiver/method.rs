@@ -251,7 +251,11 @@ mod tests {
         }
         std::fs::write(dir.path().join("api/docker/Dockerfile"), "FROM scratch").unwrap();
         std::fs::write(dir.path().join("docker/web.Dockerfile"), "FROM scratch").unwrap();
-        let source = Source::Tree { directory: dir.path().to_owned(), time: 0 };
+        let source = Source::Tree {
+            directory: dir.path().to_owned(),
+            time: 0,
+            submodules: slug::Submodules::default(),
+        };
         let path = |stated: &str, folder: &str| {
             let env = [("DOCKERFILE_PATH", stated), ("PROJECT_PATH", folder)];
             let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).into();

@@ -5,6 +5,7 @@ mod app_json;
 mod attached;
 mod build;
 mod deploy;
+mod fetching;
 mod follow;
 mod method;
 mod phase;

@@ -115,33 +115,57 @@ async fn fifty_megabytes_arrive() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn submodules_are_part_of_the_source_on_every_push() {
+async fn submodules_are_left_to_the_build_job() {
     let world = World::start().await;
     let part = world.repository("part").await;
-    part.write("inner", "1");
-    part.commit("part").await;
+    let commit = part.commit("part").await;
     let work = world.repository("work").await;
     let path = part.dir.to_string_lossy().into_owned();
-    let add =
-        ["-c", "protocol.file.allow=always", "submodule", "add", "--quiet", &path, "lib/part"];
-    work.git(&add).await;
+    work.git(&[
+        "-c",
+        "protocol.file.allow=always",
+        "submodule",
+        "add",
+        "--quiet",
+        &path,
+        "lib/part",
+    ])
+    .await;
     work.commit("with a part").await;
-    for text in ["1", "2"] {
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(accepted, "{said}");
+    let state = world.controller.snapshot();
+    assert!(!state.builds[0].files().contains_key(&b"lib/part/Procfile"[..]));
+    let list = state.builds[0].request["env"][slug::SUBMODULES_VARIABLE].as_str().unwrap();
+    let list: slug::Submodules = serde_json::from_str(list).unwrap();
+    assert_eq!(list.modules, [slug::Submodule { path: "lib/part".to_owned(), url: path, commit }]);
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_gets_only_the_deploy_key_of_its_app() {
+    for (apps, own, want) in [
+        ("", "", None),
+        ("other", "", None),
+        ("other, demo", "", Some("shared")),
+        ("demo", "own", Some("own")),
+    ] {
+        let world = World::start_with(
+            &[("SSH_CLIENT_KEY", "shared"), ("SSH_CLIENT_KEY_APPS", apps)],
+            |_| {},
+        )
+        .await;
+        let release = serde_json::json!({"id": "00000000-0000-4000-8000-00000000aaaa", "env": {"BUILD_SSH_KEY": own}});
+        world.controller.state().releases.push(release);
+        let work = world.repository("work").await;
         let (accepted, said) = work.push(&world.url(), &["master"]).await;
         assert!(accepted, "{said}");
-        let files = world.controller.state().builds.last().unwrap().files();
-        assert_eq!(files[&b"lib/part/inner"[..]].bytes, text.as_bytes());
-        assert!(
-            files.keys().all(|name| !name.ends_with(b".git") && !name.ends_with(b".gitmodules"))
-        );
-        part.write("inner", "2");
-        part.commit("part, changed").await;
-        let update =
-            ["-c", "protocol.file.allow=always", "submodule", "--quiet", "update", "--remote"];
-        work.git(&update).await;
-        work.commit("with the newer part").await;
+        assert_eq!(said.contains("SSH_CLIENT_KEY_APPS=demo"), apps.is_empty(), "{said}");
+        let state = world.controller.snapshot();
+        assert_eq!(state.builds[0].request["env"]["SSH_CLIENT_KEY"].as_str(), want);
+        assert!(state.builds[0].files().keys().all(|name| !name.ends_with(b"BUILD_SSH_KEY")));
+        world.stop().await;
     }
-    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,18 +177,13 @@ async fn a_submodule_that_cannot_be_had_is_named_with_its_address() {
     work.git(&["-c", "protocol.file.allow=always", "submodule", "add", "--quiet", &path, "p"])
         .await;
     work.commit("with a part").await;
-    let port = {
-        let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        unused.local_addr().unwrap().port()
-    };
-    let closed = format!("http://me:secret@127.0.0.1:{port}/lib.git");
     for (address, want) in [
         (
             path.as_str(),
             format!("submodule p has the address {path}: file is not allowed, only https, http"),
         ),
         ("../lib.git", "submodule p has the address ../lib.git, which is relative".to_owned()),
-        (&closed, format!("http://127.0.0.1:{port}/lib.git: 127.0.0.1:{port} cannot be reached")),
+        ("ftp://me:secret@host/lib.git", "ftp://host/lib.git: ftp is not allowed".to_owned()),
     ] {
         work.git(&["config", "--file", ".gitmodules", "submodule.p.url", address]).await;
         work.commit("another address").await;
