@@ -17,6 +17,10 @@ UPDATE scale_requests SET state = 'cancelled'
 DELETE FROM formations WHERE app_id IN (SELECT id FROM platform);
 UPDATE apps SET release_id = NULL, processes = '{}', tags = '{}' WHERE id IN (SELECT id FROM platform);
 
+-- The original may still be running, and retention must not take its backups for this cluster's.
+UPDATE apps SET meta = meta || jsonb_build_object('flynn-cluster-id', gen_random_uuid())
+    WHERE name = 'controller' AND id IN (SELECT id FROM platform);
+
 -- Apps run in images of the platform, whose layers the new hosts have: the same image, or else this version's.
 CREATE TEMPORARY TABLE images AS
     SELECT name, image, substring(image ->> 'uri' FROM '/host/images/([0-9a-f]+)$') AS digest

@@ -171,11 +171,13 @@ async fn make_within_reserve(
     Err(Failure::said(format!("no backup was made: {full}. {advice}")))
 }
 
-/// Identifies a cluster by its controller app, which keeps its id in a restore and gets a new one in a new installation.
+/// Identifies a cluster by its controller app. That app keeps its id in a restore, so the restore gives it another one in
+/// its metadata: a restored copy must not delete the backups of the original.
 async fn cluster_id(controller: &Controller) -> Result<String, Failure> {
-    let app: App = controller.get(ApiPath::of(&["apps", "controller"])).await?;
-    let id = app.id.ok_or_else(|| Failure::said("the controller app has no id"))?;
-    Ok(id.as_str().chars().take(CLUSTER_ID_LENGTH).collect())
+    let mut app: App = controller.get(ApiPath::of(&["apps", "controller"])).await?;
+    let id = app.meta.remove("flynn-cluster-id").or(app.id.map(|id| id.to_string()));
+    let id = id.ok_or_else(|| Failure::said("the controller app has no id"))?;
+    Ok(hex::encode(Sha512::digest(id)).chars().take(CLUSTER_ID_LENGTH).collect())
 }
 
 /// Writes a new backup to standard output, or into a file that appears only once its checksum is verified. Returns one

@@ -175,6 +175,8 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         ensure!(found == sums, "{found:?} is not {sums:?}");
         let env = platform.flynn(&["-a", APP, "env", "get", "GREETING"])?;
         ensure!(env.trim() == "it's kept", "{env}");
+        let meta = platform.flynn(&["-a", "controller", "meta"])?;
+        ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
         know_cluster(platform)?;
         let site = Example::clone_app(platform, SITE)?;
         site.until_page(platform, "This page is a file.").await?;
