@@ -81,7 +81,16 @@ async fn add_release(
     parts: &mut Parts,
     context: &mut Context<'_>,
 ) -> Outcome {
-    parts.add_json(archive::RELEASE, release)?;
+    let mut exported = release.clone();
+    if !pg::names::additional(&release.env).is_empty() {
+        let own = controller.api().app_resources(app).await?;
+        for name in pg::names::remove_additional(&mut exported.env, &own) {
+            context.tell(format!(
+                "warning: {name}_URL and its database are not exported. To save it: flynn -a {app} pg dump --db {name}"
+            ))?;
+        }
+    }
+    parts.add_json(archive::RELEASE, &exported)?;
     let mut artifacts: Vec<Artifact> = Vec::new();
     for id in &release.artifacts {
         artifacts.push(controller.get(Path::of(&["artifacts", id.as_str()])).await?);
@@ -95,12 +104,6 @@ async fn add_release(
         controller.find(Path::of(&["apps", app, "formations", id])).await?;
     if let Some(formation) = formation {
         parts.add_json(archive::FORMATION, &formation)?;
-    }
-    for name in pg::names::additional(&release.env) {
-        context.tell(format!(
-            "warning: the database in {name}_URL is not exported, and an imported app would still point to it. \
-             To save it: flynn -a {app} pg dump --db {name}"
-        ))?;
     }
     if pg::has_database(release) {
         pg::dump_to(controller, app, release, parts.add(archive::POSTGRES), context).await?;

@@ -91,9 +91,16 @@ impl Import {
     async fn fill(&self, context: &mut Context<'_>) -> Result<usize, Failure> {
         let Some(mut release) = self.parts.json::<Release>(archive::RELEASE)? else { return Ok(0) };
         let has_dump = self.parts.has(archive::POSTGRES);
+        for name in pg::names::additional(&release.env) {
+            context.tell(format!(
+                "warning: {name}_URL still points to the database that the exported app used"
+            ))?;
+        }
         if has_dump {
             let dump = self.parts.path(archive::POSTGRES);
             let env = pg::restored_copy(&self.controller, &self.app.name, dump, context).await?;
+            let original = release.env.clone();
+            pg::names::replace_copies(&mut release.env, &original, &env);
             release.env.extend(env);
         }
         release.artifacts = self.artifacts(&release, context).await?;

@@ -1,5 +1,7 @@
 //! How an app's variables refer to its databases: the default one by `PG…`, additional ones by `NAME_URL`.
 
+use controller_api::Resource;
+
 use super::{DATABASE_APP, Vars};
 use crate::commands::resource::variables::url_variable;
 
@@ -22,6 +24,18 @@ pub(in crate::commands) fn additional(env: &Vars) -> Vec<&str> {
         (from_url(url)?.remove("PGDATABASE") != default).then_some(name)
     });
     names.collect()
+}
+
+/// Removes the variables of additional databases that are among `own`, so that a copy of the app does not write to
+/// them. Returns their names.
+pub(in crate::commands) fn remove_additional(env: &mut Vars, own: &[Resource]) -> Vec<String> {
+    let is_own = |name: &&str| {
+        let database = variables(env, Some(name)).and_then(|mut vars| vars.remove("PGDATABASE"));
+        own.iter().any(|resource| resource.env.get("PGDATABASE") == database.as_ref())
+    };
+    let names: Vec<_> = additional(env).into_iter().filter(is_own).map(str::to_owned).collect();
+    env.retain(|key, _| !names.iter().any(|name| url_variable(name) == *key));
+    names
 }
 
 /// Parses a URL as the provider writes it: `postgres://USER:PASSWORD@leader.APP.discoverd:PORT/DATABASE`.
@@ -49,7 +63,7 @@ pub(super) fn refers_to(env: &Vars, database: &Vars) -> bool {
 }
 
 /// Replaces the old database's name, user and password by the new one's in every variable.
-pub(super) fn replace_copies(env: &mut Vars, old: &Vars, new: &Vars) {
+pub(in crate::commands) fn replace_copies(env: &mut Vars, old: &Vars, new: &Vars) {
     for key in ["PGDATABASE", "PGUSER", "PGPASSWORD"] {
         let old = old.get(key).filter(|old| old.len() >= MIN_GENERATED_LENGTH);
         if let (Some(old), Some(new)) = (old, new.get(key)) {
@@ -85,6 +99,10 @@ mod tests {
         assert_eq!(shadow["PGHOST"], "leader.postgres.discoverd");
         assert_eq!(shadow["PGDATABASE"], format!("d{}", "b".repeat(31)));
         assert_eq!(variables(&env, Some("EXTERNAL")), None);
+        assert!(remove_additional(&mut env, &[]).is_empty());
+        let own = [Resource { env: shadow, ..Resource::default() }];
+        assert_eq!(remove_additional(&mut env, &own), ["SHADOW"]);
+        assert!(!env.contains_key("SHADOW_URL") && env.contains_key("POOLED_URL"));
     }
 
     #[test]
