@@ -54,6 +54,7 @@ impl Config {
             hosts: std::fs::read_to_string("/proc/net/route")
                 .ok()
                 .and_then(|table| HostAddresses::from_routes(&table)),
+            host_api: set(host_api::HOST_API_VARIABLE),
             max_size: MAX_SIZE,
             version: "dev".to_owned(),
         })

@@ -1,9 +1,49 @@
 //! Recognizes hosts by their addresses in the job network. All subnets have the same size. A host uses the first two
-//! addresses of its subnet (tunnel and bridge), which no job gets and no job can send from.
+//! addresses of its subnet (tunnel and bridge), which no job gets and no job can send from. Without a tunnel
+//! (backend `host-gw`), other hosts connect from their external addresses, which this job's host lists.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
-/// Which addresses belong to hosts.
+use host_api::AllowedCallers;
+use kit_http::{Client, ClientError};
+use parking_lot::Mutex;
+
+/// Time limit of a request to the host.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Decides whether a peer is a host of the cluster.
+#[derive(Debug)]
+pub(crate) struct Hosts {
+    internal: Option<HostAddresses>,
+    api: Option<Client>,
+    /// The host's last response, used while it is unavailable.
+    last: Mutex<AllowedCallers>,
+}
+
+impl Hosts {
+    pub(crate) fn new(
+        internal: Option<HostAddresses>,
+        api: Option<&str>,
+    ) -> Result<Self, ClientError> {
+        let api = api.map(|url| Client::builder(url).request_timeout(TIMEOUT).build());
+        Ok(Self { internal, api: api.transpose()?, last: Mutex::default() })
+    }
+
+    pub(crate) async fn contains(&self, peer: IpAddr) -> bool {
+        if self.internal.is_some_and(|internal| internal.contains(peer)) {
+            return true;
+        }
+        let Some(api) = &self.api else { return false };
+        match api.get_json::<AllowedCallers>("/host/callers").await {
+            Ok(callers) => *self.last.lock() = callers,
+            Err(error) => tracing::warn!(%error, "cannot get the cluster's hosts from this host"),
+        }
+        self.last.lock().is_host(peer.to_canonical())
+    }
+}
+
+/// Which addresses of the job network belong to hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostAddresses {
     subnet_mask: u32,
@@ -27,7 +67,7 @@ impl HostAddresses {
         Some(Self { subnet_mask: *mask })
     }
 
-    pub(crate) fn contains(self, peer: IpAddr) -> bool {
+    fn contains(self, peer: IpAddr) -> bool {
         matches!(peer.to_canonical(), IpAddr::V4(peer) if (peer.to_bits() & !self.subnet_mask) <= 1)
     }
 }

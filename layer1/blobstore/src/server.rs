@@ -23,7 +23,7 @@ use percent_encoding::percent_decode_str;
 use tokio::net::TcpListener;
 
 use crate::contents::{Backend, Contents, ContentsError};
-use crate::hosts::HostAddresses;
+use crate::hosts::{HostAddresses, Hosts};
 use crate::name::{self, Target};
 use crate::{access, builds, read, sweep, write};
 
@@ -45,6 +45,8 @@ pub struct Config {
     pub keys: Keys,
     /// The addresses that may read layers without a key.
     pub hosts: Option<HostAddresses>,
+    /// The URL of this host's API. The hosts that it lists may also read layers without a key.
+    pub host_api: Option<String>,
     /// The largest file in bytes.
     pub max_size: u64,
     /// Version shown by the status.
@@ -59,7 +61,7 @@ pub(crate) struct Store {
     pub backend: Backend,
     pub max_size: u64,
     keys: Keys,
-    hosts: Option<HostAddresses>,
+    hosts: Arc<Hosts>,
     clock: Arc<dyn Clock>,
     /// Whether the schema is migrated.
     ready: Arc<AtomicBool>,
@@ -80,7 +82,7 @@ pub async fn start(
         backend: config.backend,
         max_size: config.max_size,
         keys: config.keys,
-        hosts: config.hosts,
+        hosts: Arc::new(Hosts::new(config.hosts, config.host_api.as_deref())?),
         clock,
         ready: Arc::default(),
     };
@@ -105,6 +107,9 @@ pub enum StartError {
     /// The connection pool cannot be made.
     #[error("no pool of connections")]
     Pool(#[from] PgError),
+    /// `FLYNN_HOST_API` is not a valid URL.
+    #[error("invalid FLYNN_HOST_API")]
+    HostApi(#[from] kit_http::ClientError),
 }
 
 /// Migrates the database, trying until that succeeds.
@@ -138,11 +143,15 @@ impl Store {
     async fn authorize(&self, request: &Parts, name: &str) -> Result<Option<BuildScope>, Failure> {
         let (now, method, headers) = (self.clock.wall(), &request.method, &request.headers);
         let peer = request.extensions.get::<ConnectInfo<SocketAddr>>();
-        let is_host = self.hosts.zip(peer).is_some_and(|(hosts, peer)| hosts.contains(peer.0.ip()));
+        let holder = access::holder(&self.keys, now, headers);
+        let is_host = match peer.filter(|_| holder.is_none()) {
+            Some(peer) => self.hosts.contains(peer.0.ip()).await,
+            None => false,
+        };
         if !access::is_allowed(&self.keys, now, method, headers, name, is_host) {
             return Err(Failure::Unauthorized);
         }
-        let Some(Holder::Build(build)) = access::holder(&self.keys, now, headers) else {
+        let Some(Holder::Build(build)) = holder else {
             return Ok(None);
         };
         if builds::has_ended(&self.pool, &build.artifact).await? {

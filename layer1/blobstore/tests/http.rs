@@ -24,6 +24,10 @@ struct Store {
 
 impl Store {
     async fn start(backend: Backend, keys: &str) -> Self {
+        Self::start_on_host(backend, keys, None).await
+    }
+
+    async fn start_on_host(backend: Backend, keys: &str, host_api: Option<String>) -> Self {
         let database = TestDatabase::create().await;
         let directory = tempfile::tempdir().unwrap();
         let tasks = Tasks::root("test");
@@ -34,6 +38,7 @@ impl Store {
             directory: Some(directory.path().to_owned()),
             keys: Keys::parse(keys),
             hosts: None,
+            host_api,
             max_size: 64 << 20,
             version: "test".to_owned(),
         };
@@ -398,4 +403,21 @@ async fn a_build_token_reads_its_own_uploads_within_a_quota_until_the_build_ends
     assert_eq!(store.status(build(Method::HEAD)).await, 410);
     assert_eq!(store.status(get(&layer, &first)).await, 401);
     assert_eq!(store.status(get(&layer, &next)).await, 200);
+}
+
+#[tokio::test]
+async fn only_listed_hosts_read_layers_without_a_key() {
+    for (address, want) in [("127.0.0.1", 404), ("192.0.2.13", 401)] {
+        let tasks = Tasks::root("host");
+        let callers = format!(r#"{{"hosts":["{address}"],"jobs":["127.0.0.1"]}}"#);
+        let router = axum::Router::new().route("/host/callers", axum::routing::get(callers));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let host = kit_http::serve(&tasks, listener, router).unwrap();
+        let url = format!("http://{}", host.addr());
+        let store = Store::start_on_host(Backend::Fs, "k", Some(url)).await;
+        assert_eq!(store.status(get(&named("aa"), &[])).await, want, "{address}");
+        assert_eq!(store.status(get("/repos/a.tar", &[])).await, 401);
+        assert_eq!(store.status(put("/a", &[], "")).await, 401);
+        tasks.stop();
+    }
 }
