@@ -155,8 +155,8 @@ async fn until_end(mut reader: FrameReader) -> Result<Vec<u8>, ActionError> {
             }
             Some(ServerFrame::Error(said)) => return Err(ActionError::Script { status: 1, said }),
             None => {
-                let said = "the connection to it ended".to_owned();
-                return Err(ActionError::Script { status: 1, said });
+                let closed = std::io::ErrorKind::UnexpectedEof.into();
+                return Err(host_api::AttachError::Connection(closed).into());
             }
         }
     }

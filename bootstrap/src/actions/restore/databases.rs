@@ -50,7 +50,18 @@ pub(super) async fn load(
                 .push(format!("{which} is empty, because its backup had failed: {error}"));
             run_job(plan, &LOADER, Cursor::new(empty_database(&database)), context).await?
         } else {
-            run_job(plan, &LOADER, backup.stream(&database.entry)?, context).await?
+            match run_job(plan, &LOADER, backup.stream(&database.entry)?, context).await {
+                Err(error @ ActionError::Script { .. }) => {
+                    // If the server is down, the app's data is not to blame and the restore has to be repeated.
+                    psql(plan, &[QUERY, "ping", controller], Cursor::new("SELECT 1"), context)
+                        .await?;
+                    let (warnings, errors) = (Vec::new(), vec![error.to_string()]);
+                    let report = Report { database: database.name.clone(), warnings, errors };
+                    describe(&report, &database.apps, backup.format(), &mut problems);
+                    Vec::new()
+                }
+                other => other?,
+            }
         });
     }
     let reports = serde_json::Deserializer::from_slice(&output).into_iter::<Report>();

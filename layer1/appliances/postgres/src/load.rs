@@ -22,10 +22,10 @@ use crate::sql::{self, SqlError};
 
 /// Overrides what an app may have set for its role or database. The timeout ends a statement that would never finish.
 const SESSION_OPTIONS: &str = "-c role=none -c default_transaction_read_only=off -c synchronous_commit=off \
-     -c idle_session_timeout=0 -c statement_timeout=12h";
+     -c local_preload_libraries= -c idle_session_timeout=0 -c statement_timeout=12h";
 /// The same for `pg_dump`, which connects to an app's database as the superuser.
-pub(crate) const DUMP_OPTIONS: &str =
-    "-c role=none -c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=0";
+pub(crate) const DUMP_OPTIONS: &str = "-c role=none -c search_path=pg_catalog -c local_preload_libraries= -c statement_timeout=0 \
+     -c idle_session_timeout=0";
 /// How many warnings, and how many errors, are listed for one database.
 const MAX_PROBLEMS: usize = 20;
 /// How many characters of a statement or of an error message are quoted.

@@ -2,7 +2,8 @@
 set -euo pipefail
 export PGDATABASE=${2:-postgres}
 # The owner of a database can change these for every session in it.
-export PGOPTIONS='-c role=none -c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=0'
+export PGOPTIONS='-c role=none -c search_path=pg_catalog -c local_preload_libraries='
+PGOPTIONS+=' -c statement_timeout=0 -c idle_session_timeout=0'
 
 dump() {
   pg_dump --create --encoding=UTF8 --lock-wait-timeout=60s "$@" | gzip -4

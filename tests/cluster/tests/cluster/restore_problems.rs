@@ -5,20 +5,23 @@ use cluster_tests::{on_bare_host, on_platform};
 
 const STALE: &str = "CREATE EXTENSION postgis; CREATE TABLE offers (until timestamptz CHECK (until >= now()), \
      place geometry); INSERT INTO offers VALUES (now(), 'POINT(1 2)')";
-/// Nobody can connect to the database after this, so it cannot be dumped.
-const UNREACHABLE: &str = "DO $$BEGIN EXECUTE format('ALTER DATABASE %I SET local_preload_libraries = missing', \
-     current_database()); END$$";
 
 #[test]
 fn a_restore_reports_problems_by_app() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.tar");
     on_platform("problems", async |platform| {
-        for (app, sql) in [("stale", STALE), ("unreachable", UNREACHABLE)] {
+        for app in ["stale", "unreachable"] {
             platform.flynn(&["create", "--remote", "", app])?;
             platform.flynn(&["-a", app, "resource", "add", "postgres"])?;
-            platform.sql(app, sql)?;
         }
+        platform.sql("stale", STALE)?;
+        // Nobody can connect to the database after this, so it cannot be dumped.
+        let name = platform.sql("unreachable", "SELECT quote_ident(current_database())")?;
+        platform.sql(
+            "postgres",
+            &format!("ALTER DATABASE {name} SET session_preload_libraries = missing"),
+        )?;
         let result = platform.flynn(&["cluster", "backup", "--file", &file.to_string_lossy()]);
         ensure!(file.exists(), "an incomplete backup is kept: {result:?}");
         Ok(())

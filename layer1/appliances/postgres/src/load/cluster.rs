@@ -158,7 +158,11 @@ impl Loader<'_> {
             let text = String::from_utf8_lossy(sql);
             let starts_with = |prefixes: &[&str]| prefixes.iter().any(|it| text.starts_with(it));
             let change = text.strip_prefix("ALTER DATABASE ").and_then(split_identifier);
-            if let Some(owner) = change.and_then(|(_, rest)| rest.strip_prefix(" OWNER TO ")) {
+            let change = change.map_or("", |(_, rest)| rest);
+            if change.starts_with(" SET search_path ") {
+                header.session.push(change.trim_start().into());
+            }
+            if let Some(owner) = change.strip_prefix(" OWNER TO ") {
                 header.owner = split_identifier(owner).map(|(owner, _)| owner);
             } else if starts_with(&["ALTER DATABASE ", "ALTER ROLE ", "COMMENT ON DATABASE "]) {
                 header.properties.push(text.into_owned());

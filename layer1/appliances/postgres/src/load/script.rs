@@ -158,6 +158,17 @@ pub(super) fn split_identifier(text: &str) -> Option<(String, &str)> {
     }
 }
 
+/// The table of `COPY table (columns) FROM stdin;`, and its columns in their parentheses.
+pub(super) fn copy_target(sql: &str) -> (&str, &str) {
+    let target = sql.trim_start_matches("COPY ").trim_end_matches(" FROM stdin;");
+    let mut is_quoted = false;
+    let ends_table = |character: char| {
+        is_quoted ^= character == '"';
+        character == ' ' && !is_quoted
+    };
+    target.split_once(ends_table).unwrap_or((target, ""))
+}
+
 pub(super) fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
@@ -210,5 +221,6 @@ mod tests {
         assert_eq!(split_identifier("a b"), Some(("a".to_owned(), " b")));
         assert_eq!(split_identifier("\"a \"\"b\";"), Some(("a \"b".to_owned(), ";")));
         assert_eq!(split_identifier("\"a"), None);
+        assert_eq!(copy_target("COPY s.\"a (b\" (c, d) FROM stdin;"), ("s.\"a (b\"", "(c, d)"));
     }
 }

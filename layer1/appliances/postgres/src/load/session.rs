@@ -5,14 +5,20 @@ use futures_util::SinkExt as _;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use super::script::{Script, quote_identifier, split_identifier};
+use super::script::{Script, copy_target, quote_identifier, split_identifier};
 use super::{LoadError, Report, describe};
 
 const CHECKS: &str = include_str!("checks.sql");
+/// The connection has a timeout of its own, and an extension comes with its comment. The dump qualifies all names and
+/// empties the search path, but the functions that generated columns and constraints call may depend on it.
+const SKIPPED: [&str; 3] = [
+    "SET statement_timeout ",
+    "COMMENT ON EXTENSION ",
+    "SELECT pg_catalog.set_config('search_path'",
+];
 /// The statements that `pg_dump` writes before its last `CREATE EXTENSION`. None of them creates code.
-const BEFORE_EXTENSIONS: [&str; 9] = [
+const BEFORE_EXTENSIONS: [&str; 8] = [
     "SET ",
-    "SELECT pg_catalog.set_config(",
     "CREATE SCHEMA ",
     "ALTER SCHEMA ",
     "COMMENT ON ",
@@ -77,8 +83,7 @@ impl Session {
             return self.copy(sql, script).await;
         }
         let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| sql.starts_with(prefix));
-        // The connection has a timeout of its own, and an extension comes with its comment.
-        if starts_with(&["SET statement_timeout ", "COMMENT ON EXTENSION "]) {
+        if starts_with(&SKIPPED) {
             return Ok(());
         }
         self.has_objects |= !starts_with(&BEFORE_EXTENSIONS);
@@ -126,6 +131,22 @@ impl Session {
     }
 
     async fn copy(&mut self, sql: &str, script: &mut Script) -> Result<(), LoadError> {
+        // tokio-postgres loses the connection if the server refuses a COPY at its start, so the causes are checked first.
+        let (table, columns) = copy_target(sql);
+        let allowed = async {
+            self.client.prepare(&format!("SELECT {columns} FROM {table}")).await?;
+            let query = "SELECT pg_catalog.has_table_privilege($1::text, 'INSERT')";
+            self.client.query_one(query, &[&table]).await?.try_get::<_, bool>(0)
+        };
+        let refusal = match allowed.await {
+            Ok(true) => None,
+            Ok(false) => Some("permission denied".to_owned()),
+            Err(error) => Some(describe(&error)),
+        };
+        if let Some(reason) = refusal {
+            self.report.fail(sql, &reason);
+            return Ok(());
+        }
         let copied = async {
             let mut sink = Box::pin(self.client.copy_in::<_, Bytes>(sql).await?);
             while let Some(chunk) = script.next_data()? {
@@ -148,12 +169,15 @@ impl Session {
         }
         let mut checks = Vec::new();
         let result = async {
-            for row in self.client.query(CHECKS, &[]).await? {
+            // With an empty search path, the statements have qualified names.
+            self.client.batch_execute("BEGIN; SET LOCAL search_path = ''").await?;
+            let rows = self.client.query(CHECKS, &[]).await;
+            self.client.batch_execute("COMMIT").await?;
+            for row in rows? {
                 self.client.batch_execute(row.try_get(0)?).await?;
                 checks.push(SuspendedCheck { add: row.try_get(1)?, comment: row.try_get(2)? });
             }
-            // The dump qualifies all names, but the functions that generated columns and constraints call may not.
-            self.client.batch_execute("RESET search_path").await
+            Ok::<_, tokio_postgres::Error>(())
         };
         if let Err(error) = result.await {
             self.warn("suspend the CHECK constraints", &error);

@@ -37,6 +37,9 @@ const SHOP: &str = r#"
     CREATE MATERIALIZED VIEW loaded_by AS SELECT is_super();
     CREATE MATERIALIZED VIEW ratio AS SELECT 1 / (2 - n) FROM ONLY offers;
     UPDATE ONLY offers SET n = 2;
+    CREATE FUNCTION fold(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1::citext::text)';
+    CREATE TABLE people (name text, folded text GENERATED ALWAYS AS (fold(name)) STORED);
+    INSERT INTO people VALUES ('Ada');
     SELECT lo_from_bytea(4242, 'large')"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,6 +102,7 @@ async fn a_format_1_backup_restores_despite_problems_in_app_databases() {
         ("SELECT count(*) FROM pg_constraint WHERE conname = 'positive' AND conislocal", "2"),
         ("SELECT count(*) FROM pg_description WHERE description LIKE 'it''s;%postgres'", "1"),
         ("TABLE loaded_by", "f"),
+        ("SELECT folded FROM people", "ada"),
         ("SELECT word FROM guarded", "\\.\n"),
         ("INSERT INTO guarded DEFAULT VALUES RETURNING id", "2"),
         ("SELECT encode(lo_get(4242), 'escape')", "large"),
@@ -108,6 +112,17 @@ async fn a_format_1_backup_restores_despite_problems_in_app_databases() {
     ] {
         assert_eq!(run(&shop, sql).await, [expected], "{sql}");
     }
+
+    let lock_out = format!("ALTER ROLE \"{owner}\" SET local_preload_libraries = missing");
+    query(&superuser(port), &lock_out).await.unwrap();
+    let script = format!(
+        "CREATE DATABASE other;\nALTER DATABASE other OWNER TO \"{owner}\";\nCREATE TABLE public.t (n int);\n\
+         COPY public.missing (n) FROM stdin;\n1\n\\.\nCOPY public.t (n) FROM stdin;\n2\n\\.\n"
+    );
+    let reports = load(&[], script.as_bytes()).await.unwrap();
+    assert_eq!(reports[0].errors.len(), 1, "{reports:#?}");
+    let other = superuser(port).replace("/postgres?", "/other?");
+    assert_eq!(query(&other, "TABLE t").await.unwrap(), ["2"]);
 
     let strict = [platform[0].clone(), variable(&broken, "PGDATABASE")];
     let refused = load(&strict, &dump.stdout).await;
