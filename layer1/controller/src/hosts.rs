@@ -65,14 +65,14 @@ impl Hosts {
         Ok(self.all().await?.iter().filter(|(_, is_leaving)| !is_leaving).count())
     }
 
-    /// Whether a host that is not shutting down has all of these tags.
-    pub(crate) async fn any_has_tags(&self, tags: &BTreeMap<String, String>) -> Answer<bool> {
-        Ok(self.instances().await?.iter().any(|host| {
-            !host.meta.contains_key("shutdown")
-                && tags
-                    .iter()
-                    .all(|(key, value)| host.meta.get(&format!("tag:{key}")) == Some(value))
-        }))
+    /// The ids of the hosts that have all of these tags and are not shutting down.
+    pub(crate) async fn with_tags(&self, tags: &BTreeMap<String, String>) -> Answer<Vec<String>> {
+        let mut hosts = self.instances().await?;
+        hosts.retain(|host| !host.meta.contains_key("shutdown"));
+        for (key, value) in tags {
+            hosts.retain(|host| host.meta.get(&format!("tag:{key}")) == Some(value));
+        }
+        Ok(hosts.iter().filter_map(|host| host.meta.get("id").cloned()).collect())
     }
 
     async fn instances(&self) -> Answer<Vec<discoverd_api::Instance>> {

@@ -36,10 +36,16 @@ pub(crate) async fn check_scale(
         let Some(tags) = tags.filter(|tags| !tags.is_empty()) else { continue };
         let reason = if ["discoverd", "flannel"].contains(&name.as_str()) {
             "must run on every host. Scale it without tags"
-        } else if !hosts.any_has_tags(tags).await? {
-            "no host has these tags. Set them first with `flynn-host tags set`"
         } else {
-            continue;
+            let tagged = hosts.with_tags(tags).await?;
+            if tagged.is_empty() {
+                "no host has these tags. Set them first with `flynn-host tags set`"
+            } else if kind == "postgres" && runs_elsewhere(db, app, kind, &tagged).await? {
+                "a server could not restart on the host that has its data. First set the tags on every host \
+                 that runs a server, with `flynn-host tags set`"
+            } else {
+                continue;
+            }
         };
         return Err(Failure::invalid(format!(
             "cannot set tags for the {kind} jobs of {name}: it is part of the platform and {reason}"
@@ -60,6 +66,18 @@ fn check_servers(wanted: u32, running: u32) -> Answer<()> {
          {running} running servers to accept writes. Remove one server at a time, down to two. To keep a single \
          server, first remove the other hosts and run `flynn pg failover --alone`"
     )))
+}
+
+/// Whether a job of the process type runs on a host that is not in `hosts`.
+async fn runs_elsewhere(
+    db: &impl GenericClient,
+    app: &App,
+    kind: &str,
+    hosts: &[String],
+) -> Answer<bool> {
+    let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
+         AND state IN ('starting', 'up') AND host_id <> ALL($3::text[]) LIMIT 1";
+    Ok(db.query_opt(query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await?.is_some())
 }
 
 async fn running(db: &impl GenericClient, app: &App, kind: &str) -> Answer<u32> {

@@ -94,6 +94,35 @@ async fn a_second_record_of_a_system_apps_resource_cannot_be_removed() {
     server.stop().await;
 }
 
+#[tokio::test]
+async fn database_servers_get_only_tags_that_all_their_hosts_have() {
+    let tasks = Tasks::root("tags");
+    let host = discoverd_api::Instance::new("http", "127.0.0.1:1")
+        .with_meta("id", "host1")
+        .with_meta("tag:disk", "ssd");
+    let router = Router::new()
+        .route("/services/flynn-host/instances", get(async move || Json(vec![host.clone()])));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = kit_http::serve(&tasks, listener, kit_http::finish(router)).unwrap().addr();
+    let discoverd = discoverd_api::Client::new(&discoverd_api::Servers::parse(&addr.to_string()));
+    let server = Server::start_with(|config| config.discoverd = Some(discoverd.unwrap())).await;
+    let app = system_app(&server, "postgres").await;
+    let id = release(&server, &app, &["postgres"]).await;
+    assert_eq!(server.put("/apps/postgres/release", &id_of(&id)).await.status, 200);
+    let job = format!(
+        "INSERT INTO jobs (uuid, app_id, release_id, type, state, host_id) \
+         VALUES (gen_random_uuid(), '{app}', '{id}', 'postgres', 'up', 'host2')"
+    );
+    server.sql(&job).await;
+    let path = format!("/apps/postgres/formations/{id}");
+    let body = r#"{"processes":{"postgres":1},"tags":{"postgres":{"disk":"ssd"}}}"#;
+    assert_refused(&server.put(&path, body).await);
+    server.sql("UPDATE jobs SET host_id = 'host1'").await;
+    assert_eq!(server.put(&path, body).await.status, 200);
+    tasks.shutdown(crate::support::DEADLINE).await;
+    server.stop().await;
+}
+
 type Layers = Arc<Mutex<BTreeSet<String>>>;
 
 /// A blob store with these layers, and a discoverd that knows it.
