@@ -89,11 +89,17 @@ async fn list(context: &mut Context<'_>) -> Outcome {
     let (controller, app) = context.controller_and_app()?;
     let resources: Vec<Resource> = controller.get(Path::of(&["apps", &app, "resources"])).await?;
     let mut names = BTreeMap::new();
-    let mut table = Table::with_header(&["ID", "Provider ID", "Provider Name", "Size"]);
+    // With several resources, their variables tell them apart.
+    let env = match resources.len() {
+        0 | 1 => None,
+        _ => Some(deploy::current(&controller, &app).await?.unwrap_or_default().env),
+    };
+    let header = ["ID", "Provider ID", "Provider Name", "Size", "Variable"];
+    let mut table = Table::with_header(&header[..4 + usize::from(env.is_some())]);
     let mut problems = Vec::new();
     for resource in resources {
         let id = id_of(&resource);
-        let provider = resource.provider.map(|id| id.to_string()).unwrap_or_default();
+        let provider = resource.provider.as_ref().map(ToString::to_string).unwrap_or_default();
         let name = match names.get(&provider) {
             Some(name) => String::clone(name),
             None => {
@@ -109,7 +115,8 @@ async fn list(context: &mut Context<'_>) -> Outcome {
         problems.extend(
             usage.and_then(|usage| usage.problem).map(|why| format!("Resource {id}: {why}.")),
         );
-        table.row([id, provider, name, size]);
+        let variable = env.as_ref().map(|env| variables::url_variables(env, &resource).join(","));
+        table.row([id, provider, name, size].into_iter().chain(variable));
     }
     context.print(&table.render())?;
     problems.iter().try_for_each(|problem| context.tell(problem))

@@ -8,6 +8,7 @@ mod retention;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use chrono::{SubsecRound as _, Utc};
@@ -124,6 +125,10 @@ async fn store(
     };
     let temporary;
     let directory = if let Storage::Folder(directory) = storage {
+        if !directory.exists() {
+            let created = std::fs::DirBuilder::new().mode(0o700).create(directory);
+            created.map_err(Failure::io(format!("cannot create {}", directory.display())))?;
+        }
         directory.as_path()
     } else {
         temporary =

@@ -45,6 +45,11 @@ pub(super) fn is_in_use(env: &Vars, resource: &Resource) -> bool {
         || env.iter().any(|pair| is_named_copy(resource, pair))
 }
 
+/// The variables that hold the resource's URL.
+pub(super) fn url_variables<'a>(env: &'a Vars, resource: &Resource) -> Vec<&'a str> {
+    env.iter().filter(|pair| is_named_copy(resource, *pair)).map(|(key, _)| key.as_str()).collect()
+}
+
 fn has(env: &Vars, (key, value): (&String, &String)) -> bool {
     env.get(key) == Some(value)
 }
@@ -130,6 +135,9 @@ mod tests {
         let (first, second) = (database("a"), database("b"));
         let mut both = first.env.clone();
         both.extend(named(&second, "SHADOW"));
+
+        assert_eq!(url_variables(&both, &first), ["DATABASE_URL"]);
+        assert_eq!(url_variables(&both, &second), ["SHADOW_URL"]);
 
         let mut env = both.clone();
         remove(&mut env, &second, &[]);

@@ -144,7 +144,6 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         let (sums, begun) = (checksums(&platform, &[&platform.node])?, Instant::now());
         ensure!(sums.len() == 4 && sums[0].starts_with("50000|"), "{sums:?}");
         let directory = folder.path().join("backups");
-        std::fs::create_dir(&directory)?;
         platform.flynn(&[
             "cluster",
             "backup",
