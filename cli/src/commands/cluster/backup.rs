@@ -129,6 +129,8 @@ async fn store(
             let created = std::fs::DirBuilder::new().mode(0o700).create(directory);
             created.map_err(Failure::io(format!("cannot create {}", directory.display())))?;
         }
+        place::remove_abandoned(directory)
+            .map_err(Failure::io(format!("cannot clean up {}", directory.display())))?;
         directory.as_path()
     } else {
         temporary =

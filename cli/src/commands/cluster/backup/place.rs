@@ -1,6 +1,8 @@
 //! Where backups are collected under names with their time: a directory or a bucket.
 
+use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use kit_storage::Storage;
 
@@ -8,6 +10,9 @@ use super::retention::{self, BackupName};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::render::{Table, show_size};
+
+/// A partial file that has not been written for this long belongs to a command that was killed.
+const ABANDONED_AFTER: Duration = Duration::from_secs(6 * 60 * 60);
 
 pub(super) struct Place(pub(super) Storage);
 
@@ -49,9 +54,44 @@ impl Place {
     }
 }
 
+/// Deletes the partial files that killed backups left in a directory.
+pub(super) fn remove_abandoned(directory: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let modified = entry.metadata().and_then(|metadata| metadata.modified());
+        let idle = modified.ok().and_then(|time| time.elapsed().ok()).unwrap_or_default();
+        if name.starts_with(".flynn-backup-")
+            && name.ends_with(".partial")
+            && idle > ABANDONED_AFTER
+        {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_old_partial_backups_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let old = std::time::SystemTime::now() - ABANDONED_AFTER * 2;
+        let files = [
+            ".flynn-backup-a.tar.1.partial",
+            "flynn-backup-a.tar",
+            ".flynn-backup-b.tar.2.partial",
+        ]
+        .map(|name| directory.path().join(name));
+        for file in &files[..2] {
+            std::fs::File::create(file).unwrap().set_modified(old).unwrap();
+        }
+        std::fs::write(&files[2], "").unwrap();
+        remove_abandoned(directory.path()).unwrap();
+        assert_eq!(files.map(|file| file.exists()), [false, true, true]);
+    }
 
     #[tokio::test]
     async fn only_expired_backups_of_this_cluster_are_deleted() {
