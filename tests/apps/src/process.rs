@@ -240,7 +240,7 @@ pub(crate) fn thrash() -> ExitCode {
     };
     run().map_or_else(
         |error| {
-            eprintln!("{error}");
+            println!("{error}");
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,
