@@ -26,7 +26,7 @@ fn a_restore_reports_problems_by_app() {
         ensure!(file.exists(), "an incomplete backup is kept: {result:?}");
         Ok(())
     });
-    on_bare_host("problems-restored", async |node| {
+    on_bare_host("recovered", async |node| {
         node.import_platform()?;
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).arg("--from-backup").arg(&file);
