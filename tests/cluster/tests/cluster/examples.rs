@@ -72,8 +72,15 @@ impl Example {
         Ok(said.into_owned())
     }
 
+    /// Runs git. A push is repeated once if its build lost the connection to the npm registry, which the tests do not
+    /// control.
     pub(crate) fn git(&self, platform: &Platform, words: &[&str]) -> anyhow::Result<String> {
-        self.run(platform, "git", words)
+        match self.run(platform, "git", words) {
+            Err(error) if error.root_cause().to_string().contains("network connectivity") => {
+                self.run(platform, "git", words)
+            }
+            result => result,
+        }
     }
 
     pub(crate) async fn until_page(&self, platform: &Platform, text: &str) -> anyhow::Result<()> {
