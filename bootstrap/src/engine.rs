@@ -4,7 +4,7 @@ mod update;
 
 use chrono::Utc;
 use kit_backup::Backup;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use serde_json::Value as Json;
 
 use crate::actions::{self, ActionError, Context};

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::by_signal;
 
 pub(crate) use input::{InputWriter, Source};
@@ -78,7 +78,7 @@ pub(crate) async fn run(
     job: &NewJob,
     ends: Ends,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     // Whether the job was started is not known until its connection is there.
     SIGNALS.store(UNKNOWN, Ordering::SeqCst);
     let connection = controller
@@ -100,10 +100,10 @@ pub(crate) async fn run(
         tokio::select! {
             ended = outputs => ended,
             signal = signals => {
-                Err(Failure::ended(128 + signal, "the program was told to end and did not"))
+                Err(Error::ended(128 + signal, "the program was told to end and did not"))
             }
             source = inputs => {
-                Err(Failure::Io { what: "could not read the input".to_owned(), source })
+                Err(Error::Io { what: "could not read the input".to_owned(), source })
             }
         }
     };
@@ -116,9 +116,9 @@ pub(crate) async fn run(
     }
     let signal = by_signal(i64::from(status)).filter(|_| !is_explained && !was_ended_here());
     if let Some((number, name)) = signal {
-        context.tell(format!("the program was ended by signal {number} ({name})"))?;
+        context.stderr(format!("the program was ended by signal {number} ({name})"))?;
     }
-    Err(Failure::Status(u8::try_from(status).unwrap_or(u8::MAX)))
+    Err(Error::Status(u8::try_from(status).unwrap_or(u8::MAX)))
 }
 
 /// How a program ended.
@@ -128,8 +128,8 @@ struct Ended {
     is_explained: bool,
 }
 
-fn terminal_failed(source: std::io::Error) -> Failure {
-    Failure::Io { what: "could not use the terminal".to_owned(), source }
+fn terminal_failed(source: std::io::Error) -> Error {
+    Error::Io { what: "could not use the terminal".to_owned(), source }
 }
 
 /// Prints until the job ends.
@@ -137,7 +137,7 @@ async fn outputs(
     mut reader: FrameReader,
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
-) -> Result<Ended, Failure> {
+) -> Result<Ended> {
     let mut is_explained = false;
     loop {
         match reader.next_frame().await {
@@ -148,23 +148,23 @@ async fn outputs(
                 write(stderr, &bytes)?;
             }
             Ok(Some(ServerFrame::Exit(status))) => return Ok(Ended { status, is_explained }),
-            Ok(Some(ServerFrame::Error(text))) => return Err(Failure::said(text)),
+            Ok(Some(ServerFrame::Error(text))) => return Err(Error::msg(text)),
             Ok(None) => {
-                return Err(Failure::said(
+                return Err(Error::msg(
                     "the connection to the job ended before the job did: it may still run, see flynn ps -a",
                 ));
             }
-            Err(error) => return Err(Failure::said(format!("the connection broke: {error}"))),
+            Err(error) => return Err(Error::msg(format!("the connection broke: {error}"))),
         }
     }
 }
 
-fn write(stream: &mut dyn Write, bytes: &[u8]) -> Outcome {
+fn write(stream: &mut dyn Write, bytes: &[u8]) -> Result<()> {
     stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|source| {
         if source.kind() == std::io::ErrorKind::BrokenPipe {
-            return Failure::Status(1);
+            return Error::Status(1);
         }
-        Failure::Io { what: "could not write the output".to_owned(), source }
+        Error::Io { what: "could not write the output".to_owned(), source }
     })
 }
 
@@ -197,10 +197,9 @@ struct Signals {
 }
 
 impl Signals {
-    fn take() -> Result<Self, Failure> {
+    fn take() -> Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
-        let failed =
-            |source| Failure::Io { what: "could not listen to signals".to_owned(), source };
+        let failed = |source| Error::Io { what: "could not listen to signals".to_owned(), source };
         let interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let terminate = signal(SignalKind::terminate()).map_err(failed)?;
         SIGNALS.store(PASSED_ON, Ordering::SeqCst);

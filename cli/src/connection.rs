@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use events::{Events, EventsEnd};
 pub(crate) use path::Path;
 
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::rc::Cluster;
 
 /// How long a call is repeated while the controller says that a retry may help.
@@ -35,7 +35,7 @@ pub(crate) struct Controller {
 
 impl Controller {
     /// A connection to be; nothing is sent yet.
-    pub(crate) fn of(cluster: &Cluster) -> Result<Self, Failure> {
+    pub(crate) fn of(cluster: &Cluster) -> Result<Self, Error> {
         Ok(Self { http: client_of(cluster, &cluster.controller_url)? })
     }
 
@@ -45,12 +45,12 @@ impl Controller {
     }
 
     /// GET of an object.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: Path) -> Result<T, Failure> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: Path) -> Result<T, Error> {
         Ok(self.http.get_json(path.as_str()).await?)
     }
 
     /// GET of an object that may not be there.
-    pub(crate) async fn find<T: DeserializeOwned>(&self, path: Path) -> Result<Option<T>, Failure> {
+    pub(crate) async fn find<T: DeserializeOwned>(&self, path: Path) -> Result<Option<T>, Error> {
         match self.http.get_json(path.as_str()).await {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_missing(&error) => Ok(None),
@@ -63,7 +63,7 @@ impl Controller {
         &self,
         path: Path,
         body: &impl Serialize,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, Error> {
         Ok(self.http.post_json(path.as_str(), body).await?)
     }
 
@@ -72,7 +72,7 @@ impl Controller {
         &self,
         path: Path,
         file: tokio::fs::File,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, Error> {
         let request = Request::new(Method::POST, path.as_str())
             .header(http::header::CONTENT_TYPE, "application/gzip")?
             .body_stream(tokio_util::io::ReaderStream::with_capacity(file, 64 << 10));
@@ -84,17 +84,17 @@ impl Controller {
         &self,
         path: Path,
         body: &impl Serialize,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, Error> {
         Ok(self.http.put_json(path.as_str(), body).await?)
     }
 
     /// DELETE, whatever it answers.
-    pub(crate) async fn delete(&self, path: Path) -> Result<(), Failure> {
+    pub(crate) async fn delete(&self, path: Path) -> Result<(), Error> {
         Ok(self.http.delete(path.as_str()).await?)
     }
 
     /// DELETE that answers with what was deleted.
-    pub(crate) async fn delete_for<T: DeserializeOwned>(&self, path: Path) -> Result<T, Failure> {
+    pub(crate) async fn delete_for<T: DeserializeOwned>(&self, path: Path) -> Result<T, Error> {
         Ok(self.http.call(Request::new(Method::DELETE, path.as_str())).await?)
     }
 
@@ -104,18 +104,18 @@ impl Controller {
         path: Path,
         body: &impl Serialize,
         protocol: &str,
-    ) -> Result<Upgraded, Failure> {
+    ) -> Result<Upgraded, Error> {
         let request = Request::new(Method::POST, path.as_str()).json(body)?;
         Ok(self.http.upgrade(request.timeout(START_TIMEOUT), protocol).await?)
     }
 
     /// GET of something that is no JSON, or too long to be held.
-    pub(crate) async fn raw(&self, path: Path) -> Result<Response, Failure> {
+    pub(crate) async fn raw(&self, path: Path) -> Result<Response, Error> {
         Ok(self.http.send(Request::get(path.as_str())).await?)
     }
 
     /// GET of a tar, from a path that describes it to those who accept JSON.
-    pub(crate) async fn tar(&self, path: Path) -> Result<Response, Failure> {
+    pub(crate) async fn tar(&self, path: Path) -> Result<Response, Error> {
         let request =
             Request::get(path.as_str()).header(http::header::ACCEPT, "application/tar")?;
         Ok(self.http.send(request).await?)
@@ -131,7 +131,7 @@ pub(crate) fn is_missing(error: &ClientError) -> bool {
 }
 
 /// A client with the cluster's key for one of its services.
-pub(crate) fn client_of(cluster: &Cluster, url: &str) -> Result<Client, Failure> {
+pub(crate) fn client_of(cluster: &Cluster, url: &str) -> Result<Client, Error> {
     let mut builder =
         Client::builder(url).key(&cluster.key).request_timeout(CALL_TIMEOUT).retry_for(RETRY_FOR);
     if url.starts_with("https://") {
@@ -141,21 +141,21 @@ pub(crate) fn client_of(cluster: &Cluster, url: &str) -> Result<Client, Failure>
 }
 
 /// A pin decides alone; without one the system's roots do.
-fn cluster_trust(cluster: &Cluster) -> Result<Arc<rustls::ClientConfig>, Failure> {
+fn cluster_trust(cluster: &Cluster) -> Result<Arc<rustls::ClientConfig>, Error> {
     if cluster.tls_pin.is_empty() {
         return public_trust();
     }
     let pin: kit_tls::Pin = cluster
         .tls_pin
         .parse()
-        .map_err(|error| Failure::said(format!("error decoding tls pin: {error}")))?;
+        .map_err(|error| Error::msg(format!("error decoding tls pin: {error}")))?;
     Ok(kit_tls::client_config_pinned(pin))
 }
 
 /// Trust in the system's roots.
-pub(crate) fn public_trust() -> Result<Arc<rustls::ClientConfig>, Failure> {
+pub(crate) fn public_trust() -> Result<Arc<rustls::ClientConfig>, Error> {
     let bundle = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let roots = kit_tls::system_roots(bundle.as_deref())
-        .map_err(|error| Failure::said(error.to_string()))?;
+    let roots =
+        kit_tls::system_roots(bundle.as_deref()).map_err(|error| Error::msg(error.to_string()))?;
     Ok(kit_tls::client_config(roots))
 }

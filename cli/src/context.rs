@@ -6,7 +6,7 @@ use std::io::{BufRead, Write};
 
 use crate::connection::Controller;
 use crate::environment::Environment;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::rc::Rc;
 use crate::target::{Target, TargetArgs};
 use crate::text;
@@ -37,53 +37,53 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     /// A line on stdout.
-    pub(crate) fn say(&mut self, line: impl Display) -> Outcome {
+    pub(crate) fn stdout(&mut self, line: impl Display) -> Result<()> {
         write_all(self.streams.out, &format!("{line}\n"))
     }
 
     /// Text on stdout that brings its own line ends.
-    pub(crate) fn print(&mut self, text: &str) -> Outcome {
+    pub(crate) fn print(&mut self, text: &str) -> Result<()> {
         write_all(self.streams.out, text)
     }
 
     /// A line on stderr, where confirmations go.
-    pub(crate) fn tell(&mut self, line: impl Display) -> Outcome {
+    pub(crate) fn stderr(&mut self, line: impl Display) -> Result<()> {
         write_all(self.streams.err, &format!("{line}\n"))
     }
 
     /// A file's text, or that of standard input for `-`, whatever encoding it was saved in.
-    pub(crate) fn read_text(&mut self, file: &str) -> Result<String, Failure> {
+    pub(crate) fn read_text(&mut self, file: &str) -> Result<String> {
         let mut bytes = Vec::new();
         let read = if file == "-" {
             self.streams.input.read_to_end(&mut bytes).map(|_| bytes)
         } else {
             std::fs::read(self.environment.directory.join(file))
         };
-        let bytes = read.map_err(Failure::io(format!("could not read {file}")))?;
-        text::decode(&bytes).map_err(|error| Failure::said(format!("{file}: {error}")))
+        let bytes = read.map_err(Error::io(format!("could not read {file}")))?;
+        text::decode(&bytes).map_err(|error| Error::msg(format!("{file}: {error}")))
     }
 
     /// The config file's content.
-    pub(crate) fn rc(&self) -> Result<Rc, Failure> {
+    pub(crate) fn rc(&self) -> Result<Rc> {
         Ok(Rc::load(&self.environment.rc_path()?)?)
     }
 
     /// Replaces the config file.
-    pub(crate) fn save(&self, rc: &Rc) -> Outcome {
+    pub(crate) fn save(&self, rc: &Rc) -> Result<()> {
         Ok(rc.save(&self.environment.rc_path()?)?)
     }
 
     /// The cluster, and the app if one can be named.
-    pub(crate) fn target(&self) -> Result<Target, Failure> {
+    pub(crate) fn target(&self) -> Result<Target> {
         Ok(Target::find(&self.args, &self.rc()?, self.environment)?)
     }
 
-    pub(crate) fn controller(&self) -> Result<Controller, Failure> {
+    pub(crate) fn controller(&self) -> Result<Controller> {
         Controller::of(&self.target()?.cluster)
     }
 
     /// The controller, and the app's name or id.
-    pub(crate) fn controller_and_app(&self) -> Result<(Controller, String), Failure> {
+    pub(crate) fn controller_and_app(&self) -> Result<(Controller, String)> {
         let Target { cluster, app } = self.target()?;
         Ok((Controller::of(&cluster)?, app?))
     }
@@ -91,12 +91,12 @@ impl Context<'_> {
 
 /// Writes at once: what a person waits for must not sit in a buffer. A reader that went away ends the
 /// command without a word, as `flynn ps | head -1` should.
-fn write_all(stream: &mut dyn Write, text: &str) -> Outcome {
+fn write_all(stream: &mut dyn Write, text: &str) -> Result<()> {
     let written = stream.write_all(text.as_bytes()).and_then(|()| stream.flush());
     written.map_err(|source| {
         if source.kind() == std::io::ErrorKind::BrokenPipe {
-            return Failure::Status(1);
+            return Error::Status(1);
         }
-        Failure::Io { what: "could not write the output".to_owned(), source }
+        Error::Io { what: "could not write the output".to_owned(), source }
     })
 }

@@ -19,7 +19,7 @@ pub(crate) use layout::{LayerFile, write_archive};
 pub(crate) use registry::Registry;
 
 use crate::environment::Environment;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// The content of a layer, piece by piece.
 pub(crate) type Blob = BoxStream<'static, io::Result<Bytes>>;
@@ -50,13 +50,13 @@ impl Image {
         reference: &str,
         platform: &Platform,
         environment: &Environment,
-    ) -> Result<(Self, String), Failure> {
+    ) -> Result<(Self, String), Error> {
         if let Some(file) = archive::file_of(reference) {
             let path = environment.directory.join(file);
             return Ok((Archive::open(&path)?.into_image(platform)?, file.to_owned()));
         }
         let parsed: kit_oci::Reference =
-            reference.parse().map_err(Failure::about("the image cannot be looked up"))?;
+            reference.parse().map_err(Error::about("the image cannot be looked up"))?;
         let engines = Engine::installed(environment);
         if let Some(engine) = engines.iter().find(|engine| engine.has(reference)) {
             let image = engine.save(reference)?.into_image(platform)?;
@@ -76,16 +76,16 @@ impl Image {
         config_document: Vec<u8>,
         platform: &Platform,
         source: Source,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let config = ImageConfig::parse(&config_document);
-        let config = config.map_err(Failure::about("the image cannot be used"))?;
+        let config = config.map_err(Error::about("the image cannot be used"))?;
         if config.rootfs.diff_ids.len() != manifest.layers.len() {
-            return Err(Failure::said(
+            return Err(Error::msg(
                 "the image is damaged: manifest and configuration name different layers",
             ));
         }
         if !config.platform.runs_on(platform) {
-            return Err(Failure::said(format!(
+            return Err(Error::msg(format!(
                 "the image is made for {}, the cluster runs {platform}: build it with --platform {platform}",
                 config.platform
             )));
@@ -105,7 +105,7 @@ impl Image {
     }
 
     /// Begins to read a layer.
-    pub(crate) async fn open(&mut self, layer: &Descriptor) -> Result<Blob, Failure> {
+    pub(crate) async fn open(&mut self, layer: &Descriptor) -> Result<Blob, Error> {
         match &mut self.source {
             Source::Archive(archive) => archive.open_blob(&layer.digest).await,
             Source::Registry(registry) => registry.open_blob(&layer.digest).await,
@@ -124,16 +124,16 @@ enum Step {
 const MAX_INDEXES: usize = 4;
 
 /// Reads a manifest or an index, of which the image for `platform` is chosen.
-fn follow(document: &[u8], media_type: &str, platform: &Platform) -> Result<Step, Failure> {
+fn follow(document: &[u8], media_type: &str, platform: &Platform) -> Result<Step, Error> {
     let read = Document::parse(document, media_type);
-    match read.map_err(Failure::about("the image cannot be used"))? {
+    match read.map_err(Error::about("the image cannot be used"))? {
         Document::Manifest(manifest) if manifest.is_image() => Ok(Step::Image(Box::new(manifest))),
         Document::Manifest(_) => {
-            Err(Failure::said("this is no container image but another thing that registries keep"))
+            Err(Error::msg("this is no container image but another thing that registries keep"))
         }
         Document::Index(index) => {
             let chosen =
-                index.choose(platform).map_err(Failure::about("the image cannot be used"))?;
+                index.choose(platform).map_err(Error::about("the image cannot be used"))?;
             Ok(Step::Next(chosen.digest.clone()))
         }
     }

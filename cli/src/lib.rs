@@ -11,7 +11,7 @@ mod commands;
 mod connection;
 mod context;
 mod environment;
-mod failure;
+mod error;
 mod git;
 mod image;
 mod program;

@@ -4,7 +4,7 @@ use crate::arguments::Invocation;
 use crate::commands::Command;
 use crate::context::{Context, Streams};
 use crate::environment::Environment;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::target::TargetArgs;
 
 /// Runs one invocation. `words` do not include the program's own name.
@@ -25,14 +25,14 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
         Ok(()) => 0,
         Err(failure) => {
             if let Some(message) = failure.message() {
-                let _ = context.tell(message);
+                let _ = context.stderr(message);
             }
             failure.status()
         }
     }
 }
 
-async fn dispatch(name: &str, rest: &[String], context: &mut Context<'_>) -> Outcome {
+async fn dispatch(name: &str, rest: &[String], context: &mut Context<'_>) -> Result<()> {
     let Some(command) = Command::named(name) else {
         return Err(Command::unknown(name));
     };

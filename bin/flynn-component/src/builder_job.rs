@@ -9,7 +9,7 @@ const TERMINATED: i32 = 143;
 pub(crate) async fn run() -> anyhow::Result<()> {
     if std::env::var_os("FLYNN_LOG").is_some() {
         // Otherwise the person who pushes would read our log between the lines of the build.
-        kit_telemetry::start();
+        kit_diagnostics::start_logging();
     }
     let config = Config::from_env(std::env::vars())?;
     let output = Output::standard();

@@ -35,7 +35,7 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn run(component: Component) -> anyhow::Result<()> {
-    kit_telemetry::start();
+    kit_diagnostics::start_logging();
     let tasks = Tasks::root("flynn-component");
     let started = component::start(component, &tasks).await;
     if started.is_ok() {

@@ -13,7 +13,7 @@ use kit_tasks::{Running, Tasks};
 
 fn main() -> anyhow::Result<()> {
     let command = component::Arguments::parse();
-    kit_telemetry::start();
+    kit_diagnostics::start_logging();
     // This comes first, because threads inherit the time slice.
     if command.is_latency_critical()
         && let Err(error) = time_slice::shorten()

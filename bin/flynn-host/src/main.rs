@@ -76,7 +76,7 @@ fn main() -> ExitCode {
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
-    kit_telemetry::start();
+    kit_diagnostics::start_logging();
     match dispatch(cli) {
         Ok(code) => code,
         Err(error) => {

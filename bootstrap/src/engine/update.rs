@@ -2,7 +2,7 @@
 //! the earlier version did not have are done. Apps that it made are deployed again where this version has another image,
 //! other processes or other variables for them.
 
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 
 use super::{BootstrapError, run_step, tell};
 use crate::actions::{self, ActionError, Change, Context};

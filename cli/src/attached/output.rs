@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// A file that is being written.
 #[derive(Debug)]
@@ -17,29 +17,29 @@ pub(crate) struct Output {
 
 impl Output {
     /// Begins a file beside `path`, so that a failure leaves what was there.
-    pub(crate) fn begin(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn begin(path: &Path) -> Result<Self, Error> {
         let opened = open(path);
-        opened.map_err(Failure::io(format!("could not write {}", path.display())))
+        opened.map_err(Error::io(format!("could not write {}", path.display())))
     }
 
     /// [`begin`](Self::begin) a file that only its owner may read, because it has secrets.
-    pub(crate) fn begin_private(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn begin_private(path: &Path) -> Result<Self, Error> {
         let output = Self::begin(path)?;
         if output.names.is_some() {
             let private = output.file.set_permissions(Permissions::from_mode(0o600));
-            private.map_err(Failure::io(format!("could not write {}", path.display())))?;
+            private.map_err(Error::io(format!("could not write {}", path.display())))?;
         }
         Ok(output)
     }
 
     /// Gives the file its name.
-    pub(crate) fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
         let Some((partial, path)) = self.names.take() else { return Ok(()) };
         let done = self.file.sync_all().and_then(|()| std::fs::rename(&partial, &path));
         if done.is_err() {
             self.names = Some((partial, path.clone()));
         }
-        done.map_err(Failure::io(format!("could not write {}", path.display())))
+        done.map_err(Error::io(format!("could not write {}", path.display())))
     }
 }
 

@@ -4,7 +4,7 @@ use controller_api::App;
 
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::render::Table;
 
 /// List all apps
@@ -12,7 +12,7 @@ use crate::render::Table;
 #[command(override_usage = "flynn apps")]
 pub(crate) struct Args {}
 
-pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Result<()> {
     let apps: Vec<App> = context.controller()?.get(Path::of(&["apps"])).await?;
     let mut table = Table::with_header(&["ID", "NAME"]);
     for app in apps {

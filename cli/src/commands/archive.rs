@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 pub(super) use files::{Files, is_stored, layer_name, manifest_of};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 pub(super) const APP: &str = "app.json";
 pub(super) const ROUTES: &str = "routes.json";
@@ -32,16 +32,16 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    pub(super) fn new() -> Result<Self, Failure> {
+    pub(super) fn new() -> Result<Self, Error> {
         let folder =
-            tempfile::tempdir().map_err(Failure::io("could not make a folder to work in"))?;
+            tempfile::tempdir().map_err(Error::io("could not make a folder to work in"))?;
         Ok(Self { folder, names: Vec::new() })
     }
 
     /// The parts of a tar. Folders in it do not matter.
-    pub(super) fn read(input: impl io::Read) -> Result<Self, Failure> {
+    pub(super) fn read(input: impl io::Read) -> Result<Self, Error> {
         let mut parts = Self::new()?;
-        parts.unpack(input).map_err(Failure::io("error reading export tar"))?;
+        parts.unpack(input).map_err(Error::io("error reading export tar"))?;
         Ok(parts)
     }
 
@@ -72,21 +72,21 @@ impl Parts {
         self.folder.path().join(name)
     }
 
-    pub(super) fn add_json(&mut self, name: &str, value: &impl Serialize) -> Result<(), Failure> {
+    pub(super) fn add_json(&mut self, name: &str, value: &impl Serialize) -> Result<(), Error> {
         let text =
-            serde_json::to_vec_pretty(value).map_err(|error| Failure::said(error.to_string()))?;
-        std::fs::write(self.add(name), text).map_err(Failure::io(format!("could not write {name}")))
+            serde_json::to_vec_pretty(value).map_err(|error| Error::msg(error.to_string()))?;
+        std::fs::write(self.add(name), text).map_err(Error::io(format!("could not write {name}")))
     }
 
     /// A part as an object; None when the archive does not have it.
-    pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
+    pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
         if !self.has(name) {
             return Ok(None);
         }
-        let bytes = std::fs::read(self.path(name))
-            .map_err(Failure::io(format!("could not read {name}")))?;
+        let bytes =
+            std::fs::read(self.path(name)).map_err(Error::io(format!("could not read {name}")))?;
         let read = serde_json::from_slice(&bytes);
-        read.map(Some).map_err(|error| Failure::said(format!("{name} cannot be used: {error}")))
+        read.map(Some).map_err(|error| Error::msg(format!("{name} cannot be used: {error}")))
     }
 
     /// Writes all parts as a tar with one folder.

@@ -4,7 +4,7 @@ mod add;
 mod backup;
 
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::rc::Cluster;
 use crate::render::Table;
 
@@ -42,7 +42,7 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list(context),
         Some(Action::Add(args)) => add::run(args, context).await,
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-fn list(context: &mut Context<'_>) -> Outcome {
+fn list(context: &mut Context<'_>) -> Result<()> {
     let rc = context.rc()?;
     let mut table = Table::with_header(&["NAME", "CONTROLLER URL", "GIT URL", "IMAGE URL"]);
     for cluster in &rc.clusters {
@@ -75,19 +75,19 @@ fn or_none(url: &str) -> &str {
     if url.is_empty() { "(none)" } else { url }
 }
 
-fn remove(name: &str, context: &mut Context<'_>) -> Outcome {
+fn remove(name: &str, context: &mut Context<'_>) -> Result<()> {
     let mut rc = context.rc()?;
     let was_default = rc.default == name;
     let Some(removed) = rc.remove(name) else { return Ok(()) };
     context.save(&rc)?;
     forget_git(&removed, context);
     if was_default && !rc.default.is_empty() {
-        context.tell(format!(
+        context.stderr(format!(
             "Cluster {name:?} removed and {:?} is now the default cluster.",
             rc.default
         ))
     } else {
-        context.tell(format!("Cluster {name:?} removed."))
+        context.stderr(format!("Cluster {name:?} removed."))
     }
 }
 
@@ -110,7 +110,7 @@ fn ca_folder(path: &std::path::Path) -> std::path::PathBuf {
     path.with_extension("d")
 }
 
-fn show_default(context: &mut Context<'_>) -> Outcome {
+fn show_default(context: &mut Context<'_>) -> Result<()> {
     let rc = context.rc()?;
     let mut table = Table::with_header(&["NAME", "URL"]);
     if let Some(cluster) = rc.find(&rc.default) {
@@ -119,9 +119,9 @@ fn show_default(context: &mut Context<'_>) -> Outcome {
     context.print(&table.render())
 }
 
-fn set_default(name: &str, context: &mut Context<'_>) -> Outcome {
+fn set_default(name: &str, context: &mut Context<'_>) -> Result<()> {
     let mut rc = context.rc()?;
     rc.set_default(name)?;
     context.save(&rc)?;
-    context.tell(format!("{name:?} is now the default cluster."))
+    context.stderr(format!("{name:?} is now the default cluster."))
 }

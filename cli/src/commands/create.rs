@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 
 /// Create an app; without a name the controller chooses one
 #[derive(Debug, clap::Parser)]
@@ -28,16 +28,16 @@ struct NewApp {
     meta: Option<()>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let cluster = context.target()?.cluster;
     let controller = Controller::of(&cluster)?;
     let git = context.environment.git();
     let wants_remote = !args.remote.is_empty() && git.in_repository();
     if wants_remote && !args.yes && git.remote_url(&args.remote).is_some() {
-        context.say(format!("There is already a git remote called {}", args.remote))?;
+        context.stdout(format!("There is already a git remote called {}", args.remote))?;
         if !context.confirm("Are you sure you want to replace it?")? {
             return context
-                .tell("App not created: choose another remote with -r, or none with -r ''");
+                .stderr("App not created: choose another remote with -r, or none with -r ''");
         }
     }
     let app: App =
@@ -45,5 +45,5 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     if wants_remote && !cluster.git_url.is_empty() {
         git.set_remote(&args.remote, &format!("{}/{}.git", cluster.git_url, app.name))?;
     }
-    context.tell(format!("Created {}", app.name))
+    context.stderr(format!("Created {}", app.name))
 }

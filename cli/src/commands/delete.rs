@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use crate::connection::{Controller, EventsEnd, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// How long the deletion may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Delete an app
 #[derive(Debug, clap::Parser)]
@@ -24,7 +24,7 @@ pub(crate) struct Args {
     remote: String,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = Controller::of(&target.cluster)?;
     let app = target.app?;
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     {
         git.remove_remote(&args.remote)?;
     }
-    context.tell(format!(
+    context.stderr(format!(
         "Deleted {app} (removed {} routes, deleted {} releases, deprovisioned {} resources)",
         deletion.deleted_routes.map_or(0, |routes| routes.len()),
         deletion.deleted_releases.map_or(0, |releases| releases.len()),
@@ -50,22 +50,21 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
 }
 
 /// The deletion is asynchronous: its end is an event, subscribed to before it is asked for.
-async fn delete(controller: &Controller, app: &str) -> Result<AppDeletion, Failure> {
+async fn delete(controller: &Controller, app: &str) -> Result<AppDeletion> {
     let filter = EventFilter::of_app(app).types(&[EventType::AppDeletion]);
     let mut events = controller.events(&filter, false).await?;
     controller.delete(Path::of(&["apps", app])).await?;
-    let event = match events.next(Some(Instant::now() + PATIENCE)).await {
+    let event = match events.next(Some(Instant::now() + TIMEOUT)).await {
         Ok(event) => event,
         Err(EventsEnd::TimedOut) => {
-            return Err(Failure::said("timed out waiting for app deletion"));
+            return Err(Error::msg("timed out waiting for app deletion"));
         }
         Err(EventsEnd::Failed(failure)) => return Err(failure),
     };
-    let told: AppDeletionEvent =
-        event.data_as().map_err(|error| Failure::said(error.to_string()))?;
+    let told: AppDeletionEvent = event.data_as().map_err(|error| Error::msg(error.to_string()))?;
     if told.error.is_empty() {
         Ok(told.app_deletion.unwrap_or_default())
     } else {
-        Err(Failure::said(told.error))
+        Err(Error::msg(told.error))
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Controller, Events, EventsEnd, Path};
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// How often a deployment is looked at, should its events not tell.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
@@ -28,10 +28,7 @@ const OTHER_DEPLOYMENTS: Duration = Duration::from_secs(1800);
 const ATTEMPTS: u32 = 20;
 
 /// The app's current release, if it has one.
-pub(super) async fn current(
-    controller: &Controller,
-    app: &str,
-) -> Result<Option<Release>, Failure> {
+pub(super) async fn current(controller: &Controller, app: &str) -> Result<Option<Release>, Error> {
     match controller.get(Path::of(&["apps", app, "release"])).await {
         Ok(release) => Ok(Some(release)),
         Err(failure) if failure.is_missing() && !failure.is_about_the_app() => Ok(None),
@@ -44,7 +41,7 @@ pub(super) async fn chosen(
     controller: &Controller,
     app: &str,
     id: Option<&str>,
-) -> Result<Option<Release>, Failure> {
+) -> Result<Option<Release>, Error> {
     match id {
         Some(id) => controller.get(Path::of(&["releases", id])).await.map(Some),
         None => current(controller, app).await,
@@ -56,8 +53,8 @@ pub(super) async fn change(
     controller: &Controller,
     app: &str,
     context: &mut Context<'_>,
-    edit: impl FnMut(&mut Release) -> Result<(), Failure>,
-) -> Result<ReleaseId, Failure> {
+    edit: impl FnMut(&mut Release) -> Result<(), Error>,
+) -> Result<ReleaseId, Error> {
     change_or_start(controller, app, context, |_| ProcessCounts::new(), edit).await
 }
 
@@ -67,8 +64,8 @@ pub(super) async fn change_or_start(
     app: &str,
     context: &mut Context<'_>,
     first: fn(&Release) -> ProcessCounts,
-    mut edit: impl FnMut(&mut Release) -> Result<(), Failure>,
-) -> Result<ReleaseId, Failure> {
+    mut edit: impl FnMut(&mut Release) -> Result<(), Error>,
+) -> Result<ReleaseId, Error> {
     let mut others = OtherDeployments::default();
     for _ in 0..ATTEMPTS {
         others.wait(controller, app, context).await?;
@@ -85,9 +82,7 @@ pub(super) async fn change_or_start(
             return Ok(id);
         }
     }
-    Err(Failure::said(format!(
-        "others deploy {app} again and again: try again when they have ended"
-    )))
+    Err(Error::msg(format!("others deploy {app} again and again: try again when they have ended")))
 }
 
 /// Whether anybody has said how many processes of the release should run.
@@ -95,7 +90,7 @@ async fn is_scaled(
     controller: &Controller,
     app: &str,
     release: Option<&ReleaseId>,
-) -> Result<bool, Failure> {
+) -> Result<bool, Error> {
     let Some(release) = release else { return Ok(false) };
     let path = Path::of(&["apps", app, "formations", release.as_str()]);
     let formation: Option<Formation> = controller.find(path).await?;
@@ -109,7 +104,7 @@ pub(super) async fn first(
     release: &ReleaseId,
     processes: &ProcessCounts,
     context: &mut Context<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let deployment = controller.api().deploy_from(app, release, None, processes).await?;
     finish(controller, app, &deployment, context).await
 }
@@ -119,11 +114,11 @@ pub(super) async fn create(
     controller: &Controller,
     app: &str,
     release: Release,
-) -> Result<ReleaseId, Failure> {
+) -> Result<ReleaseId, Error> {
     let owner: App = controller.get(Path::of(&["apps", app])).await?;
     let new = Release { id: None, app_id: owner.id, artifact: None, ..release };
     let created: Release = controller.post(Path::of(&["releases"]), &new).await?;
-    created.id.ok_or_else(|| Failure::said("the controller answered a release without an id"))
+    created.id.ok_or_else(|| Error::msg("the controller answered a release without an id"))
 }
 
 /// Makes a release that exists the current one in place of `base`, and waits until its jobs have replaced
@@ -134,11 +129,11 @@ pub(super) async fn deploy(
     release: &ReleaseId,
     base: Option<&ReleaseId>,
     context: &mut Context<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     OtherDeployments::default().wait(controller, app, context).await?;
     match start(controller, app, release, base, &ProcessCounts::new()).await? {
         Some(deployment) => finish(controller, app, &deployment, context).await,
-        None => Err(Failure::said(format!(
+        None => Err(Error::msg(format!(
             "somebody has deployed {app} meanwhile: see flynn release, then decide again"
         ))),
     }
@@ -151,7 +146,7 @@ async fn start(
     release: &ReleaseId,
     base: Option<&ReleaseId>,
     processes: &ProcessCounts,
-) -> Result<Option<Deployment>, Failure> {
+) -> Result<Option<Deployment>, Error> {
     let asked = controller.api().deploy_from(app, release, base, processes).await;
     match asked {
         Ok(deployment) => Ok(Some(deployment)),
@@ -172,7 +167,7 @@ impl OtherDeployments {
         controller: &Controller,
         app: &str,
         context: &mut Context<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let known: Option<Vec<Deployment>> =
             controller.find(Path::of(&["apps", app, "deployments"])).await?;
         if known.into_iter().flatten().all(|deployment| deployment.finished_at.is_some()) {
@@ -180,8 +175,9 @@ impl OtherDeployments {
         }
         if !self.is_reported {
             self.is_reported = true;
-            context
-                .tell(format!("Another deployment of {app} is under way, waiting for its end."))?;
+            context.stderr(format!(
+                "Another deployment of {app} is under way, waiting for its end."
+            ))?;
         }
         let deadline = Instant::now() + OTHER_DEPLOYMENTS;
         Ok(controller.api().wait_for_running_deployment(app, deadline).await?)
@@ -194,12 +190,12 @@ async fn finish(
     app: &str,
     deployment: &Deployment,
     context: &mut Context<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     if deployment.finished_at.is_some() {
         return Ok(());
     }
     let Some(id) = deployment.id.as_ref().map(ToString::to_string) else {
-        return Err(Failure::said("the controller answered a deployment without an id"));
+        return Err(Error::msg("the controller answered a deployment without an id"));
     };
     let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(&id);
     let mut events = controller.events(&filter, true).await?;
@@ -216,7 +212,7 @@ async fn finish(
 }
 
 /// Waits for one more event, or looks at the deployment itself.
-async fn is_over(controller: &Controller, events: &mut Events, id: &str) -> Result<bool, Failure> {
+async fn is_over(controller: &Controller, events: &mut Events, id: &str) -> Result<bool, Error> {
     match events.next(Some(Instant::now() + LOOK_AGAIN)).await {
         Ok(event) => {
             let reported: DeploymentEvent = event.data_as().unwrap_or_default();
@@ -230,10 +226,10 @@ async fn is_over(controller: &Controller, events: &mut Events, id: &str) -> Resu
     }
 }
 
-fn verdict(status: Option<DeploymentStatus>, error: &str) -> Result<bool, Failure> {
+fn verdict(status: Option<DeploymentStatus>, error: &str) -> Result<bool, Error> {
     match status {
         Some(DeploymentStatus::Complete) => Ok(true),
-        Some(DeploymentStatus::Failed) => Err(Failure::said(error)),
+        Some(DeploymentStatus::Failed) => Err(Error::msg(error)),
         Some(DeploymentStatus::Pending | DeploymentStatus::Running) | None => Ok(false),
     }
 }

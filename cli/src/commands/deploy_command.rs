@@ -10,7 +10,7 @@ use registry_api::{META_DIGEST, META_IMAGE};
 use super::{deploy, run};
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::image::{Image, Registry, default_platform};
 use crate::rc::Cluster;
 use crate::render::show_size;
@@ -33,7 +33,7 @@ pub(crate) struct Args {
     platform: Option<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let processes: Vec<_> =
         args.processes.iter().map(|text| process(text)).collect::<Result<_, _>>()?;
     let platform = args.platform.as_deref().map_or_else(|| Ok(default_platform()), platform)?;
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     let controller = Controller::of(&cluster)?;
     let app: App = controller.get(Path::of(&["apps", &name])).await?;
     let (mut image, place) = Image::find(&args.image, &platform, context.environment).await?;
-    context.tell(format!("Deploying {} from {place}", args.image))?;
+    context.stderr(format!("Deploying {} from {place}", args.image))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;
     let entrypoint = entrypoint(&artifact);
     let digest = image.digest().to_string();
@@ -60,8 +60,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         Ok(())
     };
     let id = deploy::change_or_start(&controller, &name, context, one_main_process, edit).await?;
-    context.tell(format!("Created release {id} with {digest}."))?;
-    new_volumes.map_or(Ok(()), |text| context.tell(text))
+    context.stderr(format!("Created release {id} with {digest}."))?;
+    new_volumes.map_or(Ok(()), |text| context.stderr(text))
 }
 
 /// An app that never ran anything begins with one process that answers requests.
@@ -83,7 +83,7 @@ async fn push(
     app: &App,
     image: &mut Image,
     context: &mut Context<'_>,
-) -> Result<Artifact, Failure> {
+) -> Result<Artifact> {
     // A push into the app's own repository would deploy at once.
     let registry = Registry::of_cluster(cluster, format!("{}/deploy", app.name))?;
     let layers = image.manifest.layers.clone();
@@ -92,7 +92,7 @@ async fn push(
             continue;
         }
         let size = show_size(i64::try_from(layer.size).unwrap_or(i64::MAX));
-        context.tell(format!("Uploading layer {} of {} ({size})", at + 1, layers.len()))?;
+        context.stderr(format!("Uploading layer {} of {} ({size})", at + 1, layers.len()))?;
         registry.push_layer(image, at).await?;
     }
     let config = Bytes::from(image.config_document.clone());
@@ -103,11 +103,9 @@ async fn push(
 }
 
 /// Reads `TYPE=COMMAND`. A shell gets what only a shell understands.
-fn process(text: &str) -> Result<(String, Vec<String>), Failure> {
+fn process(text: &str) -> Result<(String, Vec<String>)> {
     let wrong = || {
-        Failure::said(format!(
-            "{text:?} is no process type: write it as in worker=\"bin/work --all\""
-        ))
+        Error::msg(format!("{text:?} is no process type: write it as in worker=\"bin/work --all\""))
     };
     let (name, command) = super::key_value(text).ok_or_else(wrong)?;
     let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
@@ -122,11 +120,11 @@ fn process(text: &str) -> Result<(String, Vec<String>), Failure> {
 }
 
 /// Reads `linux/arm64` or `linux/arm64/v8`.
-fn platform(text: &str) -> Result<Platform, Failure> {
+fn platform(text: &str) -> Result<Platform> {
     let mut parts = text.splitn(3, '/').map(str::to_owned);
     let (os, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if os.is_empty() || architecture.is_empty() {
-        return Err(Failure::said(format!("{text:?} is no platform, as linux/arm64 is")));
+        return Err(Error::msg(format!("{text:?} is no platform, as linux/arm64 is")));
     }
     Ok(Platform { os, architecture, variant: parts.next().unwrap_or_default() })
 }

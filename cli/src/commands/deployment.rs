@@ -4,7 +4,7 @@ use controller_api::{App, AppUpdate, Deployment, META_DEPLOY_BATCH_SIZE};
 
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, ago};
 
 /// List deployments, or read and set how the next one proceeds
@@ -33,12 +33,12 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list(context).await,
         Some(Action::Timeout { timeout: None }) => {
             let app = app(context).await?;
-            context.say(app.deploy_timeout)
+            context.stdout(app.deploy_timeout)
         }
         Some(Action::Timeout { timeout: Some(text) }) => {
             let deploy_timeout = Some(number("timeout", &text)?);
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         }
         Some(Action::BatchSize { size: None }) => {
             let app = app(context).await?;
-            context.say(app.meta.get(META_DEPLOY_BATCH_SIZE).map_or("not set", String::as_str))
+            context.stdout(app.meta.get(META_DEPLOY_BATCH_SIZE).map_or("not set", String::as_str))
         }
         Some(Action::BatchSize { size: Some(text) }) => {
             let size = number("batch-size", &text)?;
@@ -57,7 +57,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-async fn list(context: &mut Context<'_>) -> Outcome {
+async fn list(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let deployments: Vec<Deployment> =
         controller.get(Path::of(&["apps", &app, "deployments"])).await?;
@@ -74,19 +74,19 @@ async fn list(context: &mut Context<'_>) -> Outcome {
     context.print(&table.render())
 }
 
-async fn app(context: &Context<'_>) -> Result<App, Failure> {
+async fn app(context: &Context<'_>) -> Result<App> {
     let (controller, app) = context.controller_and_app()?;
     controller.get(Path::of(&["apps", &app])).await
 }
 
-async fn update(context: &Context<'_>, update: AppUpdate) -> Outcome {
+async fn update(context: &Context<'_>, update: AppUpdate) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let _: App = controller.post(Path::of(&["apps", &app]), &update).await?;
     Ok(())
 }
 
-fn number(what: &str, text: &str) -> Result<i32, Failure> {
+fn number(what: &str, text: &str) -> Result<i32> {
     text.parse().map_err(|_| {
-        Failure::said(format!("error parsing {what} {text:?}: it must be a whole number, as in flynn deployment {what} 120"))
+        Error::msg(format!("error parsing {what} {text:?}: it must be a whole number, as in flynn deployment {what} 120"))
     })
 }

@@ -8,7 +8,7 @@ use registry_api::{META_DIGEST, META_IMAGE};
 use super::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::image::{Engine, Image, default_platform};
 use crate::rc::Cluster;
 use upload::ImageService;
@@ -45,7 +45,7 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         Action::Push { image } => push(&image, context).await,
         Action::Login => login(context),
@@ -54,10 +54,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-async fn push(name: &str, context: &mut Context<'_>) -> Outcome {
+async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let (cluster, app) = (target.cluster, target.app?);
-    context.tell(format!("deploying Docker image: {name}"))?;
+    context.stderr(format!("deploying Docker image: {name}"))?;
     let service = ImageService::of(&cluster)?;
     let controller = Controller::of(&cluster)?;
     let owner: App = controller.get(Path::of(&["apps", &app])).await?;
@@ -84,27 +84,27 @@ async fn push(name: &str, context: &mut Context<'_>) -> Outcome {
         Ok(())
     };
     deploy::change(&controller, &app, context, edit).await?;
-    context.tell(format!("Docker image deployed, scale it with 'flynn scale {main}=N'"))
+    context.stderr(format!("Docker image deployed, scale it with 'flynn scale {main}=N'"))
 }
 
 /// Has docker or podman write the image into an archive.
-fn export(name: &str, context: &mut Context<'_>) -> Result<Image, Failure> {
+fn export(name: &str, context: &mut Context<'_>) -> Result<Image> {
     let engines = Engine::installed(context.environment);
     let engine = engines.iter().find(|engine| engine.has(name)).or(engines.first());
     let Some(engine) = engine else { return Err(no_engine()) };
-    context.tell(format!("exporting image with '{} save {name}'", engine.name()))?;
+    context.stderr(format!("exporting image with '{} save {name}'", engine.name()))?;
     engine.save(name)?.into_image(&default_platform())
 }
 
-fn no_engine() -> Failure {
-    Failure::said(
+fn no_engine() -> Error {
+    Error::msg(
         "neither docker nor podman was found on this machine; flynn deploy --image takes images of \
          registries and archives without them",
     )
 }
 
-fn login(context: &mut Context<'_>) -> Outcome {
-    context.tell(
+fn login(context: &mut Context<'_>) -> Result<()> {
+    context.stderr(
         "DEPRECATED: flynn docker push and flynn deploy --image need no login; it serves docker push IMAGES_HOST/APP",
     )?;
     let cluster = context.target()?.cluster;
@@ -113,41 +113,40 @@ fn login(context: &mut Context<'_>) -> Outcome {
     let engine = engines.first().ok_or_else(no_engine)?;
     engine.login(&host, USER, &cluster.key).map_err(|failure| {
         let pem = context.environment.ca_path(&cluster.name).unwrap_or_default();
-        Failure::said(format!(
+        Error::msg(format!(
             "{failure}. If it does not trust the certificate: copy {} to /etc/docker/certs.d/{host}/ca.crt",
             pem.display()
         ))
     })
 }
 
-fn logout(context: &mut Context<'_>) -> Outcome {
-    context.tell("DEPRECATED: use docker logout")?;
+fn logout(context: &mut Context<'_>) -> Result<()> {
+    context.stderr("DEPRECATED: use docker logout")?;
     let host = registry_host(&context.target()?.cluster)?;
     let engines = Engine::installed(context.environment);
     engines.first().ok_or_else(no_engine)?.logout(&host)
 }
 
 /// The registry that docker pushes to: the one set by hand, else the cluster's.
-fn registry_host(cluster: &Cluster) -> Result<String, Failure> {
+fn registry_host(cluster: &Cluster) -> Result<String> {
     let urls = [&cluster.docker_push_url, &cluster.image_url];
     let url = urls.into_iter().find(|url| !url.is_empty()).ok_or_else(|| {
-        Failure::said(
-            "ERROR: Docker push URL not configured, set it with flynn docker set-push-url",
-        )
+        Error::msg("ERROR: Docker push URL not configured, set it with flynn docker set-push-url")
     })?;
     let host = url.split_once("://").map_or(url.as_str(), |(_, host)| host);
     Ok(host.trim_end_matches('/').to_owned())
 }
 
-fn set_push_url(url: Option<String>, context: &mut Context<'_>) -> Outcome {
-    context.tell("DEPRECATED: images are pushed to the cluster's image URL, see flynn cluster")?;
+fn set_push_url(url: Option<String>, context: &mut Context<'_>) -> Result<()> {
+    context
+        .stderr("DEPRECATED: images are pushed to the cluster's image URL, see flynn cluster")?;
     let name = context.target()?.cluster.name;
     let mut rc = context.rc()?;
     let Some(cluster) = rc.clusters.iter_mut().find(|cluster| cluster.name == name) else {
-        return Err(Failure::said(format!("unknown cluster {name:?}")));
+        return Err(Error::msg(format!("unknown cluster {name:?}")));
     };
     if url.is_none() && !cluster.docker_push_url.is_empty() {
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "ERROR: refusing to overwrite current Docker push URL {:?}: name the new one",
             cluster.docker_push_url
         )));
@@ -155,7 +154,7 @@ fn set_push_url(url: Option<String>, context: &mut Context<'_>) -> Outcome {
     let derived = || cluster.controller_url.replacen("controller", "docker", 1);
     let url = url.unwrap_or_else(derived);
     if url == cluster.controller_url {
-        return Err(Failure::said(
+        return Err(Error::msg(
             "ERROR: unable to determine default Docker push URL, set one explicitly with flynn docker set-push-url URL",
         ));
     }

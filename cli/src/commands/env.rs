@@ -11,7 +11,7 @@ use controller_api::Release;
 use super::deploy;
 use super::key_value;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Manage the app's environment variables
 #[derive(Debug, clap::Parser)]
@@ -54,7 +54,7 @@ enum Action {
 
 type Vars = BTreeMap<String, String>;
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let process_type = args.process_type.as_deref();
     match args.action {
         None => list(process_type, context).await,
@@ -75,23 +75,23 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-fn pair(text: &str) -> Result<(String, String), Failure> {
+fn pair(text: &str) -> Result<(String, String)> {
     let pair = key_value(text).filter(|(key, _)| !key.is_empty());
-    let pair = pair.ok_or_else(|| Failure::said(format!("invalid var format: {text:?}")))?;
-    name::check(&pair.0).map_err(Failure::said)?;
+    let pair = pair.ok_or_else(|| Error::msg(format!("invalid var format: {text:?}")))?;
+    name::check(&pair.0).map_err(Error::msg)?;
     Ok(pair)
 }
 
-fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>, Failure> {
+fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>> {
     let text = context.read_text(file)?;
-    let vars = file::parse(&text).map_err(|mistake| Failure::said(format!("{file}: {mistake}")))?;
+    let vars = file::parse(&text).map_err(|mistake| Error::msg(format!("{file}: {mistake}")))?;
     if vars.is_empty() {
-        return Err(Failure::said(format!("{file} holds no variables")));
+        return Err(Error::msg(format!("{file} holds no variables")));
     }
     Ok(vars)
 }
 
-async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Outcome {
+async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let Some(release) = deploy::current(&controller, &app).await? else {
         return Ok(());
@@ -101,26 +101,24 @@ async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Outcome 
     context.print(&lines.collect::<String>())
 }
 
-async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -> Outcome {
+async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let Some(release) = deploy::current(&controller, &app).await? else {
-        return Err(Failure::said("no app release found"));
+        return Err(Error::msg("no app release found"));
     };
     match seen_by(&release, process_type)?.get(var) {
-        Some(value) => context.say(value),
-        None => {
-            Err(Failure::said(format!("var {var:?} not found in release {:?}", id_of(&release))))
-        }
+        Some(value) => context.stdout(value),
+        None => Err(Error::msg(format!("var {var:?} not found in release {:?}", id_of(&release)))),
     }
 }
 
 /// The release's variables, those of the process type on top.
-fn seen_by(release: &Release, process_type: Option<&str>) -> Result<Vars, Failure> {
+fn seen_by(release: &Release, process_type: Option<&str>) -> Result<Vars> {
     let mut vars = release.env.clone();
     if let Some(name) = process_type {
         let Some(process) = release.processes.get(name) else {
             let id = id_of(release);
-            return Err(Failure::said(format!("process type {name:?} not found in release {id}")));
+            return Err(Error::msg(format!("process type {name:?} not found in release {id}")));
         };
         vars.extend(process.env.clone());
     }
@@ -131,7 +129,7 @@ async fn change(
     process_type: Option<&str>,
     context: &mut Context<'_>,
     edit: impl Fn(&mut Vars),
-) -> Outcome {
+) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let edit = |release: &mut Release| {
         let id = id_of(release);
@@ -140,12 +138,12 @@ async fn change(
             return Ok(());
         };
         let process = release.processes.get_mut(name);
-        let missing = || Failure::said(format!("process {name:?} in release {id} not found"));
+        let missing = || Error::msg(format!("process {name:?} in release {id} not found"));
         edit(&mut process.ok_or_else(missing)?.env);
         Ok(())
     };
     let id = deploy::change(&controller, &app, context, edit).await?;
-    context.tell(format!("Created release {id}."))
+    context.stderr(format!("Created release {id}."))
 }
 
 fn id_of(release: &Release) -> String {

@@ -12,7 +12,7 @@ use super::{deploy, pg};
 use crate::attached::Output;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Export an app with its code, settings, PostgreSQL database and volumes, for flynn import on this or another cluster
 #[derive(Debug, clap::Parser)]
@@ -37,7 +37,7 @@ pub(crate) struct Args {
     process: Option<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if let Some(file) = args.oci {
         return image::export(&file, args.process.as_deref(), context).await;
     }
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
     let folder = if app.name.is_empty() { &name } else { &app.name };
     let file = args.file.filter(|file| file.as_os_str() != "-");
-    let failed = || Failure::io("could not write the archive");
+    let failed = || Error::io("could not write the archive");
     match file.map(|file| context.environment.directory.join(file)) {
         None => parts.write(folder, context.streams.out).map_err(failed())?,
         Some(file) => {
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     if missing.is_empty() {
         return Ok(());
     }
-    Err(Failure::said(format!(
+    Err(Error::msg(format!(
         "{}\nThe rest of the app was exported. Use --no-volumes to export it without volumes.",
         missing.join("\n")
     )))
@@ -80,12 +80,12 @@ async fn add_release(
     release: &Release,
     parts: &mut Parts,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let mut exported = release.clone();
     if !pg::names::additional(&release.env).is_empty() {
         let own = controller.api().app_resources(app).await?;
         for name in pg::names::remove_additional(&mut exported.env, &own) {
-            context.tell(format!(
+            context.stderr(format!(
                 "warning: {name}_URL and its database are not exported. To save it: flynn -a {app} pg dump --db {name}"
             ))?;
         }
@@ -116,7 +116,7 @@ async fn add_layers(
     artifacts: &[Artifact],
     parts: &mut Parts,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let mut layers = BTreeMap::new();
     for artifact in artifacts.iter().filter(|artifact| is_stored(artifact)) {
         for layer in manifest_of(artifact)?.layers() {

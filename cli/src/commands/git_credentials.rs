@@ -1,7 +1,7 @@
 //! `flynn git-credentials`: what git runs to learn the key of a cluster.
 
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Answer git's question for the key of a cluster
 #[derive(Debug, clap::Parser)]
@@ -14,7 +14,7 @@ pub(crate) struct Args {
 /// Most bytes of a question that are read.
 const MAX_QUESTION: u64 = 64 << 10;
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.operation != "get" {
         return Ok(());
     }
@@ -33,11 +33,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
 }
 
 /// `key=value` lines up to an empty one.
-fn question(context: &mut Context<'_>) -> Result<(String, String), Failure> {
+fn question(context: &mut Context<'_>) -> Result<(String, String)> {
     use std::io::{BufRead as _, Read as _};
     let (mut protocol, mut host) = (String::new(), String::new());
     for line in (&mut context.streams.input).take(MAX_QUESTION).lines() {
-        let line = line.map_err(Failure::io("could not read git's question"))?;
+        let line = line.map_err(Error::io("could not read git's question"))?;
         match line.split_once('=') {
             Some(("protocol", value)) => value.clone_into(&mut protocol),
             Some(("host", value)) => value.clone_into(&mut host),

@@ -2,7 +2,7 @@
 
 use super::{Command, help};
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 
 /// Show usage for a specific command
 #[derive(Debug, clap::Parser)]
@@ -15,7 +15,7 @@ pub(crate) struct Args {
     command: Option<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.json {
         return context.print(&as_json());
     }

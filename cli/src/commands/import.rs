@@ -7,7 +7,7 @@ use super::archive::{self, Files, Parts, is_stored, layer_name, manifest_of};
 use super::{deploy, pg};
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// The app that knows the images which pushed code runs on, and its variable that names the present one.
 const BUILDS: &str = "gitreceive";
@@ -39,10 +39,10 @@ pub(crate) struct Args {
     jobs: Option<u32>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let parts = read(args.file.filter(|file| file != "-"), context)?;
-    let old: App = parts.json(archive::APP)?.ok_or_else(|| Failure::said("missing app.json"))?;
+    let old: App = parts.json(archive::APP)?.ok_or_else(|| Error::msg("missing app.json"))?;
     let new = App {
         name: args.name.unwrap_or_else(|| old.name.clone()),
         meta: old.meta.clone(),
@@ -51,28 +51,29 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         ..App::default()
     };
     let app = controller.api().create_app(&new).await;
-    let app = app.map_err(|error| Failure::said(format!("error creating app: {error}")))?;
+    let app = app.map_err(|error| Error::msg(format!("error creating app: {error}")))?;
     let import = Import { controller, parts, old: old.name, app, no_volumes: args.no_volumes };
     let resources = match import.fill(context).await {
         Ok(resources) => resources,
         Err(failure) => {
-            context.tell(format!("{0} is incomplete: flynn -a {0} delete", import.app.name))?;
+            context.stderr(format!("{0} is incomplete: flynn -a {0} delete", import.app.name))?;
             return Err(failure);
         }
     };
     // The route that every app begins with counts.
     let routes = 1 + if args.routes { import.add_routes().await? } else { 0 };
     let name = &import.app.name;
-    context
-        .say(format!("Imported {name} (added {routes} routes, provisioned {resources} resources)"))
+    context.stdout(format!(
+        "Imported {name} (added {routes} routes, provisioned {resources} resources)"
+    ))
 }
 
-fn read(file: Option<String>, context: &mut Context<'_>) -> Result<Parts, Failure> {
+fn read(file: Option<String>, context: &mut Context<'_>) -> Result<Parts> {
     match file {
         None => Parts::read(&mut *context.streams.input),
         Some(file) => {
             let opened = std::fs::File::open(context.environment.directory.join(file));
-            Parts::read(opened.map_err(Failure::io("error opening export file"))?)
+            Parts::read(opened.map_err(Error::io("error opening export file"))?)
         }
     }
 }
@@ -88,11 +89,11 @@ struct Import {
 
 impl Import {
     /// Gives the new app everything but routes; answers how many resources were made.
-    async fn fill(&self, context: &mut Context<'_>) -> Result<usize, Failure> {
+    async fn fill(&self, context: &mut Context<'_>) -> Result<usize> {
         let Some(mut release) = self.parts.json::<Release>(archive::RELEASE)? else { return Ok(0) };
         let has_dump = self.parts.has(archive::POSTGRES);
         for name in pg::names::additional(&release.env) {
-            context.tell(format!(
+            context.stderr(format!(
                 "warning: {name}_URL still points to the database that the exported app used"
             ))?;
         }
@@ -122,7 +123,7 @@ impl Import {
         &self,
         release: &Release,
         context: &mut Context<'_>,
-    ) -> Result<Vec<ArtifactId>, Failure> {
+    ) -> Result<Vec<ArtifactId>> {
         let known: Vec<Artifact> = self.parts.json(archive::ARTIFACTS)?.unwrap_or_default();
         let mut here = Vec::new();
         for id in &release.artifacts {
@@ -136,17 +137,13 @@ impl Import {
     }
 
     /// Stores an artifact's files and has the controller know it.
-    async fn store(
-        &self,
-        artifact: &Artifact,
-        context: &mut Context<'_>,
-    ) -> Result<ArtifactId, Failure> {
+    async fn store(&self, artifact: &Artifact, context: &mut Context<'_>) -> Result<ArtifactId> {
         let files = Files::of(&self.controller).await?;
         let manifest = manifest_of(artifact)?;
         for layer in manifest.layers() {
             let name = format!("{}.layer", layer.id);
             if !self.parts.has(&name) {
-                return Err(Failure::said(format!("the archive lacks {name}")));
+                return Err(Error::msg(format!("the archive lacks {name}")));
             }
             files
                 .put_layer(&layer_name(artifact, &layer.id)?, &self.parts.path(&name), context)
@@ -155,11 +152,11 @@ impl Import {
         files.put_manifest(artifact, &manifest, context).await?;
         let new = Artifact { id: None, created_at: None, ..artifact.clone() };
         let made: Artifact = self.controller.post(Path::of(&["artifacts"]), &new).await?;
-        made.id.ok_or_else(|| Failure::said("the controller answered an artifact without an id"))
+        made.id.ok_or_else(|| Error::msg("the controller answered an artifact without an id"))
     }
 
     /// An image that every platform has: the same one here, or the one that has taken its place.
-    async fn image_of_the_platform(&self, id: &ArtifactId) -> Result<ArtifactId, Failure> {
+    async fn image_of_the_platform(&self, id: &ArtifactId) -> Result<ArtifactId> {
         let same: Option<Artifact> =
             self.controller.find(Path::of(&["artifacts", id.as_str()])).await?;
         if same.is_some() {
@@ -167,7 +164,7 @@ impl Import {
         }
         let builds = deploy::current(&self.controller, BUILDS).await?.unwrap_or_default();
         let runner = builds.env.get(RUNNER).and_then(|id| id.parse().ok());
-        runner.ok_or_else(|| Failure::said(format!("this cluster has no image for artifact {id}")))
+        runner.ok_or_else(|| Error::msg(format!("this cluster has no image for artifact {id}")))
     }
 
     /// Services carry the app's name.
@@ -186,7 +183,7 @@ impl Import {
     }
 
     /// Makes the routes that nobody has here; answers how many.
-    async fn add_routes(&self) -> Result<usize, Failure> {
+    async fn add_routes(&self) -> Result<usize> {
         let mut routes: Vec<Route> = self.parts.json(archive::ROUTES)?.unwrap_or_default();
         // A path needs the route of its domain, and the oldest are last.
         routes.sort_by_key(|route| route.path.len());

@@ -5,7 +5,7 @@ use registry_api::META_IMAGE;
 
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::render::Table;
 
 /// Show information about an app
@@ -13,11 +13,11 @@ use crate::render::Table;
 #[command(override_usage = "flynn info")]
 pub(crate) struct Args {}
 
-pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = Controller::of(&target.cluster)?;
     let app = target.app?;
-    context.say(format!("=== {app}"))?;
+    context.stdout(format!("=== {app}"))?;
     let mut table = Table::new();
     let release: Option<Release> = controller.find(Path::of(&["apps", &app, "release"])).await?;
     let meta = |key: &str| release.as_ref()?.meta.get(key).cloned();

@@ -2,7 +2,7 @@
 
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Kill jobs; the scheduler replaces those a formation wants
 #[derive(Debug, clap::Parser)]
@@ -13,18 +13,18 @@ pub(crate) struct Args {
     jobs: Vec<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut failed = false;
     for job in &args.jobs {
         match controller.delete(Path::of(&["apps", &app, "jobs", job])).await {
-            Ok(()) => context.tell(format!("Job {job} killed."))?,
+            Ok(()) => context.stderr(format!("Job {job} killed."))?,
             Err(failure) => {
                 failed = true;
                 let why = failure.message().unwrap_or_default();
-                context.tell(format!("ERROR: could not kill job {job}: {why}"))?;
+                context.stderr(format!("ERROR: could not kill job {job}: {why}"))?;
             }
         }
     }
-    if failed { Err(Failure::said("Could not kill all jobs.")) } else { Ok(()) }
+    if failed { Err(Error::msg("Could not kill all jobs.")) } else { Ok(()) }
 }

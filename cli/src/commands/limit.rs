@@ -7,7 +7,7 @@ use host_api::ResourceKind;
 
 use super::deploy;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, show_size};
 
 pub(super) use value::{Limit, parse};
@@ -35,20 +35,20 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list(args.process_type.as_deref(), context).await,
         Some(Action::Set { process_type, limits }) => set(&process_type, &limits, context).await,
     }
 }
 
-async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Outcome {
+async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let Some(release) = deploy::current(&controller, &app).await? else {
         return Ok(());
     };
     if let Some(name) = process_type.filter(|name| !release.processes.contains_key(*name)) {
-        return Err(Failure::said(format!("unknown process type {name:?}")));
+        return Err(Error::msg(format!("unknown process type {name:?}")));
     }
     let mut table = Table::new();
     for (name, process) in &release.processes {
@@ -83,7 +83,7 @@ fn shown(kind: &str, limit: i64) -> String {
     }
 }
 
-async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -> Outcome {
+async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -> Result<()> {
     let limits = read(limits, context)?;
     let (controller, app) = context.controller_and_app()?;
     let mut is_known = true;
@@ -99,18 +99,18 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     });
     let changed = changed.await;
     if !is_known {
-        context.tell(format!(
+        context.stderr(format!(
             "Warning: {process_type:?} is not an existing process type, setting anyway"
         ))?;
     }
-    context.say(format!("Created release {}", changed?))
+    context.stdout(format!("Created release {}", changed?))
 }
 
 /// Reads limits; what was not taken literally is told.
-pub(super) fn read(texts: &[String], context: &mut Context<'_>) -> Result<Vec<Limit>, Failure> {
+pub(super) fn read(texts: &[String], context: &mut Context<'_>) -> Result<Vec<Limit>> {
     let limits: Vec<Limit> = texts.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
     for note in limits.iter().filter_map(|limit| limit.note.as_ref()) {
-        context.tell(note)?;
+        context.stderr(note)?;
     }
     Ok(limits)
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use self::printed::PrintedLines;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Show the app's log
 #[derive(Debug, clap::Parser)]
@@ -64,12 +64,12 @@ const ALL_LINES: &str = "10000";
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut log = LogStream { args, printed: PrintedLines::default(), first: None };
     let end = log.read(&controller, &app, context).await?;
     if !log.args.follow {
-        return end.map_err(Failure::from);
+        return end.map_err(Error::from);
     }
     let mut give_up = Instant::now() + RECONNECT_TIMEOUT;
     loop {
@@ -77,8 +77,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         log.printed.restart(log.first);
         match log.read(&controller, &app, context).await {
             Ok(_) => give_up = Instant::now() + RECONNECT_TIMEOUT,
-            Err(Failure::Controller(error)) if is_transient(&error) && Instant::now() < give_up => {
-            }
+            Err(Error::Controller(error)) if is_transient(&error) && Instant::now() < give_up => {}
             Err(failure) => return Err(failure),
         }
     }
@@ -98,7 +97,7 @@ pub(super) async fn last_lines(
     app: &str,
     job: &str,
     count: usize,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>> {
     let path =
         Path::of(&["apps", app, "log"]).with("job_id", job).with("lines", &count.to_string());
     let bytes = controller.raw(path).await?.bytes().await?;
@@ -121,7 +120,7 @@ impl LogStream {
         controller: &Controller,
         app: &str,
         context: &mut Context<'_>,
-    ) -> Result<Result<(), ClientError>, Failure> {
+    ) -> Result<Result<(), ClientError>> {
         let path = self.args.path(app, self.printed.is_empty())?;
         let mut body = Box::pin(controller.raw(path).await?.into_stream(None));
         let mut rest = Vec::new();
@@ -133,7 +132,7 @@ impl LogStream {
             let read = self.print_messages(&rest, context)?;
             rest.drain(..read);
             if rest.len() > MAX_LINE {
-                return Err(Failure::said("the controller sent a log line longer than 1 MiB"));
+                return Err(Error::msg("the controller sent a log line longer than 1 MiB"));
             }
         }
         Ok(Ok(()))
@@ -141,11 +140,7 @@ impl LogStream {
 
     /// Prints the whole messages among the bytes and answers how many bytes they are. They stand one
     /// after the other, with or without line ends.
-    fn print_messages(
-        &mut self,
-        bytes: &[u8],
-        context: &mut Context<'_>,
-    ) -> Result<usize, Failure> {
+    fn print_messages(&mut self, bytes: &[u8], context: &mut Context<'_>) -> Result<usize> {
         let mut messages = serde_json::Deserializer::from_slice(bytes).into_iter::<Message>();
         let mut read = 0;
         loop {
@@ -156,14 +151,14 @@ impl LogStream {
                 }
                 Some(Err(error)) if error.is_eof() => return Ok(read),
                 Some(Err(error)) => {
-                    return Err(Failure::said(format!("the controller sent no log line: {error}")));
+                    return Err(Error::msg(format!("the controller sent no log line: {error}")));
                 }
                 None => return Ok(read),
             }
         }
     }
 
-    fn print(&mut self, message: &Message, context: &mut Context<'_>) -> Outcome {
+    fn print(&mut self, message: &Message, context: &mut Context<'_>) -> Result<()> {
         if self.args.follow {
             if !self.printed.is_new(&message.job_id, &message.stream, message.timestamp) {
                 return Ok(());
@@ -176,7 +171,7 @@ impl LogStream {
 
 impl Args {
     /// With `from_start` the first request, else the one after a reconnect: all stored lines, of which new ones are printed.
-    fn path(&self, app: &str, from_start: bool) -> Result<Path, Failure> {
+    fn path(&self, app: &str, from_start: bool) -> Result<Path> {
         let mut path = Path::of(&["apps", app, "log"]);
         if self.follow {
             path = path.with("follow", "true");
@@ -186,7 +181,7 @@ impl Args {
         }
         if let Some(number) = &self.number {
             let _: i64 = number.parse().map_err(|_| {
-                Failure::said(format!("{number:?} is no number of lines, as in flynn log -n 100"))
+                Error::msg(format!("{number:?} is no number of lines, as in flynn log -n 100"))
             })?;
             if from_start {
                 path = path.with("lines", number);
@@ -202,12 +197,12 @@ impl Args {
             .with("stream_types", if self.init { "stdout,stderr,init" } else { "stdout,stderr" }))
     }
 
-    fn print(&self, message: &Message, context: &mut Context<'_>) -> Outcome {
+    fn print(&self, message: &Message, context: &mut Context<'_>) -> Result<()> {
         let line = if self.raw_output { message.msg.clone() } else { message.with_source() };
         match message.stream.as_str() {
-            "init" => context.tell(line),
-            "stderr" if self.split_stderr => context.tell(line),
-            _ => context.say(line),
+            "init" => context.stderr(line),
+            "stderr" if self.split_stderr => context.stderr(line),
+            _ => context.stdout(line),
         }
     }
 }

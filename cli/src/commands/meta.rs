@@ -7,7 +7,7 @@ use controller_api::{App, AppUpdate};
 use super::key_value;
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::Table;
 
 /// Manage the app's metadata
@@ -34,7 +34,7 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, name) = context.controller_and_app()?;
     let app: App = controller.get(Path::of(&["apps", &name])).await?;
     let mut meta: BTreeMap<String, String> = app.meta;
@@ -50,7 +50,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
             for text in &vars {
                 let pair = key_value(text).filter(|(key, _)| !key.is_empty());
                 let (key, value) =
-                    pair.ok_or_else(|| Failure::said(format!("invalid var format: {text:?}")))?;
+                    pair.ok_or_else(|| Error::msg(format!("invalid var format: {text:?}")))?;
                 meta.insert(key, value);
             }
         }

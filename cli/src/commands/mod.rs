@@ -34,7 +34,7 @@ mod volume;
 
 use crate::arguments::{self, Answer};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::similar;
 
 /// Makes the closed list of commands, each with a module of the same shape:
@@ -56,12 +56,12 @@ macro_rules! commands {
             }
 
             /// What to say to somebody who typed a name that is none.
-            pub(crate) fn unknown(name: &str) -> Failure {
+            pub(crate) fn unknown(name: &str) -> Error {
                 let names = Self::ALL.iter().map(|command| command.name());
                 let meant = other_word(name).or_else(|| similar::nearest(name, names));
                 let meant = meant.map(|meant| format!("\nDid you mean 'flynn {meant}'?"));
                 let meant = meant.unwrap_or_default();
-                Failure::said(format!("{name} is not a flynn command. See 'flynn help'{meant}"))
+                Error::msg(format!("{name} is not a flynn command. See 'flynn help'{meant}"))
             }
 
             /// The word on the command line.
@@ -84,7 +84,7 @@ macro_rules! commands {
             }
 
             /// Parses the command's own words and runs it.
-            pub(crate) async fn run(self, rest: &[String], context: &mut Context<'_>) -> Outcome {
+            pub(crate) async fn run(self, rest: &[String], context: &mut Context<'_>) -> Result<()> {
                 match self {
                     $(Self::$variant => match arguments::parse::<$module::Args>($name, rest) {
                         Ok(args) => $module::run(args, context).await,
@@ -127,12 +127,12 @@ commands! {
     GitCredentials git_credentials "git-credentials" "answer git's question for a key" false;
 }
 
-fn give(context: &mut Context<'_>, answer: &Answer) -> Outcome {
+fn give(context: &mut Context<'_>, answer: &Answer) -> Result<()> {
     context.print(&answer.text)?;
     if let Some(mistake) = &answer.mistake {
-        context.tell(mistake)?;
+        context.stderr(mistake)?;
     }
-    if answer.status == 0 { Ok(()) } else { Err(Failure::Status(answer.status)) }
+    if answer.status == 0 { Ok(()) } else { Err(Error::Status(answer.status)) }
 }
 
 /// What other platforms call a thing.

@@ -20,7 +20,7 @@ use super::resource::variables::{parse_name, url_variable};
 use crate::attached::{self, Ends, Source};
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// The app's variable that names the app of its database.
 const DATABASE_APP: &str = "FLYNN_POSTGRES";
@@ -113,7 +113,7 @@ enum Tool {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.db.as_deref();
     match args.action {
         Action::Status | Action::Failover(_) if db.is_some() => Err(all_databases()),
@@ -126,11 +126,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-fn all_databases() -> Failure {
-    Failure::said("this command applies to all databases of the cluster: remove --db")
+fn all_databases() -> Error {
+    Error::msg("this command applies to all databases of the cluster: remove --db")
 }
 
-async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
+async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let database = Database::of(&controller, &app, db).await?;
     match tool {
@@ -181,7 +181,7 @@ pub(super) async fn dump_to(
     release: &Release,
     file: PathBuf,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let database = Database::named_in(controller, &release.env).await?;
     let ends = Ends { input: Source::Nothing, output: Some(file) };
     attached::run(controller, app, &dump(&database, "custom"), ends, context).await
@@ -193,7 +193,7 @@ pub(super) async fn restored_copy(
     app: &str,
     dump: PathBuf,
     context: &mut Context<'_>,
-) -> Result<Vars, Failure> {
+) -> Result<Vars> {
     let request = ResourceReq { apps: vec![app.to_owned()], ..ResourceReq::default() };
     let made = controller.api().provision_resource(PROVIDER, &request).await?;
     let database = Database::named_in(controller, &made.env).await?;
@@ -212,10 +212,10 @@ type Vars = BTreeMap<String, String>;
 
 impl Database {
     /// The app's database with this name, or its default one.
-    async fn of(controller: &Controller, app: &str, db: Option<&str>) -> Result<Self, Failure> {
+    async fn of(controller: &Controller, app: &str, db: Option<&str>) -> Result<Self> {
         let release = deploy::current(controller, app).await?;
         let release = release.ok_or_else(|| {
-            Failure::said("error getting app release: controller: resource not found")
+            Error::msg("error getting app release: controller: resource not found")
         })?;
         if let Some(vars) = names::variables(&release.env, db) {
             return Self::named_in(controller, &vars).await;
@@ -223,7 +223,7 @@ impl Database {
         let others = names::additional(&release.env).join(", ");
         let hint =
             if others.is_empty() { String::new() } else { format!("; --db accepts: {others}") };
-        Err(Failure::said(match db {
+        Err(Error::msg(match db {
             Some(db) => {
                 format!("{app} has no database of this cluster in {}{hint}", url_variable(db))
             }
@@ -233,28 +233,24 @@ impl Database {
     }
 
     /// The database that an app's variables name.
-    async fn named_in(controller: &Controller, vars: &Vars) -> Result<Self, Failure> {
-        let name = vars.get(DATABASE_APP).ok_or_else(|| Failure::said(NO_DATABASE))?;
+    async fn named_in(controller: &Controller, vars: &Vars) -> Result<Self> {
+        let name = vars.get(DATABASE_APP).ok_or_else(|| Error::msg(NO_DATABASE))?;
         let mut env = Vars::new();
         for key in NEEDED {
             let value = vars.get(key);
             let value =
-                value.ok_or_else(|| Failure::said(format!("missing {key} in app environment")))?;
+                value.ok_or_else(|| Error::msg(format!("missing {key} in app environment")))?;
             env.insert(key.to_owned(), value.clone());
         }
         let found = deploy::current(controller, name).await?;
         let release = found.ok_or_else(|| {
-            Failure::said("error getting postgres release: controller: resource not found")
+            Error::msg("error getting postgres release: controller: resource not found")
         })?;
         Ok(Self { release, env })
     }
 
     /// The app's resource that this database is. None if somebody has set the variables by hand.
-    async fn resource(
-        &self,
-        controller: &Controller,
-        app: &str,
-    ) -> Result<Option<Resource>, Failure> {
+    async fn resource(&self, controller: &Controller, app: &str) -> Result<Option<Resource>> {
         let all = controller.api().app_resources(app).await?;
         Ok(all.into_iter().find(|one| one.env.get("PGDATABASE") == self.env.get("PGDATABASE")))
     }

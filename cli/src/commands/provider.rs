@@ -4,7 +4,7 @@ use controller_api::Provider;
 
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::render::Table;
 
 /// Manage resource providers
@@ -26,12 +26,12 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     if let Some(Action::Add { name, url }) = args.action {
         let new = Provider { name, url, ..Provider::default() };
         let made: Provider = controller.post(Path::of(&["providers"]), &new).await?;
-        return context.tell(format!("Created provider {}.", made.name));
+        return context.stderr(format!("Created provider {}.", made.name));
     }
     let providers: Vec<Provider> = controller.get(Path::of(&["providers"])).await?;
     if providers.is_empty() {

@@ -4,7 +4,7 @@ use controller_api::{Job, JobState};
 
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::render::{Table, ago, ending};
 
 /// List the app's jobs; those that are up or pending, oldest first
@@ -25,7 +25,7 @@ pub(crate) struct Args {
     process_type: Option<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut jobs: Vec<Job> = controller.get(Path::of(&["apps", &app, "jobs"])).await?;
     jobs.retain(|job| args.shows(job));

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha512_256};
 use super::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Manage releases
 #[derive(Debug, clap::Parser)]
@@ -79,7 +79,7 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => history::list(args.quiet, context).await,
         Some(Action::Add { kind, file, uri }) => add(&kind, file.as_deref(), uri, context).await,
@@ -92,7 +92,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-async fn releases(controller: &Controller, app: &str) -> Result<Vec<Release>, Failure> {
+async fn releases(controller: &Controller, app: &str) -> Result<Vec<Release>> {
     controller.get(Path::of(&["apps", app, "releases"])).await
 }
 
@@ -100,11 +100,11 @@ fn id_of(release: &Release) -> String {
     release.id.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
-async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<'_>) -> Outcome {
+async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<'_>) -> Result<()> {
     let kind = match kind {
         // The original's word for an image, whatever its form.
         "docker" | "flynn" => ArtifactType::Flynn,
-        _ => return Err(Failure::said(format!("Release type {kind} not supported."))),
+        _ => return Err(Error::msg(format!("Release type {kind} not supported."))),
     };
     let (controller, app) = context.controller_and_app()?;
     let wanted: Release = match file {
@@ -119,7 +119,7 @@ async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<
         Ok(())
     });
     let id = id.await?;
-    context.tell(format!("Created release {id}."))
+    context.stderr(format!("Created release {id}."))
 }
 
 /// Adds size and digest of the manifest, as far as it can be had from here: the controller takes only
@@ -136,7 +136,12 @@ async fn described(artifact: Artifact) -> Artifact {
     Artifact { size, hashes, ..artifact }
 }
 
-async fn update(file: &str, id: Option<&str>, clean: bool, context: &mut Context<'_>) -> Outcome {
+async fn update(
+    file: &str,
+    id: Option<&str>,
+    clean: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let changes: Release = read_json(file, context)?;
     let chosen = match id {
@@ -144,12 +149,12 @@ async fn update(file: &str, id: Option<&str>, clean: bool, context: &mut Context
         None => None,
     };
     for (name, _) in changes.processes.iter().filter(|(_, process)| process.data) {
-        context.tell(format!("WARN: `data` of process {name:?} is deprecated: use `volumes`"))?;
+        context.stderr(format!("WARN: `data` of process {name:?} is deprecated: use `volumes`"))?;
     }
     let id = deploy::change(&controller, &app, context, |release| {
         let old = chosen.clone().unwrap_or_else(|| std::mem::take(release));
         if old.id.is_none() {
-            return Err(Failure::said("controller: resource not found"));
+            return Err(Error::msg("controller: resource not found"));
         }
         let base =
             if clean { Release { artifacts: old.artifacts, ..Release::default() } } else { old };
@@ -157,12 +162,12 @@ async fn update(file: &str, id: Option<&str>, clean: bool, context: &mut Context
         Ok(())
     });
     let id = id.await?;
-    context.tell(format!("Created release {id}."))
+    context.stderr(format!("Created release {id}."))
 }
 
 /// The file, or stdin for `-`.
-fn read_json(file: &str, context: &mut Context<'_>) -> Result<Release, Failure> {
+fn read_json(file: &str, context: &mut Context<'_>) -> Result<Release> {
     let text = context.read_text(file)?;
     serde_json::from_str(&text)
-        .map_err(|error| Failure::said(format!("{file} is no release: {error}")))
+        .map_err(|error| Error::msg(format!("{file} is no release: {error}")))
 }

@@ -1,7 +1,7 @@
 //! `flynn remote`: git remotes for an app that is there already.
 
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Manage git remotes
 #[derive(Debug, clap::Parser)]
@@ -24,27 +24,27 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let Action::Add { remote, yes } = args.action;
     let git = context.environment.git();
     if !git.in_repository() {
-        return context.tell("Must be executed within a git repository.");
+        return context.stderr("Must be executed within a git repository.");
     }
     let target = context.target()?;
     let app = target.app?;
     if target.cluster.git_url.is_empty() {
         let name = target.cluster.name;
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "cluster {name:?} was added without git: add it again without --no-git"
         )));
     }
     if !yes && git.remote_url(&remote).is_some() {
-        context.say(format!("There is already a git remote called {remote}"))?;
+        context.stdout(format!("There is already a git remote called {remote}"))?;
         if !context.confirm("Are you sure you want to replace it?")? {
             return Ok(());
         }
     }
     let url = format!("{}/{app}.git", target.cluster.git_url);
     git.set_remote(&remote, &url)?;
-    context.tell(format!("Created remote {remote} with url {url}."))
+    context.stderr(format!("Created remote {remote} with url {url}."))
 }

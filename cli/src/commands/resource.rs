@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, ago, show_size};
 
 /// How long the list waits for the size of a resource.
@@ -71,7 +71,7 @@ struct Name {
     alias: Option<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list(context).await,
         Some(Action::Add { name, provider }) => add(&provider, name.alias, context).await,
@@ -85,7 +85,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
 }
 
-async fn list(context: &mut Context<'_>) -> Outcome {
+async fn list(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let resources: Vec<Resource> = controller.get(Path::of(&["apps", &app, "resources"])).await?;
     let mut names = BTreeMap::new();
@@ -119,15 +119,15 @@ async fn list(context: &mut Context<'_>) -> Outcome {
         table.row([id, provider, name, size].into_iter().chain(variable));
     }
     context.print(&table.render())?;
-    problems.iter().try_for_each(|problem| context.tell(problem))
+    problems.iter().try_for_each(|problem| context.stderr(problem))
 }
 
-async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) -> Outcome {
+async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     require_free(&controller, &app, name.as_deref()).await?;
     let resource = match unused(&controller, &app, provider).await? {
         Some(resource) => {
-            context.tell(format!(
+            context.stderr(format!(
                 "Using resource {}, which no release of {app} has yet.",
                 id_of(&resource)
             ))?;
@@ -143,16 +143,12 @@ async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) ->
         }
     };
     let release = give(&controller, &app, provider, &resource, name, context).await?;
-    context.tell(format!("Created resource {} and release {release}.", id_of(&resource)))
+    context.stderr(format!("Created resource {} and release {release}.", id_of(&resource)))
 }
 
 /// A resource that was made for the app and whose deployment failed then: another try must not make
 /// another one.
-async fn unused(
-    controller: &Controller,
-    app: &str,
-    provider: &str,
-) -> Result<Option<Resource>, Failure> {
+async fn unused(controller: &Controller, app: &str, provider: &str) -> Result<Option<Resource>> {
     let known: Option<Vec<Resource>> =
         controller.find(Path::of(&["apps", app, "resources"])).await?;
     let Some(known) = known.filter(|known| !known.is_empty()) else { return Ok(None) };
@@ -169,10 +165,10 @@ async fn unused(
 }
 
 /// Fails if `--as` names a variable that the app already has.
-async fn require_free(controller: &Controller, app: &str, name: Option<&str>) -> Outcome {
+async fn require_free(controller: &Controller, app: &str, name: Option<&str>) -> Result<()> {
     let Some(variable) = name.map(variables::url_variable) else { return Ok(()) };
     if deploy::current(controller, app).await?.unwrap_or_default().env.contains_key(&variable) {
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "{app} already has {variable}: choose another name, or unset the variable first"
         )));
     }
@@ -187,7 +183,7 @@ async fn give(
     resource: &Resource,
     name: Option<String>,
     context: &mut Context<'_>,
-) -> Result<ReleaseId, Failure> {
+) -> Result<ReleaseId> {
     let env = deploy::current(controller, app).await?.unwrap_or_default().env;
     let others = controller.find::<Vec<Resource>>(Path::of(&["apps", app, "resources"])).await?;
     let others = others.unwrap_or_default();
@@ -202,18 +198,18 @@ async fn give(
     let replaced: Vec<_> = added.keys().filter(is_replaced).cloned().collect();
     match (&given, &name) {
         (Ok(_), None) if replaced.is_empty() => {}
-        (Ok(_), None) => context.tell(format!(
+        (Ok(_), None) => context.stderr(format!(
             "Replaced {}. To undo this: flynn -a {app} release rollback",
             replaced.join(", ")
         ))?,
         (Ok(_), Some(_)) => {
             let keys: Vec<_> = added.keys().cloned().collect();
-            context.tell(format!("Set {} for resource {id}.", keys.join(", ")))?;
+            context.stderr(format!("Set {} for resource {id}.", keys.join(", ")))?;
         }
-        (Err(_), None) => context.tell(format!(
+        (Err(_), None) => context.stderr(format!(
             "Resource {id} exists, but {app} does not use it yet. To try again: flynn -a {app} resource add {provider}"
         ))?,
-        (Err(_), Some(_)) => context.tell(format!(
+        (Err(_), Some(_)) => context.stderr(format!(
             "Resource {id} exists, but {app} does not use it. Before you try again: flynn -a {app} resource remove {provider} {id}"
         ))?,
     }
@@ -225,7 +221,7 @@ async fn remove(
     provider: &str,
     id: Option<String>,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let resource = match id {
         Some(id) => controller.get(Path::of(&["providers", provider, "resources", &id])).await?,
@@ -236,13 +232,13 @@ async fn remove(
     let (own, staying): (Vec<_>, Vec<_>) =
         all.into_iter().flatten().partition(|other| other.id == resource.id);
     if own.is_empty() {
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "{app} does not have resource {id}. To list its resources: flynn -a {app} resource"
         )));
     }
     // The controller refuses the removal, but only after the release without the resource was deployed.
     if controller.get::<App>(Path::of(&["apps", &app])).await?.is_system() {
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "{app} is a system app, and its resources hold the platform's data: they cannot be removed"
         )));
     }
@@ -261,7 +257,7 @@ async fn remove(
     let release = release.await?;
     let path = Path::of(&["providers", provider, "resources", &id]).with("app", &app);
     let _: Resource = controller.delete_for(path).await?;
-    context.tell(format!("Deleted resource {id}, created release {release}."))?;
+    context.stderr(format!("Deleted resource {id}, created release {release}."))?;
     tell_way_back(&controller, &app, provider, &resource, context).await
 }
 
@@ -272,7 +268,7 @@ async fn tell_way_back(
     provider: &str,
     resource: &Resource,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     // Older controllers do not know of any.
     let removed = controller.api().removed_resources(provider).await.unwrap_or_default();
     let Some(removed) = removed.into_iter().find(|removed| removed.id == resource.external_id)
@@ -280,14 +276,14 @@ async fn tell_way_back(
         return Ok(());
     };
     let until = removed.destroyed_at.map(|at| at.0.format(" until %Y-%m-%d %H:%M UTC").to_string());
-    context.tell(format!(
+    context.stderr(format!(
         "Its data can be had back{}: flynn -a {app} resource restore {provider} {}",
         until.unwrap_or_default(),
         removed.id
     ))
 }
 
-async fn removed(provider: &str, context: &mut Context<'_>) -> Outcome {
+async fn removed(provider: &str, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let removed: Vec<RemovedResource> = match controller.api().removed_resources(provider).await {
         Ok(removed) => removed,
@@ -313,7 +309,7 @@ async fn restore(
     removed: &str,
     name: Option<String>,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     require_free(&controller, &app, name.as_deref()).await?;
     let resource = match controller.api().restore_resource(provider, removed, &[&app]).await {
@@ -321,11 +317,11 @@ async fn restore(
         Err(error) => return Err(no_provider(&controller, provider, error.into()).await),
     };
     let release = give(&controller, &app, provider, &resource, name, context).await?;
-    context.tell(format!("Restored resource {} and created release {release}.", id_of(&resource)))
+    context.stderr(format!("Restored resource {} and created release {release}.", id_of(&resource)))
 }
 
 /// The app's resource of the provider, if it has exactly one.
-async fn only_one(controller: &Controller, app: &str, provider: &str) -> Result<Resource, Failure> {
+async fn only_one(controller: &Controller, app: &str, provider: &str) -> Result<Resource> {
     let found = match controller.get::<Provider>(Path::of(&["providers", provider])).await {
         Ok(found) => found,
         Err(failure) => return Err(no_provider(controller, provider, failure).await),
@@ -334,15 +330,15 @@ async fn only_one(controller: &Controller, app: &str, provider: &str) -> Result<
     let mut of_provider = resources.into_iter().filter(|resource| resource.provider == found.id);
     match (of_provider.next(), of_provider.next()) {
         (Some(only), None) => Ok(only),
-        (None, _) => Err(Failure::said(format!("{app} has no resource of {provider}"))),
-        (Some(_), Some(_)) => Err(Failure::said(format!(
+        (None, _) => Err(Error::msg(format!("{app} has no resource of {provider}"))),
+        (Some(_), Some(_)) => Err(Error::msg(format!(
             "App has more than one resource for {provider}, specify resource ID"
         ))),
     }
 }
 
 /// What to say when something of a provider was not found: mostly there is no such provider.
-async fn no_provider(controller: &Controller, name: &str, failure: Failure) -> Failure {
+async fn no_provider(controller: &Controller, name: &str, failure: Error) -> Error {
     if !failure.is_missing() || failure.is_about_the_app() {
         return failure;
     }
@@ -353,7 +349,7 @@ async fn no_provider(controller: &Controller, name: &str, failure: Failure) -> F
         return failure;
     }
     let names: Vec<&str> = known.iter().map(|provider| provider.name.as_str()).collect();
-    Failure::said(match names.as_slice() {
+    Error::msg(match names.as_slice() {
         [] => format!("no provider {name}; there are none"),
         names => format!("no provider {name}; there are: {}", names.join(", ")),
     })

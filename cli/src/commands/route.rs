@@ -11,7 +11,7 @@ use controller_api::{Route, RouteKind};
 
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::Table;
 
 /// Manage routes
@@ -47,7 +47,7 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list(context).await,
         Some(Action::Add { route }) => change::add(route, context).await,
@@ -55,12 +55,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         Some(Action::Remove { id }) => {
             let (controller, app) = context.controller_and_app()?;
             controller.delete(path_of(&app, &id)?).await?;
-            context.say(format!("Route {id} removed."))
+            context.stdout(format!("Route {id} removed."))
         }
     }
 }
 
-async fn list(context: &mut Context<'_>) -> Outcome {
+async fn list(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let routes: Vec<Route> = controller.get(Path::of(&["apps", &app, "routes"])).await?;
     let mut header = vec!["ROUTE", "SERVICE", "ID", "STICKY", "LEADER", "PATH"];
@@ -87,7 +87,7 @@ async fn list(context: &mut Context<'_>) -> Outcome {
         table.row(cells);
     }
     context.print(&table.render())?;
-    problems.into_iter().try_for_each(|problem| context.tell(problem))
+    problems.into_iter().try_for_each(|problem| context.stderr(problem))
 }
 
 /// `http:a.example`, `https:a.example`, `tcp:3000`.
@@ -101,12 +101,12 @@ fn shown(route: &Route) -> String {
 }
 
 /// The path of a route: its id has the kind in front.
-fn path_of(app: &str, id: &str) -> Result<Path, Failure> {
+fn path_of(app: &str, id: &str) -> Result<Path> {
     match id.split_once('/') {
         Some((kind @ ("http" | "tcp"), uuid)) => Ok(Path::of(&["apps", app, "routes", kind, uuid])),
         Some(_) | None => {
             let kind = id.split('/').next().unwrap_or_default();
-            Err(Failure::said(format!("Route type {kind} not supported.")))
+            Err(Error::msg(format!("Route type {kind} not supported.")))
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{deploy, deploy_command, limit};
 use crate::attached::{self, Ends};
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// What starts programs in images made from pushed code.
 const SLUG_INIT: &str = "/runner/init";
@@ -54,15 +54,15 @@ pub(crate) struct Args {
     command: Vec<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     app_flag::check(&controller, &app, &context.words, &args.command).await?;
     let release = deploy::chosen(&controller, &app, args.release.as_deref()).await?;
     let Some(release) = release else {
-        return Err(Failure::said("No app release, specify a release with -release"));
+        return Err(Error::msg("No app release, specify a release with -release"));
     };
     if args.release.is_none() && release.artifacts.is_empty() {
-        return Err(Failure::said("App release has no image, push a release first"));
+        return Err(Error::msg("App release has no image, push a release first"));
     }
     let image = match release.artifacts.last() {
         Some(artifact) if !is_slug(&release) => {
@@ -72,13 +72,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         Some(_) | None => Vec::new(),
     };
     if args.entrypoint.is_some() && image.is_empty() {
-        context.tell("WARN: The -e flag is deprecated, put the entrypoint before the command")?;
+        context.stderr("WARN: The -e flag is deprecated, put the entrypoint before the command")?;
     }
     let limits = limit::read(&listed(args.limits.as_deref()), context)?;
     let job = new_job(&args, &limits, &release, image);
     if args.detached {
         let job: Job = controller.post(Path::of(&["apps", &app, "jobs"]), &job).await?;
-        return context.tell(super::ps::shown_id(&job));
+        return context.stderr(super::ps::shown_id(&job));
     }
     let term = context.environment.term.clone();
     let job = if attached::is_interactive() {

@@ -13,7 +13,7 @@ use request::Request;
 use super::{deploy, volume};
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Show or change how many jobs of each process type run
 #[derive(Debug, clap::Parser)]
@@ -32,19 +32,19 @@ pub(crate) struct Args {
     specs: Vec<String>,
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.all && args.release.is_some() {
-        return Err(Failure::said("ERROR: Can't use --all in combination with --release"));
+        return Err(Error::msg("ERROR: Can't use --all in combination with --release"));
     }
     if args.all && !args.specs.is_empty() {
-        return Err(Failure::said("ERROR: Can't use --all when scaling"));
+        return Err(Error::msg("ERROR: Can't use --all when scaling"));
     }
     let (controller, app) = context.controller_and_app()?;
     if args.all {
         return show_all(&controller, &app, context).await;
     }
     let Some(release) = deploy::chosen(&controller, &app, args.release.as_deref()).await? else {
-        return Err(Failure::said("No app release, specify a release with --release"));
+        return Err(Error::msg("No app release, specify a release with --release"));
     };
     if args.specs.is_empty() {
         return show(&controller, &app, &release, context).await;
@@ -59,14 +59,14 @@ async fn show(
     app: &str,
     release: &Release,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let id = id_of(release);
     let formation: Option<Formation> =
         controller.find(Path::of(&["apps", app, "formations", &id])).await?;
     let Some(formation) = formation else { return Ok(()) };
     let counts = formation.processes.unwrap_or_default();
     let all = release.processes.keys().map(|name| (name, counts.get(name).copied().unwrap_or(0)));
-    context.say(listed(all))
+    context.stdout(listed(all))
 }
 
 fn listed<'a>(counts: impl Iterator<Item = (&'a String, u32)>) -> String {
@@ -74,7 +74,7 @@ fn listed<'a>(counts: impl Iterator<Item = (&'a String, u32)>) -> String {
 }
 
 /// A block for each release with a formation, newest first.
-async fn show_all(controller: &Controller, app: &str, context: &mut Context<'_>) -> Outcome {
+async fn show_all(controller: &Controller, app: &str, context: &mut Context<'_>) -> Result<()> {
     let current = deploy::current(controller, app).await?.and_then(|release| release.id);
     let releases: Vec<Release> = controller.get(Path::of(&["apps", app, "releases"])).await?;
     let formations: Vec<Formation> = controller.get(Path::of(&["apps", app, "formations"])).await?;
@@ -85,12 +85,12 @@ async fn show_all(controller: &Controller, app: &str, context: &mut Context<'_>)
     for (at, release) in releases.iter().enumerate() {
         let Some(counts) = release.id.as_ref().and_then(|id| by_release.get(id)) else { continue };
         if at > 0 {
-            context.say("")?;
+            context.stdout("")?;
         }
         let mark = if release.id == current { " (current)" } else { "" };
-        context.say(format!("{}{mark}", id_of(release)))?;
+        context.stdout(format!("{}{mark}", id_of(release)))?;
         let counts = counts.iter().flatten().map(|(name, count)| (name, *count));
-        context.say(listed(counts.filter(|(_, count)| *count > 0)))?;
+        context.stdout(listed(counts.filter(|(_, count)| *count > 0)))?;
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ async fn change(
     request: Request,
     waits: bool,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let started = std::time::Instant::now();
     let waiting = if waits {
         let events = wait::subscribe(controller, app).await?;
@@ -114,14 +114,14 @@ async fn change(
     let body = ScaleRequest::pending(Some(request.counts), Some(request.tags));
     let path = Path::of(&["apps", app, "scale", &id_of(release)]);
     let answer: ScaleRequest = controller.put(path, &body).await?;
-    context.say(format!("scaling {}\n", changes(&answer)))?;
+    context.stdout(format!("scaling {}\n", changes(&answer)))?;
     let note = answer.wanted_processes().and_then(|counts| volume::not_shared(release, counts));
     if let Some(note) = note {
-        context.tell(note)?;
+        context.stderr(note)?;
     }
     if let Some((events, progress)) = waiting {
         wait::until_complete(events, &answer, progress, context).await?;
-        context.say(format!(
+        context.stdout(format!(
             "\nscale completed in {}",
             crate::render::go_duration(started.elapsed())
         ))?;

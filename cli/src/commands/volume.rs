@@ -8,7 +8,7 @@ use controller_api::{Volume, VolumeState};
 
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 pub(super) use name::not_shared;
 
@@ -57,7 +57,7 @@ enum Action {
     },
 }
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::current(context).await,
         Some(Action::Add { size, volume }) => change::add(&volume, size.as_deref(), context).await,
@@ -69,7 +69,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
 }
 
 /// The app's volumes that hold data, those too that were removed and are kept.
-async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>, Failure> {
+async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>> {
     let mut volumes = controller.api().app_volumes(app).await?;
     volumes.retain(|volume| volume.state != Some(VolumeState::Destroyed) && !volume.delete_on_stop);
     volumes.sort_by(|a, b| {

@@ -8,7 +8,7 @@ use kit_http::{EventStream, Request, SseError};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Controller, Path};
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// How long a broken stream is tried again.
 const RECONNECT_FOR: Duration = Duration::from_secs(20);
@@ -28,12 +28,12 @@ pub(crate) enum EventsEnd {
     /// The deadline has passed.
     TimedOut,
     /// The stream broke and did not come back.
-    Failed(Failure),
+    Failed(Error),
 }
 
 impl Controller {
     /// Opens a stream of events. With `past`, those that were stored before come first.
-    pub(crate) async fn events(&self, filter: &EventFilter, past: bool) -> Result<Events, Failure> {
+    pub(crate) async fn events(&self, filter: &EventFilter, past: bool) -> Result<Events, Error> {
         let mut path = Path::of(&["events"]);
         for (key, value) in filter.query() {
             path = path.with(key, &value);
@@ -89,7 +89,7 @@ impl Events {
     }
 }
 
-async fn open(controller: &Controller, path: &Path, last_id: i64) -> Result<EventStream, Failure> {
+async fn open(controller: &Controller, path: &Path, last_id: i64) -> Result<EventStream, Error> {
     let name = http::HeaderName::from_static("last-event-id");
     let request = Request::get(path.as_str()).header(name, &last_id.to_string())?;
     Ok(controller.http.events_of(request).await?)

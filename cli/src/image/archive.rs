@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
 
 use super::{Blob, Image, MAX_INDEXES, Source, Step, follow};
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// The most entries of an archive: an image has a few for each of its layers.
 const MAX_ENTRIES: usize = 10_000;
@@ -69,33 +69,32 @@ struct SavedImage {
 
 impl Archive {
     /// Opens a tar, which may be compressed with gzip, or a folder.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let name = path.display().to_string();
         if path.is_dir() {
             let files = Files::Folder(path.to_owned());
             return Ok(Self { name, files, blobs: BTreeMap::new(), _temporary: None });
         }
-        match compression(path).map_err(Failure::io(format!("could not read {name}")))? {
+        match compression(path).map_err(Error::io(format!("could not read {name}")))? {
             Compression::None => {
                 let parts =
-                    parts(path).map_err(Failure::io(format!("{name} is no image archive")))?;
+                    parts(path).map_err(Error::io(format!("{name} is no image archive")))?;
                 Ok(Self::of_parts(name, parts, None))
             }
             Compression::Gzip => {
-                let unpacked =
-                    gunzip(path).map_err(Failure::io(format!("could not read {name}")))?;
+                let unpacked = gunzip(path).map_err(Error::io(format!("could not read {name}")))?;
                 Self::of_written(name, unpacked)
             }
             Compression::Zstd => {
-                Err(Failure::said(format!("{name} is compressed: unpack it with zstd -d first")))
+                Err(Error::msg(format!("{name} is compressed: unpack it with zstd -d first")))
             }
         }
     }
 
     /// Opens a tar that was written for this command and goes with it.
-    pub(super) fn of_written(name: String, tar: NamedTempFile) -> Result<Self, Failure> {
+    pub(super) fn of_written(name: String, tar: NamedTempFile) -> Result<Self, Error> {
         let path = tar.into_temp_path();
-        let parts = parts(&path).map_err(Failure::io(format!("{name} is no image archive")))?;
+        let parts = parts(&path).map_err(Error::io(format!("{name} is no image archive")))?;
         Ok(Self::of_parts(name, parts, Some(path)))
     }
 
@@ -104,24 +103,24 @@ impl Archive {
     }
 
     /// The archive's only image, or the one for `platform`.
-    pub(crate) fn into_image(self, platform: &Platform) -> Result<Image, Failure> {
+    pub(crate) fn into_image(self, platform: &Platform) -> Result<Image, Error> {
         if self.files.find(SAVED_IMAGES).is_some() {
             self.into_saved_image(platform)
         } else if self.files.find(LAYOUT_INDEX).is_some() {
             self.into_layout_image(platform)
         } else {
             let text = "holds no image: it has neither manifest.json nor index.json";
-            Err(Failure::said(format!("{} {text}", self.name)))
+            Err(Error::msg(format!("{} {text}", self.name)))
         }
     }
 
     /// `docker save` leaves out the manifest, which is made again of configuration and layers.
-    fn into_saved_image(mut self, platform: &Platform) -> Result<Image, Failure> {
+    fn into_saved_image(mut self, platform: &Platform) -> Result<Image, Error> {
         let images: Vec<SavedImage> = serde_json::from_slice(&self.read(SAVED_IMAGES)?)
-            .map_err(Failure::about(format!("{} cannot be used", self.name)))?;
+            .map_err(Error::about(format!("{} cannot be used", self.name)))?;
         let [saved] = images.as_slice() else {
             let count = images.len();
-            return Err(Failure::said(format!(
+            return Err(Error::msg(format!(
                 "{} holds {count} images: save the one to deploy alone",
                 self.name
             )));
@@ -130,14 +129,14 @@ impl Archive {
         let layers: Result<Vec<_>, _> = saved.layers.iter().map(|name| self.layer(name)).collect();
         let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &config), layers?);
         let document = serde_json::to_vec(&manifest);
-        let document = document.map_err(Failure::about("the manifest cannot be written"))?;
+        let document = document.map_err(Error::about("the manifest cannot be written"))?;
         Image::new(document, manifest, config, platform, Source::Archive(self))
     }
 
     /// Describes a layer of `docker save` and remembers where it is.
-    fn layer(&mut self, name: &str) -> Result<Descriptor, Failure> {
+    fn layer(&mut self, name: &str) -> Result<Descriptor, Error> {
         let part = self.find(name)?;
-        let failed = || Failure::io(format!("could not read {name} of {}", self.name));
+        let failed = || Error::io(format!("could not read {name} of {}", self.name));
         let start = part.read(4).map_err(failed())?;
         let media_type = match Compression::of_bytes(&start) {
             Compression::None => OCI_LAYER,
@@ -150,7 +149,7 @@ impl Archive {
         Ok(descriptor)
     }
 
-    fn into_layout_image(mut self, platform: &Platform) -> Result<Image, Failure> {
+    fn into_layout_image(mut self, platform: &Platform) -> Result<Image, Error> {
         let mut document = self.read(LAYOUT_INDEX)?;
         for _ in 0..MAX_INDEXES {
             match follow(&document, "", platform)? {
@@ -166,37 +165,37 @@ impl Archive {
                 }
             }
         }
-        Err(Failure::said(format!("{} holds no image: its indexes lead nowhere", self.name)))
+        Err(Error::msg(format!("{} holds no image: its indexes lead nowhere", self.name)))
     }
 
     /// Begins to read a layer.
-    pub(super) async fn open_blob(&self, digest: &Digest) -> Result<Blob, Failure> {
-        let missing = || Failure::said(format!("{} lacks the layer {digest}", self.name));
+    pub(super) async fn open_blob(&self, digest: &Digest) -> Result<Blob, Error> {
+        let missing = || Error::msg(format!("{} lacks the layer {digest}", self.name));
         let part = self.blobs.get(digest).ok_or_else(missing)?;
         let opened = part.open().await;
-        opened.map_err(Failure::io(format!("could not read {}", self.name)))
+        opened.map_err(Error::io(format!("could not read {}", self.name)))
     }
 
-    fn find(&self, name: &str) -> Result<Part, Failure> {
-        let missing = || Failure::said(format!("{} is damaged: it lacks {name}", self.name));
+    fn find(&self, name: &str) -> Result<Part, Error> {
+        let missing = || Error::msg(format!("{} is damaged: it lacks {name}", self.name));
         self.files.find(name).ok_or_else(missing)
     }
 
     /// A document, which is small.
-    fn read(&self, name: &str) -> Result<Vec<u8>, Failure> {
+    fn read(&self, name: &str) -> Result<Vec<u8>, Error> {
         let part = self.find(name)?;
         if part.size > MAX_DOCUMENT as u64 {
-            return Err(Failure::said(format!("{name} of {} is larger than 4 MiB", self.name)));
+            return Err(Error::msg(format!("{name} of {} is larger than 4 MiB", self.name)));
         }
-        part.read(part.size).map_err(Failure::io(format!("could not read {name} of {}", self.name)))
+        part.read(part.size).map_err(Error::io(format!("could not read {name} of {}", self.name)))
     }
 
-    fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, Failure> {
+    fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, Error> {
         let bytes = self.read(&blob_name(digest))?;
         if digest.names(&bytes) {
             return Ok(bytes);
         }
-        Err(Failure::said(format!("{} is damaged: {digest} has another content", self.name)))
+        Err(Error::msg(format!("{} is damaged: {digest} has another content", self.name)))
     }
 }
 

@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 
 use super::Archive;
 use crate::environment::Environment;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Programs with the same commands, the better known one first.
 const NAMES: [&str; 2] = ["docker", "podman"];
@@ -39,16 +39,16 @@ impl Engine {
     }
 
     /// Has it write the image into an archive. What it says meanwhile is for the person.
-    pub(crate) fn save(&self, image: &str) -> Result<Archive, Failure> {
+    pub(crate) fn save(&self, image: &str) -> Result<Archive, Error> {
         if image.starts_with('-') {
-            return Err(Failure::said(format!("{image:?} is no name of an image")));
+            return Err(Error::msg(format!("{image:?} is no name of an image")));
         }
-        let failed = || Failure::io(format!("could not export the image with {}", self.name));
+        let failed = || Error::io(format!("could not export the image with {}", self.name));
         let file = NamedTempFile::new().map_err(failed())?;
         let output = file.reopen().map_err(failed())?;
         let status = self.command(&["save", image]).stdout(output).status().map_err(failed())?;
         if !status.success() {
-            return Err(Failure::said(format!(
+            return Err(Error::msg(format!(
                 "{name} did not export {image}: see {name} images for those it has",
                 name = self.name
             )));
@@ -57,9 +57,9 @@ impl Engine {
     }
 
     /// Has it remember a login of a registry. The password is not among the arguments, which others can see.
-    pub(crate) fn login(&self, host: &str, user: &str, password: &str) -> Result<(), Failure> {
+    pub(crate) fn login(&self, host: &str, user: &str, password: &str) -> Result<(), Error> {
         use std::io::Write as _;
-        let failed = || Failure::io(format!("could not run {} login", self.name));
+        let failed = || Error::io(format!("could not run {} login", self.name));
         let mut command = self.command(&["login", "--username", user, "--password-stdin", host]);
         let mut child = command.stdin(Stdio::piped()).spawn().map_err(failed())?;
         if let Some(mut input) = child.stdin.take() {
@@ -70,19 +70,16 @@ impl Engine {
     }
 
     /// Has it forget the login of a registry.
-    pub(crate) fn logout(&self, host: &str) -> Result<(), Failure> {
+    pub(crate) fn logout(&self, host: &str) -> Result<(), Error> {
         let status = self.command(&["logout", host]).status();
-        self.succeeded(
-            "logout",
-            status.map_err(Failure::io(format!("could not run {}", self.name)))?,
-        )
+        self.succeeded("logout", status.map_err(Error::io(format!("could not run {}", self.name)))?)
     }
 
-    fn succeeded(&self, action: &str, status: std::process::ExitStatus) -> Result<(), Failure> {
+    fn succeeded(&self, action: &str, status: std::process::ExitStatus) -> Result<(), Error> {
         if status.success() {
             return Ok(());
         }
-        Err(Failure::said(format!("{} {action} failed: its message is above", self.name)))
+        Err(Error::msg(format!("{} {action} failed: its message is above", self.name)))
     }
 
     fn command(&self, args: &[&str]) -> Command {

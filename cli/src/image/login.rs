@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
 use crate::environment::Environment;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// What Docker Hub's login is kept under.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
@@ -61,17 +61,17 @@ struct Kept {
 }
 
 /// The login for a registry; none when there is none.
-pub(super) fn find(registry: &str, environment: &Environment) -> Result<Option<Login>, Failure> {
+pub(super) fn find(registry: &str, environment: &Environment) -> Result<Option<Login>, Error> {
     let Some(file) = environment.docker_folder().map(|folder| folder.join("config.json")) else {
         return Ok(None);
     };
     let text = match std::fs::read(&file) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Failure::io(format!("could not read {}", file.display()))(error)),
+        Err(error) => return Err(Error::io(format!("could not read {}", file.display()))(error)),
     };
     let config: Config = serde_json::from_slice(&text)
-        .map_err(Failure::about(format!("{} cannot be used", file.display())))?;
+        .map_err(Error::about(format!("{} cannot be used", file.display())))?;
     let keys = keys(registry);
     let helper = keys.iter().find_map(|key| config.cred_helpers.get(key));
     let helper = helper.or(Some(&config.creds_store)).filter(|helper| !helper.is_empty());

@@ -24,7 +24,7 @@ use super::login::{self, Login};
 use super::{Blob, Image, LayerFile, MAX_INDEXES, Step, default_platform, follow};
 use crate::connection::{Path, client_of, public_trust};
 use crate::environment::Environment;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::rc::Cluster;
 use challenge::Challenge;
 
@@ -71,7 +71,7 @@ struct RegistryError {
 
 impl Registry {
     /// The repository of a public registry, with the login that docker has for it.
-    pub(super) fn of(reference: &Reference, environment: &Environment) -> Result<Self, Failure> {
+    pub(super) fn of(reference: &Reference, environment: &Environment) -> Result<Self> {
         let host = reference.api_host();
         let (scheme, trust) =
             if is_this_machine(host) { ("http", None) } else { ("https", Some(public_trust()?)) };
@@ -89,9 +89,9 @@ impl Registry {
     }
 
     /// A repository of the cluster's own registry.
-    pub(crate) fn of_cluster(cluster: &Cluster, repository: String) -> Result<Self, Failure> {
+    pub(crate) fn of_cluster(cluster: &Cluster, repository: String) -> Result<Self> {
         if cluster.image_url.is_empty() {
-            return Err(Failure::said("cluster: missing ImageURL .flynnrc config"));
+            return Err(Error::msg("cluster: missing ImageURL .flynnrc config"));
         }
         Ok(Self {
             http: client_of(cluster, &cluster.image_url)?,
@@ -107,7 +107,7 @@ impl Registry {
         &mut self,
         name: &str,
         platform: &Platform,
-    ) -> Result<(Vec<u8>, Manifest), Failure> {
+    ) -> Result<(Vec<u8>, Manifest)> {
         let types = [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST].join(", ");
         let mut name = name.to_owned();
         for _ in 0..MAX_INDEXES {
@@ -121,11 +121,11 @@ impl Registry {
                 Step::Next(digest) => name = digest.to_string(),
             }
         }
-        Err(Failure::said(format!("{} holds no image: its indexes lead nowhere", self.name())))
+        Err(Error::msg(format!("{} holds no image: its indexes lead nowhere", self.name())))
     }
 
     /// A small blob, such as a configuration.
-    pub(crate) async fn document(&mut self, digest: &Digest) -> Result<Vec<u8>, Failure> {
+    pub(crate) async fn document(&mut self, digest: &Digest) -> Result<Vec<u8>> {
         let name = digest.to_string();
         let document = self.get(&["blobs", &name], "*/*").await?.bytes().await?.to_vec();
         self.check(&name, &document)?;
@@ -133,7 +133,7 @@ impl Registry {
     }
 
     /// Begins to read a blob of any size. Whoever takes it compares it with its digest.
-    pub(crate) async fn open_blob(&mut self, digest: &Digest) -> Result<Blob, Failure> {
+    pub(crate) async fn open_blob(&mut self, digest: &Digest) -> Result<Blob> {
         let response = self.get(&["blobs", &digest.to_string()], "*/*").await?;
         Ok(response.into_stream(Some(SILENCE)).map_err(std::io::Error::other).boxed())
     }
@@ -143,11 +143,11 @@ impl Registry {
         &mut self,
         name: &str,
         folder: &FilePath,
-    ) -> Result<(ImageConfig, Vec<LayerFile>), Failure> {
+    ) -> Result<(ImageConfig, Vec<LayerFile>)> {
         let (_, manifest) = self.manifest(name, &default_platform()).await?;
         let config = self.document(&manifest.config.digest).await?;
         let config = ImageConfig::parse(&config);
-        let config = config.map_err(Failure::about("the image cannot be used"))?;
+        let config = config.map_err(Error::about("the image cannot be used"))?;
         let mut layers = Vec::new();
         for (descriptor, diff_id) in manifest.layers.into_iter().zip(&config.rootfs.diff_ids) {
             let file = folder.join(descriptor.digest.hex());
@@ -159,10 +159,10 @@ impl Registry {
     }
 
     /// What was asked for by digest must have it.
-    fn check(&self, name: &str, document: &[u8]) -> Outcome {
+    fn check(&self, name: &str, document: &[u8]) -> Result<()> {
         match name.parse::<Digest>() {
             Ok(digest) if !digest.names(document) => {
-                Err(Failure::said(format!("{} sent another content for {name}", self.host)))
+                Err(Error::msg(format!("{} sent another content for {name}", self.host)))
             }
             Ok(_) | Err(_) => Ok(()),
         }
@@ -177,7 +177,7 @@ impl Registry {
     }
 
     /// GET, again with a login once the registry has asked for one.
-    async fn get(&mut self, rest: &[&str], accept: &str) -> Result<Response, Failure> {
+    async fn get(&mut self, rest: &[&str], accept: &str) -> Result<Response> {
         let path = self.path(rest);
         let mut response = self.ask(&path, accept).await?;
         if response.status() == StatusCode::UNAUTHORIZED
@@ -193,7 +193,7 @@ impl Registry {
         }
     }
 
-    async fn ask(&self, path: &str, accept: &str) -> Result<Response, Failure> {
+    async fn ask(&self, path: &str, accept: &str) -> Result<Response> {
         let mut request = Request::get(path).header(ACCEPT, accept)?;
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization)?;
@@ -202,7 +202,7 @@ impl Registry {
     }
 
     /// The header that the registry asks for. None when there is no login that it would take.
-    async fn authorize(&self, response: &Response) -> Result<Option<String>, Failure> {
+    async fn authorize(&self, response: &Response) -> Result<Option<String>> {
         let mut asked = response.headers().get_all(WWW_AUTHENTICATE).into_iter();
         let challenge = asked.find_map(|text| Challenge::parse(text.to_str().ok()?));
         match (challenge, &self.login) {
@@ -217,9 +217,9 @@ impl Registry {
     }
 
     /// Gets a token to read the repository, for the login if there is one.
-    async fn token(&self, realm: &str, service: &str) -> Result<String, Failure> {
+    async fn token(&self, realm: &str, service: &str) -> Result<String> {
         if !realm.starts_with("https://") && self.http.base().scheme_str() == Some("https") {
-            return Err(Failure::said(format!("{} wants a login sent unencrypted", self.host)));
+            return Err(Error::msg(format!("{} wants a login sent unencrypted", self.host)));
         }
         let scope = format!("repository:{}:pull", self.repository);
         let query = |path: Path| path.with("service", service).with("scope", &scope);
@@ -248,14 +248,14 @@ impl Registry {
     }
 
     /// What an answer other than success means to people.
-    async fn refusal(&self, response: Response) -> Failure {
+    async fn refusal(&self, response: Response) -> Error {
         let (name, host, status) = (self.name(), &self.host, response.status());
         let said = response.bytes().await.unwrap_or_default();
         let said = serde_json::from_slice::<ErrorAnswer>(&said).ok();
         let said = said.and_then(|answer| answer.errors.into_iter().next());
         let said = said.map(|error| error.message).filter(|message| !message.is_empty());
         let said = said.map(|message| format!(" ({message})")).unwrap_or_default();
-        Failure::said(match status {
+        Error::msg(match status {
             StatusCode::NOT_FOUND => format!("{name} is not there, or not under this tag{said}"),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => format!(
                 "{name} is not there, or needs a login: docker login {host}, then try again{said}"
@@ -268,7 +268,7 @@ impl Registry {
     }
 
     /// Whether the repository has a blob.
-    pub(crate) async fn has(&self, digest: &Digest) -> Result<bool, Failure> {
+    pub(crate) async fn has(&self, digest: &Digest) -> Result<bool> {
         let path = self.path(&["blobs", &digest.to_string()]);
         let response = self.http.send_raw(Request::new(Method::HEAD, &path)).await?;
         match response.status() {
@@ -279,13 +279,13 @@ impl Registry {
     }
 
     /// Sends a layer of an image. A broken connection is no failure yet.
-    pub(crate) async fn push_layer(&self, image: &mut Image, at: usize) -> Outcome {
+    pub(crate) async fn push_layer(&self, image: &mut Image, at: usize) -> Result<()> {
         let layer = image.manifest.layers[at].clone();
         let mut attempt = 1;
         loop {
             let blob = image.open(&layer).await?;
             match self.push_blob(&layer.digest, blob).await {
-                Err(Failure::Controller(error)) if attempt < ATTEMPTS && error.api().is_none() => {
+                Err(Error::Controller(error)) if attempt < ATTEMPTS && error.api().is_none() => {
                     tracing::debug!(%error, "layer not sent, trying again");
                     attempt += 1;
                 }
@@ -295,12 +295,12 @@ impl Registry {
     }
 
     /// Sends a blob that the repository lacks.
-    pub(crate) async fn push_blob(&self, digest: &Digest, blob: Blob) -> Outcome {
+    pub(crate) async fn push_blob(&self, digest: &Digest, blob: Blob) -> Result<()> {
         let begun = self.http.send(Request::new(Method::POST, &self.path(&["blobs", "uploads/"])));
         let begun = begun.await?;
         let location = begun.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let location = location.ok_or_else(|| {
-            Failure::said(format!("{} did not say where to send a layer", self.host))
+            Error::msg(format!("{} did not say where to send a layer", self.host))
         })?;
         let path = Path::named(location).with("digest", &digest.to_string());
         let put = Request::new(Method::PUT, path.as_str())
@@ -312,7 +312,7 @@ impl Registry {
     }
 
     /// Sends the manifest, whose blobs are all there, and answers the artifact that it has become.
-    pub(crate) async fn push_manifest(&self, image: &Image) -> Result<ArtifactId, Failure> {
+    pub(crate) async fn push_manifest(&self, image: &Image) -> Result<ArtifactId> {
         let put = Request::new(Method::PUT, &self.path(&["manifests", TAG]))
             .header(CONTENT_TYPE, image.media_type())?
             .timeout(UPLOAD_TIMEOUT)
@@ -323,13 +323,13 @@ impl Registry {
         }
         let artifact = response.headers().get(ARTIFACT).and_then(|id| id.to_str().ok());
         artifact.and_then(|id| id.parse().ok()).ok_or_else(|| {
-            Failure::said(format!("{} stored the image but did not name it", self.host))
+            Error::msg(format!("{} stored the image but did not name it", self.host))
         })
     }
 }
 
-async fn save(mut blob: Blob, digest: &Digest, file: &FilePath) -> Outcome {
-    let failed = || Failure::io(format!("could not save the layer {digest}"));
+async fn save(mut blob: Blob, digest: &Digest, file: &FilePath) -> Result<()> {
+    let failed = || Error::io(format!("could not save the layer {digest}"));
     let mut hasher = Hasher::new(digest.algorithm());
     let mut output = std::fs::File::create(file).map_err(failed())?;
     while let Some(piece) = blob.next().await {
@@ -340,7 +340,7 @@ async fn save(mut blob: Blob, digest: &Digest, file: &FilePath) -> Outcome {
     if hasher.finish() == *digest {
         return Ok(());
     }
-    Err(Failure::said(format!("the registry sent another content for {digest}")))
+    Err(Error::msg(format!("the registry sent another content for {digest}")))
 }
 
 /// Whether a registry is on this machine, where there is no certificate.

@@ -203,7 +203,7 @@ impl ApiError {
     /// Logs `error` with its causes, and returns "Something went wrong", because callers should not
     /// see internal details.
     pub fn internal(error: &dyn Error) -> Self {
-        tracing::error!(error = %kit_errors::with_causes(error), "request failed");
+        tracing::error!(error = %kit_diagnostics::with_causes(error), "request failed");
         Self::unknown()
     }
 

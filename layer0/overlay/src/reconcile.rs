@@ -14,7 +14,7 @@ use discoverd_api::{
 };
 use host_api::{HostClient, NetworkConfig};
 use kit_clock::Wall;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{ClientError, ErrorCode};
 use kit_tasks::Tasks;
 use netplan::{

@@ -294,7 +294,7 @@ impl From<PgError> for Failure {
         if matches!(error, PgError::Unique { .. }) {
             return Self::Conflict;
         }
-        tracing::error!(error = %kit_errors::with_causes(&error), "the database refused");
+        tracing::error!(error = %kit_diagnostics::with_causes(&error), "the database refused");
         Self::Internal
     }
 }
@@ -307,7 +307,7 @@ impl From<ContentsError> for Failure {
             ContentsError::File { .. }
             | ContentsError::Truncated(_)
             | ContentsError::UnknownBackend { .. } => {
-                tracing::error!(error = %kit_errors::with_causes(&error), "contents failed");
+                tracing::error!(error = %kit_diagnostics::with_causes(&error), "contents failed");
                 Self::Internal
             }
         }

@@ -364,7 +364,7 @@ async fn large_uploads_do_not_take_the_reserve_of_the_disk() {
     };
     store.sql(&reserve("on")).await;
     let refused = store.client.send(put("/large", &[], &large)).await.unwrap_err();
-    assert!(kit_errors::with_causes(&refused).contains("flynn-host disk"), "{refused:?}");
+    assert!(kit_diagnostics::with_causes(&refused).contains("flynn-host disk"), "{refused:?}");
     assert_eq!(store.status(put("/small", &[], "x")).await, 200);
     store.sql(&reserve("DEFAULT")).await;
     assert_eq!(store.status(put("/large", &[], &large)).await, 200);

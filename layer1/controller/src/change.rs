@@ -8,7 +8,7 @@ use kit_ids::AppId;
 use kit_pg::{Client, Json, PgError, Transaction};
 use serde::Serialize;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// Serializes the writers of events.
 const EVENT_LOCK: i64 = 0x6576_656e_7473;
@@ -54,8 +54,8 @@ impl<'a> Change<'a> {
         object_id: impl std::fmt::Display,
         op: Op,
         data: &T,
-    ) -> Answer<()> {
-        let data = serde_json::to_value(data).map_err(|error| Failure::internal(&error))?;
+    ) -> Result<()> {
+        let data = serde_json::to_value(data).map_err(|error| Error::internal(&error))?;
         let op = match op {
             Op::Create => Some("create"),
             Op::Update => Some("update"),

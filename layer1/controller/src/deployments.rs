@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::formations;
 use crate::formations::desired::{self, DesiredCounts};
 use crate::queue::{self, Task};
@@ -42,7 +42,7 @@ pub(crate) async fn create(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Json(body): Json<Value>,
-) -> Answer<Json<Deployment>> {
+) -> Result<Json<Deployment>> {
     let fields = check::object(body.clone())?;
     check::counts(&fields, "processes")?;
     let request: Request = check::read(fields)?;
@@ -77,7 +77,7 @@ pub(crate) async fn create(
 pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Deployment>>> {
+) -> Result<Json<Vec<Deployment>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let query = format!(
@@ -91,19 +91,19 @@ pub(crate) async fn list_of_app(
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(id): Path<String>,
-) -> Answer<Json<Deployment>> {
-    let id: DeploymentId = id.parse().map_err(|_| Failure::NotFound)?;
+) -> Result<Json<Deployment>> {
+    let id: DeploymentId = id.parse().map_err(|_| Error::NotFound)?;
     let row = find_row(&controller.client().await?, &id).await?;
     from_row(&row).map(Json)
 }
 
 /// A deployment's row, with the columns that only the worker uses.
-pub(crate) async fn find_row(db: &impl GenericClient, id: &DeploymentId) -> Answer<Row> {
+pub(crate) async fn find_row(db: &impl GenericClient, id: &DeploymentId) -> Result<Row> {
     let query = format!("SELECT {COLUMNS} FROM deployments WHERE id = $1::text::uuid");
-    db.query_opt(&query, &[&id.as_str()]).await?.ok_or(Failure::NotFound)
+    db.query_opt(&query, &[&id.as_str()]).await?.ok_or(Error::NotFound)
 }
 
-pub(crate) fn from_row(row: &Row) -> Answer<Deployment> {
+pub(crate) fn from_row(row: &Row) -> Result<Deployment> {
     Ok(Deployment {
         id: Some(rows::parsed(row, "id")?),
         app: Some(rows::parsed(row, "app_id")?),
@@ -126,7 +126,7 @@ pub(crate) async fn end(
     deployment: &Deployment,
     status: DeploymentStatus,
     error: &str,
-) -> Answer<()> {
+) -> Result<()> {
     let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
     let query = "UPDATE deployments SET status = $2, finished_at = clock_timestamp() \
          WHERE id = $1::text::uuid AND finished_at IS NULL";
@@ -154,13 +154,13 @@ pub(crate) fn announce_waiting(
     change: &mut Change<'_>,
     deployment: &Deployment,
     detail: &EventDetail<'_>,
-) -> Answer<()> {
+) -> Result<()> {
     announce(change, deployment, DeploymentStatus::Pending, Op::Update, detail)
 }
 
 /// Locks the app, so that deployments and scale requests of one app follow each other, and reads it again: it may
 /// have changed while the lock was awaited.
-pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Answer<App> {
+pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Result<App> {
     let query = "SELECT 1 FROM apps WHERE id = $1::text::uuid FOR UPDATE";
     change.tx().execute(query, &[&app.as_str()]).await?;
     apps::find(change.tx(), app.as_str()).await
@@ -171,7 +171,7 @@ pub(crate) async fn under_way(
     change: &Change<'_>,
     app: &AppId,
     release: &ReleaseId,
-) -> Answer<Option<Deployment>> {
+) -> Result<Option<Deployment>> {
     let query = format!(
         "SELECT {COLUMNS} FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL \
          AND $2::text::uuid IN (old_release_id, new_release_id)"
@@ -192,7 +192,7 @@ pub(crate) async fn set_desired_counts(
     deployment: &Deployment,
     wanted: &DesiredCounts,
     starts: bool,
-) -> Answer<()> {
+) -> Result<()> {
     let query = "UPDATE deployments SET processes = $2, tags = $3, \
          from_nothing = from_nothing AND NOT $4 WHERE id = $1::text::uuid";
     let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
@@ -201,7 +201,7 @@ pub(crate) async fn set_desired_counts(
     Ok(())
 }
 
-async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Answer<()> {
+async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Result<()> {
     let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
     match change.tx().query_opt(query, &[&apps::id(app)?.as_str()]).await? {
         None => Ok(()),
@@ -209,12 +209,12 @@ async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Answer<()> {
     }
 }
 
-fn already_in_progress() -> Failure {
-    Failure::invalid("Cannot create deploy, there is already one in progress for this app.")
+fn already_in_progress() -> Error {
+    Error::invalid("Cannot create deploy, there is already one in progress for this app.")
 }
 
 /// A release based on another than the current one would undo the changes in between.
-fn refuse_outdated_base(app: &App, base: Option<&str>) -> Answer<()> {
+fn refuse_outdated_base(app: &App, base: Option<&str>) -> Result<()> {
     let current = rows::text_of(app.release.as_ref()).unwrap_or_default();
     match base {
         Some(base) if !base.eq_ignore_ascii_case(&current) => {
@@ -237,7 +237,7 @@ async fn complete_at_once(
     app: &App,
     release: &Release,
     wanted: &DesiredCounts,
-) -> Answer<Deployment> {
+) -> Result<Deployment> {
     let (status, id) = (DeploymentStatus::Complete, apps::id(app)?);
     releases::make_current(change, app, release).await?;
     desired::store(change, &id, wanted).await?;
@@ -256,11 +256,11 @@ async fn begin(
     release: &Release,
     wanted: &DesiredCounts,
     runs: bool,
-) -> Answer<Deployment> {
+) -> Result<Deployment> {
     let status = DeploymentStatus::Pending;
     let deployment = insert(change, app, release, status, Some(wanted), !runs).await?;
     announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
-    let id = deployment.id.clone().ok_or(Failure::NotFound)?;
+    let id = deployment.id.clone().ok_or(Error::NotFound)?;
     queue::add(change, &Task::Deployment { id }).await?;
     Ok(deployment)
 }
@@ -272,7 +272,7 @@ async fn insert(
     status: DeploymentStatus,
     wanted: Option<&DesiredCounts>,
     from_nothing: bool,
-) -> Answer<Deployment> {
+) -> Result<Deployment> {
     let query = format!(
         "INSERT INTO deployments (app_id, old_release_id, new_release_id, strategy, status, \
            deploy_timeout, deploy_batch_size, processes, tags, from_nothing, finished_at) \
@@ -280,7 +280,7 @@ async fn insert(
            CASE WHEN $5 = 'complete' THEN clock_timestamp() END) RETURNING {COLUMNS}"
     );
     let (app_id, old) = (apps::id(app)?, rows::text_of(app.release.as_ref()));
-    let new = release.id.clone().ok_or(Failure::NotFound)?;
+    let new = release.id.clone().ok_or(Error::NotFound)?;
     let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce).as_str();
     let batch: Option<i32> =
         app.meta.get(META_DEPLOY_BATCH_SIZE).and_then(|size| size.parse().ok());
@@ -313,7 +313,7 @@ fn announce(
     status: DeploymentStatus,
     op: Op,
     detail: &EventDetail<'_>,
-) -> Answer<()> {
+) -> Result<()> {
     let event = DeploymentEvent {
         app: deployment.app.clone(),
         deployment: deployment.id.clone(),

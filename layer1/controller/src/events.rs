@@ -13,7 +13,7 @@ use kit_pg::GenericClient;
 use serde::Deserialize;
 
 use crate::apps;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::hub::{COLUMNS, Subscription, from_row, newest_id};
 use crate::state::Controller;
 
@@ -52,7 +52,7 @@ pub(crate) async fn list_or_stream(
     State(controller): State<Controller>,
     headers: HeaderMap,
     Query(params): Query<Params>,
-) -> Answer<Response> {
+) -> Result<Response> {
     let client = controller.client().await?;
     let filter = Filter::of(&client, &params).await?;
     if headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == b"application/json") {
@@ -84,15 +84,15 @@ pub(crate) async fn list_or_stream(
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(id): Path<String>,
-) -> Answer<Json<Event>> {
+) -> Result<Json<Event>> {
     let id = integer("id", Some(&id))?.unwrap_or(0);
     let query = format!("SELECT {COLUMNS} FROM events WHERE id = $1");
     let found = controller.client().await?.query_opt(&query, &[&id]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row).map(Json)
+    found.as_ref().map_or(Err(Error::NotFound), from_row).map(Json)
 }
 
 impl Filter {
-    async fn of(db: &impl GenericClient, params: &Params) -> Answer<Self> {
+    async fn of(db: &impl GenericClient, params: &Params) -> Result<Self> {
         let app = match params.app_id.as_deref().filter(|app| !app.is_empty()) {
             Some(app) => Some(apps::find_id(db, app).await?.to_string()),
             None => None,
@@ -113,7 +113,7 @@ impl Filter {
 }
 
 /// Stored events, the newest first.
-async fn stored(db: &impl GenericClient, filter: &Filter, range: Range) -> Answer<Vec<Event>> {
+async fn stored(db: &impl GenericClient, filter: &Filter, range: Range) -> Result<Vec<Event>> {
     let query = format!(
         "SELECT {COLUMNS} FROM events WHERE id > $1 AND id < $2 \
          AND ($3::text IS NULL OR app_id = $3::text::uuid) \
@@ -151,12 +151,12 @@ fn events(
 }
 
 /// A count that is absent, zero or negative means the maximum.
-fn count(params: &Params) -> Answer<i64> {
+fn count(params: &Params) -> Result<i64> {
     let count = integer("count", params.count.as_deref())?.unwrap_or(0);
     Ok(if (1..MAX_COUNT).contains(&count) { count } else { MAX_COUNT })
 }
 
-fn integer(field: &str, text: Option<&str>) -> Answer<Option<i64>> {
+fn integer(field: &str, text: Option<&str>) -> Result<Option<i64>> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    text.parse().map(Some).map_err(|_| Failure::field(field, "is invalid"))
+    text.parse().map(Some).map_err(|_| Error::field(field, "is invalid"))
 }

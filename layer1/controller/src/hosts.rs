@@ -10,7 +10,7 @@ use kit_ids::HostId;
 use kit_units::{Bytes, Millicpu};
 use placement::{Candidate, HostState, Reservation};
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// The service every flynn-host registers itself in.
 const SERVICE: &str = "flynn-host";
@@ -39,7 +39,7 @@ impl Hosts {
 
     /// All hosts that answer, with their capacity. A host that does not report its capacity counts as large:
     /// it refuses jobs for which it has none.
-    pub(crate) async fn candidates(&self) -> Answer<BTreeMap<HostId, (Host, Candidate)>> {
+    pub(crate) async fn candidates(&self) -> Result<BTreeMap<HostId, (Host, Candidate)>> {
         let candidates = futures_util::stream::iter(self.all().await?)
             .map(|(host, is_leaving)| async move {
                 let candidate = candidate(&host, is_leaving).await?;
@@ -55,18 +55,18 @@ impl Hosts {
     }
 
     /// One host; none when discoverd does not know it.
-    pub(crate) async fn find(&self, id: &HostId) -> Answer<Option<Host>> {
+    pub(crate) async fn find(&self, id: &HostId) -> Result<Option<Host>> {
         let hosts = self.all().await?;
         Ok(hosts.into_iter().map(|(host, _)| host).find(|host| host.id == *id))
     }
 
     /// The number of hosts that are not shutting down.
-    pub(crate) async fn count(&self) -> Answer<usize> {
+    pub(crate) async fn count(&self) -> Result<usize> {
         Ok(self.all().await?.iter().filter(|(_, is_leaving)| !is_leaving).count())
     }
 
     /// The ids of the hosts that have all of these tags and are not shutting down.
-    pub(crate) async fn with_tags(&self, tags: &BTreeMap<String, String>) -> Answer<Vec<String>> {
+    pub(crate) async fn with_tags(&self, tags: &BTreeMap<String, String>) -> Result<Vec<String>> {
         let mut hosts = self.instances().await?;
         hosts.retain(|host| !host.meta.contains_key("shutdown"));
         for (key, value) in tags {
@@ -75,10 +75,10 @@ impl Hosts {
         Ok(hosts.iter().filter_map(|host| host.meta.get("id").cloned()).collect())
     }
 
-    async fn instances(&self) -> Answer<Vec<discoverd_api::Instance>> {
+    async fn instances(&self) -> Result<Vec<discoverd_api::Instance>> {
         let away = || {
             let text = "the hosts are not known: discoverd cannot be asked";
-            Failure::Api(kit_http::ApiError::service_unavailable(text))
+            Error::Api(kit_http::ApiError::service_unavailable(text))
         };
         let discoverd = self.discoverd.as_ref().ok_or_else(away)?;
         discoverd.instances(SERVICE).await.map_err(|error| {
@@ -87,7 +87,7 @@ impl Hosts {
         })
     }
 
-    async fn all(&self) -> Answer<Vec<(Host, bool)>> {
+    async fn all(&self) -> Result<Vec<(Host, bool)>> {
         let instances = self.instances().await?;
         let host = |instance: &discoverd_api::Instance| {
             let id = instance.meta.get("id")?.parse().ok()?;

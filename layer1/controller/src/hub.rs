@@ -10,7 +10,7 @@ use kit_pg::{GenericClient, Listener, Pool, Row};
 use kit_tasks::Tasks;
 use tokio::sync::broadcast;
 
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::rows;
 
 /// The columns that [`from_row`] reads.
@@ -83,7 +83,7 @@ fn pauses() -> Backoff {
     Backoff::new(Duration::from_millis(100), Duration::from_secs(5), rand::random())
 }
 
-async fn present_end(pool: &Pool) -> Answer<i64> {
+async fn present_end(pool: &Pool) -> Result<i64> {
     newest_id(&pool.client().await?).await
 }
 
@@ -110,7 +110,7 @@ async fn follow(
 }
 
 /// Sends all events after `last`.
-async fn catch_up(live: &broadcast::Sender<Arc<Event>>, pool: &Pool, last: &mut i64) -> Answer<()> {
+async fn catch_up(live: &broadcast::Sender<Arc<Event>>, pool: &Pool, last: &mut i64) -> Result<()> {
     let client = pool.client().await?;
     loop {
         let batch = after(&client, *last, BATCH).await?;
@@ -127,19 +127,19 @@ async fn catch_up(live: &broadcast::Sender<Arc<Event>>, pool: &Pool, last: &mut 
 }
 
 /// The id of the newest event; 0 when there is none.
-pub(crate) async fn newest_id(db: &impl GenericClient) -> Answer<i64> {
+pub(crate) async fn newest_id(db: &impl GenericClient) -> Result<i64> {
     let row = db.query_one("SELECT coalesce(max(id), 0) FROM events", &[]).await?;
     Ok(row.try_get(0)?)
 }
 
 /// Events after an id, oldest first.
-async fn after(db: &impl GenericClient, id: i64, limit: i64) -> Answer<Vec<Event>> {
+async fn after(db: &impl GenericClient, id: i64, limit: i64) -> Result<Vec<Event>> {
     let query = format!("SELECT {COLUMNS} FROM events WHERE id > $1 ORDER BY id LIMIT $2");
     db.query(&query, &[&id, &limit]).await?.iter().map(from_row).collect()
 }
 
 /// An event of the table, read with [`COLUMNS`].
-pub(crate) fn from_row(row: &Row) -> Answer<Event> {
+pub(crate) fn from_row(row: &Row) -> Result<Event> {
     Ok(Event {
         id: row.try_get("id")?,
         app: rows::maybe(row, "app_id")?,

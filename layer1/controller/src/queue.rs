@@ -14,7 +14,7 @@ use kit_pg::{Client, GenericClient, Json};
 use serde::{Deserialize, Serialize};
 
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::rows;
 
 /// Characters that are kept of an error's text.
@@ -44,12 +44,12 @@ pub(crate) struct Claim {
 }
 
 /// Adds a task, to be run once the change is committed.
-pub(crate) async fn add(change: &Change<'_>, task: &Task) -> Answer<()> {
+pub(crate) async fn add(change: &Change<'_>, task: &Task) -> Result<()> {
     add_after(change, task, Duration::ZERO).await
 }
 
 /// Adds a task that is due after `delay`.
-pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration) -> Answer<()> {
+pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration) -> Result<()> {
     let query =
         "INSERT INTO worker_jobs (task, run_at) VALUES ($1, now() + make_interval(secs => $2))";
     change.tx().execute(query, &[&Json(task), &delay.as_secs_f64()]).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration)
 }
 
 /// Claims the oldest task that is due and unclaimed.
-pub(crate) async fn claim(db: &impl GenericClient, lease: Duration) -> Answer<Option<Claim>> {
+pub(crate) async fn claim(db: &impl GenericClient, lease: Duration) -> Result<Option<Claim>> {
     let query = "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $1) \
          WHERE id = (SELECT id FROM worker_jobs WHERE run_at <= clock_timestamp() \
@@ -72,7 +72,7 @@ pub(crate) async fn claim(db: &impl GenericClient, lease: Duration) -> Answer<Op
 
 impl Claim {
     /// Extends the claim; false when another worker has the task.
-    pub(crate) async fn renew(&self, db: &impl GenericClient, lease: Duration) -> Answer<bool> {
+    pub(crate) async fn renew(&self, db: &impl GenericClient, lease: Duration) -> Result<bool> {
         let query = "UPDATE worker_jobs \
              SET claimed_until = clock_timestamp() + make_interval(secs => $3) \
              WHERE id = $1 AND claimed_by = $2::text::uuid";
@@ -81,24 +81,24 @@ impl Claim {
     }
 
     /// Fails if the claim was lost, and keeps others from claiming the task until the change is committed.
-    pub(crate) async fn lock(&self, change: &Change<'_>) -> Answer<()> {
+    pub(crate) async fn lock(&self, change: &Change<'_>) -> Result<()> {
         let query =
             "SELECT 1 FROM worker_jobs WHERE id = $1 AND claimed_by = $2::text::uuid FOR UPDATE";
         let locked = change.tx().query_opt(query, &[&self.id, &self.token]).await?;
         locked
             .map(drop)
-            .ok_or_else(|| Failure::Api(ApiError::conflict("another worker has claimed the task")))
+            .ok_or_else(|| Error::Api(ApiError::conflict("another worker has claimed the task")))
     }
 
     /// Removes the finished task.
-    pub(crate) async fn finish(&self, change: &Change<'_>) -> Answer<()> {
+    pub(crate) async fn finish(&self, change: &Change<'_>) -> Result<()> {
         self.lock(change).await?;
         change.tx().execute("DELETE FROM worker_jobs WHERE id = $1", &[&self.id]).await?;
         Ok(())
     }
 
     /// Gives the task back, for another worker to claim at once.
-    pub(crate) async fn give_back(&self, client: &Client) -> Answer<()> {
+    pub(crate) async fn give_back(&self, client: &Client) -> Result<()> {
         let query = "UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL \
              WHERE id = $1 AND claimed_by = $2::text::uuid";
         client.execute(query, &[&self.id, &self.token]).await?;
@@ -111,7 +111,7 @@ impl Claim {
         client: &Client,
         pause: Duration,
         error: &str,
-    ) -> Answer<()> {
+    ) -> Result<()> {
         let query = "UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL, \
              failures = failures + 1, last_error = $3, \
              run_at = clock_timestamp() + make_interval(secs => $4) \

@@ -8,7 +8,7 @@ use controller_api::Timestamp;
 use kit_pg::{Json, Row};
 use serde::de::DeserializeOwned;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// A column whose value has the wrong form.
 #[derive(Debug, thiserror::Error)]
@@ -19,27 +19,27 @@ struct Unreadable {
 }
 
 /// An id or a value of an enum.
-pub(crate) fn parsed<T: FromStr>(row: &Row, column: &'static str) -> Answer<T> {
+pub(crate) fn parsed<T: FromStr>(row: &Row, column: &'static str) -> Result<T> {
     parse(column, row.try_get(column)?)
 }
 
 /// An id or a value of an enum that may be absent.
-pub(crate) fn maybe<T: FromStr>(row: &Row, column: &'static str) -> Answer<Option<T>> {
+pub(crate) fn maybe<T: FromStr>(row: &Row, column: &'static str) -> Result<Option<T>> {
     let text: Option<&str> = row.try_get(column)?;
     text.filter(|text| !text.is_empty()).map(|text| parse(column, text)).transpose()
 }
 
-fn parse<T: FromStr>(column: &'static str, text: &str) -> Answer<T> {
+fn parse<T: FromStr>(column: &'static str, text: &str) -> Result<T> {
     let wanted = std::any::type_name::<T>();
-    text.parse().map_err(|_| Failure::internal(&Unreadable { column, wanted }))
+    text.parse().map_err(|_| Error::internal(&Unreadable { column, wanted }))
 }
 
-pub(crate) fn text(row: &Row, column: &'static str) -> Answer<String> {
+pub(crate) fn text(row: &Row, column: &'static str) -> Result<String> {
     Ok(row.try_get(column)?)
 }
 
 /// A jsonb column; null is the default value.
-pub(crate) fn json<T: DeserializeOwned + Default>(row: &Row, column: &'static str) -> Answer<T> {
+pub(crate) fn json<T: DeserializeOwned + Default>(row: &Row, column: &'static str) -> Result<T> {
     Ok(maybe_json(row, column)?.unwrap_or_default())
 }
 
@@ -47,24 +47,23 @@ pub(crate) fn json<T: DeserializeOwned + Default>(row: &Row, column: &'static st
 pub(crate) fn maybe_json<T: DeserializeOwned>(
     row: &Row,
     column: &'static str,
-) -> Answer<Option<T>> {
+) -> Result<Option<T>> {
     let value: Option<Json<serde_json::Value>> = row.try_get(column)?;
     let wanted = std::any::type_name::<T>();
     let read = |value: Json<serde_json::Value>| {
-        serde_json::from_value(value.0)
-            .map_err(|_| Failure::internal(&Unreadable { column, wanted }))
+        serde_json::from_value(value.0).map_err(|_| Error::internal(&Unreadable { column, wanted }))
     };
     value.map(read).transpose()
 }
 
 /// A point in time.
-pub(crate) fn time(row: &Row, column: &'static str) -> Answer<Timestamp> {
+pub(crate) fn time(row: &Row, column: &'static str) -> Result<Timestamp> {
     let at: DateTime<Utc> = row.try_get(column)?;
     Ok(Timestamp(at))
 }
 
 /// A point in time that may be absent.
-pub(crate) fn maybe_time(row: &Row, column: &'static str) -> Answer<Option<Timestamp>> {
+pub(crate) fn maybe_time(row: &Row, column: &'static str) -> Result<Option<Timestamp>> {
     let at: Option<DateTime<Utc>> = row.try_get(column)?;
     Ok(at.map(Timestamp))
 }

@@ -9,7 +9,7 @@ use kit_tasks::Tasks;
 use tokio::sync::{oneshot, watch};
 
 use crate::config::Config;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::hosts::{Hosts, http_client};
 use crate::hub::Hub;
 
@@ -104,8 +104,8 @@ impl Controller {
     pub(crate) async fn finish<T: Send + 'static>(
         &self,
         name: &str,
-        work: impl Future<Output = Answer<T>> + Send + 'static,
-    ) -> Answer<T> {
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
         let (asker, answer) = oneshot::channel();
         // The client may be gone.
         self.tasks().spawn(name, async move { drop(asker.send(work.await)) });
@@ -119,6 +119,6 @@ impl Controller {
 }
 
 /// The error when the process ends before the work.
-pub(crate) fn shutting_down() -> Failure {
+pub(crate) fn shutting_down() -> Error {
     ApiError::service_unavailable("controller: shutting down").into()
 }

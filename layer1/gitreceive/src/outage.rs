@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
 /// The text of an error for the person who pushes.

@@ -10,7 +10,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, Request};
 use axum::response::{IntoResponse, Response};
 use controller_api::Client;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{Status, status_router};
 use kit_ids::AppId;
 use kit_tasks::{Running, Tasks};

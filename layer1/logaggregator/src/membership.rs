@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use discoverd_api::{DiscoverdError, Instance, ServiceConfig};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_tasks::Tasks;
 
 use crate::Registration;

@@ -8,7 +8,7 @@ use controller_api::{
     EventFilter, EventType, Job, JobState, ProcessCounts, Release, free_service_name, service_name,
     taken_service,
 };
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{ClientError, Request};
 use kit_ids::{DeploymentId, JobId, ReleaseId};
 use serde::Deserialize;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use controller_api::{Artifact, Client, META_BLOBSTORE};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use kit_artifact::{ImageManifest, Layer, ManifestError};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 use kit_ids::ArtifactId;
 use kit_oci::{

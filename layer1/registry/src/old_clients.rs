@@ -7,7 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use kit_artifact::ImageManifest;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::not_found;
 use kit_oci::{Digest, MAX_DOCUMENT};
 

@@ -9,7 +9,7 @@ use controller_api::Artifact;
 use http::header::{CONTENT_TYPE, LOCATION};
 use http::{HeaderName, Request, StatusCode};
 use kit_auth::Holder;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_ids::ArtifactId;
 use kit_oci::{Digest, Document, MAX_DOCUMENT};
 use registry_api::{META_DIGEST, META_IMAGE};

@@ -3,7 +3,7 @@
 use axum::response::{IntoResponse, Response};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderName, StatusCode};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 use serde_json::json;
 

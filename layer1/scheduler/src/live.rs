@@ -347,7 +347,7 @@ fn is_missing(error: &ClientError) -> bool {
 /// The error with its causes, for the log of whoever handles it.
 #[expect(clippy::needless_pass_by_value, reason = "the form map_err takes")]
 fn unavailable(error: ClientError) -> Unavailable {
-    Unavailable(kit_errors::with_causes(&error))
+    Unavailable(kit_diagnostics::with_causes(&error))
 }
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use harness::hosts::{Host, Hosts};
 
-use crate::node::{Node, binaries, in_network, tell, turn};
+use crate::node::{Node, binaries, in_network, tell};
 use crate::platform::Platform;
+use crate::slots::{Demand, Slot};
 
 /// Each host's disk. Blocks nobody wrote cost nothing.
 const DISK: &str = "8G";
@@ -51,7 +52,7 @@ where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    let _turn = turn();
+    let _slot = Slot::acquire(Demand::Cluster);
     let network = Hosts::in_sandbox().expect("a sandbox");
     let hosts: Vec<_> = (1..=count)
         .map(|number| Arc::new(new_host(&network, &format!("{prefix}{number}")).expect("a host")))

@@ -103,7 +103,7 @@ impl Node {
             }
             bail!("the attachment ended without an exit status\n{}", self.log())
         };
-        let (fed, output) = tokio::join!(feed, tokio::time::timeout(crate::PATIENCE, collect));
+        let (fed, output) = tokio::join!(feed, tokio::time::timeout(crate::TIMEOUT, collect));
         fed?;
         output.with_context(|| format!("{:?} did not end\n{}", run.job.config.args, self.log()))?
     }

@@ -10,13 +10,14 @@ mod platform;
 mod released;
 pub mod several;
 mod shared;
+mod slots;
 
 pub use cluster::{Cluster, on_cluster, on_restored_cluster};
 pub use counts::Counts;
 pub use history::History;
 pub use jobs::{Output, Run};
 pub use load::{Counted, Load};
-pub use node::{Node, PATIENCE, binaries, on_bare_host, on_host, on_small_host, until};
+pub use node::{Node, TIMEOUT, binaries, on_bare_host, on_host, on_small_host, until};
 pub use platform::{DOMAIN, Platform, on_platform};
 pub use released::on_released_platform;
 pub use shared::{alone_on_shared_platform, on_shared_platform};

@@ -15,7 +15,7 @@ use crate::several::in_namespace;
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_millis(10);
 /// How long one request may take before it counts as failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Enough for any page of a test.
 const RESPONSE_MAX: u64 = 64 * 1024;
 
@@ -76,8 +76,8 @@ fn asking(host: &str) -> (Arc<AtomicBool>, impl FnOnce() -> Counted + Send + use
 
 fn request(host: &str) -> anyhow::Result<()> {
     let router = SocketAddr::from(([127, 0, 0, 1], 80));
-    let mut stream = TcpStream::connect_timeout(&router, PATIENCE).context("no connection")?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&router, TIMEOUT).context("no connection")?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(
         format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes(),
     )?;

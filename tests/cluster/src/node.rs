@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -13,9 +13,10 @@ use host_api::{HostClient, NetworkConfig};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::printed;
+use crate::slots::{Demand, Slot};
 
 /// How long anything may take on a busy machine before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 const IMAGES: [&str; 9] = [
     "test-apps",
@@ -28,8 +29,6 @@ const IMAGES: [&str; 9] = [
     "dockerfile",
     "registry",
 ];
-
-pub(crate) static TURN: Mutex<()> = Mutex::new(());
 
 /// A host with its daemon. The last one to hold the host ends it.
 #[derive(Debug)]
@@ -90,7 +89,7 @@ fn on_prepared_host<F, T>(
     F: FnOnce(Node) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    let _turn = turn();
+    let _slot = Slot::acquire(Demand::Host);
     let host = Hosts::in_sandbox().and_then(|hosts| hosts.add(id)).expect("a host");
     let run = || {
         in_network(id, async {
@@ -101,11 +100,6 @@ fn on_prepared_host<F, T>(
         })
     };
     tell(std::thread::scope(|scope| scope.spawn(run).join()));
-}
-
-/// One test with hosts of its own at a time: what they need of the machine is what the next one waits for.
-pub(crate) fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs `work` in this thread, which from now on lives in the network of the host `id`.
@@ -316,8 +310,8 @@ impl Drop for Node {
 pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> anyhow::Result<()> {
     let started = Instant::now();
     while !condition().await {
-        if started.elapsed() > PATIENCE {
-            bail!("waited {PATIENCE:?} in vain until {what}");
+        if started.elapsed() > TIMEOUT {
+            bail!("waited {TIMEOUT:?} in vain until {what}");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

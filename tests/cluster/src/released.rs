@@ -7,8 +7,9 @@ use anyhow::Context as _;
 use harness::hosts::Hosts;
 use host_image::{Form, Image, Images, LayerStore};
 
-use crate::node::{Node, in_network, tell, turn};
+use crate::node::{Node, in_network, tell};
 use crate::platform::Platform;
+use crate::slots::{Demand, Slot};
 
 /// The id of the host in the archives.
 const HOST: &str = "released";
@@ -19,7 +20,7 @@ where
     F: FnOnce(Platform) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    let _turn = turn();
+    let _slot = Slot::acquire(Demand::Host);
     let host =
         Hosts::in_sandbox().and_then(|hosts| hosts.add_at_fixed_address(HOST)).expect("a host");
     let run = || {

@@ -4,8 +4,8 @@
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 
 use anyhow::{Context as _, ensure};
@@ -14,7 +14,8 @@ use harness::hosts::Hosts;
 use host_api::{DiscoverdConfig, Job, Port, VolumeBinding, VolumeInfo};
 use kit_ids::{HostId, JobId};
 
-use crate::node::{Node, TURN, in_network, tell, until};
+use crate::node::{Node, in_network, tell, until};
+use crate::slots::{Demand, Slot};
 
 /// Hosts that know each other, each with a subnet.
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub fn on_hosts(
     backend: &str,
     test: impl FnOnce(Several) -> anyhow::Result<()> + Send,
 ) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _slot = Slot::acquire(Demand::Host);
     let run = || {
         let hosts = Hosts::in_sandbox()?;
         let nodes: anyhow::Result<_> =

@@ -13,8 +13,9 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use harness::hosts::{Host, Hosts};
 
-use crate::node::{Node, in_network, tell, turn};
+use crate::node::{Node, in_network, tell};
 use crate::platform::Platform;
+use crate::slots::{Demand, Slot};
 
 static SHARED: Mutex<Option<Shared>> = Mutex::new(None);
 
@@ -25,6 +26,15 @@ where
     T: Future<Output = anyhow::Result<()>>,
 {
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let _slot = Slot::acquire(Demand::Shared);
+    run(&mut shared, test);
+}
+
+fn run<F, T>(shared: &mut Option<Shared>, test: F)
+where
+    F: FnOnce(Platform) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
     let loan = shared.get_or_insert_with(|| Shared::start().expect("a platform")).loan.clone();
     let run = || {
         let id = loan.host.id.clone();
@@ -35,7 +45,6 @@ where
         // What the test left is nobody's business.
         shared.take().into_iter().for_each(Shared::end);
     }
-    drop(shared);
     tell(outcome);
 }
 
@@ -45,8 +54,11 @@ where
     F: FnOnce(Platform) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    let _turn = turn();
-    on_shared_platform(test);
+    // Before the platform's lock, so that the other tests of the shared platform run first.
+    crate::slots::wait_until_idle();
+    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let _slot = Slot::acquire(Demand::Exclusive);
+    run(&mut shared, test);
 }
 
 /// A platform and the thread that keeps it.

@@ -12,7 +12,7 @@ use controller_api::{
     Release,
 };
 use host_api::{ActiveJob, HostClient, Job};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_ids::JobId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use controller_api::SavedVolume;
 use futures_util::{Stream, stream};
 use kit_backup::{Backup, BackupError};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_ids::HostId;
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use crate::attached::{self, Ends, Source};
 use crate::commands::deploy;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// The app of the store; its jobs have its key.
 const STORE: &str = "blobstore";
@@ -22,10 +22,10 @@ pub(in crate::commands) fn is_stored(artifact: &Artifact) -> bool {
 }
 
 /// The artifact's manifest, which lists its layers.
-pub(in crate::commands) fn manifest_of(artifact: &Artifact) -> Result<ImageManifest, Failure> {
+pub(in crate::commands) fn manifest_of(artifact: &Artifact) -> Result<ImageManifest> {
     let manifest = artifact.manifest.clone().unwrap_or_default();
     serde_json::from_value(manifest).map_err(|error| {
-        Failure::said(format!("the manifest of {} cannot be used: {error}", artifact.uri))
+        Error::msg(format!("the manifest of {} cannot be used: {error}", artifact.uri))
     })
 }
 
@@ -35,10 +35,10 @@ pub(in crate::commands) struct Files<'a> {
 }
 
 impl<'a> Files<'a> {
-    pub(in crate::commands) async fn of(controller: &'a Controller) -> Result<Self, Failure> {
+    pub(in crate::commands) async fn of(controller: &'a Controller) -> Result<Self> {
         let release = deploy::current(controller, STORE).await?;
         let missing =
-            || Failure::said("error getting blobstore release: controller: resource not found");
+            || Error::msg("error getting blobstore release: controller: resource not found");
         Ok(Self { controller, release: release.ok_or_else(missing)? })
     }
 
@@ -48,7 +48,7 @@ impl<'a> Files<'a> {
         name: &str,
         to: &FilePath,
         context: &mut Context<'_>,
-    ) -> Outcome {
+    ) -> Result<()> {
         let ends = Ends { input: Source::Nothing, output: Some(to.to_owned()) };
         self.run(&["get", name], ends, context).await
     }
@@ -59,8 +59,8 @@ impl<'a> Files<'a> {
         name: &str,
         from: &FilePath,
         context: &mut Context<'_>,
-    ) -> Outcome {
-        let failed = || Failure::io(format!("could not read {}", from.display()));
+    ) -> Result<()> {
+        let failed = || Error::io(format!("could not read {}", from.display()));
         let mut file = std::fs::File::open(from).map_err(failed())?;
         let length = file.metadata().map_err(failed())?.len().to_string();
         let input = Source::Made(Box::new(move |job| std::io::copy(&mut file, job).map(drop)));
@@ -73,15 +73,15 @@ impl<'a> Files<'a> {
         artifact: &Artifact,
         manifest: &ImageManifest,
         context: &mut Context<'_>,
-    ) -> Outcome {
-        let (text, id) = manifest.canonical().map_err(|error| Failure::said(error.to_string()))?;
+    ) -> Result<()> {
+        let (text, id) = manifest.canonical().map_err(|error| Error::msg(error.to_string()))?;
         let (name, length) =
             (format!("{}/images/{id}.json", directory(artifact)?), text.len().to_string());
         let input = Source::Made(Box::new(move |job| job.write_all(&text)));
         self.run(&["put", &name, &length], Ends { input, output: None }, context).await
     }
 
-    async fn run(&self, order: &[&str], ends: Ends, context: &mut Context<'_>) -> Outcome {
+    async fn run(&self, order: &[&str], ends: Ends, context: &mut Context<'_>) -> Result<()> {
         let args = [&[PROGRAM, "file"][..], order].concat();
         let job = NewJob {
             release: self.release.id.clone(),
@@ -97,20 +97,17 @@ impl<'a> Files<'a> {
 }
 
 /// The name of one of an artifact's layers in the blob store.
-pub(in crate::commands) fn layer_name(
-    artifact: &Artifact,
-    id: &LayerId,
-) -> Result<String, Failure> {
+pub(in crate::commands) fn layer_name(artifact: &Artifact, id: &LayerId) -> Result<String> {
     Ok(format!("{}/layers/{id}.squashfs", directory(artifact)?))
 }
 
 /// The directory of slugs or that of container images. An archive cannot name any other place in the store.
-fn directory(artifact: &Artifact) -> Result<&'static str, Failure> {
+fn directory(artifact: &Artifact) -> Result<&'static str> {
     let template = &artifact.layer_url_template;
     let is_used =
         |directory: &&str| template.ends_with(&format!("{directory}/layers/{{id}}.squashfs"));
     ["/slugs", "/tarreceive"].into_iter().find(is_used).ok_or_else(|| {
-        Failure::said(format!("unsupported layer URL {template:?} in artifact {}", artifact.uri))
+        Error::msg(format!("unsupported layer URL {template:?} in artifact {}", artifact.uri))
     })
 }
 

@@ -11,7 +11,7 @@ use kit_ids::{HostId, ReleaseId};
 use super::Parts;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 const OLD_CLUSTER: &str =
     "this cluster's version cannot transfer the files of volumes: run `flynn-host update`";
@@ -21,7 +21,7 @@ pub(in crate::commands) async fn export(
     controller: &Controller,
     app: &App,
     parts: &mut Parts,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>> {
     let listed = persistent(controller, &app.name).await?;
     let is_supported = listed.is_some();
     let volumes = match listed {
@@ -40,7 +40,7 @@ pub(in crate::commands) async fn export(
         let mut saved = SavedVolume { volume, app_name: app.name.clone(), ..Default::default() };
         saved.error = if is_supported {
             let failure = download(controller, &saved, parts).await.err();
-            failure.map(|failure| kit_errors::with_causes(&failure))
+            failure.map(|failure| kit_diagnostics::with_causes(&failure))
         } else {
             Some(OLD_CLUSTER.to_owned())
         };
@@ -57,20 +57,19 @@ pub(in crate::commands) async fn export(
 }
 
 /// None if the controller is too old.
-async fn persistent(controller: &Controller, app: &str) -> Result<Option<Vec<Volume>>, Failure> {
+async fn persistent(controller: &Controller, app: &str) -> Result<Option<Vec<Volume>>> {
     controller.find(Path::of(&["apps", app, "volumes", "persistent"])).await
 }
 
-async fn download(controller: &Controller, saved: &SavedVolume, parts: &Parts) -> Outcome {
+async fn download(controller: &Controller, saved: &SavedVolume, parts: &Parts) -> Result<()> {
     let path = Path::of(&["apps", &saved.app_name, "volumes", saved.id(), "files"]);
     let response = controller.raw(path).await?;
     let mut chunks = std::pin::pin!(response.into_stream(Some(VOLUME_IDLE_TIMEOUT)));
     let target = parts.path(&saved.entry());
-    let failed = || Failure::io(format!("cannot write {}", target.display()));
+    let failed = || Error::io(format!("cannot write {}", target.display()));
     let mut file = std::fs::File::create(&target).map_err(failed())?;
     while let Some(chunk) = chunks.next().await {
-        let chunk =
-            chunk.map_err(Failure::about("the transfer was aborted, see the host's log"))?;
+        let chunk = chunk.map_err(Error::about("the transfer was aborted, see the host's log"))?;
         file.write_all(&chunk).map_err(failed())?;
     }
     Ok(())
@@ -82,20 +81,20 @@ pub(in crate::commands) async fn import(
     (app, release): (&str, &ReleaseId),
     parts: &Parts,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let list: Vec<SavedVolume> = parts.json(SavedVolume::LIST)?.unwrap_or_default();
     let mut hosts = BTreeMap::<_, HostId>::new();
     for saved in &list {
         let (volume, entry) = (&saved.volume, saved.entry());
         let skip = "to import the app with empty volumes, use --no-volumes";
         if let Some(error) = &saved.error {
-            return Err(Failure::said(format!("{saved} is not in the export ({error}); {skip}")));
+            return Err(Error::msg(format!("{saved} is not in the export ({error}); {skip}")));
         }
         if persistent(controller, app).await?.is_none() {
-            return Err(Failure::said(format!("{OLD_CLUSTER}; {skip}")));
+            return Err(Error::msg(format!("{OLD_CLUSTER}; {skip}")));
         }
         let file = tokio::fs::File::open(parts.path(&entry)).await;
-        let file = file.map_err(Failure::io(format!("cannot read {entry} in the archive")))?;
+        let file = file.map_err(Error::io(format!("cannot read {entry} in the archive")))?;
         let mut path = Path::of(&["apps", app, "volumes"])
             .with("release", release.as_str())
             .with("type", &volume.job_type)
@@ -105,9 +104,9 @@ pub(in crate::commands) async fn import(
             path = path.with("host", host.as_str());
         }
         let created = controller.upload::<Volume>(path, file).await;
-        let created = created.map_err(Failure::about(format!("cannot import {saved}")))?;
+        let created = created.map_err(Error::about(format!("cannot import {saved}")))?;
         hosts.extend(created.host_id.map(|host| (saved.group(), host)));
-        context.tell(format!("Imported volume {}:{}", volume.job_type, volume.path))?;
+        context.stderr(format!("Imported volume {}:{}", volume.job_type, volume.path))?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::rc::{Cluster, replace_file};
 
 /// Arguments of `cluster add`.
@@ -42,7 +42,7 @@ pub(super) struct Args {
 /// The most of a CA certificate that is read.
 const MAX_CA: usize = 1 << 20;
 
-pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (force, wants_default) = (args.force, args.default);
     let cluster = args.into_cluster();
     let mut rc = context.rc()?;
@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     }
     context.save(&rc)?;
     let ending = if is_default { "added and set as default." } else { "added." };
-    context.tell(format!("Cluster {:?} {ending}", cluster.name))
+    context.stderr(format!("Cluster {:?} {ending}", cluster.name))
 }
 
 impl Args {
@@ -82,23 +82,23 @@ impl Args {
 }
 
 /// Lets git trust the cluster's certificate, and ask us for the key.
-async fn configure_git(cluster: &Cluster, context: &Context<'_>) -> Outcome {
+async fn configure_git(cluster: &Cluster, context: &Context<'_>) -> Result<()> {
     let git = context.environment.git();
     git.check_installed()?;
     let Some(path) = context.environment.ca_path(&cluster.name) else {
-        return Err(Failure::said("HOME is not set, so git cannot be configured: use --no-git"));
+        return Err(Error::msg("HOME is not set, so git cannot be configured: use --no-git"));
     };
     let response = Controller::of(cluster)?.raw(Path::of(&["ca-cert"])).await?;
     let pem = response.bytes().await?;
     if pem.len() > MAX_CA {
-        return Err(Failure::said("the cluster's CA certificate is larger than 1 MiB"));
+        return Err(Error::msg("the cluster's CA certificate is larger than 1 MiB"));
     }
     let folder = super::ca_folder(&path);
     let written = std::fs::create_dir_all(&folder);
     written
         .and_then(|()| replace_file(&path, &pem))
         .and_then(|()| replace_file(&folder.join("ca.pem"), &pem))
-        .map_err(Failure::io(format!("could not write {}", path.display())))?;
+        .map_err(Error::io(format!("could not write {}", path.display())))?;
     git.set_global(&format!("http.{}.sslCAInfo", cluster.git_url), path.as_os_str())?;
     // GIT_SSL_CAINFO, where a machine sets it for all, hides the setting above, but not this one.
     git.set_global(&format!("http.{}.sslCAPath", cluster.git_url), folder.as_os_str())?;

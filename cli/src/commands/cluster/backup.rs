@@ -28,7 +28,7 @@ use self::retention::{BackupName, CLUSTER_ID_LENGTH};
 use crate::attached::Output;
 use crate::connection::{Controller, Path as ApiPath};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// The id of the events about a backup.
 const ID: HeaderName = HeaderName::from_static("flynn-backup");
@@ -59,7 +59,7 @@ pub(super) struct Args {
     quiet: bool,
 }
 
-pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let directory = context.environment.directory.clone();
     let place = args.to.as_deref().map(|to| Place::new(to, &directory)).transpose()?;
     if let Some(place) = place.as_ref().filter(|_| args.list) {
@@ -68,14 +68,14 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
     let file = args.file.as_ref().filter(|file| file.as_os_str() != "-");
     let file = file.map(|file| directory.join(file));
     if place.is_none() && file.is_none() && std::io::stdout().is_terminal() {
-        return Err(Failure::said("a backup is no text for a terminal: use --file"));
+        return Err(Error::msg("a backup is no text for a terminal: use --file"));
     }
     if place.is_none() && file.is_none() && !args.encrypt_to.is_empty() {
-        return Err(Failure::said("--encrypt-to needs --file or --to; in a pipe, use age itself"));
+        return Err(Error::msg("--encrypt-to needs --file or --to; in a pipe, use age itself"));
     }
     let controller = context.controller()?;
     let say = |line: &str, context: &mut Context<'_>| {
-        if args.quiet { Ok(()) } else { context.tell(line) }
+        if args.quiet { Ok(()) } else { context.stderr(line) }
     };
     say("Creating cluster backup...", context)?;
     let missing = match &place {
@@ -101,7 +101,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Outcome {
         say(&format!("Not in the backup: the files in {missing}"), context)?;
     }
     if !missing.is_empty() {
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "{}\nThe backup is incomplete. It was saved, and everything else in it can be restored.",
             missing.join("\n")
         )));
@@ -115,7 +115,7 @@ async fn store(
     Place(storage): &Place,
     args: &Args,
     context: &mut Context<'_>,
-) -> Result<(BackupName, Vec<String>), Failure> {
+) -> Result<(BackupName, Vec<String>)> {
     // It is named as complete only once that is known.
     let mut name = BackupName {
         time: Utc::now().trunc_subsecs(0),
@@ -127,14 +127,14 @@ async fn store(
     let directory = if let Storage::Folder(directory) = storage {
         if !directory.exists() {
             let created = std::fs::DirBuilder::new().mode(0o700).create(directory);
-            created.map_err(Failure::io(format!("cannot create {}", directory.display())))?;
+            created.map_err(Error::io(format!("cannot create {}", directory.display())))?;
         }
         place::remove_abandoned(directory)
-            .map_err(Failure::io(format!("cannot clean up {}", directory.display())))?;
+            .map_err(Error::io(format!("cannot clean up {}", directory.display())))?;
         directory.as_path()
     } else {
         temporary =
-            tempfile::tempdir().map_err(Failure::io("cannot create a temporary directory"))?;
+            tempfile::tempdir().map_err(Error::io("cannot create a temporary directory"))?;
         temporary.path()
     };
     let file = directory.join(name.file_name());
@@ -144,7 +144,7 @@ async fn store(
         // Synced before older backups are deleted.
         let renamed = std::fs::rename(&file, directory.join(name.file_name()))
             .and_then(|()| std::fs::File::open(directory)?.sync_all());
-        renamed.map_err(Failure::io(format!("cannot rename {}", file.display())))?;
+        renamed.map_err(Error::io(format!("cannot rename {}", file.display())))?;
     } else {
         storage.store(&name.file_name(), &file).await?;
     }
@@ -158,7 +158,7 @@ async fn make_within_reserve(
     file: &Path,
     args: &Args,
     context: &mut Context<'_>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>> {
     let made = reserve::keeping(directory, make(controller, Some(file), args, context)).await?;
     if let Some(missing) = made {
         return Ok(missing);
@@ -175,15 +175,15 @@ async fn make_within_reserve(
             return Ok(missing);
         }
     }
-    Err(Failure::said(format!("no backup was made: {full}. {advice}")))
+    Err(Error::msg(format!("no backup was made: {full}. {advice}")))
 }
 
 /// Identifies a cluster by its controller app. That app keeps its id in a restore, so the restore gives it another one in
 /// its metadata: a restored copy must not delete the backups of the original.
-async fn cluster_id(controller: &Controller) -> Result<String, Failure> {
+async fn cluster_id(controller: &Controller) -> Result<String> {
     let mut app: App = controller.get(ApiPath::of(&["apps", "controller"])).await?;
     let id = app.meta.remove("flynn-cluster-id").or(app.id.map(|id| id.to_string()));
-    let id = id.ok_or_else(|| Failure::said("the controller app has no id"))?;
+    let id = id.ok_or_else(|| Error::msg("the controller app has no id"))?;
     Ok(hex::encode(Sha512::digest(id)).chars().take(CLUSTER_ID_LENGTH).collect())
 }
 
@@ -194,7 +194,7 @@ async fn make(
     file: Option<&Path>,
     args: &Args,
     context: &mut Context<'_>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>> {
     let Some(file) = file else {
         return receive(controller, &mut *context.streams.out, args).await;
     };
@@ -215,7 +215,7 @@ async fn receive(
     controller: &Controller,
     output: &mut dyn Write,
     args: &Args,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>> {
     let path = ApiPath::of(&["backup"]);
     let path = if args.no_volumes { path.with("volumes", "false") } else { path };
     let answer = controller.tar(path).await?;
@@ -225,49 +225,49 @@ async fn receive(
     // The answer's end does not tell whether all of it was sent.
     let said = ending(controller, &id).await;
     match (sum, said) {
-        (Err(failure @ Failure::Io { .. }), _) => Err(failure),
+        (Err(failure @ Error::Io { .. }), _) => Err(failure),
         (Ok(sum), Ok(said))
             if said.status == Some(BackupStatus::Complete) && said.sha512 == sum =>
         {
             Ok(said.failed_databases)
         }
         (_, Ok(ClusterBackup { status: Some(BackupStatus::Error), error, .. })) => {
-            Err(Failure::said(format!("no backup was made: {error}")))
+            Err(Error::msg(format!("no backup was made: {error}")))
         }
         (Err(failure), _) | (Ok(_), Err(failure)) => Err(failure),
-        (Ok(_), Ok(_)) => Err(Failure::said("the backup did not arrive as it was sent: try again")),
+        (Ok(_), Ok(_)) => Err(Error::msg("the backup did not arrive as it was sent: try again")),
     }
 }
 
 /// Passes the tar on; gives its SHA-512 in hex.
-async fn copy(answer: Response, output: &mut dyn Write, quiet: bool) -> Result<String, Failure> {
+async fn copy(answer: Response, output: &mut dyn Write, quiet: bool) -> Result<String> {
     let (mut sum, mut progress) = (Sha512::new(), Progress::new(output, quiet));
     let mut pieces = std::pin::pin!(answer.into_stream(None));
     while let Some(piece) = pieces.next().await {
         let piece = piece?;
         sum.update(&piece);
-        progress.write_all(&piece).map_err(Failure::io("could not write the backup"))?;
+        progress.write_all(&piece).map_err(Error::io("could not write the backup"))?;
     }
-    progress.end().map_err(Failure::io("could not write the backup"))?;
+    progress.end().map_err(Error::io("could not write the backup"))?;
     Ok(hex::encode(sum.finalize()))
 }
 
 /// How the controller says that a backup ended.
-async fn ending(controller: &Controller, id: &str) -> Result<ClusterBackup, Failure> {
+async fn ending(controller: &Controller, id: &str) -> Result<ClusterBackup> {
     let filter = EventFilter::default().types(&[EventType::ClusterBackup]).object(id);
     let events = controller.api().events(&filter, Some(1)).await?;
     let backup = events.iter().find_map(|event| event.data_as().ok());
-    backup.ok_or_else(|| Failure::said("the controller does not know how the backup ended"))
+    backup.ok_or_else(|| Error::msg("the controller does not know how the backup ended"))
 }
 
 /// Whether the controller's version includes volumes in its backups.
-async fn includes_volumes(controller: &Controller) -> Result<bool, Failure> {
+async fn includes_volumes(controller: &Controller) -> Result<bool> {
     let probe = ApiPath::of(&["apps", "controller", "volumes", "persistent"]);
     Ok(controller.find::<Vec<Volume>>(probe).await?.is_some())
 }
 
 /// The names of the volumes of apps. None if there are none.
-async fn volumes(controller: &Controller) -> Result<Option<String>, Failure> {
+async fn volumes(controller: &Controller) -> Result<Option<String>> {
     let apps = controller.api().apps().await?.into_iter().filter(|app| !app.is_system());
     let apps: BTreeMap<_, _> = apps.filter_map(|app| Some((app.id?, app.name))).collect();
     let volumes = controller.api().volumes().await?;

@@ -7,7 +7,7 @@ use crate::commands::log::last_lines;
 use crate::commands::ps::shown_id;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 
 /// Lines that are shown.
 const LINES: usize = 10;
@@ -18,7 +18,7 @@ pub(super) async fn show(
     app: &str,
     release: Option<&ReleaseId>,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let jobs: Vec<Job> = controller.get(Path::of(&["apps", app, "jobs"])).await.unwrap_or_default();
     let of_release = jobs.iter().filter(|job| release.is_some() && job.release.as_ref() == release);
     let is_culprit =
@@ -29,6 +29,6 @@ pub(super) async fn show(
     if lines.is_empty() {
         return Ok(());
     }
-    context.tell(format!("The last lines of {} {id}:", job.process_type))?;
-    lines.iter().try_for_each(|line| context.tell(format!("    {line}")))
+    context.stderr(format!("The last lines of {} {id}:", job.process_type))?;
+    lines.iter().try_for_each(|line| context.stderr(format!("    {line}")))
 }

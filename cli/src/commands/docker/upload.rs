@@ -12,7 +12,7 @@ use kit_oci::Compression;
 
 use crate::connection::client_of;
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::image::Image;
 use crate::rc::Cluster;
 
@@ -24,9 +24,9 @@ pub(super) struct ImageService {
 }
 
 impl ImageService {
-    pub(super) fn of(cluster: &Cluster) -> Result<Self, Failure> {
+    pub(super) fn of(cluster: &Cluster) -> Result<Self, Error> {
         if cluster.image_url.is_empty() {
-            return Err(Failure::said("cluster: missing ImageURL .flynnrc config"));
+            return Err(Error::msg("cluster: missing ImageURL .flynnrc config"));
         }
         Ok(Self { http: client_of(cluster, &cluster.image_url)? })
     }
@@ -36,20 +36,20 @@ impl ImageService {
         &self,
         image: &mut Image,
         context: &mut Context<'_>,
-    ) -> Result<Artifact, Failure> {
+    ) -> Result<Artifact, Error> {
         let mut layers = Vec::new();
         for at in 0..image.manifest.layers.len() {
             let id = image.config.rootfs.diff_ids[at].hex().to_owned();
-            context.tell(format!("uploading layer {id}"))?;
+            context.stderr(format!("uploading layer {id}"))?;
             layers.push(self.layer(image, at, &id).await?);
         }
         let manifest = kit_oci::image_manifest(&image.config, layers);
-        let manifest = manifest.map_err(Failure::about("the image cannot be used"))?;
+        let manifest = manifest.map_err(Error::about("the image cannot be used"))?;
         Ok(self.http.post_json("/artifact", &manifest).await?)
     }
 
     /// The stored layer, which is sent unless it is there.
-    async fn layer(&self, image: &mut Image, at: usize, id: &str) -> Result<Layer, Failure> {
+    async fn layer(&self, image: &mut Image, at: usize, id: &str) -> Result<Layer, Error> {
         let path = format!("/layer/{id}");
         match self.http.get_json(&path).await {
             Ok(layer) => return Ok(layer),

@@ -15,7 +15,7 @@ use crate::commands::deploy;
 use crate::commands::run::is_slug;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::image::{LayerFile, Registry, default_platform, write_archive};
 
 /// Where apps listen that were not told otherwise.
@@ -36,15 +36,15 @@ pub(super) async fn export(
     file: &FilePath,
     process_type: Option<&str>,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let target = context.target()?;
     let (cluster, app) = (target.cluster, target.app?);
     let controller = Controller::of(&cluster)?;
     let release = deploy::current(&controller, &app).await?;
-    let nothing = || Failure::said(format!("{app} runs nothing yet: deploy it first"));
+    let nothing = || Error::msg(format!("{app} runs nothing yet: deploy it first"));
     let release = release.filter(|it| !it.artifacts.is_empty()).ok_or_else(nothing)?;
     let (name, process) = chosen(&release, process_type)?;
-    let folder = tempfile::tempdir().map_err(Failure::io("could not make a folder to work in"))?;
+    let folder = tempfile::tempdir().map_err(Error::io("could not make a folder to work in"))?;
     let mut output = Output::begin(&context.environment.directory.join(file))?;
     let (mut config, layers) = if is_slug(&release) {
         let manifests = manifests(&controller, &release).await?;
@@ -57,19 +57,16 @@ pub(super) async fn export(
     configure(&mut config.config, &release, process);
     config.rootfs.diff_ids = layers.iter().map(|layer| layer.diff_id.clone()).collect();
     let written = write_archive(&mut output, &app, &config, &layers);
-    written.map_err(Failure::io("could not write the image"))?;
+    written.map_err(Error::io("could not write the image"))?;
     output.finish()?;
-    context.tell(format!(
+    context.stderr(format!(
         "Wrote {} as image {app}:latest, which starts {name}; it holds the app's environment",
         file.display()
     ))
 }
 
 /// The process type that was asked for, else the one that answers requests, else the only one.
-fn chosen<'a>(
-    release: &'a Release,
-    wanted: Option<&'a str>,
-) -> Result<(&'a str, &'a ProcessType), Failure> {
+fn chosen<'a>(release: &'a Release, wanted: Option<&'a str>) -> Result<(&'a str, &'a ProcessType)> {
     let processes = &release.processes;
     let name = wanted.unwrap_or_else(|| registry_api::main_type(processes));
     let found = processes.get_key_value(name).or_else(|| {
@@ -77,24 +74,21 @@ fn chosen<'a>(
     });
     found.map(|(name, process)| (name.as_str(), process)).ok_or_else(|| {
         let names: Vec<_> = processes.keys().map(String::as_str).collect();
-        Failure::said(format!("no process type {name}; there are: {}", names.join(", ")))
+        Error::msg(format!("no process type {name}; there are: {}", names.join(", ")))
     })
 }
 
 /// What the cluster's registry calls the image that the release runs.
-fn image_name(release: &Release) -> Result<String, Failure> {
+fn image_name(release: &Release) -> Result<String> {
     let digest = registry_api::digest_of(&release.meta).map(|digest| digest.to_string());
     digest.ok_or_else(|| {
-        Failure::said(
+        Error::msg(
             "flynn docker push has not kept this app's image: deploy it with flynn deploy --image, then export it",
         )
     })
 }
 
-async fn manifests(
-    controller: &Controller,
-    release: &Release,
-) -> Result<Vec<ImageManifest>, Failure> {
+async fn manifests(controller: &Controller, release: &Release) -> Result<Vec<ImageManifest>> {
     let mut manifests = Vec::new();
     for id in &release.artifacts {
         let artifact: Artifact = controller.get(Path::of(&["artifacts", id.as_str()])).await?;
@@ -110,8 +104,8 @@ async fn pack(
     release: &Release,
     folder: &TempDir,
     context: &mut Context<'_>,
-) -> Result<LayerFile, Failure> {
-    context.tell("Packing the app's file system")?;
+) -> Result<LayerFile> {
+    context.stderr("Packing the app's file system")?;
     let file = folder.path().join("layer");
     let job = NewJob {
         release: release.id.clone(),
@@ -123,7 +117,7 @@ async fn pack(
     };
     let ends = Ends { input: Source::Nothing, output: Some(file.clone()) };
     attached::run(controller, app, &job, ends, context).await?;
-    LayerFile::of_gzip(file).map_err(Failure::io("could not read the packed file system"))
+    LayerFile::of_gzip(file).map_err(Error::io("could not read the packed file system"))
 }
 
 /// How the platform starts the process type.

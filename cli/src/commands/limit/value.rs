@@ -4,7 +4,7 @@
 use controller_api::{Resources, limits_too_low};
 use host_api::ResourceKind;
 
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::render::{parse_binary_size, parse_decimal_size, show_size};
 
 /// One processor in thousandths, the unit of the API.
@@ -31,9 +31,9 @@ pub(in crate::commands) struct Limit {
 }
 
 /// Reads `KIND=VALUE`.
-pub(in crate::commands) fn parse(text: &str) -> Result<Limit, Failure> {
+pub(in crate::commands) fn parse(text: &str) -> Result<Limit, Error> {
     let Some((name, value)) = text.split_once('=') else {
-        return Err(Failure::said(format!("invalid resource limit: {text:?}")));
+        return Err(Error::msg(format!("invalid resource limit: {text:?}")));
     };
     let (kind, example) = match name {
         "memory" => (ResourceKind::Memory, "memory=512MB or memory=1.5GB"),
@@ -41,9 +41,7 @@ pub(in crate::commands) fn parse(text: &str) -> Result<Limit, Failure> {
         "cpu" => (ResourceKind::Cpu, "cpu=0.5 for half a processor, or cpu=500 in thousandths"),
         "max_fd" => (ResourceKind::MaxFd, "max_fd=10000"),
         _ => {
-            return Err(Failure::said(format!(
-                "invalid resource limit type: [{name:?} {value:?}]"
-            )));
+            return Err(Error::msg(format!("invalid resource limit type: [{name:?} {value:?}]")));
         }
     };
     let number = match name {
@@ -52,7 +50,7 @@ pub(in crate::commands) fn parse(text: &str) -> Result<Limit, Failure> {
         _ => parse_decimal_size(value).filter(|number| number <= FILES.end()),
     };
     let invalid = || format!("invalid resource limit value: {value:?}; write {example}");
-    let number = number.ok_or_else(|| Failure::said(invalid()))?;
+    let number = number.ok_or_else(|| Error::msg(invalid()))?;
     let mut alone = Resources::default();
     alone.set(kind, Some(number), Some(number));
     let is_too_low = match kind {
@@ -63,7 +61,7 @@ pub(in crate::commands) fn parse(text: &str) -> Result<Limit, Failure> {
         }
     };
     if is_too_low {
-        return Err(Failure::said(format!("nothing can start with {text}; write {example}")));
+        return Err(Error::msg(format!("nothing can start with {text}; write {example}")));
     }
     Ok(Limit { kind, value: number, note: note(name, value, number) })
 }

@@ -14,7 +14,7 @@ use super::{PROVIDER, all_databases, fork};
 use crate::commands::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, show_size};
 
 const APP: &str = "postgres-backup";
@@ -64,7 +64,7 @@ enum Action {
     },
 }
 
-pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     match args.action {
         None | Some(Action::Enable { .. } | Action::Disable) if db.is_some() => {
@@ -77,7 +77,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
         Some(Action::Dump { time }) => dump(time, db, context).await,
         Some(Action::Disable) => {
             scale(&controller, 0).await?;
-            context.tell("No more backups are made. The stored ones stay.")
+            context.stderr("No more backups are made. The stored ones stay.")
         }
         Some(Action::Restore { yes, time }) => {
             let (_, from) = context.controller_and_app()?;
@@ -86,7 +86,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     }
 }
 
-async fn dump(time: DateTime<Utc>, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
+async fn dump(time: DateTime<Utc>, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     require_enabled(&controller).await?;
     let from = fork::database_at(&controller, &app, db, time).await?;
@@ -99,24 +99,24 @@ async fn dump(time: DateTime<Utc>, db: Option<&str>, context: &mut Context<'_>) 
         dump = controller.get(Path::of(&["databases", PROVIDER, "restores", &dump.id])).await?;
     }
     if let Some(error) = dump.error {
-        return Err(Failure::said(error));
+        return Err(Error::msg(error));
     }
-    context.tell("The dump is in the directory or bucket of the backups for two days, as:")?;
+    context.stderr("The dump is in the directory or bucket of the backups for two days, as:")?;
     context.print(&format!("{}\n", dump.id))
 }
 
 /// Fails if anything is wrong, so that monitoring can run it.
-async fn show(controller: &Controller, context: &mut Context<'_>) -> Outcome {
+async fn show(controller: &Controller, context: &mut Context<'_>) -> Result<()> {
     require_enabled(controller).await?;
     let backups = read(controller).await?;
     context.print(&text(&backups))?;
     let drill =
         backups.drill.and_then(|drill| drill.error).map(|why| format!("restore drill: {why}"));
     let problems: Vec<_> = backups.problems.into_iter().chain(drill).collect();
-    if problems.is_empty() { Ok(()) } else { Err(Failure::said(problems.join("\n"))) }
+    if problems.is_empty() { Ok(()) } else { Err(Error::msg(problems.join("\n"))) }
 }
 
-async fn read(controller: &Controller) -> Result<DatabaseBackups, Failure> {
+async fn read(controller: &Controller) -> Result<DatabaseBackups> {
     controller.get(Path::of(&["databases", PROVIDER, "backups"])).await
 }
 
@@ -150,11 +150,11 @@ async fn enable(
     to: &str,
     keep_days: Option<u16>,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let is_bucket = to.starts_with(BUCKET_SCHEME);
     if !is_bucket && !to.starts_with('/') {
         let forms = "give the whole path of a folder on the hosts, or s3://BUCKET/FOLDER";
-        return Err(Failure::said(format!("{to:?} is no place for backups: {forms}")));
+        return Err(Error::msg(format!("{to:?} is no place for backups: {forms}")));
     }
     let variable = |name: &str| std::env::var(name).ok().filter(|_| is_bucket);
     Storage::new(to, &context.environment.directory, variable)?;
@@ -175,10 +175,10 @@ async fn enable(
     if let Err(failure) = until_archiving(controller).await {
         scale(controller, u32::from(was_enabled)).await?;
         switch_to(controller, &before, context).await?;
-        context.tell(format!("Backups to {to} do not work; the settings are as they were."))?;
+        context.stderr(format!("Backups to {to} do not work; the settings are as they were."))?;
         return Err(failure);
     }
-    context.tell(format!(
+    context.stderr(format!(
         "All databases are backed up to {to}. `flynn pg backups` shows what is there."
     ))
 }
@@ -187,7 +187,7 @@ async fn switch_to(
     controller: &Controller,
     wanted: &Release,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let deployed = deploy::change(controller, APP, context, |release| {
         (release.env, release.processes) = (wanted.env.clone(), wanted.processes.clone());
         Ok(())
@@ -195,7 +195,7 @@ async fn switch_to(
     deployed.await.map(drop)
 }
 
-async fn until_archiving(controller: &Controller) -> Outcome {
+async fn until_archiving(controller: &Controller) -> Result<()> {
     let (release, started) = (release(controller).await?.id, Instant::now());
     let hint = format!("`flynn -a {APP} log` says why");
     let mut failing_since = None;
@@ -205,34 +205,34 @@ async fn until_archiving(controller: &Controller) -> Outcome {
         jobs.retain(|job| job.release == release);
         if let Some(ended) = jobs.iter().find(|job| job.state == Some(JobState::Down)) {
             let why = ended.host_error.as_ref().unwrap_or(&hint);
-            return Err(Failure::said(format!("the backup service does not start: {why}")));
+            return Err(Error::msg(format!("the backup service does not start: {why}")));
         }
         if jobs.iter().any(|job| job.state == Some(JobState::Up)) {
             let mut backups = read(controller).await?;
             if let Some(problem) = backups.problems.pop() {
                 if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
-                    return Err(Failure::said(problem));
+                    return Err(Error::msg(problem));
                 }
             } else if backups.archived_until.is_some() {
                 return Ok(());
             }
         }
     }
-    Err(Failure::said(format!("the backup service stores nothing: {hint}")))
+    Err(Error::msg(format!("the backup service stores nothing: {hint}")))
 }
 
-pub(super) async fn require_enabled(controller: &Controller) -> Outcome {
+pub(super) async fn require_enabled(controller: &Controller) -> Result<()> {
     let off = "databases are not backed up continuously. To begin: flynn pg backups enable FOLDER|s3://BUCKET";
-    if is_enabled(controller).await? { Ok(()) } else { Err(Failure::said(off)) }
+    if is_enabled(controller).await? { Ok(()) } else { Err(Error::msg(off)) }
 }
 
-async fn is_enabled(controller: &Controller) -> Result<bool, Failure> {
+async fn is_enabled(controller: &Controller) -> Result<bool> {
     let formation: Option<Formation> = controller.find(formation_path(controller).await?).await?;
     let counts = formation.and_then(|formation| formation.processes).unwrap_or_default();
     Ok(counts.get(PROCESS).is_some_and(|count| *count > 0))
 }
 
-async fn scale(controller: &Controller, count: u32) -> Outcome {
+async fn scale(controller: &Controller, count: u32) -> Result<()> {
     let known: Option<Formation> = controller.find(formation_path(controller).await?).await?;
     let formation = Formation {
         processes: Some([(PROCESS.to_owned(), count)].into()),
@@ -241,16 +241,13 @@ async fn scale(controller: &Controller, count: u32) -> Outcome {
     controller.put::<Formation>(formation_path(controller).await?, &formation).await.map(drop)
 }
 
-async fn formation_path(controller: &Controller) -> Result<Path, Failure> {
+async fn formation_path(controller: &Controller) -> Result<Path> {
     let id = release(controller).await?.id.map(|id| id.to_string()).unwrap_or_default();
     Ok(Path::of(&["apps", APP, "formations", &id]))
 }
 
-async fn release(controller: &Controller) -> Result<Release, Failure> {
+async fn release(controller: &Controller) -> Result<Release> {
     let too_old =
         "this platform cannot back up databases continuously: update it with flynn-host update";
-    controller
-        .find(Path::of(&["apps", APP, "release"]))
-        .await?
-        .ok_or_else(|| Failure::said(too_old))
+    controller.find(Path::of(&["apps", APP, "release"])).await?.ok_or_else(|| Error::msg(too_old))
 }

@@ -10,13 +10,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, ago, show_size};
 
 /// The service in which the servers are registered.
 const SERVICE: &str = "postgres";
 /// A failover takes seconds. To an async it takes two.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
@@ -32,12 +32,12 @@ pub(super) struct Failover {
     accept_loss: bool,
 }
 
-pub(super) async fn status(context: &mut Context<'_>) -> Outcome {
+pub(super) async fn status(context: &mut Context<'_>) -> Result<()> {
     let cluster = read(&context.controller()?).await?;
     context.print(&text(&cluster, Utc::now()))
 }
 
-pub(super) async fn fail_over(args: Failover, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn fail_over(args: Failover, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let before = read(&controller).await?;
     let old = before.servers.first().map(|server| server.id.clone()).unwrap_or_default();
@@ -54,13 +54,14 @@ pub(super) async fn fail_over(args: Failover, context: &mut Context<'_>) -> Outc
         changed && cluster.servers[0].read_write
     };
     let after = wait(&controller, is_done).await?;
-    context.say(format!("{} is the primary and accepts writes.", name(&after, &after.servers[0])))
+    context
+        .stdout(format!("{} is the primary and accepts writes.", name(&after, &after.servers[0])))
 }
 
-async fn read(controller: &Controller) -> Result<DatabaseCluster, Failure> {
+async fn read(controller: &Controller) -> Result<DatabaseCluster> {
     let found: Option<DatabaseCluster> = controller.find(Path::of(&["databases", SERVICE])).await?;
     found.filter(|cluster| !cluster.servers.is_empty()).ok_or_else(|| {
-        Failure::said("the controller knows no servers of PostgreSQL; `flynn-host doctor` looks for the reason")
+        Error::msg("the controller knows no servers of PostgreSQL; `flynn-host doctor` looks for the reason")
     })
 }
 
@@ -68,8 +69,8 @@ async fn read(controller: &Controller) -> Result<DatabaseCluster, Failure> {
 async fn wait(
     controller: &Controller,
     is_done: impl Fn(&DatabaseCluster) -> bool,
-) -> Result<DatabaseCluster, Failure> {
-    let until = Instant::now() + PATIENCE;
+) -> Result<DatabaseCluster> {
+    let until = Instant::now() + TIMEOUT;
     loop {
         sleep(INTERVAL).await;
         if let Ok(cluster) = read(controller).await
@@ -78,7 +79,7 @@ async fn wait(
             return Ok(cluster);
         }
         if Instant::now() > until {
-            return Err(Failure::said(
+            return Err(Error::msg(
                 "the database does not accept writes on another server yet; `flynn pg status` says what it waits for",
             ));
         }
@@ -86,15 +87,15 @@ async fn wait(
 }
 
 /// The id of the server that a person names.
-fn find(cluster: &DatabaseCluster, wanted: &str) -> Result<String, Failure> {
+fn find(cluster: &DatabaseCluster, wanted: &str) -> Result<String> {
     let is_it = |server: &&DatabaseServer| server.host == wanted || server.id.starts_with(wanted);
     let mut found = cluster.servers.iter().filter(is_it);
     match (found.next(), found.next()) {
         (Some(server), None) if !wanted.is_empty() => Ok(server.id.clone()),
-        (None, _) => Err(Failure::said(format!(
-            "there is no server {wanted:?}; `flynn pg status` lists them"
-        ))),
-        _ => Err(Failure::said(format!("several servers fit {wanted:?}: use the id of one"))),
+        (None, _) => {
+            Err(Error::msg(format!("there is no server {wanted:?}; `flynn pg status` lists them")))
+        }
+        _ => Err(Error::msg(format!("several servers fit {wanted:?}: use the id of one"))),
     }
 }
 

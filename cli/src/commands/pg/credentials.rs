@@ -7,7 +7,7 @@ use crate::commands::deploy;
 use crate::commands::resource::id_of;
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Action {
@@ -15,11 +15,11 @@ pub(super) enum Action {
     Rotate,
 }
 
-pub(super) async fn rotate(db: Option<&str>, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn rotate(db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let old = Database::of(&controller, &app, db).await?.resource(&controller, &app).await?;
     let old = old.ok_or_else(|| {
-        Failure::said(format!(
+        Error::msg(format!(
             "the database of {app} is none of its resources: run this for the app that has it"
         ))
     })?;
@@ -37,17 +37,16 @@ pub(super) async fn rotate(db: Option<&str>, context: &mut Context<'_>) -> Outco
             Ok(())
         });
         match deployed.await {
-            Ok(release) => {
-                context.tell(format!("{} has the new password in release {release}.", user.name))?
-            }
+            Ok(release) => context
+                .stderr(format!("{} has the new password in release {release}.", user.name))?,
             Err(failure) => {
-                context.tell(failure.message().unwrap_or_default())?;
-                context.tell(format!(
+                context.stderr(failure.message().unwrap_or_default())?;
+                context.stderr(format!(
                     "{} has the old password, which opens no new connections.",
                     user.name
                 ))?;
                 let option = db.map(|db| format!(" --db {db}")).unwrap_or_default();
-                outcome = Err(Failure::said(format!(
+                outcome = Err(Error::msg(format!(
                     "To try again: flynn -a {app} pg credentials rotate{option}"
                 )));
             }

@@ -13,7 +13,7 @@ use crate::commands::deploy;
 use crate::commands::resource::{id_of, variables};
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,7 @@ pub(super) struct Args {
     pub(super) from: String,
 }
 
-pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let from = match args.at {
         None => Database::of(&controller, &args.from, db).await?,
@@ -51,7 +51,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     let request = ResourceReq { apps: vec![app.clone()], ..ResourceReq::default() };
     let made = controller.api().provision_resource(PROVIDER, &request).await?;
     let to = Database::named_in(&controller, &made.env).await?;
-    context.tell(format!(
+    context.stderr(format!(
         "Copying the database of {} into resource {}...",
         args.from,
         id_of(&made)
@@ -66,7 +66,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     if let (Err(_), Some(id)) = (&copied, &made.id)
         && controller.api().destroy_resource(PROVIDER, id).await.is_ok()
     {
-        context.tell(format!("Nothing was copied, {app} is as it was."))?;
+        context.stderr(format!("Nothing was copied, {app} is as it was."))?;
     }
     copied?;
     let release = deploy::change(&controller, &app, context, |release| {
@@ -77,22 +77,23 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
         Ok(())
     });
     let release = release.await?;
-    context.tell(format!("Created resource {} and release {release}.", id_of(&made)))?;
+    context.stderr(format!("Created resource {} and release {release}.", id_of(&made)))?;
     let Some(old) = old else { return Ok(()) };
-    context.tell(format!("To return to the old database: flynn -a {app} release rollback"))?;
+    context.stderr(format!("To return to the old database: flynn -a {app} release rollback"))?;
     let users = apps_using(&controller, &old).await?;
     if !users.is_empty() {
-        return context.tell(format!(
+        return context.stderr(format!(
             "These apps still use the old database: {}. Change their variables before you remove it.",
             users.join(", ")
         ));
     }
     let Some(old) = old.resource(&controller, &app).await? else { return Ok(()) };
-    context.tell(format!("To remove it: flynn -a {app} resource remove {PROVIDER} {}", id_of(&old)))
+    context
+        .stderr(format!("To remove it: flynn -a {app} resource remove {PROVIDER} {}", id_of(&old)))
 }
 
 /// The apps whose current release refers to the database.
-async fn apps_using(controller: &Controller, database: &Database) -> Result<Vec<String>, Failure> {
+async fn apps_using(controller: &Controller, database: &Database) -> Result<Vec<String>> {
     let mut users = Vec::new();
     for app in controller.api().apps().await?.into_iter().filter(|app| !app.is_system()) {
         let env = deploy::current(controller, &app.name).await?.unwrap_or_default().env;
@@ -109,7 +110,7 @@ pub(super) async fn database_at(
     app: &str,
     db: Option<&str>,
     at: DateTime<Utc>,
-) -> Result<Database, Failure> {
+) -> Result<Database> {
     let mut deployments = controller.api().deployments(app).await?;
     deployments.retain(|deployment| {
         deployment.status == Some(DeploymentStatus::Complete)
@@ -132,7 +133,7 @@ async fn from_backup(
     to: &Database,
     at: DateTime<Utc>,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
     let request = DatabaseRestoreRequest { database, at: Timestamp(at), into: to.env.clone() };
     let mut restore: DatabaseRestore =
@@ -142,8 +143,11 @@ async fn from_backup(
         restore =
             controller.get(Path::of(&["databases", PROVIDER, "restores", &restore.id])).await?;
     }
-    restore.warnings.iter().try_for_each(|warning| context.tell(format!("warning: {warning}")))?;
-    restore.error.map_or(Ok(()), |error| Err(Failure::said(error)))
+    restore
+        .warnings
+        .iter()
+        .try_for_each(|warning| context.stderr(format!("warning: {warning}")))?;
+    restore.error.map_or(Ok(()), |error| Err(Error::msg(error)))
 }
 
 pub(super) fn parse_time(text: &str) -> Result<DateTime<Utc>, String> {

@@ -12,7 +12,7 @@ use super::script;
 use crate::attached::{self, Ends, InputWriter, Source};
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Restores archives, which need pg_restore of the database's version.
 const ARCHIVE: &str = include_str!("restore.sh");
@@ -38,7 +38,7 @@ pub(super) async fn run(
     (controller, app): (&Controller, &str),
     database: &Database,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let file = file.filter(|file| file.as_os_str() != "-");
     let what = file.as_ref().map_or("standard input".to_owned(), |file| file.display().to_string());
     let file = file.map(|file| context.environment.directory.join(file));
@@ -46,13 +46,13 @@ pub(super) async fn run(
     // Standard input may take its time.
     let planned = tokio::task::spawn_blocking(move || plan(file.as_deref(), clean, &owned)).await;
     let planned = planned.unwrap_or_else(|error| Err(io::Error::other(error)));
-    let (job, input) = planned.map_err(Failure::io(format!("could not read {what}")))?;
+    let (job, input) = planned.map_err(Error::io(format!("could not read {what}")))?;
     let ends = Ends { input: Source::Made(input), output: None };
     let done = attached::run(controller, app, &job, ends, context).await;
-    if let Err(Failure::Status(_)) = done {
-        context.tell("Nothing was restored, the database is as it was.")?;
+    if let Err(Error::Status(_)) = done {
+        context.stderr("Nothing was restored, the database is as it was.")?;
         if !clean {
-            context.tell(
+            context.stderr(
                 "If the error is about an existing object: --clean empties the database first.",
             )?;
         }

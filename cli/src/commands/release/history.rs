@@ -9,13 +9,13 @@ use super::{id_of, releases};
 use crate::commands::deploy;
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::render::{Table, ago};
 
 /// Letters of a commit's name that people recognize it by.
 const COMMIT: usize = 10;
 
-pub(super) async fn list(quiet: bool, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn list(quiet: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let releases = releases(&controller, &app).await?;
     if quiet {

@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use crate::connection::{EventsEnd, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(yes: bool, id: &str, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(yes: bool, id: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     if !yes && !context.confirm(&format!("Are you sure you want to delete release {id:?}?"))? {
         return Ok(());
@@ -19,25 +19,25 @@ pub(super) async fn run(yes: bool, id: &str, context: &mut Context<'_>) -> Outco
     let filter = EventFilter::of_app(&app).types(&[EventType::ReleaseDeletion]).object(id);
     let mut events = controller.events(&filter, false).await?;
     controller.delete(Path::of(&["apps", &app, "releases", id])).await?;
-    let event = match events.next(Some(Instant::now() + PATIENCE)).await {
+    let event = match events.next(Some(Instant::now() + TIMEOUT)).await {
         Ok(event) => event,
         Err(EventsEnd::TimedOut) => {
-            return Err(Failure::said("timed out waiting for release deletion"));
+            return Err(Error::msg("timed out waiting for release deletion"));
         }
         Err(EventsEnd::Failed(failure)) => return Err(failure),
     };
     let told: ReleaseDeletionEvent =
-        event.data_as().map_err(|error| Failure::said(error.to_string()))?;
+        event.data_as().map_err(|error| Error::msg(error.to_string()))?;
     if !told.error.is_empty() {
-        return Err(Failure::said(told.error));
+        return Err(Error::msg(told.error));
     }
     let deletion = told.release_deletion.unwrap_or_default();
     match deletion.remaining_apps.map_or(0, |apps| apps.len()) {
         0 => {
             let files = deletion.deleted_files.map_or(0, |files| files.len());
-            context.tell(format!("Deleted release {id} (deleted {files} files)"))
+            context.stderr(format!("Deleted release {id} (deleted {files} files)"))
         }
-        others => context.tell(format!(
+        others => context.stderr(format!(
             "Release scaled down for app but not fully deleted (still associated with {others} other apps)"
         )),
     }

@@ -6,9 +6,9 @@ use super::{id_of, releases};
 use crate::commands::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
-pub(super) async fn run(yes: bool, id: Option<String>, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(yes: bool, id: Option<String>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let current: Release = controller.get(Path::of(&["apps", &app, "release"])).await?;
     let target = match id {
@@ -16,21 +16,21 @@ pub(super) async fn run(yes: bool, id: Option<String>, context: &mut Context<'_>
         None => before(&controller, &app, &current).await?,
     };
     if target.id == current.id {
-        return Err(Failure::said("Release id given is the current release."));
+        return Err(Error::msg("Release id given is the current release."));
     }
     let (to, from) = (id_of(&target), id_of(&current));
     if !yes && !context.confirm(&format!("Are you sure you want to rollback to release {to:?}?"))? {
         return Ok(());
     }
-    context.tell(format!("Rolling back to release {to} from {from}."))?;
+    context.stderr(format!("Rolling back to release {to} from {from}."))?;
     if let Some(id) = &target.id {
         deploy::deploy(&controller, &app, id, current.id.as_ref(), context).await?;
     }
-    context.tell(format!("Successfully rolled back to release {to}."))
+    context.stderr(format!("Successfully rolled back to release {to}."))
 }
 
 /// The release that served last besides the current one. What was deployed in vain never served.
-async fn before(controller: &Controller, app: &str, current: &Release) -> Result<Release, Failure> {
+async fn before(controller: &Controller, app: &str, current: &Release) -> Result<Release> {
     let served = match controller.api().served_releases(app).await {
         Ok(served) => served,
         // An older controller may not take the question.
@@ -38,5 +38,5 @@ async fn before(controller: &Controller, app: &str, current: &Release) -> Result
         Err(error) => return Err(error.into()),
     };
     let before = served.into_iter().find(|release| release.id != current.id);
-    before.ok_or_else(|| Failure::said("Not enough releases to perform a rollback."))
+    before.ok_or_else(|| Error::msg("Not enough releases to perform a rollback."))
 }

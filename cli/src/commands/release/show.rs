@@ -6,10 +6,10 @@ use super::id_of;
 use crate::commands::deploy;
 use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, go_time};
 
-pub(super) async fn run(json: bool, id: Option<&str>, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn run(json: bool, id: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     // An id is enough: it needs no app.
     let (controller, release) = match id {
         Some(id) => {
@@ -20,19 +20,19 @@ pub(super) async fn run(json: bool, id: Option<&str>, context: &mut Context<'_>)
         None => {
             let (controller, app) = context.controller_and_app()?;
             let release = deploy::current(&controller, &app).await?;
-            (controller, release.ok_or_else(|| Failure::said("controller: resource not found"))?)
+            (controller, release.ok_or_else(|| Error::msg("controller: resource not found"))?)
         }
     };
     if json {
         let text =
-            serde_json::to_string(&release).map_err(|error| Failure::said(error.to_string()))?;
-        return context.say(text);
+            serde_json::to_string(&release).map_err(|error| Error::msg(error.to_string()))?;
+        return context.stdout(text);
     }
     let table = table(&controller, &release).await?;
     context.print(&table.render())
 }
 
-async fn table(controller: &Controller, release: &Release) -> Result<Table, Failure> {
+async fn table(controller: &Controller, release: &Release) -> Result<Table> {
     let mut table = Table::new();
     table.row(["ID:".to_owned(), id_of(release)]);
     for (at, id) in release.artifacts.iter().enumerate() {

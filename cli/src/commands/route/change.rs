@@ -5,7 +5,7 @@ use controller_api::{Route, RouteKind};
 use super::{domain, key_pair, ordered, path_of, settings, validity};
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// What `route add` makes.
 #[derive(Debug, clap::Subcommand)]
@@ -98,7 +98,7 @@ pub(super) struct Update {
     settings: settings::Flags,
 }
 
-pub(super) async fn add(new: NewRoute, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn add(new: NewRoute, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let service_or_web = |service: Option<String>| service.unwrap_or_else(|| format!("{app}-web"));
     let route = match new {
@@ -115,7 +115,7 @@ pub(super) async fn add(new: NewRoute, context: &mut Context<'_>) -> Outcome {
             domain,
             ..
         } => {
-            let (domain, path) = domain::parse(&domain).map_err(Failure::said)?;
+            let (domain, path) = domain::parse(&domain).map_err(Error::msg)?;
             Route {
                 port: i64::from(port),
                 certificate: pair.read(context)?,
@@ -141,36 +141,36 @@ pub(super) async fn add(new: NewRoute, context: &mut Context<'_>) -> Outcome {
     };
     let id = made.full_id().unwrap_or_default();
     match made.kind {
-        RouteKind::Http => context.say(id)?,
-        RouteKind::Tcp => context.say(format!("{id} listening on port {}", made.port))?,
+        RouteKind::Http => context.stdout(id)?,
+        RouteKind::Tcp => context.stdout(format!("{id} listening on port {}", made.port))?,
     }
     ordered::wait(&controller, &app, &made, context).await
 }
 
 /// Tells what is odd about the route's certificate; it is set all the same.
-fn warn(route: &Route, context: &mut Context<'_>) -> Outcome {
+fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
     let certificate = route.certificate.iter();
     let warnings = certificate
         .flat_map(|certificate| validity::warnings(certificate, &route.domain, chrono::Utc::now()));
-    warnings.into_iter().try_for_each(|warning| context.tell(warning))
+    warnings.into_iter().try_for_each(|warning| context.stderr(warning))
 }
 
 /// The controller's refusal, with the reason where older ones keep it to themselves.
-fn explained(failure: Failure, route: &Route) -> Failure {
+fn explained(failure: Error, route: &Route) -> Error {
     match failure.message() {
         Some(message) if message.ends_with("Invalid route") && route.path.len() > 1 => {
-            Failure::said(format!("{message}: {}", domain::missing_root(&route.domain)))
+            Error::msg(format!("{message}: {}", domain::missing_root(&route.domain)))
         }
         Some(_) | None => failure,
     }
 }
 
-pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Outcome {
+pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut route: Route = controller.get(path_of(&app, &update.id)?).await?;
     match (&update.service, route.kind) {
         (Some(service), _) => service.clone_into(&mut route.service),
-        (None, RouteKind::Tcp) => return Err(Failure::said("No service name given")),
+        (None, RouteKind::Tcp) => return Err(Error::msg("No service name given")),
         (None, RouteKind::Http) => {}
     }
     let switch = |now: &mut bool, on: bool, off: bool| *now = on || (*now && !off);
@@ -188,8 +188,10 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Outcome
     warn(&route, context)?;
     let made: Route = controller.put(path_of(&app, &update.id)?, &route).await?;
     match made.kind {
-        RouteKind::Http => context.say(format!("updated {}", update.id))?,
-        RouteKind::Tcp => context.say(format!("{} listening on port {}", update.id, made.port))?,
+        RouteKind::Http => context.stdout(format!("updated {}", update.id))?,
+        RouteKind::Tcp => {
+            context.stdout(format!("{} listening on port {}", update.id, made.port))?
+        }
     }
     match update.settings.wants_certificate() {
         true => ordered::wait(&controller, &app, &made, context).await,

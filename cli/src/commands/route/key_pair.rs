@@ -3,7 +3,7 @@
 use controller_api::Certificate;
 
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// `-c` and `-k`: both or none.
 #[derive(Debug, clap::Args)]
@@ -17,12 +17,12 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn read(&self, context: &mut Context<'_>) -> Result<Option<Certificate>, Failure> {
+    pub(super) fn read(&self, context: &mut Context<'_>) -> Result<Option<Certificate>, Error> {
         let (certificate, key) = match (self.tls_cert.as_deref(), self.tls_key.as_deref()) {
             (None, None) => return Ok(None),
             (Some(certificate), Some(key)) => (certificate, key),
             (Some(_), None) | (None, Some(_)) => {
-                return Err(Failure::said(
+                return Err(Error::msg(
                     "Both the TLS certificate AND private key need to be specified",
                 ));
             }
@@ -35,10 +35,10 @@ impl Files {
     }
 }
 
-fn read_stdin(context: &mut Context<'_>) -> Result<String, Failure> {
+fn read_stdin(context: &mut Context<'_>) -> Result<String, Error> {
     let mut text = String::new();
     let read = std::io::Read::read_to_string(&mut context.streams.input, &mut text);
-    read.map(|_| text).map_err(Failure::io("could not read the certificate and key"))
+    read.map(|_| text).map_err(Error::io("could not read the certificate and key"))
 }
 
 /// A file's content, or stdin's sections whose label ends with `label`.
@@ -47,7 +47,7 @@ fn section(
     stdin: &str,
     label: &str,
     context: &mut Context<'_>,
-) -> Result<String, Failure> {
+) -> Result<String, Error> {
     if file == "-" {
         return Ok(sections(stdin, label));
     }

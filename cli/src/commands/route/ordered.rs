@@ -9,10 +9,10 @@ use controller_api::Route;
 use super::{path_of, validity};
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 
 /// Longer than an order takes that succeeds.
-const PATIENCE: Duration = Duration::from_secs(100);
+const TIMEOUT: Duration = Duration::from_secs(100);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the certificate has come or its first order has failed, and says so.
@@ -21,20 +21,20 @@ pub(super) async fn wait(
     app: &str,
     made: &Route,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let Some(id) = made.full_id().filter(|_| made.managed_certificate.is_some()) else {
         return Ok(());
     };
-    context.tell(format!("Ordering a certificate for {}…", made.domain))?;
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    context.stderr(format!("Ordering a certificate for {}…", made.domain))?;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while tokio::time::Instant::now() < deadline {
         let route: Route = controller.get(path_of(app, &id)?).await?;
         if let Some(line) = result(&route) {
-            return context.tell(line);
+            return context.stderr(line);
         }
         tokio::time::sleep(INTERVAL).await;
     }
-    context.tell("The certificate has not come yet: flynn route shows when it has")
+    context.stderr("The certificate has not come yet: flynn route shows when it has")
 }
 
 /// What came of the last order; none while the first one is in progress.

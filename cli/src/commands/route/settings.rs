@@ -3,7 +3,7 @@
 use controller_api::{BasicUser, HttpSettings, Network};
 
 use crate::context::Context;
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::render::parse_binary_size;
 
 /// Redirects, limits and access.
@@ -52,7 +52,7 @@ impl Flags {
         &self,
         present: Option<&HttpSettings>,
         context: &mut Context<'_>,
-    ) -> Result<Option<HttpSettings>, Failure> {
+    ) -> Result<Option<HttpSettings>, Error> {
         let before = present.cloned().unwrap_or_default();
         let mut settings = before.clone();
         let switch = |now: &mut Option<bool>, on: bool, off: bool| {
@@ -82,19 +82,19 @@ impl Flags {
             let password = hex::encode(rand::random::<[u8; 16]>());
             settings.users.retain(|user| user.name != *name);
             settings.users.push(BasicUser::new(name, &password, rand::random()));
-            context.tell(format!("Password of {name}: {password}"))?;
+            context.stderr(format!("Password of {name}: {password}"))?;
         }
         Ok((settings != before).then_some(settings))
     }
 }
 
-fn size(text: &str) -> Result<Option<u64>, Failure> {
+fn size(text: &str) -> Result<Option<u64>, Error> {
     let size = parse_binary_size(text).and_then(|size| u64::try_from(size).ok());
-    let invalid = || Failure::said(format!("invalid size: {text:?}; write --max-body 10MB"));
+    let invalid = || Error::msg(format!("invalid size: {text:?}; write --max-body 10MB"));
     size.map(|size| Some(size).filter(|size| *size > 0)).ok_or_else(invalid)
 }
 
-fn networks(text: &str) -> Result<Vec<Network>, Failure> {
+fn networks(text: &str) -> Result<Vec<Network>, Error> {
     if text == "all" {
         return Ok(Vec::new());
     }
@@ -102,19 +102,19 @@ fn networks(text: &str) -> Result<Vec<Network>, Failure> {
     let network = |item: &str| {
         let invalid = |_| {
             let text = format!("{item:?} is no IP address or network; write --allow 10.0.0.0/8");
-            Failure::said(text)
+            Error::msg(text)
         };
         item.parse().map_err(invalid)
     };
     let all: Vec<Network> = items.map(network).collect::<Result<_, _>>()?;
-    if all.is_empty() { Err(Failure::said("--allow needs networks, or all")) } else { Ok(all) }
+    if all.is_empty() { Err(Error::msg("--allow needs networks, or all")) } else { Ok(all) }
 }
 
-fn remove_user(settings: &mut HttpSettings, name: &str) -> Result<(), Failure> {
+fn remove_user(settings: &mut HttpSettings, name: &str) -> Result<(), Error> {
     let count = settings.users.len();
     settings.users.retain(|user| user.name != name);
     if settings.users.len() == count {
-        return Err(Failure::said(format!("the route has no user {name}")));
+        return Err(Error::msg(format!("the route has no user {name}")));
     }
     Ok(())
 }

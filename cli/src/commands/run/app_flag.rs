@@ -3,7 +3,7 @@
 use controller_api::App;
 
 use crate::connection::{Controller, Path};
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// Refuses a command with `-a NAME` if `NAME` is another app. `arguments` are all words after `run`.
 pub(super) async fn check(
@@ -11,14 +11,14 @@ pub(super) async fn check(
     app: &str,
     arguments: &[String],
     command: &[String],
-) -> Outcome {
+) -> Result<()> {
     let options = &arguments[..arguments.len().saturating_sub(command.len())];
     if options.iter().any(|word| word == "--") {
         return Ok(());
     }
     for (position, name) in app_names(command) {
         if position == 0 {
-            return Err(Failure::said(format!(
+            return Err(Error::msg(format!(
                 "-a must come before the command: flynn -a {name} run COMMAND"
             )));
         }
@@ -26,7 +26,7 @@ pub(super) async fn check(
         let is_other =
             |named: App| named.name != app && named.id.is_none_or(|id| id.as_str() != app);
         if named.is_some_and(is_other) {
-            return Err(Failure::said(format!(
+            return Err(Error::msg(format!(
                 "refusing to run in {app}: the command names the app {name} with -a\n\
                  To run in {name}: flynn -a {name} run COMMAND\n\
                  To pass the option to the command: flynn -a {app} run -- COMMAND"

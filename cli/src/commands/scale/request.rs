@@ -2,7 +2,7 @@
 
 use controller_api::{ProcessCounts, ProcessTags, Release};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Counts and tags by process type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,12 +13,12 @@ pub(super) struct Request {
 
 impl Request {
     /// Reads the arguments; every type must be one of the release's.
-    pub(super) fn parse(specs: &[String], release: &Release) -> Result<Self, Failure> {
+    pub(super) fn parse(specs: &[String], release: &Release) -> Result<Self, Error> {
         let (mut request, mut unknown) = (Self::default(), Vec::new());
         for text in specs {
             let Some((name, spec)) = text.split_once('=').filter(|(name, _)| !name.is_empty())
             else {
-                return Err(Failure::said("ERROR: scale args must be of the form <typ>=<spec>"));
+                return Err(Error::msg("ERROR: scale args must be of the form <typ>=<spec>"));
             };
             let (count, tags) =
                 spec.split_once(',').map_or((spec, None), |(count, tags)| (count, Some(tags)));
@@ -38,15 +38,15 @@ impl Request {
         if unknown.is_empty() {
             return Ok(request);
         }
-        Err(Failure::said(format!("ERROR: unknown process types: {}", unknown.join(", "))))
+        Err(Error::msg(format!("ERROR: unknown process types: {}", unknown.join(", "))))
     }
 }
 
-fn quantity(count: &str, text: &str) -> Result<u32, Failure> {
-    let unreadable = || Failure::said(format!("ERROR: could not parse quantity in {text:?}"));
+fn quantity(count: &str, text: &str) -> Result<u32, Error> {
+    let unreadable = || Error::msg(format!("ERROR: could not parse quantity in {text:?}"));
     let count: i64 = count.parse().map_err(|_| unreadable())?;
     if count < 0 {
-        return Err(Failure::said(format!(
+        return Err(Error::msg(format!(
             "ERROR: process quantities cannot be negative in {text:?}"
         )));
     }

@@ -9,15 +9,15 @@ use super::progress::Progress;
 use crate::commands::ps::shown_id;
 use crate::connection::{Controller, Events, EventsEnd};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 
 /// How long the command waits while no further job starts, is up or ends.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the controller has to call a request complete whose jobs are there.
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Opens the stream before the request is sent, so that nothing is missed.
-pub(super) async fn subscribe(controller: &Controller, app: &str) -> Result<Events, Failure> {
+pub(super) async fn subscribe(controller: &Controller, app: &str) -> Result<Events> {
     let types = [EventType::Job, EventType::ScaleRequest, EventType::ScaleRequestCancelation];
     controller.events(&EventFilter::of_app(app).types(&types), false).await
 }
@@ -28,9 +28,9 @@ pub(super) async fn until_complete(
     request: &ScaleRequest,
     mut progress: Progress,
     context: &mut Context<'_>,
-) -> Outcome {
+) -> Result<()> {
     let started = Instant::now();
-    let mut deadline = started + PATIENCE;
+    let mut deadline = started + TIMEOUT;
     let (mut reached, mut nearest) = (None, progress.distance());
     loop {
         let settled =
@@ -49,7 +49,7 @@ pub(super) async fn until_complete(
                 tell_job(&event, &mut progress, context)?;
                 let distance = progress.distance();
                 if distance < nearest {
-                    (nearest, deadline) = (distance, Instant::now() + PATIENCE);
+                    (nearest, deadline) = (distance, Instant::now() + TIMEOUT);
                 }
             }
             Some(EventType::ScaleRequest | EventType::ScaleRequestCancelation) => {
@@ -62,38 +62,34 @@ pub(super) async fn until_complete(
     }
 }
 
-fn too_late(
-    progress: &Progress,
-    started: Instant,
-    context: &mut Context<'_>,
-) -> Result<Failure, Failure> {
+fn too_late(progress: &Progress, started: Instant, context: &mut Context<'_>) -> Result<Error> {
     for (job, reason) in progress.reasons() {
-        context.tell(format!("{} {}: {reason}", job.process_type, shown_id(job)))?;
+        context.stderr(format!("{} {}: {reason}", job.process_type, shown_id(job)))?;
     }
-    let (waited, idle) = (started.elapsed().as_secs(), PATIENCE.as_secs());
-    Ok(Failure::said(format!(
+    let (waited, idle) = (started.elapsed().as_secs(), TIMEOUT.as_secs());
+    Ok(Error::msg(format!(
         "timed out waiting for scale to complete (waited {waited} seconds): {}, and nothing has changed for \
          {idle} seconds. Flynn goes on trying: `flynn ps` shows the jobs",
         progress.shortfall()
     )))
 }
 
-fn tell_job(event: &Event, progress: &mut Progress, context: &mut Context<'_>) -> Outcome {
+fn tell_job(event: &Event, progress: &mut Progress, context: &mut Context<'_>) -> Result<()> {
     let Ok(job) = event.data_as::<Job>() else { return Ok(()) };
     let Some(job) = progress.note(job) else { return Ok(()) };
     let time = chrono::Local::now().format("%H:%M:%S%.3f");
     let state = job.state.map(|state| state.to_string()).unwrap_or_default();
-    context.say(format!("{time} ==> {} {} {state}", job.process_type, shown_id(job)))
+    context.stdout(format!("{time} ==> {} {} {state}", job.process_type, shown_id(job)))
 }
 
-fn is_complete(event: &Event, request: &ScaleRequest) -> Result<bool, Failure> {
+fn is_complete(event: &Event, request: &ScaleRequest) -> Result<bool> {
     let Ok(told) = event.data_as::<ScaleRequest>() else { return Ok(false) };
     if told.id.is_none() || told.id != request.id {
         return Ok(false);
     }
     match told.state {
         Some(ScaleState::Complete) => Ok(true),
-        Some(ScaleState::Cancelled) => Err(Failure::said("scale request cancelled")),
+        Some(ScaleState::Cancelled) => Err(Error::msg("scale request cancelled")),
         Some(ScaleState::Pending) | None => Ok(false),
     }
 }

@@ -7,14 +7,14 @@ use super::name::Name;
 use crate::commands::deploy;
 use crate::connection::Path;
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::error::Result;
 use crate::render::{Table, show_size};
 
 /// A cell that says that there is nothing: scripts count columns.
 const NONE: &str = "-";
 
 /// Those that exist, then those that the release asks for and no job has got yet.
-pub(super) async fn current(context: &mut Context<'_>) -> Outcome {
+pub(super) async fn current(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let release = deploy::current(&controller, &app).await?.unwrap_or_default();
     let mut volumes = existing(&controller, &app).await?;
@@ -35,7 +35,7 @@ pub(super) async fn current(context: &mut Context<'_>) -> Outcome {
         .iter()
         .map(|volume| Name { process_type: volume.job_type.clone(), path: volume.path.clone() });
     match unused.find(|name| !name.is_in(&release)) {
-        Some(name) => context.tell(format!(
+        Some(name) => context.stderr(format!(
             "The current release does not use {name}. To use it again: flynn -a {app} volume add {name}"
         )),
         None => Ok(()),
@@ -71,7 +71,7 @@ fn requested(release: &Release) -> impl Iterator<Item = Name> {
 }
 
 /// Removed volumes whose data still exists.
-pub(super) async fn removed(context: &mut Context<'_>) -> Outcome {
+pub(super) async fn removed(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut table = Table::with_header(&["TYPE", "PATH", "SIZE", "HOST", "KEPT UNTIL"]);
     for volume in existing(&controller, &app).await? {

@@ -2,7 +2,7 @@
 
 use controller_api::{ProcessCounts, Release, Volume, VolumeReq};
 
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::render::parse_binary_size;
 
 /// Directories of the system and the app: a volume would hide what is in them.
@@ -30,8 +30,8 @@ impl std::fmt::Display for Name {
 
 impl Name {
     /// Reads `TYPE:PATH`.
-    pub(super) fn parse(text: &str) -> Result<Self, Failure> {
-        let refuse = |why: &str| Failure::said(format!("invalid volume {text:?}: {why}"));
+    pub(super) fn parse(text: &str) -> Result<Self, Error> {
+        let refuse = |why: &str| Error::msg(format!("invalid volume {text:?}: {why}"));
         let Some((process_type, path)) = text.split_once(':') else {
             return Err(refuse("write TYPE:PATH, such as web:/data"));
         };
@@ -64,22 +64,19 @@ impl Name {
     }
 
     /// Has the release ask for it. An app without code takes any type: its first push may bring it.
-    pub(super) fn add_to(&self, release: &mut Release, size: i64) -> Result<(), Failure> {
+    pub(super) fn add_to(&self, release: &mut Release, size: i64) -> Result<(), Error> {
         let Self { process_type, path } = self;
         if !release.artifacts.is_empty() && !release.processes.contains_key(process_type) {
             let types: Vec<&str> = release.processes.keys().map(String::as_str).collect();
             let types = types.join(", ");
-            return Err(Failure::said(format!(
+            return Err(Error::msg(format!(
                 "the app has no process type {process_type:?}: its types are {types}"
             )));
         }
         let volumes = &mut release.processes.entry(process_type.clone()).or_default().volumes;
         if let Some(known) = volumes.iter().find(|known| overlap(&known.path, path)) {
             let how = if known.path == *path { "already" } else { "and one would hide the other" };
-            return Err(Failure::said(format!(
-                "{process_type} has a volume at {} {how}",
-                known.path
-            )));
+            return Err(Error::msg(format!("{process_type} has a volume at {} {how}", known.path)));
         }
         volumes.push(VolumeReq { path: path.clone(), size, delete_on_stop: false });
         Ok(())
@@ -101,15 +98,15 @@ fn overlap(a: &str, b: &str) -> bool {
 }
 
 /// Reads a size such as `5GB`.
-pub(super) fn parse_size(text: &str) -> Result<i64, Failure> {
+pub(super) fn parse_size(text: &str) -> Result<i64, Error> {
     match parse_binary_size(text) {
         Some(size) if size >= LEAST_SIZE => Ok(size),
         Some(_) => {
-            Err(Failure::said(format!("no volume fits into {text}: write 16MB or more, as in 5GB")))
+            Err(Error::msg(format!("no volume fits into {text}: write 16MB or more, as in 5GB")))
         }
-        None => Err(Failure::said(format!(
-            "invalid size {text:?}: write a number and a unit, as in 5GB"
-        ))),
+        None => {
+            Err(Error::msg(format!("invalid size {text:?}: write a number and a unit, as in 5GB")))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{Client, ClientError, KeySource, Request, Resolve};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;

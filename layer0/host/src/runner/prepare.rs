@@ -57,7 +57,7 @@ impl PrepareError {
 
     /// The error with its causes in one line.
     pub(super) fn reason(&self) -> String {
-        kit_errors::with_causes(self)
+        kit_diagnostics::with_causes(self)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::engine::{Engine, Following, Leadership, Neighbour, Report};
 use crate::server::{Task, operate};
 
 /// How long a server may take for each step.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a write is watched that must not be acknowledged.
 const MUST_WAIT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -140,7 +140,7 @@ async fn check_interruptions<S: Subject>(
 
 async fn kill<S: Subject>(subject: &S, engine: &mut S::Engine, at: &Neighbour) {
     subject.kill(at);
-    let ended = tokio::time::timeout(PATIENCE, engine.ended()).await;
+    let ended = tokio::time::timeout(TIMEOUT, engine.ended()).await;
     assert!(ended.is_ok(), "{} does not report that its server was killed", at.id);
 }
 
@@ -153,9 +153,9 @@ async fn interrupt<E: Engine>(engine: &mut E, task: &Task) {
         }
     }
     let mut last_error = String::new();
-    let repeated = tokio::time::timeout(PATIENCE, async {
+    let repeated = tokio::time::timeout(TIMEOUT, async {
         while let Err(error) = complete(engine, task).await {
-            last_error = kit_errors::with_causes(&error);
+            last_error = kit_diagnostics::with_causes(&error);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     });
@@ -175,12 +175,12 @@ async fn complete<E: Engine>(engine: &mut E, task: &Task) -> Result<(), E::Error
 
 fn done<E: std::error::Error>(what: &str, result: Result<(), E>) {
     if let Err(error) = result {
-        panic!("{what}: {}", kit_errors::with_causes(&error));
+        panic!("{what}: {}", kit_diagnostics::with_causes(&error));
     }
 }
 
 async fn write<S: Subject>(subject: &S, to: &Neighbour, number: i32) {
-    match tokio::time::timeout(PATIENCE, subject.write(to, number)).await {
+    match tokio::time::timeout(TIMEOUT, subject.write(to, number)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => panic!("{} refuses to write {number}: {error}", to.id),
         Err(_) => panic!("{} does not acknowledge {number}", to.id),
@@ -201,7 +201,7 @@ async fn until_read<S: Subject>(subject: &S, from: &Neighbour, wanted: &[i32]) {
         if found == wanted {
             return;
         }
-        assert!(started.elapsed() < PATIENCE, "{} has {found:?} instead of {wanted:?}", from.id);
+        assert!(started.elapsed() < TIMEOUT, "{} has {found:?} instead of {wanted:?}", from.id);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -209,7 +209,7 @@ async fn until_read<S: Subject>(subject: &S, from: &Neighbour, wanted: &[i32]) {
 async fn report<E: Engine>(engine: &mut E) -> Report {
     match engine.report().await {
         Ok(report) => report,
-        Err(error) => panic!("no report: {}", kit_errors::with_causes(&error)),
+        Err(error) => panic!("no report: {}", kit_diagnostics::with_causes(&error)),
     }
 }
 
@@ -220,7 +220,7 @@ async fn until<E: Engine>(what: &str, engine: &mut E, holds: impl Fn(&Report) ->
         if holds(&report) {
             return;
         }
-        assert!(started.elapsed() < PATIENCE, "waited for this: {what}: {report:?}");
+        assert!(started.elapsed() < TIMEOUT, "waited for this: {what}: {report:?}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use kit_backoff::Backoff;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_tasks::Tasks;
 use sirenia::PeerId;
 use tokio::sync::watch;

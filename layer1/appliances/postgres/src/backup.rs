@@ -18,7 +18,7 @@ use axum::routing::{get, post};
 use controller_api::{
     BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Timestamp,
 };
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{ApiError, Json, finish, serve};
 use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;

@@ -349,7 +349,7 @@ impl Postgres {
             match upstream.rewind(installation, &data).await {
                 Ok(()) => return self.prepared(&data),
                 Err(error) => {
-                    tracing::warn!(error = %kit_errors::with_causes(&error), "cannot undo them: copying all data");
+                    tracing::warn!(error = %kit_diagnostics::with_causes(&error), "cannot undo them: copying all data");
                     (self.approach, self.tried) = (Approach::Copy, Approach::Copy);
                 }
             }

@@ -48,7 +48,7 @@ pub enum LoadError {
 
 impl LoadError {
     fn describe(&self) -> String {
-        kit_errors::with_causes(self)
+        kit_diagnostics::with_causes(self)
     }
 }
 

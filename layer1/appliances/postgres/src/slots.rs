@@ -53,7 +53,7 @@ pub(crate) async fn run(tasks: Tasks, socket_dir: String, port: u16) {
         // The driver reports a server that does not accept connections.
         let Ok(client) = sql::connect_local(&tasks, &socket_dir, port).await else { continue };
         if let Err(error) = unused.drop_expired(&client, Instant::now()).await {
-            tracing::warn!(error = %kit_errors::with_causes(&error), "cannot drop unused replication slots");
+            tracing::warn!(error = %kit_diagnostics::with_causes(&error), "cannot drop unused replication slots");
         }
     }
 }

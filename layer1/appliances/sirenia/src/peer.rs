@@ -15,7 +15,7 @@ use crate::view::{View, Waiting};
 const RETRY: Duration = Duration::from_millis(300);
 /// How long a sync may fail to replicate before another peer replaces it, and before clients get errors
 /// instead of waiting for it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a peer knows of itself at its start.
 #[derive(Clone, Debug)]
@@ -304,7 +304,7 @@ impl Peer {
             Write::Idle | Write::Sent { .. } => None,
             Write::Lost { again, .. } | Write::Refused { again, .. } => Some(*again),
         };
-        let lapse = self.lapse.as_ref().map(|(_, since)| *since + PATIENCE);
+        let lapse = self.lapse.as_ref().map(|(_, since)| *since + TIMEOUT);
         let sync = [lapse, self.patient_until].into_iter().flatten().filter(|at| *at > now);
         let sync = sync.map(|at| (at, TimeoutReason::Sync));
         write.map(|at| (at, TimeoutReason::Write)).into_iter().chain(sync).min()
@@ -344,7 +344,7 @@ impl Peer {
         let well = state.singleton || (state.synced && missing.is_none());
         // A new primary is patient too: its sync connects within moments.
         if well || self.patient_until.is_none() {
-            self.patient_until = Some(now + PATIENCE);
+            self.patient_until = Some(now + TIMEOUT);
         }
         let known = self.lapse.take().filter(|(sync, _)| Some(sync) == missing.as_ref());
         self.lapse = known.or_else(|| missing.map(|sync| (sync, now)));
@@ -371,7 +371,7 @@ impl Peer {
             Some(Mode::Primary { acknowledge: Acknowledge::With(sync), .. }) => Some(&sync.peer),
             _ => None,
         };
-        let lapsed = self.lapse.as_ref().is_some_and(|(_, since)| now.since(*since) >= PATIENCE);
+        let lapsed = self.lapse.as_ref().is_some_and(|(_, since)| now.since(*since) >= TIMEOUT);
         Some(Situation {
             config: &self.config,
             peers: self.peers.as_deref()?,

@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER: usize = 1 << 20;
 
 /// How long the authority may take to check a domain, and again to issue the certificate.
-const PATIENCE: RetryPolicy = RetryPolicy::new()
+const POLL_POLICY: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))
     .backoff(1.5)
     .timeout(Duration::from_secs(90));
@@ -221,13 +221,13 @@ impl Session {
                 challenge.set_ready().await.map_err(failed)?;
             }
         }
-        match order.poll_ready(&PATIENCE).await {
+        match order.poll_ready(&POLL_POLICY).await {
             Ok(OrderStatus::Ready) => {}
             Ok(_) | Err(Error::Api(_)) => return Err(refusal(&mut order, &domain).await),
             Err(error) => return Err(failed(error)),
         }
         let key_pem = order.finalize().await.map_err(failed)?;
-        let chain_pem = order.poll_certificate(&PATIENCE).await.map_err(failed)?;
+        let chain_pem = order.poll_certificate(&POLL_POLICY).await.map_err(failed)?;
         Ok(Issued { chain_pem, key_pem })
     }
 

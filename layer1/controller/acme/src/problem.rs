@@ -84,7 +84,7 @@ impl OrderError {
         } else if let Error::Timeout(_) = error {
             Self::late()
         } else {
-            let causes = kit_errors::with_causes(error);
+            let causes = kit_diagnostics::with_causes(error);
             let text = format!("the certificate authority cannot be used: {causes}");
             Self::new(Cause::Unreachable, text)
         };

@@ -11,7 +11,7 @@ use controller_api::{
 use kit_ids::AppId;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::formations::{self, scaling};
 use crate::queue::{self, Task};
 use crate::state::Controller;
@@ -21,7 +21,7 @@ use crate::{apps, protection, releases, resources, routes};
 pub(crate) async fn delete(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<()> {
+) -> Result<()> {
     let app = apps::find(&controller.client().await?, &app).await?;
     protection::check_app_deletion(&app)?;
     let id = apps::id(&app)?;
@@ -38,7 +38,7 @@ pub(crate) async fn delete(
     controller.finish("delete app", work).await
 }
 
-async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Answer<()> {
+async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()> {
     stop_all(controller, id).await?;
     let deleted_routes = routes::delete_all_of(controller, id).await?;
     let deleted_resources = resources::delete_all_of(controller, id).await?;
@@ -57,7 +57,7 @@ async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Answer<()
 }
 
 /// Deletes all formations; the scheduler stops their jobs.
-async fn stop_all(controller: &Controller, app: &AppId) -> Answer<()> {
+async fn stop_all(controller: &Controller, app: &AppId) -> Result<()> {
     let mut client = controller.client().await?;
     for formation in formations::of_app(&client, app).await? {
         let release = formation.release.as_ref().map_or("", |id| id.as_str());
@@ -71,11 +71,11 @@ async fn stop_all(controller: &Controller, app: &AppId) -> Answer<()> {
 }
 
 /// Deletes the app's row and all its releases that no other app has a formation of. Returns those.
-async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Answer<Vec<Release>> {
+async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Result<Vec<Release>> {
     let mut files = Vec::new();
     let mut releases_deleted = Vec::new();
     for release in releases::of_app(change.tx(), id).await? {
-        let release_id = release.id.clone().ok_or(Failure::NotFound)?;
+        let release_id = release.id.clone().ok_or(Error::NotFound)?;
         if !releases::deletion::other_apps(change.tx(), id, &release_id).await?.is_empty() {
             continue;
         }
@@ -114,10 +114,10 @@ fn files_of_builds(id: &AppId) -> Vec<String> {
 }
 
 /// Announces why the app was not deleted.
-async fn announce_failure(controller: &Controller, id: &AppId, failure: &Failure) {
+async fn announce_failure(controller: &Controller, id: &AppId, failure: &Error) {
     let error = match failure {
-        Failure::NotFound => "an object of the app was deleted meanwhile".to_owned(),
-        Failure::Api(error) => error.to_string(),
+        Error::NotFound => "an object of the app was deleted meanwhile".to_owned(),
+        Error::Api(error) => error.to_string(),
     };
     let deletion = AppDeletion { app: Some(id.clone()), ..AppDeletion::default() };
     let event = AppDeletionEvent { app_deletion: Some(deletion), error };
@@ -125,7 +125,7 @@ async fn announce_failure(controller: &Controller, id: &AppId, failure: &Failure
         let mut client = controller.client().await?;
         let mut change = Change::begin(&mut client).await?;
         change.announce(Some(id), EventType::AppDeletion, id, Op::Other, &event)?;
-        Ok::<_, Failure>(change.commit().await?)
+        Ok::<_, Error>(change.commit().await?)
     };
     if stored.await.is_err() {
         tracing::warn!(app = %id, "the event of a failed deletion was not stored");

@@ -13,7 +13,7 @@ use kit_pg::{GenericClient, Json as Jsonb, Row};
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::releases::services;
 use crate::state::Controller;
 use crate::{check, protection, routes, rows};
@@ -30,7 +30,7 @@ pub(crate) const COLUMNS: &str = "id::text AS id, name, meta, strategy, release_
 pub(crate) async fn create(
     State(controller): State<Controller>,
     Json(body): Json<Value>,
-) -> Answer<Json<App>> {
+) -> Result<Json<App>> {
     let body = check::object(body)?;
     check::new_app_name(&body)?;
     check::strategy(&body)?;
@@ -51,7 +51,7 @@ pub(crate) async fn create(
 }
 
 /// `GET /apps`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<App>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<App>>> {
     let query =
         format!("SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL ORDER BY created_at DESC");
     let found = controller.client().await?.query(&query, &[]).await?;
@@ -62,7 +62,7 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<App>> {
+) -> Result<Json<App>> {
     find(&controller.client().await?, &app).await.map(Json)
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn update(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Json(body): Json<Value>,
-) -> Answer<Json<App>> {
+) -> Result<Json<App>> {
     let changes = Changes::read(body)?;
     apply(&controller, &app, changes).await.map(Json)
 }
@@ -81,35 +81,35 @@ pub(crate) async fn update_meta(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Json(body): Json<Value>,
-) -> Answer<Json<App>> {
+) -> Result<Json<App>> {
     find(&controller.client().await?, &app).await?;
     apply(&controller, &app, Changes::read(body)?).await.map(Json)
 }
 
 /// A living app by id or name.
-pub(crate) async fn find(db: &impl GenericClient, id_or_name: &str) -> Answer<App> {
+pub(crate) async fn find(db: &impl GenericClient, id_or_name: &str) -> Result<App> {
     let query = format!(
         "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL \
          AND (name = $1 OR id = $2::text::uuid) ORDER BY name = $1 LIMIT 1"
     );
     if id_or_name.contains('\0') {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     let found = db.query_opt(&query, &[&id_or_name, &rows::uuid_form(id_or_name)]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 /// The id of a living app by id or name.
-pub(crate) async fn find_id(db: &impl GenericClient, id_or_name: &str) -> Answer<AppId> {
+pub(crate) async fn find_id(db: &impl GenericClient, id_or_name: &str) -> Result<AppId> {
     id(&find(db, id_or_name).await?)
 }
 
 /// The id of a stored app.
-pub(crate) fn id(app: &App) -> Answer<AppId> {
-    app.id.clone().ok_or(Failure::NotFound)
+pub(crate) fn id(app: &App) -> Result<AppId> {
+    app.id.clone().ok_or(Error::NotFound)
 }
 
-pub(crate) fn from_row(row: &Row) -> Answer<App> {
+pub(crate) fn from_row(row: &Row) -> Result<App> {
     Ok(App {
         id: Some(rows::parsed(row, "id")?),
         name: rows::text(row, "name")?,
@@ -122,7 +122,7 @@ pub(crate) fn from_row(row: &Row) -> Answer<App> {
     })
 }
 
-async fn fill_in(app: &mut App, db: &impl GenericClient) -> Answer<()> {
+async fn fill_in(app: &mut App, db: &impl GenericClient) -> Result<()> {
     if app.name.is_empty() {
         app.name = names::unused(db).await?;
     }
@@ -135,7 +135,7 @@ async fn fill_in(app: &mut App, db: &impl GenericClient) -> Answer<()> {
     Ok(())
 }
 
-async fn insert(change: &Change<'_>, app: App) -> Answer<App> {
+async fn insert(change: &Change<'_>, app: App) -> Result<App> {
     let query = "INSERT INTO apps (id, name, meta, strategy, deploy_timeout) \
          VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5) \
          RETURNING id::text AS id, created_at, updated_at";
@@ -183,7 +183,7 @@ struct Changes {
 
 impl Changes {
     /// Clients post whole apps: `meta: null` means "leave alone", `meta: {}` clears.
-    fn read(body: Value) -> Answer<Self> {
+    fn read(body: Value) -> Result<Self> {
         let mut body = check::object(body)?;
         if body.get("meta").is_some_and(Value::is_null) {
             body.remove("meta");
@@ -206,7 +206,7 @@ impl Changes {
 }
 
 /// Stores the changes. The answer has the `updated_at` of the change before, as clients of the original expect.
-async fn apply(controller: &Controller, app: &str, changes: Changes) -> Answer<App> {
+async fn apply(controller: &Controller, app: &str, changes: Changes) -> Result<App> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let before = find(change.tx(), app).await?;

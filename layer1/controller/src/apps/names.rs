@@ -3,7 +3,7 @@
 use kit_pg::GenericClient;
 use rand::seq::IndexedRandom as _;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// How many names are tried. With 100,000 of them the second one is hardly ever needed.
 const ATTEMPTS: usize = 20;
@@ -31,7 +31,7 @@ const TOWNS: [&str; 48] = [
 ];
 
 /// A name that no living app has. If another request takes it first, storing the app fails.
-pub(crate) async fn unused(db: &impl GenericClient) -> Answer<String> {
+pub(crate) async fn unused(db: &impl GenericClient) -> Result<String> {
     for _ in 0..ATTEMPTS {
         let name = random();
         let query = "SELECT 1 FROM apps WHERE name = $1 AND deleted_at IS NULL";
@@ -39,7 +39,7 @@ pub(crate) async fn unused(db: &impl GenericClient) -> Answer<String> {
             return Ok(name);
         }
     }
-    Err(Failure::invalid("no unused name was found, give the app one"))
+    Err(Error::invalid("no unused name was found, give the app one"))
 }
 
 fn random() -> String {

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::change::Change;
 use crate::config::Config;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// The only store whose files are checked and deleted, with the cluster's key. Images elsewhere belong to others.
 pub(crate) const BLOBSTORE: &str = "http://blobstore.discoverd";
@@ -38,13 +38,13 @@ pub(crate) fn client(
     }
 }
 
-pub(super) fn client_for(config: &Config) -> Answer<kit_http::Client> {
+pub(super) fn client_for(config: &Config) -> Result<kit_http::Client> {
     let client = client(config.keys.first().unwrap_or_default(), config.discoverd.as_ref());
-    client.map_err(|error| Failure::internal(&error))
+    client.map_err(|error| Error::internal(&error))
 }
 
 /// Fails if a layer of an image in the blob store is missing. No layer is deleted until the change ends.
-pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifact) -> Answer<()> {
+pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifact) -> Result<()> {
     let is_stored = image.meta.get(META_BLOBSTORE).is_some_and(|text| text == "true");
     let template = image.layer_url_template.strip_prefix(BLOBSTORE);
     let template = template.filter(|path| is_stored && path.starts_with('/'));
@@ -53,7 +53,7 @@ pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifac
         return Ok(());
     };
     let manifest: ImageManifest =
-        serde_json::from_value(manifest.clone()).map_err(|error| Failure::internal(&error))?;
+        serde_json::from_value(manifest.clone()).map_err(|error| Error::internal(&error))?;
     let blobs = client_for(config)?;
     change
         .tx()
@@ -67,10 +67,10 @@ pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifac
             Ok(StatusCode::NOT_FOUND) => {
                 let text =
                     format!("layer {id} is missing from the blob store: push the image again");
-                return Err(Failure::invalid(text));
+                return Err(Error::invalid(text));
             }
             Ok(status) => format!("status {status}"),
-            Err(error) => kit_errors::with_causes(&error),
+            Err(error) => kit_diagnostics::with_causes(&error),
         };
         let text = format!("cannot check layer {id} in the blob store, try again: {problem}");
         return Err(ApiError::service_unavailable(text).into());
@@ -80,7 +80,7 @@ pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifac
 
 /// Whether a file is the manifest, a layer or a layer's description of an existing image. No image in the blob
 /// store is created until the change ends.
-pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Answer<bool> {
+pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Result<bool> {
     change.tx().execute("SELECT pg_advisory_xact_lock(hashtextextended('layers', 0))", &[]).await?;
     let name = url.rsplit('/').next().unwrap_or(url);
     let id = name.split('.').next().unwrap_or(name);

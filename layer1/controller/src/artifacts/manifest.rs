@@ -7,7 +7,7 @@ use kit_artifact::{ImageManifest, LayerId, Verifier, VerifyError};
 use kit_http::{Client, ClientError, Request};
 use serde_json::Value;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// The largest manifest that is fetched.
 const MAX_SIZE: u64 = 4 << 20;
@@ -32,26 +32,24 @@ enum FetchError {
 }
 
 /// Fetches and verifies the manifest at the artifact's URI.
-pub(crate) async fn fetch(http: &Client, artifact: &Artifact) -> Answer<Value> {
+pub(crate) async fn fetch(http: &Client, artifact: &Artifact) -> Result<Value> {
     let size = u64::try_from(artifact.size).unwrap_or(0);
     if size == 0 {
-        return Err(Failure::field("size", "must be greater than zero"));
+        return Err(Error::field("size", "must be greater than zero"));
     }
     if size > MAX_SIZE {
-        return Err(Failure::field("size", format!("must not be greater than {MAX_SIZE}")));
+        return Err(Error::field("size", format!("must not be greater than {MAX_SIZE}")));
     }
     let uri = &artifact.uri;
     let fetched = fetch_verified(http, artifact, size).await;
-    fetched
-        .map_err(|why| Failure::field("manifest", format!("failed to download from {uri}: {why}")))
+    fetched.map_err(|why| Error::field("manifest", format!("failed to download from {uri}: {why}")))
 }
 
 /// Checks that jobs can be made from a manifest. Layer ids become parts of URLs, at which layers are fetched
 /// and deleted.
-pub(crate) fn check(manifest: &Value) -> Answer<()> {
-    let malformed = |error: &dyn std::fmt::Display| {
-        Failure::field("manifest", format!("is malformed: {error}"))
-    };
+pub(crate) fn check(manifest: &Value) -> Result<()> {
+    let malformed =
+        |error: &dyn std::fmt::Display| Error::field("manifest", format!("is malformed: {error}"));
     let manifest: ImageManifest =
         serde::Deserialize::deserialize(manifest).map_err(|error| malformed(&error))?;
     for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers) {

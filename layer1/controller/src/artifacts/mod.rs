@@ -14,7 +14,7 @@ use kit_pg::{GenericClient, Json as Jsonb, Row};
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{check, rows};
 
@@ -30,7 +30,7 @@ pub(crate) async fn create(
     State(controller): State<Controller>,
     build: Option<Extension<BuildScope>>,
     Json(body): Json<Value>,
-) -> Answer<Json<Artifact>> {
+) -> Result<Json<Artifact>> {
     let body = check::object(body)?;
     check::one_of(&body, "type", &check::names(ArtifactType::ALL, ArtifactType::as_str))?;
     check::required(&body, "type")?;
@@ -67,7 +67,7 @@ pub(crate) async fn create(
 }
 
 /// `GET /artifacts`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<Artifact>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<Artifact>>> {
     let query = format!(
         "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL ORDER BY created_at DESC"
     );
@@ -79,21 +79,21 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(id): Path<String>,
-) -> Answer<Json<Artifact>> {
-    let id: ArtifactId = id.parse().map_err(|_| Failure::NotFound)?;
+) -> Result<Json<Artifact>> {
+    let id: ArtifactId = id.parse().map_err(|_| Error::NotFound)?;
     find(&controller.client().await?, &id).await.map(Json)
 }
 
 /// The artifact, unless it was deleted.
-pub(crate) async fn find(db: &impl GenericClient, id: &ArtifactId) -> Answer<Artifact> {
+pub(crate) async fn find(db: &impl GenericClient, id: &ArtifactId) -> Result<Artifact> {
     let query =
         format!("SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL AND id = $1::text::uuid");
     let found = db.query_opt(&query, &[&id.as_str()]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 /// The artifacts of a release, in order.
-pub(crate) async fn of_release(db: &impl GenericClient, release: &str) -> Answer<Vec<Artifact>> {
+pub(crate) async fn of_release(db: &impl GenericClient, release: &str) -> Result<Vec<Artifact>> {
     let query = format!(
         "SELECT {COLUMNS} FROM release_artifacts JOIN artifacts ON artifacts.id = artifact_id \
          WHERE release_id = $1::text::uuid ORDER BY index"
@@ -104,7 +104,7 @@ pub(crate) async fn of_release(db: &impl GenericClient, release: &str) -> Answer
 
 /// Up to a hundred images in the blob store that are older than `age` and have no release, locked. Images of
 /// the platform are left out: builds use some of them.
-pub(crate) async fn unreleased(db: &impl GenericClient, age: Duration) -> Answer<Vec<Artifact>> {
+pub(crate) async fn unreleased(db: &impl GenericClient, age: Duration) -> Result<Vec<Artifact>> {
     let query = format!(
         "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL \
          AND created_at < now() - make_interval(secs => $1) AND meta ->> $2 = 'true' \
@@ -117,7 +117,7 @@ pub(crate) async fn unreleased(db: &impl GenericClient, age: Duration) -> Answer
     found.iter().map(from_row).collect()
 }
 
-fn from_row(row: &Row) -> Answer<Artifact> {
+fn from_row(row: &Row) -> Result<Artifact> {
     Ok(Artifact {
         id: Some(rows::parsed(row, "id")?),
         kind: rows::maybe(row, "type")?,
@@ -131,13 +131,13 @@ fn from_row(row: &Row) -> Answer<Artifact> {
     })
 }
 
-fn id(artifact: &Artifact) -> Answer<ArtifactId> {
-    artifact.id.clone().ok_or(Failure::NotFound)
+fn id(artifact: &Artifact) -> Result<ArtifactId> {
+    artifact.id.clone().ok_or(Error::NotFound)
 }
 
 /// A build may only create the slug it was started for, stored where slugs are. Hosts and the worker use the
 /// addresses in it, so a build must not choose them.
-fn check_slug(scope: &BuildScope, artifact: &Artifact) -> Answer<()> {
+fn check_slug(scope: &BuildScope, artifact: &Artifact) -> Result<()> {
     let is_slug = artifact.id.as_ref() == Some(&scope.artifact)
         && artifact.kind == Some(ArtifactType::Flynn)
         && artifact.manifest.is_some()
@@ -154,7 +154,7 @@ fn check_slug(scope: &BuildScope, artifact: &Artifact) -> Answer<()> {
 
 /// Two builds of the same source give the same manifest and URI, but each needs an artifact of its own. A
 /// fragment makes the URI unique and is ignored when it is fetched.
-async fn name_apart(change: &Change<'_>, artifact: &mut Artifact) -> Answer<()> {
+async fn name_apart(change: &Change<'_>, artifact: &mut Artifact) -> Result<()> {
     let id = rows::text_of(artifact.id.as_ref()).unwrap_or_default().to_owned();
     let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND type = 'flynn' AND uri = $1 \
                  AND id <> $2::text::uuid";
@@ -165,7 +165,7 @@ async fn name_apart(change: &Change<'_>, artifact: &mut Artifact) -> Answer<()> 
 }
 
 /// Stores the artifact, or returns the stored one with the same URI.
-async fn insert_or_find(change: &Change<'_>, artifact: Artifact) -> Answer<Artifact> {
+async fn insert_or_find(change: &Change<'_>, artifact: Artifact) -> Result<Artifact> {
     let kind = artifact.kind.unwrap_or(ArtifactType::Flynn).as_str();
     let query = "INSERT INTO artifacts \
            (id, type, uri, meta, manifest, hashes, size, layer_url_template) \

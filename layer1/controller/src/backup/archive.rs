@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha512};
 use tokio::sync::mpsc;
 
 use super::dump_job::DumpJob;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 
 /// The app whose image has the database's tools, and whose release has its account.
@@ -67,14 +67,14 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    pub(super) async fn begin(controller: &Controller) -> Answer<Self> {
+    pub(super) async fn begin(controller: &Controller) -> Result<Self> {
         let config = controller.config();
         let ip = Some(config.listen.ip()).filter(|ip| !ip.is_unspecified());
         let (ip, port) = (ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), config.listen.port());
         let key = config.keys.first().unwrap_or_default();
         let client = Client::new(&format!("http://{ip}:{port}"), key);
-        let client = client.map_err(|error| Failure::internal(&error))?;
-        let apps = apps(&client).await.map_err(|error| Failure::internal(&error))?;
+        let client = client.map_err(|error| Error::internal(&error))?;
+        let apps = apps(&client).await.map_err(|error| Error::internal(&error))?;
         let mut database_apps = BTreeMap::<String, Vec<String>>::new();
         for row in controller.client().await?.query(DATABASE_APPS, &[]).await? {
             database_apps.entry(row.try_get(0)?).or_default().push(row.try_get(1)?);
@@ -87,15 +87,15 @@ impl Archive {
         Ok(archive)
     }
 
-    fn release(&self, app: &str) -> Answer<&Release> {
+    fn release(&self, app: &str) -> Result<&Release> {
         let found = self.apps.get(app).map(|app| &app.release);
         found.ok_or_else(|| ApiError::not_found(format!("app {app} has no release")).into())
     }
 
     /// The name of the database that one of the platform's apps uses.
-    fn database(&self, app: &str) -> Answer<&str> {
+    fn database(&self, app: &str) -> Result<&str> {
         let name = self.release(app)?.env.get("PGDATABASE").map(String::as_str);
-        name.ok_or_else(|| Failure::invalid(format!("the release of {app} names no database")))
+        name.ok_or_else(|| Error::invalid(format!("the release of {app} names no database")))
     }
 
     /// Returns a message for each app database or volume that could not be read.

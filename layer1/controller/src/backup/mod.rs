@@ -12,7 +12,7 @@ use chrono::Utc;
 use controller_api::{BackupStatus, ClusterBackup, EventType, Timestamp};
 use http::header::{ACCEPT, CONTENT_DISPOSITION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{Json, Query};
 use kit_pg::Json as Jsonb;
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::archive::{Archive, Outlet};
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 
 /// The id of the events about this backup.
@@ -39,7 +39,7 @@ pub(crate) async fn get(
     State(controller): State<Controller>,
     Query(options): Query<Options>,
     headers: HeaderMap,
-) -> Answer<Response> {
+) -> Result<Response> {
     let accepts = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     if accepts.contains("json") {
         return newest(&controller).await.map(|backup| Json(backup).into_response());
@@ -99,17 +99,17 @@ fn ended(
     }
 }
 
-async fn announce(controller: &Controller, backup: &ClusterBackup, op: Op) -> Answer<()> {
+async fn announce(controller: &Controller, backup: &ClusterBackup, op: Op) -> Result<()> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     change.announce(None, EventType::ClusterBackup, &backup.id, op, backup)?;
     Ok(change.commit().await?)
 }
 
-async fn newest(controller: &Controller) -> Answer<ClusterBackup> {
+async fn newest(controller: &Controller) -> Result<ClusterBackup> {
     let query = "SELECT data FROM events WHERE object_type = $1 ORDER BY id DESC LIMIT 1";
     let client = controller.client().await?;
     let found = client.query_opt(query, &[&EventType::ClusterBackup.as_str()]).await?;
-    let Jsonb(backup) = found.ok_or(Failure::NotFound)?.try_get("data")?;
+    let Jsonb(backup) = found.ok_or(Error::NotFound)?.try_get("data")?;
     Ok(backup)
 }

@@ -6,11 +6,11 @@ use std::io;
 use controller_api::{SavedVolume, Volume};
 use futures_util::StreamExt as _;
 use kit_backup::{Splitter, Writer};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_pg::Json as Jsonb;
 
 use super::archive::{ArchiveError, Outlet};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::volumes::files;
 
@@ -45,7 +45,7 @@ pub(super) async fn write(
     Ok(failures)
 }
 
-async fn list(controller: &Controller) -> Answer<Vec<SavedVolume>> {
+async fn list(controller: &Controller) -> Result<Vec<SavedVolume>> {
     let client = controller.client().await?;
     let query = "SELECT name::text, coalesce(nullif(tags -> $2::text, 'null'), '{}') FROM apps \
          WHERE id = $1::text::uuid";
@@ -59,7 +59,7 @@ async fn list(controller: &Controller) -> Answer<Vec<SavedVolume>> {
     Ok(list)
 }
 
-async fn is_persistent(controller: &Controller, volume: &Volume) -> Answer<bool> {
+async fn is_persistent(controller: &Controller, volume: &Volume) -> Result<bool> {
     let volumes = files::persistent(&controller.client().await?, volume.app.as_ref()).await?;
     Ok(volumes.iter().any(|it| it.id == volume.id))
 }
@@ -95,9 +95,9 @@ async fn copy(
     outlet.send(std::mem::take(writer.output())).await.map(Ok)
 }
 
-fn message(failure: Failure) -> String {
+fn message(failure: Error) -> String {
     match failure {
-        Failure::NotFound => "not found".to_owned(),
-        Failure::Api(error) => error.message,
+        Error::NotFound => "not found".to_owned(),
+        Error::Api(error) => error.message,
     }
 }

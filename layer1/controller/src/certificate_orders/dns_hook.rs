@@ -32,7 +32,7 @@ impl DnsHook {
     pub(super) async fn set(&self, domain: &str, proofs: &[Proof]) -> Result<(), OrderError> {
         for proof in proofs {
             self.send("set", domain, proof).await.map_err(|error| {
-                let causes = kit_errors::with_causes(&error);
+                let causes = kit_diagnostics::with_causes(&error);
                 OrderError::new(Cause::Unreachable, format!("ACME_DNS_HOOK failed: {causes}"))
             })?;
         }
@@ -43,7 +43,7 @@ impl DnsHook {
     pub(super) async fn remove(&self, domain: &str, proofs: &[Proof]) {
         for proof in proofs {
             if let Err(error) = self.send("remove", domain, proof).await {
-                let error = kit_errors::with_causes(&error);
+                let error = kit_diagnostics::with_causes(&error);
                 tracing::warn!(domain, %error, "ACME_DNS_HOOK did not remove a record");
             }
         }

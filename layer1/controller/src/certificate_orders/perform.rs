@@ -16,7 +16,7 @@ use super::dns_hook::DnsHook;
 use super::rows::{self, Claim};
 use super::{CertificateSettings, Routers};
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// Orders that one worker has in progress at a time.
 const MAX_CONCURRENT: usize = 4;
@@ -91,11 +91,11 @@ pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut news: Listen
 }
 
 impl Orders {
-    async fn add_missing(&self) -> Answer<()> {
+    async fn add_missing(&self) -> Result<()> {
         rows::add_missing(&self.pool.client().await?, &self.settings).await
     }
 
-    async fn claim(&self) -> Answer<Option<Claim>> {
+    async fn claim(&self) -> Result<Option<Claim>> {
         rows::claim(&self.pool.client().await?, LEASE).await
     }
 
@@ -121,7 +121,7 @@ impl Orders {
     }
 
     /// The outer error is the database's, the inner one the authority's.
-    async fn order(&self, claim: &Claim) -> Answer<Result<Issued, OrderError>> {
+    async fn order(&self, claim: &Claim) -> Result<Result<Issued, OrderError>> {
         let domain = claim.domain.as_str();
         if self.settings.is_public() && self.dns_hook.is_none() && !has_address(domain).await {
             return Ok(Err(OrderError::no_address(domain)));
@@ -154,7 +154,7 @@ impl Orders {
         Ok(session.finish(pending).await)
     }
 
-    async fn session(&self) -> Answer<Result<Session, OrderError>> {
+    async fn session(&self) -> Result<Result<Session, OrderError>> {
         let _guard = self.account.lock().await;
         let directory = &self.settings.directory;
         let stored = rows::account(&self.pool.client().await?, directory).await?;
@@ -169,9 +169,9 @@ impl Orders {
         Ok(Ok(session))
     }
 
-    async fn succeed(&self, claim: &Claim, issued: &Issued) -> Answer<()> {
+    async fn succeed(&self, claim: &Claim, issued: &Issued) -> Result<()> {
         let domain = claim.domain.as_str();
-        let leaf = Leaf::from_pem(&issued.chain_pem).map_err(|error| Failure::internal(&error))?;
+        let leaf = Leaf::from_pem(&issued.chain_pem).map_err(|error| Error::internal(&error))?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let renewal =
             renewal_delay(now, leaf.not_before.since_epoch(), leaf.not_after.since_epoch());
@@ -182,7 +182,7 @@ impl Orders {
         Ok(())
     }
 
-    async fn fail(&self, claim: &Claim, error: &OrderError) -> Answer<()> {
+    async fn fail(&self, claim: &Claim, error: &OrderError) -> Result<()> {
         let failures = claim.failures.and(error.cause);
         let pause = failures.retry_delay(error.retry_after, rand::random());
         tracing::warn!(domain = %claim.domain, %error, ?pause, "certificate not issued");

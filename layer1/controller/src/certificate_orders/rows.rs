@@ -11,7 +11,7 @@ use router_api::AcmeChallenge;
 
 use super::CertificateSettings;
 use crate::change::Change;
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::{routes, rows};
 
 /// The routes whose certificates are ordered.
@@ -40,7 +40,7 @@ pub(crate) async fn expect(
     app: &AppId,
     domain: &str,
     is_asked: bool,
-) -> Answer<bool> {
+) -> Result<bool> {
     let query = "INSERT INTO managed_certificates AS known (domain) SELECT $1 WHERE NOT EXISTS ( \
            SELECT 1 FROM apps WHERE id = $2::text::uuid AND meta ->> $3 = 'true') \
          ON CONFLICT (domain) DO UPDATE SET \
@@ -60,7 +60,7 @@ pub(crate) async fn expect(
 pub(super) async fn add_missing(
     db: &impl GenericClient,
     settings: &CertificateSettings,
-) -> Answer<()> {
+) -> Result<()> {
     let query = format!(
         "SELECT DISTINCT routes.domain FROM routes WHERE {ORDERED_FOR} \
          AND NOT EXISTS (SELECT 1 FROM managed_certificates AS known WHERE known.domain = routes.domain)"
@@ -77,7 +77,7 @@ pub(super) async fn add_missing(
 }
 
 /// Claims the domain that has been due for the longest time.
-pub(super) async fn claim(db: &impl GenericClient, lease: Duration) -> Answer<Option<Claim>> {
+pub(super) async fn claim(db: &impl GenericClient, lease: Duration) -> Result<Option<Claim>> {
     let query = format!(
         "UPDATE managed_certificates SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $2) \
@@ -99,7 +99,7 @@ pub(super) async fn claim(db: &impl GenericClient, lease: Duration) -> Answer<Op
 
 impl Claim {
     /// Lets another worker begin at once.
-    pub(super) async fn give_back(&self, db: &impl GenericClient) -> Answer<()> {
+    pub(super) async fn give_back(&self, db: &impl GenericClient) -> Result<()> {
         let query = "UPDATE managed_certificates SET claimed_by = NULL, claimed_until = NULL, \
                challenge = NULL WHERE domain = $1 AND claimed_by = $2::text::uuid";
         db.execute(query, &[&self.domain, &self.token]).await?;
@@ -107,7 +107,7 @@ impl Claim {
     }
 
     /// Fails if the claim was lost, and keeps others from claiming the domain until the change is committed.
-    async fn lock(&self, change: &Change<'_>) -> Answer<()> {
+    async fn lock(&self, change: &Change<'_>) -> Result<()> {
         let query = "SELECT 1 FROM managed_certificates \
              WHERE domain = $1 AND claimed_by = $2::text::uuid FOR UPDATE";
         match change.tx().query_opt(query, &[&self.domain, &self.token]).await? {
@@ -117,7 +117,7 @@ impl Claim {
     }
 
     /// Gives routers what the authority will ask for.
-    pub(super) async fn publish(&self, mut change: Change<'_>, proof: &Proof) -> Answer<()> {
+    pub(super) async fn publish(&self, mut change: Change<'_>, proof: &Proof) -> Result<()> {
         routes::lock(&change).await?;
         self.lock(&change).await?;
         let challenge = AcmeChallenge {
@@ -136,7 +136,7 @@ impl Claim {
         mut change: Change<'_>,
         issued: &Issued,
         renewal: Duration,
-    ) -> Answer<()> {
+    ) -> Result<()> {
         routes::lock(&change).await?;
         self.lock(&change).await?;
         let certificate =
@@ -159,7 +159,7 @@ impl Claim {
         failures: Failures,
         error: &OrderError,
         pause: Duration,
-    ) -> Answer<()> {
+    ) -> Result<()> {
         routes::lock(&change).await?;
         self.lock(&change).await?;
         let query = "UPDATE managed_certificates SET cause = $2, failures = $3, problem = $4, \
@@ -176,7 +176,7 @@ impl Claim {
 }
 
 /// The credentials of the cluster's account with an authority.
-pub(super) async fn account(db: &impl GenericClient, directory: &str) -> Answer<Option<String>> {
+pub(super) async fn account(db: &impl GenericClient, directory: &str) -> Result<Option<String>> {
     let query = "SELECT credentials FROM acme_accounts WHERE directory = $1";
     let row = db.query_opt(query, &[&directory]).await?;
     row.map(|row| rows::text(&row, "credentials")).transpose()
@@ -187,7 +187,7 @@ pub(super) async fn set_account(
     db: &impl GenericClient,
     directory: &str,
     credentials: Option<&str>,
-) -> Answer<()> {
+) -> Result<()> {
     match credentials {
         Some(credentials) => {
             let query = "INSERT INTO acme_accounts (directory, credentials) VALUES ($1, $2) \

@@ -8,7 +8,7 @@ use controller_api::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::rows;
 
 /// A body as a JSON object.
@@ -22,7 +22,7 @@ const NAMED_BY_PATH: [&str; 2] = ["app", "release"];
 const RAW: [&str; 2] = ["manifest", "config"];
 
 /// The body as an object; anything else is a syntax error.
-pub(crate) fn object(body: Value) -> Answer<Body> {
+pub(crate) fn object(body: Value) -> Result<Body> {
     let Value::Object(mut object) = body else {
         return Err(kit_http::ApiError::syntax().into());
     };
@@ -40,7 +40,7 @@ pub(crate) fn object(body: Value) -> Answer<Body> {
 }
 
 /// Reads a checked body into its type.
-pub(crate) fn read<T: DeserializeOwned>(mut body: Body) -> Answer<T> {
+pub(crate) fn read<T: DeserializeOwned>(mut body: Body) -> Result<T> {
     for field in NAMED_BY_PATH {
         let is_name = |text: &str| !kit_ids::is_uuid(text);
         if body.get(field).and_then(Value::as_str).is_some_and(is_name) {
@@ -55,7 +55,7 @@ pub(crate) fn read<T: DeserializeOwned>(mut body: Body) -> Answer<T> {
 }
 
 /// Names the field at fault. A field with a wrong JSON type is a syntax error, as clients expect.
-fn refusal<T: DeserializeOwned>(body: &Value) -> Failure {
+fn refusal<T: DeserializeOwned>(body: &Value) -> Error {
     let fields = body.as_object().into_iter().flatten();
     let reason = fields.into_iter().find_map(|(field, value)| {
         let alone = Value::Object(Map::from_iter([(field.clone(), value.clone())]));
@@ -63,7 +63,7 @@ fn refusal<T: DeserializeOwned>(body: &Value) -> Failure {
     });
     match reason {
         Some((field, reason)) if !reason.starts_with("invalid type") => {
-            Failure::field(field, range(&reason).unwrap_or(format!("is not valid: {reason}")))
+            Error::field(field, range(&reason).unwrap_or(format!("is not valid: {reason}")))
         }
         Some(_) | None => kit_http::ApiError::syntax().into(),
     }
@@ -162,7 +162,7 @@ mod tests {
             ),
         ] {
             match read::<App>(object(body.clone()).unwrap()) {
-                Err(Failure::Api(error)) => assert_eq!(error.to_string(), want, "{body}"),
+                Err(Error::Api(error)) => assert_eq!(error.to_string(), want, "{body}"),
                 other => panic!("{body}: {other:?}"),
             }
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use controller_api::{META_DEPLOY_BATCH_SIZE, META_GC_MAX_INACTIVE};
 use serde_json::Value;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 pub(crate) use body::{Body, object, read};
 
@@ -16,7 +16,7 @@ pub(crate) use body::{Body, object, read};
 const MAX_APP_NAME: usize = 63 - "-web".len();
 
 /// The field, if present, has one of these values.
-pub(crate) fn one_of(body: &Body, field: &str, allowed: &[&str]) -> Answer<()> {
+pub(crate) fn one_of(body: &Body, field: &str, allowed: &[&str]) -> Result<()> {
     match text(body, field) {
         Some(given) if !given.is_empty() && !allowed.contains(&given) => {
             Err(enum_error(field, allowed))
@@ -26,7 +26,7 @@ pub(crate) fn one_of(body: &Body, field: &str, allowed: &[&str]) -> Answer<()> {
 }
 
 /// The field is present and has one of these values.
-pub(crate) fn always_one_of(body: &Body, field: &str, allowed: &[&str]) -> Answer<()> {
+pub(crate) fn always_one_of(body: &Body, field: &str, allowed: &[&str]) -> Result<()> {
     let absent = matches!(body.get(field), None | Some(Value::Null));
     if absent || text(body, field) == Some("") {
         return Err(enum_error(field, allowed));
@@ -35,7 +35,7 @@ pub(crate) fn always_one_of(body: &Body, field: &str, allowed: &[&str]) -> Answe
 }
 
 /// The field is present and not empty.
-pub(crate) fn required(body: &Body, field: &str) -> Answer<()> {
+pub(crate) fn required(body: &Body, field: &str) -> Result<()> {
     let is_missing = match body.get(field) {
         None | Some(Value::Null) => true,
         Some(Value::String(text)) => text.is_empty(),
@@ -46,36 +46,35 @@ pub(crate) fn required(body: &Body, field: &str) -> Answer<()> {
     }
     let text =
         format!("Required error. The data must be an object with \"{field}\" as one of its keys");
-    Err(Failure::invalid(text))
+    Err(Error::invalid(text))
 }
 
 /// The field, if present, is an absolute URI or an absolute path.
-pub(crate) fn uri(body: &Body, field: &str) -> Answer<()> {
+pub(crate) fn uri(body: &Body, field: &str) -> Result<()> {
     match text(body, field) {
         Some(given) if !given.is_empty() && !is_uri(given) => {
-            Err(Failure::field(field, "Value must be a valid URI, according to RFC3986."))
+            Err(Error::field(field, "Value must be a valid URI, according to RFC3986."))
         }
         Some(_) | None => Ok(()),
     }
 }
 
 /// The app's name, if present, is valid.
-pub(crate) fn app_name(body: &Body) -> Answer<()> {
+pub(crate) fn app_name(body: &Body) -> Result<()> {
     match text(body, "name") {
         None | Some("") => Ok(()),
-        Some(name) if !is_app_name(name) => Err(Failure::field(
-            "name",
-            r#"String must match the pattern: "^[a-z\d]+(-[a-z\d]+)*$"."#,
-        )),
+        Some(name) if !is_app_name(name) => {
+            Err(Error::field("name", r#"String must match the pattern: "^[a-z\d]+(-[a-z\d]+)*$"."#))
+        }
         Some(name) if name.len() > 100 => {
-            Err(Failure::field("name", "String length must be shorter than 100 characters."))
+            Err(Error::field("name", "String length must be shorter than 100 characters."))
         }
         Some(_) => Ok(()),
     }
 }
 
 /// The name of a new app, if present, is valid. Existing apps may have longer names.
-pub(crate) fn new_app_name(body: &Body) -> Answer<()> {
+pub(crate) fn new_app_name(body: &Body) -> Result<()> {
     app_name(body)?;
     let name = text(body, "name").unwrap_or_default();
     if name.len() <= MAX_APP_NAME {
@@ -83,15 +82,15 @@ pub(crate) fn new_app_name(body: &Body) -> Answer<()> {
     }
     let length = name.len();
     let what = format!("must have at most {MAX_APP_NAME} characters, {name:?} has {length}");
-    Err(Failure::field("name", what))
+    Err(Error::field("name", what))
 }
 
 /// The timeout of a deployment's step in seconds, if present, is valid.
-pub(crate) fn deploy_timeout(body: &Body, least: i64) -> Answer<()> {
+pub(crate) fn deploy_timeout(body: &Body, least: i64) -> Result<()> {
     match body.get("deploy_timeout").and_then(Value::as_i64) {
         Some(seconds) if seconds < least => {
             let what = format!("must be a number of seconds, 1 or more. Got {seconds}");
-            Err(Failure::field("deploy_timeout", what))
+            Err(Error::field("deploy_timeout", what))
         }
         Some(_) | None => Ok(()),
     }
@@ -102,14 +101,14 @@ pub(crate) fn deploy_timeout(body: &Body, least: i64) -> Answer<()> {
 pub(crate) fn meta(
     meta: &BTreeMap<String, String>,
     before: &BTreeMap<String, String>,
-) -> Answer<()> {
+) -> Result<()> {
     let is_at_least = |least: u32| move |text: &str| text.parse().is_ok_and(|n: u32| n >= least);
     let is_kept = |text: &str| text == "false" || is_at_least(0)(text);
     let refuse_unless = |key: &str, is_good: &dyn Fn(&str) -> bool, wanted: &str| {
         let given = meta.get(key).filter(|given| before.get(key) != Some(given));
         match given.filter(|given| !is_good(given)) {
             Some(given) => {
-                Err(Failure::field("meta", format!("{key} must be {wanted}. Got {given:?}")))
+                Err(Error::field("meta", format!("{key} must be {wanted}. Got {given:?}")))
             }
             None => Ok(()),
         }
@@ -119,12 +118,12 @@ pub(crate) fn meta(
 }
 
 /// The counts, if present, are in range.
-pub(crate) fn counts(body: &Body, field: &str) -> Answer<()> {
+pub(crate) fn counts(body: &Body, field: &str) -> Result<()> {
     let Some(Value::Object(counts)) = body.get(field) else { return Ok(()) };
     let limit = i64::from(controller_api::MAX_PROCESS_COUNT);
     let is_bad = |count: &Value| count.as_i64().is_some_and(|count| !(0..=limit).contains(&count));
     match counts.iter().find(|(_, count)| is_bad(count)) {
-        Some((kind, count)) => Err(Failure::field(
+        Some((kind, count)) => Err(Error::field(
             field,
             format!("Value must be between 0 and {limit}. Got {count} for {kind}"),
         )),
@@ -133,7 +132,7 @@ pub(crate) fn counts(body: &Body, field: &str) -> Answer<()> {
 }
 
 /// Checks a partial update of an app: known fields only, with the right types.
-pub(crate) fn app_update(body: &Body) -> Answer<()> {
+pub(crate) fn app_update(body: &Body) -> Result<()> {
     const KEYS: [&str; 9] = [
         "id",
         "name",
@@ -148,12 +147,12 @@ pub(crate) fn app_update(body: &Body) -> Answer<()> {
     if let Some(key) = body.keys().find(|key| !KEYS.contains(&key.as_str())) {
         let text =
             format!("Additional properties aren't allowed, found \"{key}\" as one of its keys");
-        return Err(Failure::invalid(text));
+        return Err(Error::invalid(text));
     }
     if let Some(meta) = body.get("meta") {
         let is_texts = meta.as_object().is_some_and(|meta| meta.values().all(Value::is_string));
         if !is_texts {
-            return Err(Failure::field("meta", "Validation failed for each schema in 'anyOf'."));
+            return Err(Error::field("meta", "Validation failed for each schema in 'anyOf'."));
         }
     }
     of_type(body, "deploy_timeout", "integer", Value::is_i64)?;
@@ -164,7 +163,7 @@ pub(crate) fn app_update(body: &Body) -> Answer<()> {
 }
 
 /// The strategy, if present, is known.
-pub(crate) fn strategy(body: &Body) -> Answer<()> {
+pub(crate) fn strategy(body: &Body) -> Result<()> {
     one_of(body, "strategy", &names(controller_api::Strategy::ALL, |strategy| strategy.as_str()))
 }
 
@@ -173,7 +172,7 @@ pub(crate) fn names<T: Copy>(all: &[T], text: impl Fn(T) -> &'static str) -> Vec
     all.iter().map(|value| text(*value)).collect()
 }
 
-fn of_type(body: &Body, field: &str, name: &str, is: impl Fn(&Value) -> bool) -> Answer<()> {
+fn of_type(body: &Body, field: &str, name: &str, is: impl Fn(&Value) -> bool) -> Result<()> {
     let Some(value) = body.get(field).filter(|value| !is(value)) else { return Ok(()) };
     let got = match value {
         Value::Null => "null",
@@ -183,13 +182,13 @@ fn of_type(body: &Body, field: &str, name: &str, is: impl Fn(&Value) -> bool) ->
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     };
-    Err(Failure::field(field, format!("Value must be one of these types: [{name}]. Got {got}")))
+    Err(Error::field(field, format!("Value must be one of these types: [{name}]. Got {got}")))
 }
 
-fn enum_error(field: &str, allowed: &[&str]) -> Failure {
+fn enum_error(field: &str, allowed: &[&str]) -> Error {
     let allowed = allowed.join(" ");
     let text = format!("Enum error. The data must be equal to one of these values [{allowed}].");
-    Failure::field(field, text)
+    Error::field(field, text)
 }
 
 fn text<'a>(body: &'a Body, field: &str) -> Option<&'a str> {

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::servers::{Chain, Server};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 
 pub(crate) use self::servers::{api_of, persistent_id};
@@ -24,7 +24,7 @@ pub(crate) const PATHS: &str = "/databases/";
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(service): Path<String>,
-) -> Answer<Json<DatabaseCluster>> {
+) -> Result<Json<DatabaseCluster>> {
     Ok(Json(chain(&controller, &service).await?.describe().await))
 }
 
@@ -39,12 +39,12 @@ pub(crate) async fn fail_over(
     State(controller): State<Controller>,
     Path(service): Path<String>,
     Json(Failover { to }): Json<Failover>,
-) -> Answer<()> {
+) -> Result<()> {
     let chain = chain(&controller, &service).await?;
     let primary = chain.servers.iter().find(|server| server.role == "primary");
     let primary = primary.filter(|server| server.is_registered).ok_or_else(|| {
         let message = "the database has no primary now: its sync takes over by itself, or the status says why not";
-        Failure::Api(ApiError::conflict(message))
+        Error::Api(ApiError::conflict(message))
     })?;
     ask(primary, "/failover", &json!({ "to": to })).await
 }
@@ -63,37 +63,36 @@ pub(crate) async fn go_on_alone(
     State(controller): State<Controller>,
     Path(service): Path<String>,
     Json(Alone { server, accept_loss }): Json<Alone>,
-) -> Answer<()> {
+) -> Result<()> {
     let chain = chain(&controller, &service).await?;
     let chosen = chain.answering().await;
     let chosen = chosen.into_iter().find(|one| server.as_ref().is_none_or(|id| *id == one.id));
-    let chosen = chosen.ok_or_else(|| {
-        Failure::Api(ApiError::conflict("no such server of the database answers"))
-    })?;
+    let chosen = chosen
+        .ok_or_else(|| Error::Api(ApiError::conflict("no such server of the database answers")))?;
     ask(chosen, "/alone", &json!({ "accept_loss": accept_loss })).await
 }
 
-async fn chain(controller: &Controller, service: &str) -> Answer<Chain> {
+async fn chain(controller: &Controller, service: &str) -> Result<Chain> {
     let unknown = || ApiError::not_found(format!("replicated database {service:?} not found"));
     let discoverd = controller.config().discoverd.as_ref().ok_or_else(unknown)?;
     let chain = Chain::read(discoverd, service).await.map_err(|error| {
-        tracing::warn!(error = %kit_errors::with_causes(&error), "discoverd did not answer");
+        tracing::warn!(error = %kit_diagnostics::with_causes(&error), "discoverd did not answer");
         ApiError::service_unavailable("discoverd does not answer, try again")
     })?;
     Ok(chain.ok_or_else(unknown)?)
 }
 
 /// Passes a request on. What the server says is the answer.
-async fn ask(server: &Server, path: &str, body: &Value) -> Answer<()> {
+async fn ask(server: &Server, path: &str, body: &Value) -> Result<()> {
     let failed = |error: ClientError| match error.api() {
-        Some(refusal) => Failure::Api(ApiError::conflict(refusal.message.clone())),
+        Some(refusal) => Error::Api(ApiError::conflict(refusal.message.clone())),
         None => {
             let text = format!(
                 "the server {} does not answer: {}",
                 server.instance.addr,
-                kit_errors::with_causes(&error)
+                kit_diagnostics::with_causes(&error)
             );
-            Failure::Api(ApiError::service_unavailable(text))
+            Error::Api(ApiError::service_unavailable(text))
         }
     };
     server.post(path, body).await.map_err(failed)

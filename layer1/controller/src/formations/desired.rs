@@ -9,7 +9,7 @@ use kit_ids::AppId;
 use kit_pg::{GenericClient, Json as Jsonb};
 
 use crate::change::Change;
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::{apps, formations, releases, rows};
 
 /// Counts and tags by process type.
@@ -30,7 +30,7 @@ impl DesiredCounts {
 }
 
 /// The desired counts of an app that is not being deployed, and whether its current release should have any job.
-pub(crate) async fn of_app(db: &impl GenericClient, app: &App) -> Answer<(DesiredCounts, bool)> {
+pub(crate) async fn of_app(db: &impl GenericClient, app: &App) -> Result<(DesiredCounts, bool)> {
     let mut wanted = stored(db, &apps::id(app)?).await?;
     let Some(current) = &app.release else { return Ok((wanted, false)) };
     let release = releases::find_any(db, current.as_str()).await?;
@@ -44,14 +44,14 @@ pub(crate) async fn of_app(db: &impl GenericClient, app: &App) -> Answer<(Desire
 }
 
 /// Stores the counts with the app, for later releases with other process types.
-pub(crate) async fn store(change: &Change<'_>, app: &AppId, wanted: &DesiredCounts) -> Answer<()> {
+pub(crate) async fn store(change: &Change<'_>, app: &AppId, wanted: &DesiredCounts) -> Result<()> {
     let query = "UPDATE apps SET processes = $2, tags = $3 WHERE id = $1::text::uuid";
     let (processes, tags) = (Jsonb(&wanted.processes), Jsonb(&wanted.tags));
     change.tx().execute(query, &[&app.as_str(), &processes, &tags]).await?;
     Ok(())
 }
 
-async fn stored(db: &impl GenericClient, app: &AppId) -> Answer<DesiredCounts> {
+async fn stored(db: &impl GenericClient, app: &AppId) -> Result<DesiredCounts> {
     let query = "SELECT processes, tags FROM apps WHERE id = $1::text::uuid";
     let row = db.query_one(query, &[&app.as_str()]).await?;
     Ok(DesiredCounts { processes: rows::json(&row, "processes")?, tags: rows::json(&row, "tags")? })

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{apps, artifacts, check, releases, rows};
 
@@ -28,7 +28,7 @@ pub(crate) async fn put(
     State(controller): State<Controller>,
     Path((app, release)): Path<(String, String)>,
     Json(body): Json<Value>,
-) -> Answer<Json<Formation>> {
+) -> Result<Json<Formation>> {
     let body = check::object(body)?;
     check::counts(&body, "processes")?;
     let wanted: Formation = check::read(body)?;
@@ -69,13 +69,13 @@ pub(crate) async fn get(
     State(controller): State<Controller>,
     Path((app, release)): Path<(String, String)>,
     Query(query): Query<Expand>,
-) -> Answer<Response> {
+) -> Result<Response> {
     let mut client = controller.client().await?;
     let client = kit_pg::snapshot(&mut client).await?;
     let app = apps::find_id(&client, &app).await?;
-    let row = find_row(&client, app.as_str(), &release).await?.ok_or(Failure::NotFound)?;
+    let row = find_row(&client, app.as_str(), &release).await?.ok_or(Error::NotFound)?;
     if rows::maybe_time(&row, "deleted_at")?.is_some() {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     if query.expand.as_deref() == Some("true") {
         return Ok(Json(expand(&client, &row).await?).into_response());
@@ -87,12 +87,12 @@ pub(crate) async fn get(
 pub(crate) async fn delete(
     State(controller): State<Controller>,
     Path((app, release)): Path<(String, String)>,
-) -> Answer<()> {
+) -> Result<()> {
     let mut client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
-    let row = find_row(&client, app.as_str(), &release).await?.ok_or(Failure::NotFound)?;
+    let row = find_row(&client, app.as_str(), &release).await?.ok_or(Error::NotFound)?;
     if rows::maybe_time(&row, "deleted_at")?.is_some() {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     let release = releases::find(&client, &release).await?;
     let current = from_row(&row)?.processes.unwrap_or_default();
@@ -107,14 +107,14 @@ pub(crate) async fn delete(
 pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Formation>>> {
+) -> Result<Json<Vec<Formation>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     of_app(&client, &app).await.map(Json)
 }
 
 /// The living formations of an app, the newest first.
-pub(crate) async fn of_app(db: &impl GenericClient, app: &AppId) -> Answer<Vec<Formation>> {
+pub(crate) async fn of_app(db: &impl GenericClient, app: &AppId) -> Result<Vec<Formation>> {
     let query = format!(
         "SELECT {COLUMNS} FROM formations WHERE app_id = $1::text::uuid AND deleted_at IS NULL \
          ORDER BY created_at DESC"
@@ -133,13 +133,13 @@ pub(crate) async fn list(
     State(controller): State<Controller>,
     headers: HeaderMap,
     Query(query): Query<ListQuery>,
-) -> Answer<Response> {
+) -> Result<Response> {
     if kit_http::wants_sse(&headers) {
         let since = query.since.unwrap_or_default();
         return Ok(stream::respond(&controller, &since));
     }
     if query.active.as_deref() != Some("true") {
-        return Err(Failure::invalid("must either request a stream or only active formations"));
+        return Err(Error::invalid("must either request a stream or only active formations"));
     }
     let mut client = controller.client().await?;
     let client = kit_pg::snapshot(&mut client).await?;
@@ -154,21 +154,21 @@ pub(crate) async fn list(
 }
 
 /// Whether a release can run at all.
-pub(crate) fn deployable(release: &Release) -> Answer<()> {
+pub(crate) fn deployable(release: &Release) -> Result<()> {
     if release.artifacts.is_empty() {
-        return Err(Failure::invalid("release is not deployable"));
+        return Err(Error::invalid("release is not deployable"));
     }
     Ok(())
 }
 
 /// Whether the release has all process types for which counts are given.
-pub(crate) fn check_types(release: &Release, wanted: &ProcessCounts) -> Answer<()> {
+pub(crate) fn check_types(release: &Release, wanted: &ProcessCounts) -> Result<()> {
     let unknown = wanted.keys().filter(|name| !release.processes.contains_key(*name));
     let unknown: Vec<&str> = unknown.map(String::as_str).collect();
     if unknown.is_empty() {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "requested scale includes process types that do not exist in the release: {}",
         unknown.join(", ")
     )))
@@ -178,7 +178,7 @@ pub(crate) fn check_types(release: &Release, wanted: &ProcessCounts) -> Answer<(
 pub(crate) async fn changed_since(
     db: &impl GenericClient,
     since: controller_api::Timestamp,
-) -> Answer<Vec<ExpandedFormation>> {
+) -> Result<Vec<ExpandedFormation>> {
     let query = format!(
         "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
          ORDER BY updated_at DESC"
@@ -191,7 +191,7 @@ pub(crate) async fn expanded(
     db: &impl GenericClient,
     app: &str,
     release: &str,
-) -> Answer<Option<ExpandedFormation>> {
+) -> Result<Option<ExpandedFormation>> {
     match find_row(db, app, release).await? {
         Some(row) => expand(db, &row).await.map(Some),
         None => Ok(None),
@@ -203,7 +203,7 @@ pub(crate) async fn living(
     db: &impl GenericClient,
     app: &AppId,
     release: &str,
-) -> Answer<Option<Formation>> {
+) -> Result<Option<Formation>> {
     match find_row(db, app.as_str(), release).await? {
         Some(row) if rows::maybe_time(&row, "deleted_at")?.is_none() => from_row(&row).map(Some),
         Some(_) | None => Ok(None),
@@ -211,7 +211,7 @@ pub(crate) async fn living(
 }
 
 /// Records that the release has served, so that it can be rolled back to.
-pub(crate) async fn record_served(change: &Change<'_>, app: &AppId, release: &str) -> Answer<()> {
+pub(crate) async fn record_served(change: &Change<'_>, app: &AppId, release: &str) -> Result<()> {
     let query = "UPDATE formations SET served = nextval('servings') \
          WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid AND deleted_at IS NULL \
          AND EXISTS (SELECT 1 FROM jsonb_each(coalesce(processes, '{}')) WHERE value <> '0')";
@@ -224,7 +224,7 @@ pub(crate) async fn find_row(
     db: &impl GenericClient,
     app: &str,
     release: &str,
-) -> Answer<Option<Row>> {
+) -> Result<Option<Row>> {
     if !kit_ids::is_uuid(release) {
         return Ok(None);
     }
@@ -235,7 +235,7 @@ pub(crate) async fn find_row(
     Ok(db.query_opt(&query, &[&app, &release]).await?)
 }
 
-pub(crate) fn from_row(row: &Row) -> Answer<Formation> {
+pub(crate) fn from_row(row: &Row) -> Result<Formation> {
     Ok(Formation {
         app: Some(rows::parsed(row, "app_id")?),
         release: Some(rows::parsed(row, "release_id")?),
@@ -246,7 +246,7 @@ pub(crate) fn from_row(row: &Row) -> Answer<Formation> {
     })
 }
 
-async fn expand_all(db: &impl GenericClient, found: &[Row]) -> Answer<Vec<ExpandedFormation>> {
+async fn expand_all(db: &impl GenericClient, found: &[Row]) -> Result<Vec<ExpandedFormation>> {
     let mut expanded = Vec::with_capacity(found.len());
     for row in found {
         expanded.push(expand(db, row).await?);
@@ -256,7 +256,7 @@ async fn expand_all(db: &impl GenericClient, found: &[Row]) -> Answer<Vec<Expand
 
 /// With app, release and artifacts, which may be deleted while jobs of the formation still run. The
 /// queries belong together: `db` is a snapshot.
-async fn expand(db: &impl GenericClient, row: &Row) -> Answer<ExpandedFormation> {
+async fn expand(db: &impl GenericClient, row: &Row) -> Result<ExpandedFormation> {
     let formation = from_row(row)?;
     let (app, release) = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
     let query = format!("SELECT {} FROM apps WHERE id = $1::text::uuid", apps::COLUMNS);

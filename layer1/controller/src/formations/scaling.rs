@@ -15,7 +15,7 @@ use kit_pg::{Client, GenericClient, Json as Jsonb, Row};
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::formations::desired::DesiredCounts;
 use crate::hosts::Hosts;
 use crate::protection::scaling as protection;
@@ -37,7 +37,7 @@ pub(crate) async fn put(
     State(controller): State<Controller>,
     Path((app, release)): Path<(String, String)>,
     Json(body): Json<Value>,
-) -> Answer<Json<ScaleRequest>> {
+) -> Result<Json<ScaleRequest>> {
     let body = check::object(body)?;
     check::always_one_of(&body, "state", &check::names(ScaleState::ALL, ScaleState::as_str))?;
     check::counts(&body, "new_processes")?;
@@ -65,10 +65,10 @@ pub(crate) async fn ask(
     release: &Release,
     request: ScaleRequest,
     kind: Kind,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     let mut change = Change::begin(client).await?;
     let locked = deployments::lock(&change, app).await?;
-    let id = release.id.clone().ok_or(Failure::NotFound)?;
+    let id = release.id.clone().ok_or(Error::NotFound)?;
     releases::lock_shared(&change, id.as_str()).await?;
     let deployment = deployments::under_way(&change, app, &id).await?;
     if deployment.is_some() || locked.release.as_ref() == Some(&id) {
@@ -93,7 +93,7 @@ pub(crate) async fn add(
     release: &Release,
     request: ScaleRequest,
     kind: Kind,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     let mut change = Change::begin(client).await?;
     let made = add_in(&mut change, app, release, request, kind).await?;
     change.commit().await?;
@@ -107,7 +107,7 @@ pub(crate) async fn add_in(
     release: &Release,
     request: ScaleRequest,
     kind: Kind,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     add_for(change, app, release, request, kind, ScaleOrigin::User).await
 }
 
@@ -119,7 +119,7 @@ pub(crate) async fn add_step(
     release: &Release,
     request: ScaleRequest,
     kind: Kind,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     add_for(change, app, release, request, kind, ScaleOrigin::Step(deployment)).await
 }
 
@@ -141,9 +141,9 @@ async fn add_for(
     request: ScaleRequest,
     kind: Kind,
     origin: ScaleOrigin<'_>,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     check_request(release, &request)?;
-    let release_id = release.id.clone().ok_or(Failure::NotFound)?;
+    let release_id = release.id.clone().ok_or(Error::NotFound)?;
     lock(change, app, release_id.as_str()).await?;
     let before = formations::living(change.tx(), app, release_id.as_str()).await?;
     let before = before.unwrap_or_default();
@@ -163,10 +163,10 @@ async fn defer(
     app: &AppId,
     release: &Release,
     request: ScaleRequest,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     check_request(release, &request)?;
-    let release_id = release.id.clone().ok_or(Failure::NotFound)?;
-    let id = deployment.id.clone().ok_or(Failure::NotFound)?;
+    let release_id = release.id.clone().ok_or(Error::NotFound)?;
+    let id = deployment.id.clone().ok_or(Error::NotFound)?;
     let DesiredCounts { processes, tags } = deployments::desired_counts(deployment);
     let before = Formation { processes: Some(processes), tags: Some(tags), ..Formation::default() };
     let merged = merge(&before, &request);
@@ -210,7 +210,7 @@ pub(crate) async fn pending(
     db: &impl GenericClient,
     app: &str,
     release: &str,
-) -> Answer<Option<ScaleRequest>> {
+) -> Result<Option<ScaleRequest>> {
     let query = format!(
         "SELECT {COLUMNS} FROM scale_requests WHERE app_id = $1::text::uuid \
          AND release_id = $2::text::uuid AND state = 'pending' AND left_to IS NULL \
@@ -228,7 +228,7 @@ pub(crate) async fn pending(
 pub(crate) async fn deferred(
     db: &impl GenericClient,
     deployment: &DeploymentId,
-) -> Answer<Option<ScaleRequest>> {
+) -> Result<Option<ScaleRequest>> {
     let query = format!(
         "SELECT {COLUMNS} FROM scale_requests WHERE left_to = $1::text::uuid AND state = 'pending'"
     );
@@ -252,7 +252,7 @@ pub(crate) async fn settle_deferred(
     change: &mut Change<'_>,
     deployment: &DeploymentId,
     outcome: DeferredOutcome<'_>,
-) -> Answer<()> {
+) -> Result<()> {
     let (state, kind) = match outcome {
         DeferredOutcome::Complete => (ScaleState::Complete, EventType::ScaleRequest),
         DeferredOutcome::Cancelled => (ScaleState::Cancelled, EventType::ScaleRequestCancelation),
@@ -281,22 +281,22 @@ async fn set_state(
     app: &AppId,
     release: &Release,
     request: ScaleRequest,
-) -> Answer<ScaleRequest> {
-    let id = request.id.clone().ok_or_else(|| Failure::field("id", "is required"))?;
-    let state = request.state.ok_or_else(|| Failure::field("state", "is required"))?;
+) -> Result<ScaleRequest> {
+    let id = request.id.clone().ok_or_else(|| Error::field("id", "is required"))?;
+    let state = request.state.ok_or_else(|| Error::field("state", "is required"))?;
     let mut change = Change::begin(client).await?;
     // A request that a newer one replaced stays replaced.
     let query = "UPDATE scale_requests SET state = $2, updated_at = now() \
          WHERE id = $1::text::uuid AND app_id = $3::text::uuid AND release_id = $4::text::uuid \
          AND (state <> 'cancelled' OR $2 = 'cancelled') \
          RETURNING updated_at, coalesce(step_of, left_to) IS NULL AS is_users";
-    let release_id = release.id.clone().ok_or(Failure::NotFound)?;
+    let release_id = release.id.clone().ok_or(Error::NotFound)?;
     let found = change
         .tx()
         .query_opt(query, &[&id.as_str(), &state.as_str(), &app.as_str(), &release_id.as_str()])
         .await?;
     let row = found.ok_or_else(|| {
-        Failure::field("id", format!("{id} is no scale request of this formation that can change"))
+        Error::field("id", format!("{id} is no scale request of this formation that can change"))
     })?;
     if state == ScaleState::Complete && row.try_get("is_users")? {
         formations::record_served(&change, app, release_id.as_str()).await?;
@@ -309,16 +309,16 @@ async fn set_state(
     Ok(told)
 }
 
-fn check_request(release: &Release, request: &ScaleRequest) -> Answer<()> {
+fn check_request(release: &Release, request: &ScaleRequest) -> Result<()> {
     let (processes, tags) = (request.wanted_processes(), request.wanted_tags());
     if processes.is_none() && tags.is_none() {
-        return Err(Failure::invalid("scale request must have either processes or tags set"));
+        return Err(Error::invalid("scale request must have either processes or tags set"));
     }
     processes.map_or(Ok(()), |processes| formations::check_types(release, processes))
 }
 
 /// Two requests for one formation follow each other: each sees the counts the other left.
-async fn lock(change: &Change<'_>, app: &AppId, release: &str) -> Answer<()> {
+async fn lock(change: &Change<'_>, app: &AppId, release: &str) -> Result<()> {
     let query = "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))";
     change.tx().execute(query, &[&format!("formation:{app}:{release}")]).await?;
     Ok(())
@@ -340,7 +340,7 @@ async fn cancel_earlier(
     change: &Change<'_>,
     app: &AppId,
     release: &str,
-) -> Answer<Vec<ScaleRequest>> {
+) -> Result<Vec<ScaleRequest>> {
     let query = format!(
         "UPDATE scale_requests SET state = 'cancelled', updated_at = now() \
          WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid AND state <> 'cancelled' \
@@ -354,7 +354,7 @@ async fn insert(
     change: &Change<'_>,
     request: ScaleRequest,
     origin: ScaleOrigin<'_>,
-) -> Answer<ScaleRequest> {
+) -> Result<ScaleRequest> {
     let query = "INSERT INTO scale_requests (app_id, release_id, state, old_processes, new_processes, \
            old_tags, new_tags, step_of, left_to) \
          VALUES ($1::text::uuid, $2::text::uuid, 'pending', $3, $4, $5, $6, $7::text::uuid, \
@@ -387,7 +387,7 @@ async fn store(
     release: &str,
     formation: &Formation,
     kind: Kind,
-) -> Answer<()> {
+) -> Result<()> {
     if kind == Kind::Delete {
         let query = "UPDATE formations SET deleted_at = now(), updated_at = now(), processes = NULL \
              WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid";
@@ -412,7 +412,7 @@ fn announce(
     before: &Formation,
     after: &Formation,
     cancelled: Vec<ScaleRequest>,
-) -> Answer<()> {
+) -> Result<()> {
     let id = |request: &ScaleRequest| rows::text_of(request.id.as_ref()).unwrap_or_default();
     change.announce(Some(app), EventType::ScaleRequest, id(made), Op::Create, made)?;
     for request in cancelled {
@@ -428,7 +428,7 @@ fn announce(
     change.announce(Some(app), EventType::Scale, object, Op::Other, &scale)
 }
 
-fn from_row(row: &Row) -> Answer<ScaleRequest> {
+fn from_row(row: &Row) -> Result<ScaleRequest> {
     Ok(ScaleRequest {
         id: Some(rows::parsed(row, "id")?),
         app: Some(rows::parsed(row, "app_id")?),

@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 use kit_http::sse;
 use tokio::sync::mpsc;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::formations;
 use crate::hub::Subscription;
 use crate::state::Controller;
@@ -71,13 +71,13 @@ async fn feed(
     }
 }
 
-async fn existing(controller: &Controller, since: Timestamp) -> Answer<Vec<ExpandedFormation>> {
+async fn existing(controller: &Controller, since: Timestamp) -> Result<Vec<ExpandedFormation>> {
     let mut client = controller.client().await?;
     formations::changed_since(&kit_pg::snapshot(&mut client).await?, since).await
 }
 
 /// The formation an event is about, if it is about one.
-async fn changed(controller: &Controller, event: &Event) -> Answer<Option<ExpandedFormation>> {
+async fn changed(controller: &Controller, event: &Event) -> Result<Option<ExpandedFormation>> {
     if event.object_type != Some(EventType::ScaleRequest) {
         return Ok(None);
     }
@@ -88,15 +88,15 @@ async fn changed(controller: &Controller, event: &Event) -> Answer<Option<Expand
     formations::expanded(&client, app.as_str(), release.as_str()).await.or_else(|failure| {
         match failure {
             // Its release was deleted after the event.
-            Failure::NotFound => Ok(None),
-            failure @ Failure::Api(_) => Err(failure),
+            Error::NotFound => Ok(None),
+            failure @ Error::Api(_) => Err(failure),
         }
     })
 }
 
-fn unavailable(failure: &Failure) -> sse::Event {
+fn unavailable(failure: &Error) -> sse::Event {
     sse::Event::error(match failure {
-        Failure::NotFound => "the object is gone".to_owned(),
-        Failure::Api(error) => error.message.clone(),
+        Error::NotFound => "the object is gone".to_owned(),
+        Error::Api(error) => error.message.clone(),
     })
 }

@@ -17,7 +17,7 @@ use kit_tasks::Tasks;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::jobs::host_call::{NotStarted, add, from_host};
 
 /// How long an attached job may take to start; its images may have to be fetched first.
@@ -109,7 +109,7 @@ impl Attached {
     }
 }
 
-async fn established(host: &HostClient, job: &Job, attachment: Attachment) -> Answer<Attachment> {
+async fn established(host: &HostClient, job: &Job, attachment: Attachment) -> Result<Attachment> {
     match timeout(ATTACH_TIMEOUT, attachment.established()).await {
         Ok(attached) => attached.map_err(refused),
         Err(_) => {
@@ -121,7 +121,7 @@ async fn established(host: &HostClient, job: &Job, attachment: Attachment) -> An
     }
 }
 
-fn refused(error: AttachError) -> Failure {
+fn refused(error: AttachError) -> Error {
     match error {
         AttachError::Refused(text) => ApiError::conflict(format!("attach failed: {text}")).into(),
         error @ (AttachError::Greeting(_) | AttachError::Frame(_) | AttachError::Connection(_)) => {

@@ -8,11 +8,11 @@ use http::HeaderMap;
 use kit_http::{ApiError, Json};
 
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 
 /// `POST /scheduler-turns`: issues the next token.
-pub(crate) async fn begin(State(controller): State<Controller>) -> Answer<Json<SchedulerTurn>> {
+pub(crate) async fn begin(State(controller): State<Controller>) -> Result<Json<SchedulerTurn>> {
     let client = controller.client().await?;
     // Waits for changes that hold the present token.
     let query = "UPDATE scheduler_turn SET turn = turn + 1 RETURNING turn";
@@ -22,10 +22,10 @@ pub(crate) async fn begin(State(controller): State<Controller>) -> Answer<Json<S
 
 /// Refuses a record with an older token. The row stays locked until the change ends, so that the next token
 /// is issued after it.
-pub(crate) async fn check(change: &Change<'_>, headers: &HeaderMap) -> Answer<()> {
+pub(crate) async fn check(change: &Change<'_>, headers: &HeaderMap) -> Result<()> {
     let Some(value) = headers.get(SCHEDULER_TURN) else { return Ok(()) };
     let turn: Option<i64> = value.to_str().ok().and_then(|text| text.parse().ok());
-    let turn = turn.ok_or_else(|| Failure::field(SCHEDULER_TURN, "must be a number"))?;
+    let turn = turn.ok_or_else(|| Error::field(SCHEDULER_TURN, "must be a number"))?;
     let query = "SELECT turn FROM scheduler_turn FOR SHARE";
     let latest: i64 = change.tx().query_one(query, &[]).await?.try_get(0)?;
     if turn == latest {

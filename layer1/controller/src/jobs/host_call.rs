@@ -3,18 +3,18 @@
 use host_api::HostClient;
 use kit_http::{ApiError, ClientError, ErrorCode};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Why a host did not start a job.
 pub(crate) enum NotStarted {
     /// The job does not run there, so another host may take it.
-    Refused(Failure),
+    Refused(Error),
     /// No host would take the job, or it may be running already.
-    Failed(Failure),
+    Failed(Error),
 }
 
-impl From<Failure> for NotStarted {
-    fn from(failure: Failure) -> Self {
+impl From<Error> for NotStarted {
+    fn from(failure: Error) -> Self {
         Self::Failed(failure)
     }
 }
@@ -33,7 +33,7 @@ pub(crate) async fn add(host: &HostClient, job: &host_api::Job) -> Result<(), No
 }
 
 /// A host's refusal goes to the client; an unreachable host is reported as a temporary error.
-pub(crate) fn from_host(error: &ClientError, what: &str) -> Failure {
+pub(crate) fn from_host(error: &ClientError, what: &str) -> Error {
     match error.api() {
         Some(refusal) => {
             let text = format!("{what}: {}", refusal.message);

@@ -13,7 +13,7 @@ use http::header::CONTENT_TYPE;
 use kit_http::{ApiError, ClientError, Query, Request, encode_component, sse};
 
 use crate::apps;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 
 /// The service of the log aggregators; its leader has the lines of every host.
@@ -35,7 +35,7 @@ pub(crate) async fn get(
     Path(app): Path<String>,
     headers: HeaderMap,
     Query(pairs): Query<Vec<(String, String)>>,
-) -> Answer<Response> {
+) -> Result<Response> {
     let app = apps::find_id(&controller.client().await?, &app).await?;
     let is_following = last(&pairs, "follow") == Some("true");
     let url = format!("{}/log/{app}?{}", leader(&controller).await?, query(&pairs)?);
@@ -50,8 +50,8 @@ pub(crate) async fn get(
 }
 
 /// The base URL of the leading aggregator.
-async fn leader(controller: &Controller) -> Answer<String> {
-    let away = || Failure::Api(ApiError::service_unavailable("no log aggregator is there"));
+async fn leader(controller: &Controller) -> Result<String> {
+    let away = || Error::Api(ApiError::service_unavailable("no log aggregator is there"));
     let discoverd = controller.config().discoverd.as_ref().ok_or_else(away)?;
     let leader = discoverd.leader(SERVICE).await.map_err(|error| {
         tracing::warn!(%error, "log aggregators could not be listed");
@@ -69,7 +69,7 @@ fn base(leader: &Instance) -> Option<String> {
 }
 
 /// The query for the aggregator. A number of lines below one means all.
-fn query(pairs: &[(String, String)]) -> Answer<String> {
+fn query(pairs: &[(String, String)]) -> Result<String> {
     let mut query = format!(
         "stream_types={}",
         encode_component(last(pairs, "stream_types").unwrap_or(STREAMS))
@@ -83,8 +83,7 @@ fn query(pairs: &[(String, String)]) -> Answer<String> {
         }
     }
     if let Some(lines) = last(pairs, "lines").filter(|lines| !lines.is_empty()) {
-        let number: i64 =
-            lines.parse().map_err(|_| Failure::field("lines", "must be an integer"))?;
+        let number: i64 = lines.parse().map_err(|_| Error::field("lines", "must be an integer"))?;
         if number > 0 {
             query += &format!("&lines={number}");
         }
@@ -97,7 +96,7 @@ fn last<'a>(pairs: &'a [(String, String)], name: &str) -> Option<&'a str> {
 }
 
 /// The aggregator's errors about the query go to the client.
-fn refused(error: &ClientError) -> Failure {
+fn refused(error: &ClientError) -> Error {
     match error.api() {
         Some(refusal) => refusal.clone().into(),
         None => {

@@ -15,7 +15,7 @@ use kit_pg::{GenericClient, Json as Jsonb, Row};
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{apps, check, rows};
 
@@ -37,11 +37,11 @@ pub(crate) async fn put(
     State(controller): State<Controller>,
     headers: HeaderMap,
     Json(body): Json<Value>,
-) -> Answer<Json<Job>> {
+) -> Result<Json<Job>> {
     let body = check::object(body)?;
     check::one_of(&body, "state", &RECORDED)?;
     let job: Job = check::read(body)?;
-    let uuid = job.uuid.clone().ok_or_else(|| Failure::field("uuid", "must be the job's id"))?;
+    let uuid = job.uuid.clone().ok_or_else(|| Error::field("uuid", "must be the job's id"))?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     fencing::check(&change, &headers).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn put(
 pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Job>>> {
+) -> Result<Json<Vec<Job>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let query = format!(
@@ -74,42 +74,41 @@ pub(crate) async fn list_of_app(
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path((_, id)): Path<(String, String)>,
-) -> Answer<Json<Job>> {
+) -> Result<Json<Job>> {
     find(&controller.client().await?, &id).await.map(Json)
 }
 
 /// `GET /active-jobs`
-pub(crate) async fn list_active(State(controller): State<Controller>) -> Answer<Json<Vec<Job>>> {
+pub(crate) async fn list_active(State(controller): State<Controller>) -> Result<Json<Vec<Job>>> {
     let query = format!("SELECT {COLUMNS} FROM jobs WHERE {IS_ACTIVE} ORDER BY updated_at DESC");
     let found = controller.client().await?.query(&query, &[]).await?;
     Ok(Json(found.iter().map(from_row).collect::<Result<_, _>>()?))
 }
 
 /// A job by its UUID, or by its id on a host.
-pub(crate) async fn find(db: &impl GenericClient, id: &str) -> Answer<Job> {
+pub(crate) async fn find(db: &impl GenericClient, id: &str) -> Result<Job> {
     let uuid = id.parse::<JobUuid>().ok().or_else(|| {
         let id: JobId = id.parse().ok()?;
         JobUuid::try_from(&id).ok()
     });
-    let uuid = uuid.ok_or(Failure::NotFound)?;
+    let uuid = uuid.ok_or(Error::NotFound)?;
     let query = format!("SELECT {COLUMNS} FROM jobs WHERE uuid = $1::text::uuid");
     let found = db.query_opt(&query, &[&uuid.as_str()]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 /// App, release, type and meta of the first record are kept. Returns the body with both times.
-async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Answer<Job> {
+async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Result<Job> {
     let query = "INSERT INTO jobs (uuid, cluster_id, host_id, app_id, release_id, type, state, args, volumes, \
            meta, exit_status, host_error, run_at, restarts) \
          VALUES ($1::text::uuid, $2, $3, $4::text::uuid, $5::text::uuid, $6, $7, $8, $9, $10, $11, $12, $13, $14) \
          ON CONFLICT (uuid) DO UPDATE SET cluster_id = $2, host_id = $3, state = $7, args = $8, volumes = $9, \
            exit_status = $11, host_error = $12, run_at = $13, restarts = $14, updated_at = now() \
          RETURNING created_at, updated_at";
-    let required = |field: &str| Failure::field(field, "must be an id");
+    let required = |field: &str| Error::field(field, "must be an id");
     let app = rows::text_of(job.app.as_ref()).ok_or_else(|| required("app"))?;
     let release = rows::text_of(job.release.as_ref()).ok_or_else(|| required("release"))?;
-    let state =
-        job.state.ok_or_else(|| Failure::field("state", "must be the job's state"))?.as_str();
+    let state = job.state.ok_or_else(|| Error::field("state", "must be the job's state"))?.as_str();
     let (cluster, host) = (rows::text_of(job.id.as_ref()), rows::text_of(job.host_id.as_ref()));
     let run_at = job.run_at.map(|at| at.0);
     let (args, volumes, meta) = (Jsonb(&job.args), Jsonb(&job.volumes), Jsonb(&job.meta));
@@ -134,7 +133,7 @@ async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Answer<Job> {
     Ok(Job { created_at, updated_at: rows::maybe_time(&row, "updated_at")?, ..job })
 }
 
-fn from_row(row: &Row) -> Answer<Job> {
+fn from_row(row: &Row) -> Result<Job> {
     Ok(Job {
         id: rows::maybe(row, "cluster_id")?,
         uuid: Some(rows::parsed(row, "uuid")?),

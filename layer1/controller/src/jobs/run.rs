@@ -14,7 +14,7 @@ use kit_pg::GenericClient;
 use kit_units::{Bytes, Millicpu};
 use serde_json::Value;
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::jobs::attached::Attached;
 use crate::jobs::host_call::{NotStarted, add, from_host};
@@ -26,7 +26,7 @@ pub(crate) async fn run(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     mut request: Request,
-) -> Answer<Response> {
+) -> Result<Response> {
     let upgrade = request.headers().get(UPGRADE).is_some_and(|value| {
         value.as_bytes().eq_ignore_ascii_case(host_api::UPGRADE_PROTOCOL.as_bytes())
     });
@@ -60,7 +60,7 @@ async fn place(
     controller: &Controller,
     spec: &JobSpec,
     attach: bool,
-) -> Answer<(host_api::Job, Started)> {
+) -> Result<(host_api::Job, Started)> {
     let hosts = controller.hosts().candidates().await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
@@ -119,11 +119,11 @@ async fn start(
 pub(crate) async fn kill(
     State(controller): State<Controller>,
     Path((_, id)): Path<(String, String)>,
-) -> Answer<()> {
+) -> Result<()> {
     let job = jobs::find(&controller.client().await?, &id).await?;
     crate::protection::scaling::check_kill(&controller.client().await?, &job).await?;
     let (Some(id), Some(host)) = (job.id, job.host_id) else {
-        return Err(Failure::invalid("cannot kill a job which has not been placed on a host"));
+        return Err(Error::invalid("cannot kill a job which has not been placed on a host"));
     };
     let Some(host) = controller.hosts().find(&host).await? else {
         return Err(ApiError::conflict(format!("host {host} is not in the cluster")).into());
@@ -143,7 +143,7 @@ struct JobSpec {
 }
 
 impl JobSpec {
-    async fn find(controller: &Controller, app: &str, request: NewJob) -> Answer<Self> {
+    async fn find(controller: &Controller, app: &str, request: NewJob) -> Result<Self> {
         let client = controller.client().await?;
         let app = apps::find(&client, app).await?;
         let release = request.release.as_ref().map_or("", |id| id.as_str());
@@ -152,7 +152,7 @@ impl JobSpec {
             Self::artifacts(&client, &request, release.id.as_ref().map_or("", |id| id.as_str()))
                 .await?;
         if artifacts.is_empty() {
-            return Err(Failure::field("release.ArtifactIDs", "cannot be empty"));
+            return Err(Error::field("release.ArtifactIDs", "cannot be empty"));
         }
         Ok(Self { app, release, artifacts, request })
     }
@@ -161,37 +161,37 @@ impl JobSpec {
         db: &impl GenericClient,
         request: &NewJob,
         release: &str,
-    ) -> Answer<Vec<Artifact>> {
+    ) -> Result<Vec<Artifact>> {
         if request.artifacts.is_empty() {
             return artifacts::of_release(db, release).await;
         }
         let mut found = Vec::with_capacity(request.artifacts.len());
         for id in &request.artifacts {
             found.push(artifacts::find(db, id).await.map_err(|failure| match failure {
-                Failure::NotFound => Failure::field("artifacts", format!("{id} does not exist")),
-                failure @ Failure::Api(_) => failure,
+                Error::NotFound => Error::field("artifacts", format!("{id} does not exist")),
+                failure @ Error::Api(_) => failure,
             })?);
         }
         Ok(found)
     }
 
     /// The resources that the job needs, in the form of `placement`.
-    fn process(&self) -> Answer<placement::Process> {
-        let any: kit_ids::HostId = "any".parse().map_err(|error| Failure::internal(&error))?;
+    fn process(&self) -> Result<placement::Process> {
+        let any: kit_ids::HostId = "any".parse().map_err(|error| Error::internal(&error))?;
         let (memory, cpu) =
             controller_api::reserved(&self.build(JobId::random(&any), false)?.resources);
         let reservation = placement::Reservation { memory: Bytes(memory), cpu: Millicpu(cpu) };
         Ok(placement::Process { reservation, ..placement::Process::default() })
     }
 
-    fn build(&self, id: JobId, attached: bool) -> Answer<host_api::Job> {
+    fn build(&self, id: JobId, attached: bool) -> Result<host_api::Job> {
         let built = JobBuilder::new(&self.app, &self.release, &self.artifacts)
             .and_then(|builder| builder.one_off_job(id, &self.request, attached));
-        built.map_err(|error| Failure::invalid(error.to_string()))
+        built.map_err(|error| Error::invalid(error.to_string()))
     }
 }
 
-fn read(body: Value) -> Answer<NewJob> {
+fn read(body: Value) -> Result<NewJob> {
     let body = check::object(body)?;
     check::required(&body, "release")?;
     let partitions = check::names(Partition::ALL, Partition::as_str);
@@ -199,8 +199,8 @@ fn read(body: Value) -> Answer<NewJob> {
     check::read(body)
 }
 
-fn detached(job: &host_api::Job, spec: &JobSpec) -> Answer<Response> {
-    let uuid = JobUuid::try_from(&job.id).map_err(|error| Failure::internal(&error))?;
+fn detached(job: &host_api::Job, spec: &JobSpec) -> Result<Response> {
+    let uuid = JobUuid::try_from(&job.id).map_err(|error| Error::internal(&error))?;
     Ok(Json(Job {
         id: Some(job.id.clone()),
         uuid: Some(uuid),
@@ -217,7 +217,7 @@ async fn data_volume(
     host: &HostClient,
     spec: &JobSpec,
     job: &host_api::Job,
-) -> Answer<VolumeBinding> {
+) -> Result<VolumeBinding> {
     let meta = [META_APP, META_RELEASE]
         .into_iter()
         .filter_map(|key| Some((key.to_owned(), job.meta(key)?.to_owned())));

@@ -6,7 +6,7 @@ use kit_pg::GenericClient;
 
 use super::required_types;
 use super::scaling::data_paths;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::{apps, releases, rows};
 
 /// The variables that identify a database. Others, such as `PGHOST`, are the same for all databases.
@@ -17,7 +17,7 @@ pub(super) const DATABASE_VARIABLES: [&str; 2] = ["DATABASE_URL", "PGDATABASE"];
 pub(crate) async fn check_resource_removal(
     db: &impl GenericClient,
     resource: &Resource,
-) -> Answer<()> {
+) -> Result<()> {
     let query = "SELECT app_id::text AS app_id, env FROM resources \
          JOIN app_resources ON resource_id = resources.id \
          WHERE external_id = $1 AND deleted_at IS NULL";
@@ -33,19 +33,19 @@ pub(crate) async fn check_resource_unlink(
     db: &impl GenericClient,
     resource: &Resource,
     app: &AppId,
-) -> Answer<()> {
+) -> Result<()> {
     let app = apps::find(db, app.as_str()).await?;
     if !app.is_system() || !resource.env.is_empty() && !uses(db, &app, resource).await? {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "cannot remove this resource: {} uses it and is part of the platform. To list the resources of your own \
          app, run `flynn -a APP resource`",
         app.name
     )))
 }
 
-async fn uses(db: &impl GenericClient, app: &App, resource: &Resource) -> Answer<bool> {
+async fn uses(db: &impl GenericClient, app: &App, resource: &Resource) -> Result<bool> {
     let Some(release) = &app.release else { return Ok(true) };
     let env = releases::find_any(db, release.as_str()).await?.env;
     let mut values: Vec<_> =
@@ -62,7 +62,7 @@ pub(crate) async fn check_volume_removal(
     app: &AppId,
     kind: &str,
     path: &str,
-) -> Answer<()> {
+) -> Result<()> {
     let app = apps::find(db, app.as_str()).await?;
     let (Some(_), Some(release)) = (required_types(&app), &app.release) else { return Ok(()) };
     let release = releases::find_any(db, release.as_str()).await?;
@@ -78,7 +78,7 @@ pub(crate) async fn check_volume_removal(
 
 /// Refuses to decommission a platform app's volume, or to record it as destroyed, while a job uses it. A job that
 /// its host restarted may not be recorded with the volume yet, so the only volume on a job's host counts as used.
-pub(crate) async fn check_volume_unused(db: &impl GenericClient, id: &VolumeId) -> Answer<()> {
+pub(crate) async fn check_volume_unused(db: &impl GenericClient, id: &VolumeId) -> Result<()> {
     let query = "SELECT own.app_id::text AS app_id FROM volumes AS own \
          JOIN jobs ON jobs.app_id = own.app_id AND jobs.type = own.job_type AND jobs.host_id = own.host_id \
          JOIN apps ON apps.id = own.app_id AND apps.deleted_at IS NULL \
@@ -91,8 +91,8 @@ pub(crate) async fn check_volume_unused(db: &impl GenericClient, id: &VolumeId) 
     required_types(&app).map_or(Ok(()), |_| Err(volume_in_use(&app, id.as_str())))
 }
 
-fn volume_in_use(app: &App, volume: &str) -> Failure {
-    Failure::invalid(format!(
+fn volume_in_use(app: &App, volume: &str) -> Error {
+    Error::invalid(format!(
         "cannot remove the volume {volume}: {} uses it and is part of the platform. To remove its host, run \
          `flynn-host drain` and `flynn-host forget`",
         app.name

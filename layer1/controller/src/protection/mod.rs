@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use controller_api::{App, META_SYSTEM_APP, META_SYSTEM_CRITICAL, Strategy};
 
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 
 /// The platform's apps, with the process types that need at least one job.
 const COMPONENTS: &[(&str, &[&str])] = &[
@@ -35,12 +35,12 @@ fn required_types(app: &App) -> Option<&'static [&'static str]> {
 }
 
 /// Refuses to delete a system app.
-pub(crate) fn check_app_deletion(app: &App) -> Answer<()> {
+pub(crate) fn check_app_deletion(app: &App) -> Result<()> {
     if !app.is_system() {
         return Ok(());
     }
     let name = &app.name;
-    Err(Failure::invalid(match required_types(app) {
+    Err(Error::invalid(match required_types(app) {
         Some(_) => format!(
             "cannot delete {name}: it is part of the platform. To repair it, run `flynn-host doctor` or \
              `flynn -a {name} release rollback`"
@@ -57,7 +57,7 @@ pub(crate) fn check_app_update(
     app: &App,
     meta: Option<&BTreeMap<String, String>>,
     strategy: Option<Strategy>,
-) -> Answer<()> {
+) -> Result<()> {
     if required_types(app).is_none() {
         return Ok(());
     }
@@ -65,7 +65,7 @@ pub(crate) fn check_app_update(
     for key in [META_SYSTEM_APP, META_SYSTEM_CRITICAL] {
         let is_set = |meta: &BTreeMap<String, String>| meta.get(key).is_some_and(|v| v == "true");
         if is_set(&app.meta) && meta.is_some_and(|meta| !is_set(meta)) {
-            return Err(Failure::invalid(format!(
+            return Err(Error::invalid(format!(
                 "cannot remove {key} from {name}: it is part of the platform. Keep {key}=true in its metadata"
             )));
         }
@@ -79,7 +79,7 @@ pub(crate) fn check_app_update(
         _ => false,
     };
     if is_unsafe && next != current {
-        return Err(Failure::invalid(format!(
+        return Err(Error::invalid(format!(
             "cannot deploy {name} with the strategy {}: it is part of the platform and must stay available. Keep {}",
             next.as_str(),
             current.as_str()

@@ -3,7 +3,7 @@
 use controller_api::{Route, RouteKind};
 
 use crate::config::Config;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::routes::normal;
 
 /// The platform's names below the cluster's domain, with their services.
@@ -24,7 +24,7 @@ fn is_root(route: &Route) -> bool {
 }
 
 /// Refuses to delete one of the platform's routes (`next` is `None`), or to change where it sends requests.
-pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>) -> Answer<()> {
+pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>) -> Result<()> {
     let is_platform = service_of(config, stored) == Some(stored.service.as_str())
         && is_root(stored)
         && !stored.shadowed;
@@ -33,7 +33,7 @@ pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>
     if !is_platform || next.is_some_and(keeps_target) {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "cannot remove or redirect the route {}: it is part of the platform. You can change its certificate, \
          or add a route for another domain",
         stored.domain
@@ -41,11 +41,11 @@ pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>
 }
 
 /// Refuses a route for a path of one of the platform's domains: it would take over part of the API.
-pub(crate) fn check_new(config: &Config, route: &Route) -> Answer<()> {
+pub(crate) fn check_new(config: &Config, route: &Route) -> Result<()> {
     if is_root(route) || service_of(config, route).is_none() {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "cannot add a route below {}: it is part of the platform. Use another domain",
         route.domain
     )))

@@ -4,7 +4,7 @@ use controller_api::{App, Job, JobState, ProcessCounts, ProcessType, Release, Sc
 use kit_pg::GenericClient;
 
 use super::required_types;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::hosts::Hosts;
 use crate::{apps, formations, releases};
 
@@ -15,13 +15,13 @@ pub(crate) async fn check_scale(
     app: &App,
     before: &ProcessCounts,
     request: &ScaleRequest,
-) -> Answer<()> {
+) -> Result<()> {
     let name = &app.name;
     for &kind in required_types(app).unwrap_or_default() {
         let count = request.wanted_processes().and_then(|counts| counts.get(kind));
         if let Some(&count) = count.filter(|count| Some(*count) < before.get(kind)) {
             if count == 0 {
-                return Err(Failure::invalid(format!(
+                return Err(Error::invalid(format!(
                     "cannot scale {name} to {kind}=0: it is part of the platform and needs at least one \
                      {kind} job. To replace its jobs, deploy a release, for example with `flynn -a {name} env set`"
                 )));
@@ -47,7 +47,7 @@ pub(crate) async fn check_scale(
                 continue;
             }
         };
-        return Err(Failure::invalid(format!(
+        return Err(Error::invalid(format!(
             "cannot set tags for the {kind} jobs of {name}: it is part of the platform and {reason}"
         )));
     }
@@ -56,12 +56,12 @@ pub(crate) async fn check_scale(
 
 /// The scheduler stops database servers regardless of their role. The database survives the loss of one server at
 /// a time, and accepts writes only while two are left.
-fn check_servers(wanted: u32, running: u32) -> Answer<()> {
+fn check_servers(wanted: u32, running: u32) -> Result<()> {
     let minimum = if running < 2 { 1 } else { (running - 1).max(2) };
     if wanted >= minimum {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "cannot scale postgres to postgres={wanted}: it is part of the platform and needs {minimum} of its \
          {running} running servers to accept writes. Remove one server at a time, down to two. To keep a single \
          server, first remove the other hosts and run `flynn pg failover --alone`"
@@ -74,13 +74,13 @@ async fn runs_elsewhere(
     app: &App,
     kind: &str,
     hosts: &[String],
-) -> Answer<bool> {
+) -> Result<bool> {
     let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
          AND state IN ('starting', 'up') AND host_id <> ALL($3::text[]) LIMIT 1";
     Ok(db.query_opt(query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await?.is_some())
 }
 
-async fn running(db: &impl GenericClient, app: &App, kind: &str) -> Answer<u32> {
+async fn running(db: &impl GenericClient, app: &App, kind: &str) -> Result<u32> {
     let query = "SELECT count(*) FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
          AND state IN ('starting', 'up')";
     let count: i64 = db.query_one(query, &[&apps::id(app)?.as_str(), &kind]).await?.try_get(0)?;
@@ -93,14 +93,14 @@ pub(crate) async fn check_release(
     db: &impl GenericClient,
     app: &App,
     next: &Release,
-) -> Answer<()> {
+) -> Result<()> {
     let (Some(required), Some(current)) = (required_types(app), &app.release) else {
         return Ok(());
     };
     let current = releases::find_any(db, current.as_str()).await?;
     let name = &app.name;
     let refuse = |reason: String| {
-        Err(Failure::invalid(format!(
+        Err(Error::invalid(format!(
             "cannot use this release for {name}: it is part of the platform and {reason}. Base the release on \
              the current one, or run `flynn-host update`"
         )))
@@ -135,7 +135,7 @@ pub(crate) async fn check_current(
     db: &impl GenericClient,
     app: &App,
     next: &Release,
-) -> Answer<()> {
+) -> Result<()> {
     let (Some(required), Some(current), Some(id)) = (required_types(app), &app.release, &next.id)
     else {
         return Ok(());
@@ -146,7 +146,7 @@ pub(crate) async fn check_current(
     let has_jobs = |counts: &ProcessCounts, kind: &str| counts.get(kind).is_some_and(|n| *n > 0);
     match required.iter().find(|kind| has_jobs(&before, kind) && !has_jobs(&after, kind)) {
         None => Ok(()),
-        Some(kind) => Err(Failure::invalid(format!(
+        Some(kind) => Err(Error::invalid(format!(
             "cannot use this release for {name}: it is part of the platform and the release has no {kind} \
              jobs. Deploy it instead: `flynn -a {name} release rollback {id}`",
             name = app.name
@@ -159,7 +159,7 @@ pub(crate) async fn counts(
     db: &impl GenericClient,
     app: &App,
     release: &str,
-) -> Answer<ProcessCounts> {
+) -> Result<ProcessCounts> {
     let formation = formations::living(db, &apps::id(app)?, release).await?;
     Ok(formation.and_then(|formation| formation.processes).unwrap_or_default())
 }
@@ -174,10 +174,10 @@ pub(super) fn data_paths(process: &ProcessType) -> impl Iterator<Item = &str> {
 }
 
 /// Refuses to kill the last job of a process type that is needed to start its replacement.
-pub(crate) async fn check_kill(db: &impl GenericClient, job: &Job) -> Answer<()> {
+pub(crate) async fn check_kill(db: &impl GenericClient, job: &Job) -> Result<()> {
     let (Some(app), Some(JobState::Up)) = (&job.app, job.state) else { return Ok(()) };
     let app = match apps::find(db, app.as_str()).await {
-        Err(Failure::NotFound) => return Ok(()),
+        Err(Error::NotFound) => return Ok(()),
         app => app?,
     };
     let (name, kind) = (app.name.as_str(), job.process_type.as_str());
@@ -185,7 +185,7 @@ pub(crate) async fn check_kill(db: &impl GenericClient, job: &Job) -> Answer<()>
     if !is_needed || !app.is_system() || running(db, &app, kind).await? > 1 {
         return Ok(());
     }
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "cannot kill the last job of {name}: it is part of the platform and is needed to start a new one. To \
          check it, run `flynn-host doctor`"
     )))

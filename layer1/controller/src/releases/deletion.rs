@@ -15,7 +15,7 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::{Client, GenericClient, Json as Jsonb};
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::formations::{self, scaling};
 use crate::queue::{self, Task};
 use crate::state::Controller;
@@ -29,7 +29,7 @@ const TAR_LAYERS: &str = "http://blobstore.discoverd/tarreceive/layers";
 pub(crate) async fn delete(
     State(controller): State<Controller>,
     Path((app, release)): Path<(String, String)>,
-) -> Answer<()> {
+) -> Result<()> {
     let mut client = controller.client().await?;
     let app = apps::find(&client, &app).await?;
     let release = releases::find(&client, &release).await?;
@@ -40,7 +40,7 @@ pub(crate) async fn delete(
 pub(crate) async fn collect(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<()> {
+) -> Result<()> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
@@ -49,8 +49,8 @@ pub(crate) async fn collect(
 }
 
 /// Deletes an app's formation of a release, and the release itself if no other app has a formation of it.
-pub(crate) async fn delete_from(client: &mut Client, app: &App, release: &Release) -> Answer<()> {
-    let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Failure::NotFound)?);
+pub(crate) async fn delete_from(client: &mut Client, app: &App, release: &Release) -> Result<()> {
+    let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
     let mut change = Change::begin(client).await?;
     lock(&change, &id).await?;
     refuse_used(&change, &id).await?;
@@ -76,7 +76,7 @@ pub(crate) async fn delete_from(client: &mut Client, app: &App, release: &Releas
 }
 
 /// Queues the deletion of the files of deleted images. It is delayed, because a running push may reuse them.
-pub(crate) async fn delete_files_later(change: &Change<'_>, files: Vec<String>) -> Answer<()> {
+pub(crate) async fn delete_files_later(change: &Change<'_>, files: Vec<String>) -> Result<()> {
     if files.is_empty() {
         return Ok(());
     }
@@ -89,7 +89,7 @@ pub(crate) fn announce(
     change: &mut Change<'_>,
     app: &AppId,
     deletion: &ReleaseDeletion,
-) -> Answer<()> {
+) -> Result<()> {
     let id = rows::text_of(deletion.release.as_ref()).unwrap_or_default();
     let event =
         ReleaseDeletionEvent { release_deletion: Some(deletion.clone()), error: String::new() };
@@ -100,8 +100,8 @@ pub(crate) fn announce(
 pub(crate) async fn delete_with_images(
     change: &Change<'_>,
     release: &Release,
-) -> Answer<Vec<String>> {
-    let id = rows::text_of(release.id.as_ref()).ok_or(Failure::NotFound)?;
+) -> Result<Vec<String>> {
+    let id = rows::text_of(release.id.as_ref()).ok_or(Error::NotFound)?;
     let images = artifacts::of_release(change.tx(), &id).await?;
     for query in [
         "UPDATE releases SET deleted_at = now() WHERE id = $1::text::uuid",
@@ -121,7 +121,7 @@ pub(crate) async fn delete_with_images(
 }
 
 /// Deletes an unused image. Returns its files, if they are in the blob store.
-async fn delete_image(change: &Change<'_>, image: &Artifact) -> Answer<Vec<String>> {
+async fn delete_image(change: &Change<'_>, image: &Artifact) -> Result<Vec<String>> {
     let query = "UPDATE artifacts SET deleted_at = now() WHERE id = $1::text::uuid";
     change.tx().execute(query, &[&rows::text_of(image.id.as_ref())]).await?;
     if image.meta.get(META_BLOBSTORE).is_none_or(|text| text != "true") {
@@ -132,7 +132,7 @@ async fn delete_image(change: &Change<'_>, image: &Artifact) -> Answer<Vec<Strin
 
 /// Deletes images in the blob store that have had no release for longer than `age`, as an interrupted push leaves
 /// them. Returns how many.
-pub(crate) async fn delete_unreleased(client: &mut Client, age: Duration) -> Answer<usize> {
+pub(crate) async fn delete_unreleased(client: &mut Client, age: Duration) -> Result<usize> {
     let change = Change::begin(client).await?;
     let images = artifacts::unreleased(change.tx(), age).await?;
     let mut files = Vec::new();
@@ -149,29 +149,29 @@ pub(crate) async fn delete_unreleased(client: &mut Client, age: Duration) -> Ans
 
 /// Locks the release. Changes that want to run it wait and find it deleted; those that came first are seen by the
 /// checks that follow (`releases::lock_shared`).
-async fn lock(change: &Change<'_>, release: &ReleaseId) -> Answer<()> {
+async fn lock(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
     let query =
         "SELECT 1 FROM releases WHERE id = $1::text::uuid AND deleted_at IS NULL FOR UPDATE";
     let found = change.tx().query_opt(query, &[&release.as_str()]).await?;
-    found.map(drop).ok_or(Failure::NotFound)
+    found.map(drop).ok_or(Error::NotFound)
 }
 
-async fn refuse_used(change: &Change<'_>, release: &ReleaseId) -> Answer<()> {
+async fn refuse_used(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
     let current =
         "SELECT 1 FROM apps WHERE release_id = $1::text::uuid AND deleted_at IS NULL LIMIT 1";
     if change.tx().query_opt(current, &[&release.as_str()]).await?.is_some() {
-        return Err(Failure::invalid("cannot delete current app release"));
+        return Err(Error::invalid("cannot delete current app release"));
     }
     let deployed = "SELECT 1 FROM deployments WHERE finished_at IS NULL \
          AND $1::text::uuid IN (old_release_id, new_release_id) LIMIT 1";
     if change.tx().query_opt(deployed, &[&release.as_str()]).await?.is_some() {
-        return Err(Failure::invalid("cannot delete a release that is being deployed"));
+        return Err(Error::invalid("cannot delete a release that is being deployed"));
     }
     Ok(())
 }
 
 /// Scales the release to zero and deletes its formation.
-async fn delete_formation(change: &mut Change<'_>, app: &AppId, release: &Release) -> Answer<()> {
+async fn delete_formation(change: &mut Change<'_>, app: &AppId, release: &Release) -> Result<()> {
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
     let Some(row) = formations::find_row(change.tx(), app.as_str(), &id).await? else {
         return Ok(());
@@ -190,7 +190,7 @@ pub(crate) async fn other_apps(
     db: &impl GenericClient,
     app: &AppId,
     release: &ReleaseId,
-) -> Answer<Vec<AppId>> {
+) -> Result<Vec<AppId>> {
     let query = "SELECT app_id::text AS app_id FROM formations JOIN apps ON apps.id = app_id \
          WHERE formations.release_id = $1::text::uuid AND formations.deleted_at IS NULL \
          AND apps.deleted_at IS NULL AND app_id <> $2::text::uuid ORDER BY app_id";
@@ -200,7 +200,7 @@ pub(crate) async fn other_apps(
 
 /// Whether a living release uses the image. The lock makes new releases with this image wait, and refuse it once it
 /// is deleted.
-async fn is_used(db: &impl GenericClient, image: &Artifact) -> Answer<bool> {
+async fn is_used(db: &impl GenericClient, image: &Artifact) -> Result<bool> {
     let lock = "SELECT 1 FROM artifacts WHERE id = $1::text::uuid FOR UPDATE";
     db.execute(lock, &[&rows::text_of(image.id.as_ref())]).await?;
     let query = "SELECT 1 FROM release_artifacts JOIN releases ON releases.id = release_id \
@@ -210,7 +210,7 @@ async fn is_used(db: &impl GenericClient, image: &Artifact) -> Answer<bool> {
 }
 
 /// The image's manifest and the layers that no other image uses.
-async fn files_of(db: &impl GenericClient, image: &Artifact) -> Answer<Vec<String>> {
+async fn files_of(db: &impl GenericClient, image: &Artifact) -> Result<Vec<String>> {
     let mut files = vec![image.uri.clone()];
     // Ids become paths of a DELETE. A stored manifest with other ids cannot be read, and its layers stay.
     let manifest = image.manifest.clone().unwrap_or_default();

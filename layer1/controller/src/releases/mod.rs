@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::formations::desired;
 use crate::state::Controller;
 use crate::{apps, check, deployments, protection, rows, volumes};
@@ -29,11 +29,11 @@ const DATA_PATH: &str = "/data";
 pub(crate) async fn create(
     State(controller): State<Controller>,
     Json(body): Json<Value>,
-) -> Answer<Json<Release>> {
+) -> Result<Json<Release>> {
     let mut release: Release = check::read(check::object(body)?)?;
     check_env(&release)?;
     let app = release.app_id.clone();
-    let app = app.ok_or_else(|| Failure::field("app_id", "must be the id of an app"))?;
+    let app = app.ok_or_else(|| Error::field("app_id", "must be the id of an app"))?;
     if let Some(only) = release.artifact.as_ref().filter(|_| release.artifacts.is_empty()) {
         release.artifacts = vec![only.clone()];
     }
@@ -43,20 +43,20 @@ pub(crate) async fn create(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     apps::find_id(change.tx(), app.as_str()).await.map_err(|failure| match failure {
-        Failure::NotFound => Failure::field("app_id", "must be the id of an app"),
-        failure @ Failure::Api(_) => failure,
+        Error::NotFound => Error::field("app_id", "must be the id of an app"),
+        failure @ Error::Api(_) => failure,
     })?;
     volumes::request_returning(&change, &app, &mut release).await?;
     rules::check(&change, &app, &release).await?;
     let release = insert(&change, release, &app).await?;
-    let id = release.id.clone().ok_or(Failure::NotFound)?;
+    let id = release.id.clone().ok_or(Error::NotFound)?;
     change.announce(Some(&app), EventType::Release, &id, Op::Create, &release)?;
     change.commit().await?;
     Ok(Json(release))
 }
 
 /// `GET /releases`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<Release>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<Release>>> {
     let query = format!("{SELECT} WHERE deleted_at IS NULL ORDER BY created_at DESC");
     let found = controller.client().await?.query(&query, &[]).await?;
     Ok(Json(found.iter().map(from_row).collect::<Result<_, _>>()?))
@@ -66,7 +66,7 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(id): Path<String>,
-) -> Answer<Json<Release>> {
+) -> Result<Json<Release>> {
     find(&controller.client().await?, &id).await.map(Json)
 }
 
@@ -80,7 +80,7 @@ pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Query(query): Query<ListQuery>,
-) -> Answer<Json<Vec<Release>>> {
+) -> Result<Json<Vec<Release>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     if query.served.as_deref() == Some("true") {
@@ -90,7 +90,7 @@ pub(crate) async fn list_of_app(
 }
 
 /// The living releases of which an app's jobs were up, the one that served last first.
-pub(crate) async fn that_served(db: &impl GenericClient, app: &AppId) -> Answer<Vec<Release>> {
+pub(crate) async fn that_served(db: &impl GenericClient, app: &AppId) -> Result<Vec<Release>> {
     let query = format!(
         "{SELECT} JOIN (SELECT release_id, served FROM formations \
            WHERE app_id = $1::text::uuid AND served IS NOT NULL) AS serving ON release_id = id \
@@ -100,7 +100,7 @@ pub(crate) async fn that_served(db: &impl GenericClient, app: &AppId) -> Answer<
 }
 
 /// The living releases of an app, the newest first.
-pub(crate) async fn of_app(db: &impl GenericClient, app: &AppId) -> Answer<Vec<Release>> {
+pub(crate) async fn of_app(db: &impl GenericClient, app: &AppId) -> Result<Vec<Release>> {
     let query = format!(
         "{SELECT} WHERE deleted_at IS NULL AND app_id = $1::text::uuid ORDER BY created_at DESC"
     );
@@ -111,10 +111,10 @@ pub(crate) async fn of_app(db: &impl GenericClient, app: &AppId) -> Answer<Vec<R
 pub(crate) async fn current(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Release>> {
+) -> Result<Json<Release>> {
     let client = controller.client().await?;
     let app = apps::find(&client, &app).await?;
-    let current = app.release.ok_or(Failure::NotFound)?;
+    let current = app.release.ok_or(Error::NotFound)?;
     find(&client, current.as_str()).await.map(Json)
 }
 
@@ -123,7 +123,7 @@ pub(crate) async fn set_current(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Json(body): Json<Value>,
-) -> Answer<Json<Release>> {
+) -> Result<Json<Release>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
@@ -139,21 +139,21 @@ pub(crate) async fn set_current(
 }
 
 /// A living release; a text that is no id names none.
-pub(crate) async fn find(db: &impl GenericClient, id: &str) -> Answer<Release> {
-    let id: ReleaseId = id.parse().map_err(|_| Failure::NotFound)?;
+pub(crate) async fn find(db: &impl GenericClient, id: &str) -> Result<Release> {
+    let id: ReleaseId = id.parse().map_err(|_| Error::NotFound)?;
     let query = format!("{SELECT} WHERE deleted_at IS NULL AND id = $1::text::uuid");
     let found = db.query_opt(&query, &[&id.as_str()]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 /// A release, deleted ones too: their jobs may still have to be stopped.
-pub(crate) async fn find_any(db: &impl GenericClient, id: &str) -> Answer<Release> {
+pub(crate) async fn find_any(db: &impl GenericClient, id: &str) -> Result<Release> {
     let found = db.query_opt(&format!("{SELECT} WHERE id = $1::text::uuid"), &[&id]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 /// The release that a body of the form `{"id": …}` names, locked against deletion until the change ends.
-pub(crate) async fn named_in(change: &Change<'_>, body: Value) -> Answer<Release> {
+pub(crate) async fn named_in(change: &Change<'_>, body: Value) -> Result<Release> {
     let body = check::object(body)?;
     let id = match body.get("id") {
         None | Some(Value::Null) => "",
@@ -163,14 +163,14 @@ pub(crate) async fn named_in(change: &Change<'_>, body: Value) -> Answer<Release
         }
     };
     lock_shared(change, id).await.map_err(|failure| match failure {
-        Failure::NotFound => Failure::invalid(format!("could not find release with ID {id}")),
-        failure @ Failure::Api(_) => failure,
+        Error::NotFound => Error::invalid(format!("could not find release with ID {id}")),
+        failure @ Error::Api(_) => failure,
     })
 }
 
 /// A living release, locked against deletion until the change ends: a deletion waits, then checks whether the
 /// release is in use.
-pub(crate) async fn lock_shared(change: &Change<'_>, id: &str) -> Answer<Release> {
+pub(crate) async fn lock_shared(change: &Change<'_>, id: &str) -> Result<Release> {
     if kit_ids::is_uuid(id) {
         let query = "SELECT 1 FROM releases WHERE id = $1::text::uuid FOR SHARE";
         change.tx().execute(query, &[&id]).await?;
@@ -183,8 +183,8 @@ pub(crate) async fn make_current(
     change: &mut Change<'_>,
     app: &App,
     release: &Release,
-) -> Answer<()> {
-    let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Failure::NotFound)?);
+) -> Result<()> {
+    let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
     let query =
         "UPDATE apps SET release_id = $2::text::uuid, updated_at = now() WHERE id = $1::text::uuid";
     change.tx().execute(query, &[&app_id.as_str(), &id.as_str()]).await?;
@@ -196,7 +196,7 @@ pub(crate) async fn make_current(
     change.announce(Some(&app_id), EventType::AppRelease, &id, Op::Other, &data)
 }
 
-pub(crate) fn from_row(row: &Row) -> Answer<Release> {
+pub(crate) fn from_row(row: &Row) -> Result<Release> {
     let artifacts: Vec<String> = row.try_get("artifacts")?;
     let artifacts: Vec<_> = artifacts.iter().filter_map(|id| id.parse().ok()).collect();
     Ok(Release {
@@ -211,7 +211,7 @@ pub(crate) fn from_row(row: &Row) -> Answer<Release> {
     })
 }
 
-async fn insert(change: &Change<'_>, release: Release, app: &AppId) -> Answer<Release> {
+async fn insert(change: &Change<'_>, release: Release, app: &AppId) -> Result<Release> {
     let query = "INSERT INTO releases (id, app_id, env, meta, processes) \
          VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5) \
          RETURNING id::text AS id, created_at";
@@ -231,23 +231,23 @@ async fn insert(change: &Change<'_>, release: Release, app: &AppId) -> Answer<Re
 
 /// Refuses deleted images: their files are deleted too. The links lock the images, so a deletion either came
 /// first and is seen here, or finds the image in use.
-async fn refuse_deleted(change: &Change<'_>, artifacts: &[String]) -> Answer<()> {
+async fn refuse_deleted(change: &Change<'_>, artifacts: &[String]) -> Result<()> {
     let query = "SELECT id::text AS id FROM artifacts \
          WHERE id = ANY($1::text[]::uuid[]) AND deleted_at IS NOT NULL LIMIT 1";
     match change.tx().query_opt(query, &[&artifacts]).await? {
         Some(row) => {
             let text = format!("name {}, which was deleted", rows::text(&row, "id")?);
-            Err(Failure::field("artifacts", text))
+            Err(Error::field("artifacts", text))
         }
         None => Ok(()),
     }
 }
 
-fn check_env(release: &Release) -> Answer<()> {
+fn check_env(release: &Release) -> Result<()> {
     let own = release.processes.values().map(|process| &process.env);
     let empty = std::iter::once(&release.env).chain(own).find_map(|env| env.get(""));
     match empty {
-        Some(value) => Err(Failure::field(
+        Some(value) => Err(Error::field(
             "env",
             format!("you can't create an env var with an empty key (tried to set \"\"={value:?})"),
         )),

@@ -7,13 +7,13 @@ use kit_ids::AppId;
 
 use crate::apps;
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::releases::{self, services};
 
 /// Refuses a release with a limit of zero, with another app's service, or with a new limit so low that no job could
 /// start. A limit that the current release has already is accepted, so that a change of one process type is not
 /// refused because of another.
-pub(crate) async fn check(change: &Change<'_>, app: &AppId, release: &Release) -> Answer<()> {
+pub(crate) async fn check(change: &Change<'_>, app: &AppId, release: &Release) -> Result<()> {
     let current = apps::find(change.tx(), app.as_str()).await?.release;
     let current = match &current {
         Some(id) => Some(releases::find_any(change.tx(), id.as_str()).await?.processes),
@@ -26,7 +26,7 @@ pub(crate) async fn check(change: &Change<'_>, app: &AppId, release: &Release) -
 }
 
 /// Refuses a release of which no job could start. It can be stored nevertheless, since it may never be scaled up.
-pub(crate) fn startable(release: &Release) -> Answer<()> {
+pub(crate) fn startable(release: &Release) -> Result<()> {
     let nothing = BTreeMap::new();
     release.processes.iter().try_for_each(|(name, process)| limits(name, process, Some(&nothing)))
 }
@@ -36,7 +36,7 @@ fn limits(
     process_type: &str,
     process: &ProcessType,
     current: Option<&BTreeMap<String, ProcessType>>,
-) -> Answer<()> {
+) -> Result<()> {
     let before = current.and_then(|types| types.get(process_type));
     let is_new = |kind| {
         before.is_none_or(|before| before.resources.get(kind) != process.resources.get(kind))
@@ -45,7 +45,7 @@ fn limits(
     match low.find(|low| is_new(low.kind) && (low.limit < 1 || current.is_some())) {
         Some(low) => {
             let what = format!("of type {process_type:?} could not start: {low}");
-            Err(Failure::field("processes", what))
+            Err(Error::field("processes", what))
         }
         None => Ok(()),
     }

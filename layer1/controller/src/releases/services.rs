@@ -11,7 +11,7 @@ use kit_pg::GenericClient;
 use serde_json::json;
 
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::rows;
 
 /// The process type that a default route leads to.
@@ -27,7 +27,7 @@ const IS_NAMED: &str = "EXISTS (SELECT 1 FROM releases WHERE app_id = $2::text::
 ///
 /// # Errors
 /// When one of them belongs to another app. An app whose earlier releases name the service too keeps it.
-pub(crate) async fn claim(change: &Change<'_>, app: &AppId, release: &Release) -> Answer<()> {
+pub(crate) async fn claim(change: &Change<'_>, app: &AppId, release: &Release) -> Result<()> {
     // In one order for everybody, so that two releases never wait for each other.
     for (service, process) in named_by(release) {
         let Some(owner) = other_owner(change, app, service).await? else { continue };
@@ -39,7 +39,7 @@ pub(crate) async fn claim(change: &Change<'_>, app: &AppId, release: &Release) -
 }
 
 /// The service that a new app's default route leads to.
-pub(crate) async fn of_new_app(db: &impl GenericClient, app: &App) -> Answer<String> {
+pub(crate) async fn of_new_app(db: &impl GenericClient, app: &App) -> Result<String> {
     let usual = service_name(&app.name, WEB);
     let query = "SELECT app_id::text AS app_id FROM services WHERE name = $1";
     let is_taken = match db.query_opt(query, &[&usual]).await? {
@@ -60,7 +60,7 @@ fn named_by(release: &Release) -> BTreeMap<&str, &str> {
 }
 
 /// The name of the other app that owns the service; none when it belongs to this app from now on.
-async fn other_owner(change: &Change<'_>, app: &AppId, service: &str) -> Answer<Option<String>> {
+async fn other_owner(change: &Change<'_>, app: &AppId, service: &str) -> Result<Option<String>> {
     if let Some(name) = service.strip_suffix("-web") {
         let query =
             "SELECT 1 FROM apps WHERE name = $1 AND id <> $2::text::uuid AND deleted_at IS NULL";
@@ -87,12 +87,12 @@ async fn other_owner(change: &Change<'_>, app: &AppId, service: &str) -> Answer<
 }
 
 /// A deleted app names no service: its releases are deleted with it.
-async fn is_named(db: &impl GenericClient, app: &str, service: &str) -> Answer<bool> {
+async fn is_named(db: &impl GenericClient, app: &str, service: &str) -> Result<bool> {
     let row = db.query_one(&format!("SELECT {IS_NAMED}"), &[&service, &app]).await?;
     Ok(row.try_get(0)?)
 }
 
-fn taken(service: &str, process: &str, owner: &str) -> Failure {
+fn taken(service: &str, process: &str, owner: &str) -> Error {
     let text = format!(
         "process {process:?} cannot have the service {service:?}: it belongs to app {owner:?}. \
          Rename the process or give it another service"

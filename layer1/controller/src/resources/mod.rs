@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::resources::provisioning::Data;
 use crate::resources::requests::ProvisionRequest;
 use crate::state::{self, Controller};
@@ -25,7 +25,7 @@ const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS prov
        WHERE resource_id = resources.id ORDER BY created_at DESC, index) AS apps FROM resources";
 
 /// `GET /resources`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<Resource>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<Resource>>> {
     let client = controller.client().await?;
     select(&client, "true", &[]).await.map(Json)
 }
@@ -34,7 +34,7 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn list_of_provider(
     State(controller): State<Controller>,
     Path(provider): Path<String>,
-) -> Answer<Json<Vec<Resource>>> {
+) -> Result<Json<Vec<Resource>>> {
     let client = controller.client().await?;
     let provider = provider_id(&providers::find(&client, &provider).await?)?;
     select(&client, "provider_id = $1::text::uuid", &[&provider.as_str()]).await.map(Json)
@@ -44,7 +44,7 @@ pub(crate) async fn list_of_provider(
 pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Resource>>> {
+) -> Result<Json<Vec<Resource>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let used = "id IN (SELECT resource_id FROM app_resources WHERE app_id = $1::text::uuid)";
@@ -55,7 +55,7 @@ pub(crate) async fn list_of_app(
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path((provider, id)): Path<(String, String)>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let client = controller.client().await?;
     providers::find(&client, &provider).await?;
     find(&client, &parse(&id)?).await.map(Json)
@@ -67,7 +67,7 @@ pub(crate) async fn provision(
     State(controller): State<Controller>,
     Path(provider): Path<String>,
     Json(body): Json<Value>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let request: ResourceReq = check::read(check::object(body)?)?;
     let client = controller.client().await?;
     let provider = providers::find(&client, &provider).await?;
@@ -86,7 +86,7 @@ pub(crate) async fn provision(
 pub(crate) async fn list_removed(
     State(controller): State<Controller>,
     Path(provider): Path<String>,
-) -> Answer<Json<Vec<RemovedResource>>> {
+) -> Result<Json<Vec<RemovedResource>>> {
     let provider = providers::find(&controller.client().await?, &provider).await?;
     let mut removed = provisioning::removed(controller.http(), &provider).await?;
     let query = "SELECT used_by FROM resources WHERE provider_id = $1::text::uuid \
@@ -106,22 +106,22 @@ pub(crate) async fn list_removed(
 pub(crate) async fn usage(
     State(controller): State<Controller>,
     Path((provider, id)): Path<(String, String)>,
-) -> Answer<Json<ResourceUsage>> {
+) -> Result<Json<ResourceUsage>> {
     let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
     let usage = provisioning::usage(controller.http(), &provider, &resource.external_id).await?;
-    usage.map(Json).ok_or(Failure::NotFound)
+    usage.map(Json).ok_or(Error::NotFound)
 }
 
 /// `POST /providers/P/resources/:id/credentials`: the caller gives the new ones to the resource's apps.
 pub(crate) async fn rotate(
     State(controller): State<Controller>,
     Path((provider, id)): Path<(String, String)>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
     for app in &resource.apps {
         if apps::find(&controller.client().await?, app.as_str()).await?.is_system() {
             let why = "the credentials of the platform's own resources stay: it needs them to deploy new ones";
-            return Err(Failure::invalid(why));
+            return Err(Error::invalid(why));
         }
     }
     let made = provisioning::rotate(controller.http(), &provider, &resource.external_id).await?;
@@ -130,7 +130,7 @@ pub(crate) async fn rotate(
         provider.name
     );
     let made = made.filter(|made| made.id == resource.external_id);
-    let resource = Resource { env: made.ok_or_else(|| Failure::invalid(refused))?.env, ..resource };
+    let resource = Resource { env: made.ok_or_else(|| Error::invalid(refused))?.env, ..resource };
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let query = "UPDATE resources SET env = $2 WHERE id = $1::text::uuid AND deleted_at IS NULL";
@@ -144,11 +144,11 @@ async fn find_of_provider(
     controller: &Controller,
     provider: &str,
     id: &str,
-) -> Answer<(Provider, Resource)> {
+) -> Result<(Provider, Resource)> {
     let client = controller.client().await?;
     let provider = providers::find(&client, provider).await?;
     let resource = find(&client, &parse(id)?).await?;
-    if resource.provider == provider.id { Ok((provider, resource)) } else { Err(Failure::NotFound) }
+    if resource.provider == provider.id { Ok((provider, resource)) } else { Err(Error::NotFound) }
 }
 
 /// `PUT /providers/P/resources/:id`: stores a resource that was created elsewhere.
@@ -156,18 +156,18 @@ pub(crate) async fn put(
     State(controller): State<Controller>,
     Path((provider, id)): Path<(String, String)>,
     Json(body): Json<Value>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let mut body = check::object(body)?;
     body.remove("provider");
     body.insert("id".to_owned(), Value::String(id.clone()));
     let id: Result<ResourceId, _> = id.parse();
-    id.map_err(|_| Failure::field("id", "must be a UUID"))?;
+    id.map_err(|_| Error::field("id", "must be a UUID"))?;
     // Apps may be given by name.
     let Users { apps } = check::read(body.clone())?;
     body.remove("apps");
     let resource: Resource = check::read(body)?;
     if resource.external_id.is_empty() {
-        return Err(Failure::field("external_id", "must not be blank"));
+        return Err(Error::field("external_id", "must not be blank"));
     }
     let mut client = controller.client().await?;
     let provider = providers::find(&client, &provider).await?.id;
@@ -191,7 +191,7 @@ pub(crate) async fn delete(
     State(controller): State<Controller>,
     Path((provider, id)): Path<(String, String)>,
     Query(removal): Query<Removal>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let client = controller.client().await?;
     providers::find(&client, &provider).await?;
     let resource = find(&client, &parse(&id)?).await?;
@@ -209,22 +209,22 @@ pub(crate) async fn delete(
     Ok(Json(resource))
 }
 
-async fn check_owner(db: &impl GenericClient, resource: &Resource, app: &str) -> Answer<()> {
+async fn check_owner(db: &impl GenericClient, resource: &Resource, app: &str) -> Result<()> {
     let name = match apps::find(db, app).await {
         Ok(app) if resource.apps.contains(&apps::id(&app)?) => return Ok(()),
         Ok(app) => app.name,
-        Err(Failure::NotFound) => {
-            return Err(Failure::field("app", format!("{app:?} does not exist")));
+        Err(Error::NotFound) => {
+            return Err(Error::field("app", format!("{app:?} does not exist")));
         }
         Err(failure) => return Err(failure),
     };
-    Err(Failure::invalid(format!(
+    Err(Error::invalid(format!(
         "{name} does not have this resource. To list its resources, run `flynn -a {name} resource`"
     )))
 }
 
 /// Removes the resources that only this app uses, and returns them.
-pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Answer<Vec<Resource>> {
+pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Result<Vec<Resource>> {
     let used = "id IN (SELECT resource_id FROM app_resources WHERE app_id = $1::text::uuid)";
     let mut found = select(&controller.client().await?, used, &[&app.as_str()]).await?;
     found.retain(|resource| resource.apps.len() == 1);
@@ -236,7 +236,7 @@ pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Answe
 }
 
 /// Calls the provider first: if that fails, the request can be repeated.
-async fn remove(controller: &Controller, resource: &Resource, data: Data) -> Answer<()> {
+async fn remove(controller: &Controller, resource: &Resource, data: Data) -> Result<()> {
     let owner = resource.provider.as_ref().map_or("", |id| id.as_str());
     let owner = providers::find(&controller.client().await?, owner).await?;
     provisioning::deprovision(controller.http(), &owner, &resource.external_id, data).await?;
@@ -258,7 +258,7 @@ async fn remove(controller: &Controller, resource: &Resource, data: Data) -> Ans
 pub(crate) async fn add_app(
     State(controller): State<Controller>,
     Path((provider, id, app)): Path<(String, String, String)>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let (mut resource, app) = find_both(change.tx(), &provider, &id, &app).await?;
@@ -273,14 +273,14 @@ pub(crate) async fn add_app(
 pub(crate) async fn remove_app(
     State(controller): State<Controller>,
     Path((provider, id, app)): Path<(String, String, String)>,
-) -> Answer<Json<Resource>> {
+) -> Result<Json<Resource>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let (mut resource, app) = find_both(change.tx(), &provider, &id, &app).await?;
     let query =
         "DELETE FROM app_resources WHERE resource_id = $1::text::uuid AND app_id = $2::text::uuid";
     if change.tx().execute(query, &[&id, &app.as_str()]).await? == 0 {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     protection::data::check_resource_unlink(change.tx(), &resource, &app).await?;
     resource.apps.retain(|other| *other != app);
@@ -294,27 +294,27 @@ async fn find_both(
     provider: &str,
     id: &str,
     app: &str,
-) -> Answer<(Resource, AppId)> {
+) -> Result<(Resource, AppId)> {
     providers::find(db, provider).await?;
     Ok((find(db, &parse(id)?).await?, apps::find_id(db, app).await?))
 }
 
-async fn find(db: &impl GenericClient, id: &ResourceId) -> Answer<Resource> {
+async fn find(db: &impl GenericClient, id: &ResourceId) -> Result<Resource> {
     let found = select(db, "id = $1::text::uuid", &[&id.as_str()]).await?;
-    found.into_iter().next().ok_or(Failure::NotFound)
+    found.into_iter().next().ok_or(Error::NotFound)
 }
 
 async fn select(
     db: &impl GenericClient,
     condition: &str,
     values: &[&(dyn kit_pg::ToSql + Sync)],
-) -> Answer<Vec<Resource>> {
+) -> Result<Vec<Resource>> {
     let query =
         format!("{SELECT} WHERE deleted_at IS NULL AND {condition} ORDER BY created_at DESC");
     db.query(&query, values).await?.iter().map(from_row).collect()
 }
 
-fn from_row(row: &Row) -> Answer<Resource> {
+fn from_row(row: &Row) -> Result<Resource> {
     let apps: Vec<String> = row.try_get("apps")?;
     Ok(Resource {
         id: Some(rows::parsed(row, "id")?),
@@ -326,19 +326,19 @@ fn from_row(row: &Row) -> Answer<Resource> {
     })
 }
 
-async fn find_apps(db: &impl GenericClient, names: &[String]) -> Answer<Vec<AppId>> {
+async fn find_apps(db: &impl GenericClient, names: &[String]) -> Result<Vec<AppId>> {
     let mut found = Vec::with_capacity(names.len());
     for name in names {
         found.push(apps::find_id(db, name).await.map_err(|failure| match failure {
-            Failure::NotFound => Failure::field("apps", format!("{name:?} does not exist")),
-            failure @ Failure::Api(_) => failure,
+            Error::NotFound => Error::field("apps", format!("{name:?} does not exist")),
+            failure @ Error::Api(_) => failure,
         })?);
     }
     Ok(found)
 }
 
 /// Stores a resource and its apps.
-pub(crate) async fn store(change: &mut Change<'_>, resource: Resource) -> Answer<Resource> {
+pub(crate) async fn store(change: &mut Change<'_>, resource: Resource) -> Result<Resource> {
     let query = "INSERT INTO resources (id, provider_id, external_id, env) \
          VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4) \
          RETURNING id::text AS id, created_at";
@@ -360,14 +360,14 @@ struct Users {
     apps: Option<Vec<String>>,
 }
 
-async fn link(change: &Change<'_>, resource: &Resource, apps: &[AppId]) -> Answer<()> {
+async fn link(change: &Change<'_>, resource: &Resource, apps: &[AppId]) -> Result<()> {
     let query =
         "INSERT INTO app_resources (app_id, resource_id) VALUES ($1::text::uuid, $2::text::uuid)";
     let id = rows::text_of(resource.id.as_ref());
     for app in apps {
         let known = apps::find_id(change.tx(), app.as_str()).await;
-        if matches!(known, Err(Failure::NotFound)) {
-            return Err(Failure::field("apps", format!("{app} does not exist")));
+        if matches!(known, Err(Error::NotFound)) {
+            return Err(Error::field("apps", format!("{app} does not exist")));
         }
         change.tx().execute(query, &[&app.as_str(), &id]).await?;
     }
@@ -375,7 +375,7 @@ async fn link(change: &Change<'_>, resource: &Resource, apps: &[AppId]) -> Answe
 }
 
 /// One event per app, or one without an app.
-fn announce(change: &mut Change<'_>, kind: EventType, resource: &Resource) -> Answer<()> {
+fn announce(change: &mut Change<'_>, kind: EventType, resource: &Resource) -> Result<()> {
     let id = rows::text_of(resource.id.as_ref()).unwrap_or_default();
     if resource.apps.is_empty() {
         return change.announce(None, kind, id, Op::Other, resource);
@@ -386,10 +386,10 @@ fn announce(change: &mut Change<'_>, kind: EventType, resource: &Resource) -> An
     Ok(())
 }
 
-fn provider_id(provider: &Provider) -> Answer<ProviderId> {
-    provider.id.clone().ok_or(Failure::NotFound)
+fn provider_id(provider: &Provider) -> Result<ProviderId> {
+    provider.id.clone().ok_or(Error::NotFound)
 }
 
-fn parse(id: &str) -> Answer<ResourceId> {
-    id.parse().map_err(|_| Failure::NotFound)
+fn parse(id: &str) -> Result<ResourceId> {
+    id.parse().map_err(|_| Error::NotFound)
 }

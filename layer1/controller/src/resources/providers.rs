@@ -7,7 +7,7 @@ use kit_pg::{GenericClient, Row};
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{check, rows};
 
@@ -17,7 +17,7 @@ const COLUMNS: &str = "id::text AS id, url, name, created_at, updated_at";
 pub(crate) async fn create(
     State(controller): State<Controller>,
     Json(body): Json<Value>,
-) -> Answer<Json<Provider>> {
+) -> Result<Json<Provider>> {
     let mut body = check::object(body)?;
     check::uri(&body, "url")?;
     // Ids of clients are ignored, valid or not.
@@ -25,7 +25,7 @@ pub(crate) async fn create(
     let provider: Provider = check::read(body)?;
     for (field, value) in [("name", &provider.name), ("url", &provider.url)] {
         if value.is_empty() {
-            return Err(Failure::field(field, "must not be blank"));
+            return Err(Error::field(field, "must not be blank"));
         }
     }
     let mut client = controller.client().await?;
@@ -39,7 +39,7 @@ pub(crate) async fn create(
 }
 
 /// `GET /providers`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<Provider>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<Provider>>> {
     let query = format!(
         "SELECT {COLUMNS} FROM providers WHERE deleted_at IS NULL ORDER BY created_at DESC"
     );
@@ -51,24 +51,24 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path(provider): Path<String>,
-) -> Answer<Json<Provider>> {
+) -> Result<Json<Provider>> {
     find(&controller.client().await?, &provider).await.map(Json)
 }
 
 /// A provider by id or name.
-pub(crate) async fn find(db: &impl GenericClient, id_or_name: &str) -> Answer<Provider> {
+pub(crate) async fn find(db: &impl GenericClient, id_or_name: &str) -> Result<Provider> {
     if id_or_name.contains('\0') {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     let query = format!(
         "SELECT {COLUMNS} FROM providers WHERE deleted_at IS NULL \
          AND (name = $1 OR id = $2::text::uuid) ORDER BY name = $1 LIMIT 1"
     );
     let found = db.query_opt(&query, &[&id_or_name, &rows::uuid_form(id_or_name)]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
-fn from_row(row: &Row) -> Answer<Provider> {
+fn from_row(row: &Row) -> Result<Provider> {
     Ok(Provider {
         id: Some(rows::parsed(row, "id")?),
         url: rows::text(row, "url")?,

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::failure::Answer;
+use crate::error::Result;
 
 /// A provider may have to start a database cluster first.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(320);
@@ -94,7 +94,7 @@ pub(crate) async fn deprovision(
     provider: &Provider,
     external_id: &str,
     data: Data,
-) -> Answer<()> {
+) -> Result<()> {
     let separator = if provider.url.contains('?') { '&' } else { '?' };
     let now = if data == Data::Destroy { "&now=true" } else { "" };
     let url = format!("{}{separator}id={}{now}", provider.url, encode_component(external_id));
@@ -103,7 +103,7 @@ pub(crate) async fn deprovision(
 }
 
 /// Removed resources whose data the provider still has; none if it keeps no data.
-pub(crate) async fn removed(http: &Client, provider: &Provider) -> Answer<Vec<RemovedResource>> {
+pub(crate) async fn removed(http: &Client, provider: &Provider) -> Result<Vec<RemovedResource>> {
     Ok(optional(http, provider, (Method::GET, "removed"), None).await?.unwrap_or_default())
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn usage(
     http: &Client,
     provider: &Provider,
     external_id: &str,
-) -> Answer<Option<ResourceUsage>> {
+) -> Result<Option<ResourceUsage>> {
     optional(http, provider, (Method::GET, "usage"), Some(external_id)).await
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn rotate(
     http: &Client,
     provider: &Provider,
     external_id: &str,
-) -> Answer<Option<Provisioned>> {
+) -> Result<Option<Provisioned>> {
     optional(http, provider, (Method::POST, "credentials"), Some(external_id)).await
 }
 
@@ -131,7 +131,7 @@ async fn optional<T: DeserializeOwned>(
     provider: &Provider,
     (method, path): (Method, &str),
     external_id: Option<&str>,
-) -> Answer<Option<T>> {
+) -> Result<Option<T>> {
     let (base, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
     let id = external_id.map(|id| format!("id={}&", encode_component(id))).unwrap_or_default();
     let url = format!("{}/{path}?{id}{query}", base.trim_end_matches('/'));
@@ -166,6 +166,6 @@ async fn call(
 
 /// A provider's failure as an error for the client, which may try again.
 fn failed(error: &ProviderError) -> ApiError {
-    tracing::warn!(error = %kit_errors::with_causes(error), "provider failed");
+    tracing::warn!(error = %kit_diagnostics::with_causes(error), "provider failed");
     ApiError::new(kit_http::ErrorCode::Unknown, error.to_string())
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::resources::provisioning::{self, Data, Outcome, Provisioned};
 use crate::resources::{self, providers};
 use crate::rows;
@@ -36,7 +36,7 @@ impl ProvisionRequest {
         db: &impl GenericClient,
         provider: Provider,
         config: Value,
-    ) -> Answer<Self> {
+    ) -> Result<Self> {
         let query = "INSERT INTO resource_orders (provider_id, config) \
              VALUES ($1::text::uuid, $2) RETURNING id::text AS id";
         let provider_id = rows::text_of(provider.id.as_ref());
@@ -50,7 +50,7 @@ impl ProvisionRequest {
         self,
         controller: Controller,
         apps: Vec<AppId>,
-        asker: oneshot::Sender<Answer<Resource>>,
+        asker: oneshot::Sender<Result<Resource>>,
     ) {
         let answer = match self.provision(&controller).await {
             Outcome::Made(made) if asker.is_closed() => {
@@ -78,7 +78,7 @@ impl ProvisionRequest {
         controller: &Controller,
         made: Provisioned,
         apps: Vec<AppId>,
-    ) -> Answer<Resource> {
+    ) -> Result<Resource> {
         let external_id = made.id.clone();
         let stored = async {
             let mut client = controller.client().await?;
@@ -101,7 +101,7 @@ impl ProvisionRequest {
             change.commit().await?;
             Ok(resource)
         };
-        let stored: Answer<Resource> = stored.await;
+        let stored: Result<Resource> = stored.await;
         if stored.is_err() {
             self.undo(controller, &external_id).await;
         }
@@ -116,7 +116,7 @@ impl ProvisionRequest {
              EXISTS (SELECT 1 FROM resource_orders WHERE config ->> 'restore' = $1 AND id <> $3::text::uuid \
                AND created_at > now() - make_interval(secs => $4)) AS is_being_restored";
         let provider = rows::text_of(self.provider.id.as_ref());
-        let undone: Answer<()> = async {
+        let undone: Result<()> = async {
             let client = controller.client().await?;
             let recent = ABANDONED.as_secs_f64();
             let row =
@@ -145,7 +145,7 @@ impl ProvisionRequest {
     }
 
     async fn delete(&self, controller: &Controller) {
-        let forgotten: Answer<()> = async {
+        let forgotten: Result<()> = async {
             controller.client().await?.execute(DELETE, &[&self.id]).await?;
             Ok(())
         }
@@ -159,7 +159,7 @@ impl ProvisionRequest {
 const DELETE: &str = "DELETE FROM resource_orders WHERE id = $1::text::uuid";
 
 /// Removes the resources of requests whose task ended before the provider had answered.
-pub(crate) async fn settle(controller: &Controller) -> Answer<()> {
+pub(crate) async fn settle(controller: &Controller) -> Result<()> {
     // The update of `tried_at` reserves the requests for the longest time one may take.
     let claim = "UPDATE resource_orders SET tried_at = now() WHERE id IN ( \
            SELECT id FROM resource_orders WHERE tried_at < now() - make_interval(secs => $1) \
@@ -178,7 +178,7 @@ pub(crate) async fn settle(controller: &Controller) -> Answer<()> {
                     ProvisionRequest { id, provider, config: rows::json(&row, "config")? };
                 abandoned.push((request, row.try_get("is_old")?));
             }
-            Err(Failure::NotFound) => {
+            Err(Error::NotFound) => {
                 client.execute(DELETE, &[&id]).await?;
             }
             Err(failure) => return Err(failure),

@@ -14,7 +14,7 @@ use sha2::Digest as _;
 use super::managed;
 use crate::certificate_orders::CertificateSettings;
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::rows;
 
 /// Stores a route's own certificate. None if the controller ordered it: clients send it back with a route that they
@@ -24,7 +24,7 @@ pub(super) async fn store(
     orders: Option<&CertificateSettings>,
     route: &Route,
     pair: Certificate,
-) -> Answer<Option<Certificate>> {
+) -> Result<Option<Certificate>> {
     // A route that was exported from another cluster has the certificate that was ordered there.
     let is_ordered_here = orders.is_some_and(|orders| orders.covers(&route.domain));
     if is_ordered_here && managed::has_ordered(route) {
@@ -42,13 +42,13 @@ pub(crate) async fn store_ordered(
     change: &Change<'_>,
     chain_pem: &str,
     key_pem: &str,
-) -> Answer<CertificateId> {
+) -> Result<CertificateId> {
     let row = insert(change, &Certificate::new(chain_pem, key_pem), true).await?;
     rows::parsed(&row, "certificate_id")
 }
 
 /// If the certificate is stored already, the old row stays with its key, which is the same.
-async fn insert(change: &Change<'_>, pair: &Certificate, is_ordered: bool) -> Answer<Row> {
+async fn insert(change: &Change<'_>, pair: &Certificate, is_ordered: bool) -> Result<Row> {
     let cert = chain(pair)?;
     let query = "INSERT INTO certificates (cert, key, cert_sha256, ordered) VALUES ($1, $2, $3, $4) \
          ON CONFLICT (cert_sha256) DO UPDATE SET cert = certificates.cert \
@@ -61,7 +61,7 @@ async fn insert(change: &Change<'_>, pair: &Certificate, is_ordered: bool) -> An
 }
 
 /// The certificate of a row joined with its route.
-pub(crate) fn from_columns(row: &Row, id: CertificateId) -> Answer<Certificate> {
+pub(crate) fn from_columns(row: &Row, id: CertificateId) -> Result<Certificate> {
     Ok(Certificate {
         id: Some(id),
         routes: Vec::new(),
@@ -109,10 +109,10 @@ fn date(time: Wall) -> String {
 }
 
 /// The chain in order, if the key belongs to it.
-fn chain(pair: &Certificate) -> Answer<String> {
+fn chain(pair: &Certificate) -> Result<String> {
     let read = Identity::from_pem(&pair.cert, pair.key.expose());
     read.map(|identity| identity.chain_pem().trim().to_owned())
-        .map_err(|error| Failure::invalid(RouteRefusal::Certificate(problem(&error)).to_string()))
+        .map_err(|error| Error::invalid(RouteRefusal::Certificate(problem(&error)).to_string()))
 }
 
 fn problem(error: &TlsError) -> CertificateProblem {

@@ -8,11 +8,11 @@ use router_api::ManagedCertificate;
 use super::{PARENT, find};
 use crate::certificate_orders::{self, CertificateSettings};
 use crate::change::{Change, Op};
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::rows;
 
 /// The state of a route's domain, if a certificate is ordered for it.
-pub(super) fn from_columns(row: &Row) -> Answer<Option<ManagedCertificate>> {
+pub(super) fn from_columns(row: &Row) -> Result<Option<ManagedCertificate>> {
     let domain: Option<&str> = row.try_get("managed_domain")?;
     if domain.is_none() {
         return Ok(None);
@@ -42,7 +42,7 @@ pub(super) async fn expect(
     orders: Option<&CertificateSettings>,
     app: &AppId,
     route: &mut Route,
-) -> Answer<()> {
+) -> Result<()> {
     route.managed_certificate = None;
     let is_off = || {
         let settings = route.settings.as_ref();
@@ -67,7 +67,7 @@ pub(super) async fn expect(
 }
 
 /// Sends a domain's route to routers after its certificate or challenge changed.
-pub(crate) async fn announce_domain(change: &mut Change<'_>, domain: &str) -> Answer<()> {
+pub(crate) async fn announce_domain(change: &mut Change<'_>, domain: &str) -> Result<()> {
     let query = "UPDATE routes SET updated_at = clock_timestamp() \
          WHERE deleted_at IS NULL AND type = 'http' AND path = '/' AND NOT shadowed AND domain = $1 \
          RETURNING id::text AS id";

@@ -17,7 +17,7 @@ use router_api::{
 
 use crate::certificate_orders::CertificateSettings;
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{apps, protection, rows};
 
@@ -44,7 +44,7 @@ const PARENT: &str = "controller/apps/";
 type Stored = (HeaderMap, Json<Route>);
 
 /// `GET /routes`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<Route>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<Route>>> {
     let query = format!("{SELECT} WHERE deleted_at IS NULL ORDER BY routes.created_at DESC");
     let found = controller.client().await?.query(&query, &[]).await?;
     Ok(Json(found.iter().map(from_row).collect::<Result<_, _>>()?))
@@ -54,7 +54,7 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Route>>> {
+) -> Result<Json<Vec<Route>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let query = format!(
@@ -70,7 +70,7 @@ pub(crate) async fn create(
     Path(app): Path<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Answer<Stored> {
+) -> Result<Stored> {
     is_json(&headers)?;
     let app = apps::find_id(&controller.client().await?, &app).await?;
     let route = Route::from_create_body(&body).map_err(|error| body_error(&error))?;
@@ -82,7 +82,7 @@ pub(crate) async fn create(
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path((app, kind, id)): Path<(String, String, String)>,
-) -> Answer<Json<Route>> {
+) -> Result<Json<Route>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let (kind, id) = key(&kind, &id)?;
@@ -95,7 +95,7 @@ pub(crate) async fn update(
     Path((app, kind, id)): Path<(String, String, String)>,
     headers: HeaderMap,
     body: Bytes,
-) -> Answer<Stored> {
+) -> Result<Stored> {
     is_json(&headers)?;
     let mut client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
@@ -119,7 +119,7 @@ pub(crate) async fn update(
 pub(crate) async fn delete(
     State(controller): State<Controller>,
     Path((app, kind, id)): Path<(String, String, String)>,
-) -> Answer<()> {
+) -> Result<()> {
     let mut client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let (kind, id) = key(&kind, &id)?;
@@ -140,7 +140,7 @@ pub(crate) async fn create_for(
     controller: &Controller,
     app: &AppId,
     mut route: Route,
-) -> Answer<Route> {
+) -> Result<Route> {
     route.parent_ref = parent(app);
     let asked = route.clone();
     let refused = |refusal: RouteRefusal| refuse(&refusal, &asked);
@@ -158,7 +158,7 @@ pub(crate) async fn create_for(
     };
     managed::expect(&change, orders, app, &mut route).await?;
     let mut stored = insert(&change, route).await?;
-    let id = stored.id.clone().ok_or(Failure::NotFound)?;
+    let id = stored.id.clone().ok_or(Error::NotFound)?;
     let told = find(change.tx(), &id).await?;
     stored.managed_certificate.clone_from(&told.managed_certificate);
     change.announce(Some(app), EventType::Route, &id, Op::Create, &told)?;
@@ -167,7 +167,7 @@ pub(crate) async fn create_for(
 }
 
 /// Deletes all routes of an app and returns them.
-pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Answer<Vec<Route>> {
+pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Result<Vec<Route>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     lock(&change).await?;
@@ -187,7 +187,7 @@ pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Answe
 }
 
 /// Serializes changes of routes: there are few, with many rules between them.
-pub(crate) async fn lock(change: &Change<'_>) -> Answer<()> {
+pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
     change.tx().execute("SELECT pg_advisory_xact_lock(hashtextextended('routes', 0))", &[]).await?;
     Ok(())
 }
@@ -197,7 +197,7 @@ async fn check_neighbours(
     change: &Change<'_>,
     route: &mut Route,
     own_id: Option<&RouteId>,
-) -> Answer<Result<(), RouteRefusal>> {
+) -> Result<Result<(), RouteRefusal>> {
     let own = rows::text_of(own_id);
     let differs = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'http' \
          AND ($1::text IS NULL OR id <> $1::text::uuid) AND service = $2 AND drain_backends <> $3)";
@@ -230,7 +230,7 @@ async fn check_site(
     change: &Change<'_>,
     route: &Route,
     own: Option<&str>,
-) -> Answer<Result<(), RouteRefusal>> {
+) -> Result<Result<(), RouteRefusal>> {
     // Domains that are not in ASCII may be stored as they were typed; all others are normalized.
     let query = "SELECT domain, path, parent_ref, \
            (SELECT name FROM apps WHERE parent_ref = $4 || apps.id::text) AS app \
@@ -269,7 +269,7 @@ pub(crate) fn normal(domain: &str) -> String {
 }
 
 /// The first free port of the range. Ports of deleted routes come last, since old clients may still use them.
-async fn free_port(change: &Change<'_>) -> Answer<i64> {
+async fn free_port(change: &Change<'_>) -> Result<i64> {
     let query = "SELECT port FROM generate_series($1::int, $2::int) AS port \
          WHERE NOT EXISTS (SELECT 1 FROM routes WHERE type = 'tcp' AND routes.port = port.port \
            AND deleted_at IS NULL) \
@@ -280,7 +280,7 @@ async fn free_port(change: &Change<'_>) -> Answer<i64> {
     Ok(i64::from(row.try_get::<_, i32>(0)?))
 }
 
-async fn refuse_orphans(change: &Change<'_>, route: &Route) -> Answer<()> {
+async fn refuse_orphans(change: &Change<'_>, route: &Route) -> Result<()> {
     if route.kind != RouteKind::Http || route.path != "/" {
         return Ok(());
     }
@@ -298,10 +298,10 @@ async fn replace(
     app: &AppId,
     stored: &Route,
     wanted: Route,
-) -> Answer<Route> {
+) -> Result<Route> {
     let asked = wanted.clone();
     if wanted.kind == RouteKind::Http && normal(&wanted.domain) != normal(&stored.domain) {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     let mut route = Route {
         parent_ref: parent(app),
@@ -316,7 +316,7 @@ async fn replace(
         route.port = stored.port;
     }
     route.normalize().map_err(|refusal| refuse(&refusal, &asked))?;
-    let id = stored.id.clone().ok_or(Failure::NotFound)?;
+    let id = stored.id.clone().ok_or(Error::NotFound)?;
     if !stored.shadowed {
         let checked = check_neighbours(change, &mut route, Some(&id)).await?;
         checked.map_err(|refusal| refuse(&refusal, &asked))?;
@@ -357,7 +357,7 @@ async fn replace(
     find(change.tx(), &id).await
 }
 
-async fn insert(change: &Change<'_>, route: Route) -> Answer<Route> {
+async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let query = "INSERT INTO routes (type, parent_ref, service, port, leader, domain, path, sticky, \
            drain_backends, disable_keep_alives, certificate_id, upgrades, log_requests, settings) \
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14) \
@@ -400,10 +400,10 @@ fn certificate_id(route: &Route) -> Option<String> {
     certificate.and_then(|certificate| certificate.id.as_ref()).map(ToString::to_string)
 }
 
-async fn find(db: &impl GenericClient, id: &RouteId) -> Answer<Route> {
+async fn find(db: &impl GenericClient, id: &RouteId) -> Result<Route> {
     let query = format!("{SELECT} WHERE deleted_at IS NULL AND routes.id = $1::text::uuid");
     let found = db.query_opt(&query, &[&id.as_str()]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 async fn find_of(
@@ -411,13 +411,13 @@ async fn find_of(
     app: &AppId,
     kind: RouteKind,
     id: &RouteId,
-) -> Answer<Route> {
+) -> Result<Route> {
     let route = find(db, id).await?;
     let is_own = route.kind == kind && route.parent_ref == parent(app);
-    if is_own { Ok(route) } else { Err(Failure::NotFound) }
+    if is_own { Ok(route) } else { Err(Error::NotFound) }
 }
 
-fn from_row(row: &Row) -> Answer<Route> {
+fn from_row(row: &Row) -> Result<Route> {
     let certificate = match rows::maybe(row, "certificate_id")? {
         Some(id) => Some(certificates::from_columns(row, id)?),
         None => None,
@@ -452,23 +452,23 @@ fn parent(app: &AppId) -> String {
     format!("{PARENT}{app}")
 }
 
-fn key(kind: &str, id: &str) -> Answer<(RouteKind, RouteId)> {
-    let kind = kind.parse().map_err(|_| Failure::NotFound)?;
-    let id = id.parse().map_err(|_| Failure::NotFound)?;
+fn key(kind: &str, id: &str) -> Result<(RouteKind, RouteId)> {
+    let kind = kind.parse().map_err(|_| Error::NotFound)?;
+    let id = id.parse().map_err(|_| Error::NotFound)?;
     Ok((kind, id))
 }
 
-fn is_json(headers: &HeaderMap) -> Answer<()> {
+fn is_json(headers: &HeaderMap) -> Result<()> {
     let mut types = headers.get_all(http::header::CONTENT_TYPE).iter();
     if types.any(|value| value.to_str().is_ok_and(|value| value.contains("application/json"))) {
         return Ok(());
     }
-    Err(Failure::invalid("Content-Type must be application/json"))
+    Err(Error::invalid("Content-Type must be application/json"))
 }
 
-fn body_error(error: &RouteBodyError) -> Failure {
+fn body_error(error: &RouteBodyError) -> Error {
     match error {
-        RouteBodyError::Type => Failure::field(router_api::TYPE_FIELD, router_api::TYPE_MESSAGE),
+        RouteBodyError::Type => Error::field(router_api::TYPE_FIELD, router_api::TYPE_MESSAGE),
         RouteBodyError::Json(_) => ApiError::syntax().into(),
     }
 }
@@ -482,7 +482,7 @@ fn warnings(route: &Route) -> HeaderMap {
 }
 
 /// A refusal as the error that clients know.
-fn refuse(refusal: &RouteRefusal, asked: &Route) -> Failure {
+fn refuse(refusal: &RouteRefusal, asked: &Route) -> Error {
     let code = match refusal {
         RouteRefusal::Duplicate | RouteRefusal::Taken { .. } | RouteRefusal::ReservedPort => {
             ErrorCode::Conflict
@@ -501,7 +501,7 @@ fn refuse(refusal: &RouteRefusal, asked: &Route) -> Failure {
     }
 }
 
-fn duplicate(error: PgError, asked: &Route) -> Failure {
+fn duplicate(error: PgError, asked: &Route) -> Error {
     match &error {
         PgError::Unique { .. } => refuse(&RouteRefusal::Duplicate, asked),
         PgError::Unavailable(_)

@@ -57,7 +57,7 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     let mut pause =
         Backoff::new(Duration::from_millis(200), Duration::from_secs(5), rand::random());
     while let Err(error) = kit_pg::migrate(database, MIGRATIONS).await {
-        tracing::warn!(error = %kit_errors::with_causes(&error), "the database is not ready, trying again");
+        tracing::warn!(error = %kit_diagnostics::with_causes(&error), "the database is not ready, trying again");
         tokio::time::sleep(pause.next_delay()).await;
     }
     let listener = kit_pg::listen(controller.tasks(), database, EVENTS);

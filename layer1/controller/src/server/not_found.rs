@@ -13,7 +13,7 @@ use kit_http::NOT_FOUND_HEADER;
 use kit_pg::GenericClient;
 
 use crate::apps;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::resources::providers;
 use crate::state::Controller;
 
@@ -55,7 +55,7 @@ struct MissingTarget<'a> {
 
 impl MissingTarget<'_> {
     /// The first of them that does not exist.
-    async fn missing(&self, db: &impl GenericClient) -> Answer<Option<String>> {
+    async fn missing(&self, db: &impl GenericClient) -> Result<Option<String>> {
         if let Some(provider) = self.params.get("provider")
             && is_missing(providers::find(db, provider).await)?
         {
@@ -98,10 +98,10 @@ impl MissingTarget<'_> {
     }
 }
 
-fn is_missing<T>(found: Answer<T>) -> Answer<bool> {
+fn is_missing<T>(found: Result<T>) -> Result<bool> {
     match found {
         Ok(_) => Ok(false),
-        Err(Failure::NotFound) => Ok(true),
+        Err(Error::NotFound) => Ok(true),
         Err(failure) => Err(failure),
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use controller_api::META_GC_MAX_INACTIVE;
 use kit_pg::PgError;
 
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::resources::requests;
 use crate::state::Controller;
 use crate::{apps, releases, rows};
@@ -193,7 +193,7 @@ pub(crate) async fn keep_deleting(controller: Controller) {
                 Ok(count) => tracing::info!(what, count, "old rows deleted"),
                 // The others do not wait for it.
                 Err(error) => {
-                    tracing::warn!(what, error = %kit_errors::with_causes(&error), "old rows not deleted, trying again later")
+                    tracing::warn!(what, error = %kit_diagnostics::with_causes(&error), "old rows not deleted, trying again later")
                 }
             }
         }
@@ -227,7 +227,7 @@ async fn delete(controller: &Controller, age: Age, statement: &str) -> Result<u6
 
 /// Deletes releases as their app's owner would, with the files that no other release uses. Those stay that
 /// run or may run again soon, and all of an app that keeps its slugs.
-async fn delete_old_releases(controller: &Controller) -> Answer<()> {
+async fn delete_old_releases(controller: &Controller) -> Result<()> {
     let query = "SELECT id::text AS id, app_id::text AS app_id FROM ( \
            SELECT releases.id, app_id, releases.created_at, \
              substring(apps.meta ->> $3 FROM '^[0-9]{1,18}$')::bigint AS kept, \

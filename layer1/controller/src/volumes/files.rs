@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 use super::{COLUMNS, find_of, from_row, upsert};
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::state::Controller;
 use crate::{apps, releases};
@@ -29,7 +29,7 @@ use crate::{apps, releases};
 pub(crate) async fn persistent(
     db: &impl GenericClient,
     app: Option<&AppId>,
-) -> Answer<Vec<Volume>> {
+) -> Result<Vec<Volume>> {
     let query = format!(
         "SELECT {COLUMNS} FROM volumes \
          WHERE type = 'data' AND state = 'created' AND NOT delete_on_stop AND decommissioned_at IS NULL \
@@ -47,7 +47,7 @@ pub(crate) async fn persistent(
 pub(crate) async fn list(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Volume>>> {
+) -> Result<Json<Vec<Volume>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     persistent(&client, Some(&app)).await.map(Json)
@@ -57,10 +57,10 @@ pub(crate) async fn list(
 pub(crate) async fn export(
     State(controller): State<Controller>,
     Path((app, id)): Path<(String, String)>,
-) -> Answer<Response> {
+) -> Result<Response> {
     let client = controller.client().await?;
     let app = user_app(&client, &app).await?;
-    let id: VolumeId = id.parse().map_err(|_| Failure::NotFound)?;
+    let id: VolumeId = id.parse().map_err(|_| Error::NotFound)?;
     let volume = find_of(&client, app.as_str(), &id).await?;
     drop(client);
     let archive = Body::from_stream(read(&controller, &volume).await?);
@@ -71,8 +71,8 @@ pub(crate) async fn export(
 pub(crate) async fn read(
     controller: &Controller,
     volume: &Volume,
-) -> Answer<BoxStream<'static, Result<Bytes, ClientError>>> {
-    let (id, host) = volume.id.as_ref().zip(volume.host_id.as_ref()).ok_or(Failure::NotFound)?;
+) -> Result<BoxStream<'static, Result<Bytes, ClientError>>> {
+    let (id, host) = volume.id.as_ref().zip(volume.host_id.as_ref()).ok_or(Error::NotFound)?;
     let host = find_host(controller, host).await?;
     let archive = host.client.export_volume(id.as_str()).await;
     Ok(archive.map_err(|error| host_error(&host, &error))?.boxed())
@@ -98,19 +98,19 @@ pub(crate) async fn import(
     Path(app): Path<String>,
     Query(new): Query<NewVolume>,
     archive: Body,
-) -> Answer<Json<Volume>> {
-    let size = i64::try_from(new.size).map_err(|_| Failure::field("size", "is too large"))?;
+) -> Result<Json<Volume>> {
+    let size = i64::try_from(new.size).map_err(|_| Error::field("size", "is too large"))?;
     if !new.path.starts_with('/') {
-        return Err(Failure::field("path", "must be absolute"));
+        return Err(Error::field("path", "must be absolute"));
     }
     if new.job_type.is_empty() {
-        return Err(Failure::field("type", "must not be blank"));
+        return Err(Error::field("type", "must not be blank"));
     }
     let client = controller.client().await?;
     let app = user_app(&client, &app).await?;
     let release = releases::find(&client, &new.release).await?;
     if release.app_id.as_ref() != Some(&app) {
-        return Err(Failure::field("release", "must be a release of this app"));
+        return Err(Error::field("release", "must be a release of this app"));
     }
     let others = persistent(&client, Some(&app)).await?;
     drop(client);
@@ -147,7 +147,7 @@ pub(crate) async fn import(
     owner.finish("volume import", work).await.map(Json)
 }
 
-async fn record(controller: &Controller, volume: Volume, id: &VolumeId) -> Answer<Volume> {
+async fn record(controller: &Controller, volume: Volume, id: &VolumeId) -> Result<Volume> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let volume = upsert(&change, volume, id).await?;
@@ -157,23 +157,23 @@ async fn record(controller: &Controller, volume: Volume, id: &VolumeId) -> Answe
 }
 
 /// Database servers have backups of their own, and their files hold the data of all apps.
-async fn user_app(db: &impl GenericClient, name: &str) -> Answer<AppId> {
+async fn user_app(db: &impl GenericClient, name: &str) -> Result<AppId> {
     let app = apps::find(db, name).await?;
     if app.is_system() {
-        return Err(Failure::invalid(
+        return Err(Error::invalid(
             "the volumes of system apps cannot be exported or imported: use `flynn cluster backup`",
         ));
     }
-    app.id.ok_or(Failure::NotFound)
+    app.id.ok_or(Error::NotFound)
 }
 
-async fn find_host(controller: &Controller, id: &HostId) -> Answer<Host> {
+async fn find_host(controller: &Controller, id: &HostId) -> Result<Host> {
     let down = || ApiError::service_unavailable(format!("host {id} is unavailable")).into();
     controller.hosts().find(id).await?.ok_or_else(down)
 }
 
 /// The host with the fewest volumes of the process type, and among those the one with the most free disk space.
-async fn choose_host(controller: &Controller, others: &[Volume], job_type: &str) -> Answer<Host> {
+async fn choose_host(controller: &Controller, others: &[Volume], job_type: &str) -> Result<Host> {
     let candidates = controller.hosts().candidates().await?.into_values();
     let serving = candidates.filter(|(_, candidate)| candidate.host.state == HostState::Serving);
     let ranked = join_all(serving.map(|(host, _)| async move {
@@ -188,12 +188,13 @@ async fn choose_host(controller: &Controller, others: &[Volume], job_type: &str)
     best.map(|(_, host)| host).ok_or_else(none)
 }
 
-fn host_error(host: &Host, error: &ClientError) -> Failure {
+fn host_error(host: &Host, error: &ClientError) -> Error {
     let id = &host.id;
-    Failure::Api(match error.api() {
+    Error::Api(match error.api() {
         Some(refusal) => ApiError::conflict(format!("host {id}: {}", refusal.message)),
-        None => {
-            ApiError::service_unavailable(format!("host {id}: {}", kit_errors::with_causes(error)))
-        }
+        None => ApiError::service_unavailable(format!(
+            "host {id}: {}",
+            kit_diagnostics::with_causes(error)
+        )),
     })
 }

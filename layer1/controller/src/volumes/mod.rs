@@ -12,7 +12,7 @@ use kit_pg::{GenericClient, Json as Jsonb, Row};
 use serde_json::Value;
 
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{apps, check, rows};
 
@@ -30,13 +30,13 @@ const FOR_SCHEDULERS: &str = "greatest(updated_at, (SELECT updated_at FROM jobs 
        SELECT 1 FROM apps WHERE id = app_id AND deleted_at IS NOT NULL) AS app_deleted";
 
 /// `GET /volumes`
-pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Vec<Volume>>> {
+pub(crate) async fn list(State(controller): State<Controller>) -> Result<Json<Vec<Volume>>> {
     let query = format!("SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes ORDER BY updated_at DESC");
     let found = controller.client().await?.query(&query, &[]).await?;
     let volume = |row: &Row| {
         let (used_at, app_deleted) =
             (rows::maybe_time(row, "used_at")?, row.try_get("app_deleted")?);
-        Ok::<_, Failure>(Volume { used_at, app_deleted, ..from_row(row)? })
+        Ok::<_, Error>(Volume { used_at, app_deleted, ..from_row(row)? })
     };
     Ok(Json(found.iter().map(volume).collect::<Result<_, _>>()?))
 }
@@ -45,7 +45,7 @@ pub(crate) async fn list(State(controller): State<Controller>) -> Answer<Json<Ve
 pub(crate) async fn list_of_app(
     State(controller): State<Controller>,
     Path(app): Path<String>,
-) -> Answer<Json<Vec<Volume>>> {
+) -> Result<Json<Vec<Volume>>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
     let query = format!(
@@ -59,10 +59,10 @@ pub(crate) async fn list_of_app(
 pub(crate) async fn get(
     State(controller): State<Controller>,
     Path((app, id)): Path<(String, String)>,
-) -> Answer<Json<Volume>> {
+) -> Result<Json<Volume>> {
     let client = controller.client().await?;
     let app = apps::find_id(&client, &app).await?;
-    let id: VolumeId = id.parse().map_err(|_| Failure::NotFound)?;
+    let id: VolumeId = id.parse().map_err(|_| Error::NotFound)?;
     find_of(&client, app.as_str(), &id).await.map(Json)
 }
 
@@ -70,12 +70,12 @@ pub(crate) async fn get(
 pub(crate) async fn put(
     State(controller): State<Controller>,
     Json(body): Json<Value>,
-) -> Answer<Json<Volume>> {
+) -> Result<Json<Volume>> {
     let body = check::object(body)?;
     check::always_one_of(&body, "type", &check::names(VolumeType::ALL, VolumeType::as_str))?;
     check::always_one_of(&body, "state", &check::names(VolumeState::ALL, VolumeState::as_str))?;
     let volume: Volume = check::read(body)?;
-    let id = volume.id.clone().ok_or_else(|| Failure::field("id", "must be a UUID"))?;
+    let id = volume.id.clone().ok_or_else(|| Error::field("id", "must be a UUID"))?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     if volume.state == Some(VolumeState::Destroyed) {
@@ -92,9 +92,9 @@ pub(crate) async fn decommission(
     State(controller): State<Controller>,
     Path((app, _)): Path<(String, String)>,
     Json(body): Json<Value>,
-) -> Answer<Json<Volume>> {
+) -> Result<Json<Volume>> {
     let posted: Volume = check::read(check::object(body)?)?;
-    let id = posted.id.clone().ok_or_else(|| Failure::field("id", "must be a UUID"))?;
+    let id = posted.id.clone().ok_or_else(|| Error::field("id", "must be a UUID"))?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn decommission(
     let query = "UPDATE volumes SET decommissioned_at = now(), updated_at = now() \
          WHERE id = $1::text::uuid AND app_id = $2::text::uuid";
     if change.tx().execute(query, &[&id.as_str(), &app.as_str()]).await? == 0 {
-        return Err(Failure::field("id", format!("{id} is no volume of this app")));
+        return Err(Error::field("id", format!("{id} is no volume of this app")));
     }
     let stored = find_of(change.tx(), app.as_str(), &id).await?;
     change.announce(Some(&app), EventType::Volume, &id, Op::Other, &stored)?;
@@ -111,22 +111,22 @@ pub(crate) async fn decommission(
     Ok(Json(Volume { updated_at, decommissioned_at, ..posted }))
 }
 
-async fn find_of(db: &impl GenericClient, app: &str, id: &VolumeId) -> Answer<Volume> {
+async fn find_of(db: &impl GenericClient, app: &str, id: &VolumeId) -> Result<Volume> {
     let query = format!(
         "SELECT {COLUMNS} FROM volumes WHERE app_id = $1::text::uuid AND id = $2::text::uuid"
     );
     let found = db.query_opt(&query, &[&app, &id.as_str()]).await?;
-    found.as_ref().map_or(Err(Failure::NotFound), from_row)
+    found.as_ref().map_or(Err(Error::NotFound), from_row)
 }
 
 /// Only state and job of a known volume change.
-async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -> Answer<Volume> {
+async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -> Result<Volume> {
     let query = "INSERT INTO volumes (id, host_id, type, state, app_id, release_id, job_id, job_type, path, \
            delete_on_stop, meta, size) \
          VALUES ($1::text::uuid, $2, $3, $4, $5::text::uuid, $6::text::uuid, $7::text::uuid, $8, $9, $10, $11, $12) \
          ON CONFLICT (id) DO UPDATE SET job_id = $7::text::uuid, state = $4, updated_at = now() \
          RETURNING created_at, updated_at";
-    let required = |field: &str| Failure::field(field, "is required");
+    let required = |field: &str| Error::field(field, "is required");
     let host = rows::text_of(volume.host_id.as_ref()).ok_or_else(|| required("host_id"))?;
     let kind = volume.kind.ok_or_else(|| required("type"))?.as_str();
     let state = volume.state.ok_or_else(|| required("state"))?.as_str();
@@ -152,7 +152,7 @@ async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -> Answer<Vo
     Ok(Volume { created_at, updated_at: rows::maybe_time(&row, "updated_at")?, ..volume })
 }
 
-fn from_row(row: &Row) -> Answer<Volume> {
+fn from_row(row: &Row) -> Result<Volume> {
     Ok(Volume {
         path: rows::text(row, "path")?,
         delete_on_stop: row.try_get("delete_on_stop")?,

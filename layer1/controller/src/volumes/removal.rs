@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::{COLUMNS, from_row};
 use crate::apps;
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::state::Controller;
 
 /// How long the data of a removed volume is kept.
@@ -31,7 +31,7 @@ pub(crate) async fn remove(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Query(name): Query<Name>,
-) -> Answer<Json<Vec<Volume>>> {
+) -> Result<Json<Vec<Volume>>> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
@@ -54,7 +54,7 @@ pub(crate) async fn restore(
     State(controller): State<Controller>,
     Path(app): Path<String>,
     Query(name): Query<Name>,
-) -> Answer<Json<Vec<Volume>>> {
+) -> Result<Json<Vec<Volume>>> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = apps::find_id(change.tx(), &app).await?;
@@ -71,7 +71,7 @@ pub(crate) async fn restore(
     if restored.is_empty() {
         let Name { job_type, path } = name;
         let text = format!("no removed volume {path} of {job_type} is kept");
-        return Err(Failure::invalid(text));
+        return Err(Error::invalid(text));
     }
     announce(change, &app, &restored).await
 }
@@ -80,10 +80,10 @@ async fn announce(
     mut change: Change<'_>,
     app: &AppId,
     changed: &[Row],
-) -> Answer<Json<Vec<Volume>>> {
+) -> Result<Json<Vec<Volume>>> {
     let volumes = changed.iter().map(from_row).collect::<Result<Vec<_>, _>>()?;
     for volume in &volumes {
-        let id = volume.id.as_ref().ok_or(Failure::NotFound)?;
+        let id = volume.id.as_ref().ok_or(Error::NotFound)?;
         change.announce(Some(app), EventType::Volume, id, Op::Other, volume)?;
     }
     change.commit().await?;

@@ -5,11 +5,11 @@ use controller_api::{Release, VolumeReq};
 use kit_ids::AppId;
 
 use crate::change::Change;
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::{apps, releases, rows};
 
 /// Adds the volumes that the app has for types which its current release lacks.
-pub(crate) async fn request(change: &Change<'_>, app: &AppId, release: &mut Release) -> Answer<()> {
+pub(crate) async fn request(change: &Change<'_>, app: &AppId, release: &mut Release) -> Result<()> {
     let Some(current) = apps::find(change.tx(), app.as_str()).await?.release else {
         return Ok(());
     };

@@ -117,7 +117,7 @@ impl DeploymentView {
         let chain = match Chain::read(discoverd, service, leaving).await {
             Ok(Some(chain)) => chain,
             Ok(None) => return ChainReadiness::Refused(SINGLETON.to_owned()),
-            Err(error) => return ChainReadiness::Waiting(kit_errors::with_causes(&error)),
+            Err(error) => return ChainReadiness::Waiting(kit_diagnostics::with_causes(&error)),
         };
         if is_old && count(others) == 0 && spread::lacks_hosts(&chain.instances) {
             return ChainReadiness::Refused(spread::TOO_FEW_HOSTS.to_owned());
@@ -184,7 +184,7 @@ impl Chain {
                 Ok(()) => wait("another server takes over as the primary".to_owned()),
                 Err(error) => wait(format!(
                     "no server takes over as the primary: {}",
-                    kit_errors::with_causes(&error)
+                    kit_diagnostics::with_causes(&error)
                 )),
             },
             ChainStep::Stop(at) => {
@@ -195,7 +195,7 @@ impl Chain {
                     Err(error) => wait(format!(
                         "the server {} does not stop: {}",
                         instance.addr,
-                        kit_errors::with_causes(&error)
+                        kit_diagnostics::with_causes(&error)
                     )),
                 }
             }

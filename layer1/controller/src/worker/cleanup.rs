@@ -6,7 +6,7 @@ use kit_http::{ApiError, Request};
 use super::Worker;
 use crate::artifacts::layers::{self, BLOBSTORE};
 use crate::change::Change;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::queue::Claim;
 use crate::releases;
 
@@ -16,7 +16,7 @@ pub(super) async fn perform(
     claim: &Claim,
     files: &[String],
     deletion: Option<&ReleaseDeletion>,
-) -> Answer<()> {
+) -> Result<()> {
     let mut client = worker.client().await?;
     for file in files {
         let Some(path) = file.strip_prefix(BLOBSTORE) else { continue };
@@ -38,10 +38,10 @@ pub(super) async fn perform(
 }
 
 /// A file that does not exist counts as deleted.
-async fn delete(worker: &Worker, path: &str) -> Answer<()> {
+async fn delete(worker: &Worker, path: &str) -> Result<()> {
     let away = |error: &dyn std::fmt::Display| {
         let text = format!("{path} could not be deleted from the blob store: {error}");
-        Failure::Api(ApiError::service_unavailable(text))
+        Error::Api(ApiError::service_unavailable(text))
     };
     let request = Request::new(http::Method::DELETE, path);
     let answer = worker.0.blobs.send_raw(request).await.map_err(|error| away(&error))?;

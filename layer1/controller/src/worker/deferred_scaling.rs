@@ -7,7 +7,7 @@ use kit_pg::Client;
 use super::observation;
 use super::view::DeploymentView;
 use crate::change::Change;
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::formations::scaling::{self, DeferredOutcome};
 use crate::queue::Claim;
 
@@ -16,7 +16,7 @@ pub(super) async fn complete_fulfilled(
     view: &DeploymentView,
     claim: &Claim,
     client: &mut Client,
-) -> Answer<()> {
+) -> Result<()> {
     let Some(request) = scaling::deferred(client, &view.id).await? else { return Ok(()) };
     let mut up = observation::up(client, &view.app, &view.new).await?;
     if let Some(old) = &view.old {

@@ -21,7 +21,7 @@ use super::view::DeploymentView;
 use super::{Worker, deferred_scaling, finish, messages, traffic};
 use crate::change::Change;
 use crate::deployments::{self, EventDetail};
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::formations::{self, scaling};
 use crate::queue::Claim;
 use crate::rows;
@@ -47,7 +47,7 @@ pub(super) async fn perform(
     claim: &Claim,
     id: &DeploymentId,
     mut notifications: Listener,
-) -> Answer<()> {
+) -> Result<()> {
     let mut memory = Memory { ages: Ages::new(Instant::now()), reported: BTreeSet::new() };
     loop {
         let mut client = worker.client().await?;
@@ -99,7 +99,7 @@ impl DeploymentView {
         claim: &Claim,
         client: &mut Client,
         memory: &mut Memory,
-    ) -> Answer<StepOutcome> {
+    ) -> Result<StepOutcome> {
         if self.app_deleted {
             return finish::fail(self, claim, client, "the app was deleted").await;
         }
@@ -145,7 +145,7 @@ impl DeploymentView {
         client: &mut Client,
         memory: &mut Memory,
         step: Step,
-    ) -> Answer<StepOutcome> {
+    ) -> Result<StepOutcome> {
         let readiness = match (&step, &self.old) {
             (Step::ScaleOld(counts), Some(old)) => self.prepare_chain(worker, old, counts).await,
             _ => ChainReadiness::Ready,
@@ -177,7 +177,7 @@ impl DeploymentView {
         client: &mut Client,
         memory: &mut Memory,
         reason: &str,
-    ) -> Answer<StepOutcome> {
+    ) -> Result<StepOutcome> {
         let waited = memory.ages.of(format!("chain with {:?}", self.now));
         if waited < self.timeout().max(CHAIN_WAIT) {
             if let Some(process) = self.chain_process().filter(|_| waited >= REPORT_AFTER) {
@@ -195,7 +195,7 @@ impl DeploymentView {
         &self,
         strategy: rollout::Strategy,
         db: &impl GenericClient,
-    ) -> Answer<Option<Step>> {
+    ) -> Result<Option<Step>> {
         if let Some(step) = rollout::rescale(strategy, &self.desired, &self.now) {
             return Ok(Some(step));
         }
@@ -218,7 +218,7 @@ impl DeploymentView {
         claim: &Claim,
         client: &mut Client,
         memory: &mut Memory,
-    ) -> Answer<StepStatus> {
+    ) -> Result<StepStatus> {
         let Some(request) = observation::request(client, &self.new, self.id.as_str()).await? else {
             return Ok(StepStatus::Succeeded);
         };
@@ -246,7 +246,7 @@ impl DeploymentView {
         client: &mut Client,
         memory: &mut Memory,
         seen: &StepObservation,
-    ) -> Answer<()> {
+    ) -> Result<()> {
         let end = rollout::last_exit(seen).map(|(job, reason)| (job, JobState::Down, reason));
         let blocker = rollout::blocker(seen).filter(|(_, known)| known.since >= REPORT_AFTER);
         let blocker = blocker.map(|(job, known)| {
@@ -267,7 +267,7 @@ impl DeploymentView {
         client: &mut Client,
         memory: &mut Memory,
         detail: &EventDetail<'_>,
-    ) -> Answer<()> {
+    ) -> Result<()> {
         let process_type = detail.job.map(|(name, _)| name).unwrap_or_default();
         let line = format!("{process_type}: {}", detail.error);
         if memory.reported.len() >= MAX_REPORTED || memory.reported.contains(&line) {
@@ -286,7 +286,7 @@ impl DeploymentView {
         &self,
         db: &impl GenericClient,
         memory: &mut Memory,
-    ) -> Answer<StepStatus> {
+    ) -> Result<StepStatus> {
         let Some(old) = &self.old else { return Ok(StepStatus::Succeeded) };
         let draining = observation::draining(db, &self.app, old, &self.now.old).await?;
         let waited = memory.ages.of(format!("draining of {:?}", self.now.old));
@@ -306,7 +306,7 @@ impl DeploymentView {
     }
 
     /// Changes one of the formations.
-    async fn apply(&self, claim: &Claim, client: &mut Client, step: Step) -> Answer<StepOutcome> {
+    async fn apply(&self, claim: &Claim, client: &mut Client, step: Step) -> Result<StepOutcome> {
         let (release, counts) = match (step, &self.old) {
             (Step::ScaleNew(counts), _) => (&self.new, counts),
             (Step::ScaleOld(counts), Some(old)) => (old, counts),
@@ -323,7 +323,7 @@ impl DeploymentView {
         release: &Release,
         counts: ProcessCounts,
         kind: scaling::Kind,
-    ) -> Answer<StepOutcome> {
+    ) -> Result<StepOutcome> {
         let request = ScaleRequest::pending(Some(counts), self.tags_of(release));
         let mut change = Change::begin(client).await?;
         claim.lock(&change).await?;
@@ -334,7 +334,7 @@ impl DeploymentView {
         Ok(StepOutcome::Changed)
     }
 
-    async fn record_proven(&self, claim: &Claim, client: &mut Client) -> Answer<StepOutcome> {
+    async fn record_proven(&self, claim: &Claim, client: &mut Client) -> Result<StepOutcome> {
         let proven: Vec<String> = self.proven.union(&self.unproven_types()).cloned().collect();
         let change = Change::begin(client).await?;
         claim.lock(&change).await?;
@@ -350,7 +350,7 @@ impl DeploymentView {
         claim: &Claim,
         client: &mut Client,
         why: &str,
-    ) -> Answer<StepOutcome> {
+    ) -> Result<StepOutcome> {
         tracing::info!(deployment = %self.id, why, "deployment fails, rolling back");
         let change = Change::begin(client).await?;
         claim.lock(&change).await?;
@@ -368,7 +368,7 @@ impl DeploymentView {
         client: &mut Client,
         memory: &mut Memory,
         why: &str,
-    ) -> Answer<StepOutcome> {
+    ) -> Result<StepOutcome> {
         let step = match self.chain_process() {
             Some(_) => rollout::gradual_rollback_step(&self.desired, &self.now),
             None => rollout::rollback_step(&self.desired, &self.now),
@@ -413,7 +413,7 @@ impl DeploymentView {
         &self,
         db: &impl GenericClient,
         memory: &mut Memory,
-    ) -> Answer<bool> {
+    ) -> Result<bool> {
         let of_data =
             self.now.new.iter().filter(|(name, _)| self.desired.with_data.contains(*name));
         let of_data = of_data.map(|(name, count)| (name.clone(), *count)).collect();
@@ -427,7 +427,7 @@ impl DeploymentView {
         &self,
         db: &impl GenericClient,
         memory: &mut Memory,
-    ) -> Answer<bool> {
+    ) -> Result<bool> {
         let Some(old) = &self.old else { return Ok(false) };
         let request = observation::request(db, old, self.id.as_str()).await?;
         let pending = request.filter(|request| request.phase == RequestPhase::Pending);

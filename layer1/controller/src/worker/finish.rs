@@ -7,7 +7,7 @@ use kit_pg::Client;
 use super::deployment::StepOutcome;
 use super::view::DeploymentView;
 use crate::change::Change;
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::formations;
 use crate::formations::desired::{self, DesiredCounts};
 use crate::formations::scaling::{self, DeferredOutcome};
@@ -19,7 +19,7 @@ pub(super) async fn complete(
     view: &DeploymentView,
     claim: &Claim,
     client: &mut Client,
-) -> Answer<StepOutcome> {
+) -> Result<StepOutcome> {
     let mut change = Change::begin(client).await?;
     claim.finish(&change).await?;
     let app = deployments::lock(&change, &view.app).await?;
@@ -41,7 +41,7 @@ pub(super) async fn fail(
     claim: &Claim,
     client: &mut Client,
     why: &str,
-) -> Answer<StepOutcome> {
+) -> Result<StepOutcome> {
     let mut change = Change::begin(client).await?;
     claim.finish(&change).await?;
     if !view.app_deleted {
@@ -67,7 +67,7 @@ pub(super) async fn fail(
 }
 
 /// Removes the task of a deployment that has ended or never began.
-pub(super) async fn abandon(claim: &Claim, client: &mut Client) -> Answer<StepOutcome> {
+pub(super) async fn abandon(claim: &Claim, client: &mut Client) -> Result<StepOutcome> {
     let change = Change::begin(client).await?;
     claim.finish(&change).await?;
     change.commit().await?;
@@ -75,7 +75,7 @@ pub(super) async fn abandon(claim: &Claim, client: &mut Client) -> Answer<StepOu
 }
 
 /// The desired counts; none when they have changed since the view was loaded, so that more steps are needed.
-async fn reached(change: &Change<'_>, view: &DeploymentView) -> Answer<Option<DesiredCounts>> {
+async fn reached(change: &Change<'_>, view: &DeploymentView) -> Result<Option<DesiredCounts>> {
     let row = deployments::find_row(change.tx(), &view.id).await?;
     let wanted = deployments::desired_counts(&deployments::from_row(&row)?);
     Ok((wanted == deployments::desired_counts(&view.deployment)).then_some(wanted))

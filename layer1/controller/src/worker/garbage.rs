@@ -11,19 +11,19 @@ use kit_pg::GenericClient;
 
 use super::Worker;
 use crate::change::{Change, Op};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::queue::Claim;
 use crate::{apps, artifacts, formations, releases};
 
 const META_GIT: &str = "git";
 
 /// Deletes an app's surplus releases. One that cannot be deleted stays.
-pub(super) async fn collect(worker: &Worker, claim: &Claim, app: &AppId) -> Answer<()> {
+pub(super) async fn collect(worker: &Worker, claim: &Claim, app: &AppId) -> Result<()> {
     let mut client = worker.client().await?;
     let app = match apps::find(&client, app.as_str()).await {
         Ok(app) => app,
         // The app was deleted with all its releases.
-        Err(Failure::NotFound) => {
+        Err(Error::NotFound) => {
             let change = Change::begin(&mut client).await?;
             claim.finish(&change).await?;
             return Ok(change.commit().await?);
@@ -66,7 +66,7 @@ pub(super) async fn keep_collecting_images(worker: Worker) {
     }
 }
 
-fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> Answer<()> {
+fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> Result<()> {
     let collection = AppGarbageCollection {
         app_id: Some(app.clone()),
         deleted_releases: (!deleted.is_empty()).then_some(deleted),
@@ -80,7 +80,7 @@ fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> An
 
 /// Inactive releases made by a push that are older than the newest `kept` different slugs of such. The one
 /// that an app would be rolled back to stays, however many failed after it.
-async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Answer<Vec<Release>> {
+async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Vec<Release>> {
     let active: BTreeSet<ReleaseId> = formations::of_app(db, app)
         .await?
         .into_iter()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use controller_api::{ProcessType, Release};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// The facts about a job's end.
 #[derive(Clone, Debug, Default)]
@@ -54,10 +54,10 @@ pub(super) fn readiness_checks(release: &Release) -> BTreeMap<String, String> {
 }
 
 /// An error's text; the log has its causes.
-pub(super) fn failure(failure: &Failure) -> String {
+pub(super) fn failure(failure: &Error) -> String {
     match failure {
-        Failure::NotFound => "an object is gone".to_owned(),
-        Failure::Api(error) => error.message.clone(),
+        Error::NotFound => "an object is gone".to_owned(),
+        Error::Api(error) => error.message.clone(),
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 
 use crate::artifacts::layers;
 use crate::certificate_orders::{Orders, keep_ordering};
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::hosts::Hosts;
 use crate::queue::{self, Claim, Task};
 use crate::state::{EVENTS, MIGRATIONS, StartError};
@@ -149,7 +149,7 @@ impl Worker {
                 tasks.spawn("certificates", keep_ordering(orders, tasks.clone(), news.clone()));
             }
             Err(error) => {
-                let error = kit_errors::with_causes(&error);
+                let error = kit_diagnostics::with_causes(&error);
                 tracing::error!(%error, "no certificates are ordered");
             }
         }
@@ -159,12 +159,12 @@ impl Worker {
         let mut pause =
             Backoff::new(Duration::from_millis(200), Duration::from_secs(5), rand::random());
         while let Err(error) = kit_pg::migrate(&self.0.config.database, MIGRATIONS).await {
-            tracing::warn!(error = %kit_errors::with_causes(&error), "the database is not ready, trying again");
+            tracing::warn!(error = %kit_diagnostics::with_causes(&error), "the database is not ready, trying again");
             tokio::time::sleep(pause.next_delay()).await;
         }
     }
 
-    async fn claim(&self) -> Answer<Option<Claim>> {
+    async fn claim(&self) -> Result<Option<Claim>> {
         queue::claim(&self.client().await?, self.0.config.lease).await
     }
 
@@ -189,7 +189,7 @@ impl Worker {
         }
     }
 
-    async fn perform(&self, claim: &Claim, news: Listener) -> Answer<()> {
+    async fn perform(&self, claim: &Claim, news: Listener) -> Result<()> {
         match &claim.task {
             Task::Deployment { id } => deployment::perform(self, claim, id, news).await,
             Task::AppGarbageCollection { app } => garbage::collect(self, claim, app).await,
@@ -214,11 +214,11 @@ impl Worker {
         }
     }
 
-    async fn give_back(&self, claim: &Claim) -> Answer<()> {
+    async fn give_back(&self, claim: &Claim) -> Result<()> {
         claim.give_back(&self.client().await?).await
     }
 
-    async fn try_later(&self, claim: &Claim, failure: &Failure) -> Answer<()> {
+    async fn try_later(&self, claim: &Claim, failure: &Error) -> Result<()> {
         let exponent = u32::try_from(claim.failures.clamp(0, 8)).unwrap_or(0);
         let pause = Duration::from_secs(1) * 2_u32.pow(exponent);
         tracing::warn!(task = ?claim.task, ?failure, ?pause, "task failed, trying again");

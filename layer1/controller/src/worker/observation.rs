@@ -9,7 +9,7 @@ use rollout::{Blocker, JobPhase, ObservedJob, RequestPhase, StepObservation};
 
 use super::ages::Ages;
 use super::messages::{self, JobEnd};
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::rows;
 
 /// The scale request of a deployment's last step on a release.
@@ -39,7 +39,7 @@ pub(super) async fn request(
     db: &impl GenericClient,
     release: &Release,
     deployment: &str,
-) -> Answer<Option<StepRequest>> {
+) -> Result<Option<StepRequest>> {
     let query = "SELECT scale_requests.id::text AS id, state, coalesce(min(events.id), $3) AS event \
          FROM scale_requests LEFT JOIN events \
            ON object_type = 'scale_request' AND object_id = scale_requests.id::text \
@@ -59,7 +59,7 @@ pub(super) async fn step(
     release: &Release,
     request: &StepRequest,
     ages: &mut Ages,
-) -> Answer<StepObservation> {
+) -> Result<StepObservation> {
     let query = "SELECT uuid::text AS uuid, type, state, exit_status, host_error, \
            extract(epoch FROM updated_at - (SELECT created_at FROM events \
              WHERE unique_id = uuid::text || '|up'))::float8 AS up_for, \
@@ -90,7 +90,7 @@ pub(super) async fn up(
     db: &impl GenericClient,
     app: &AppId,
     release: &Release,
-) -> Answer<ProcessCounts> {
+) -> Result<ProcessCounts> {
     let counts = count_in_states(db, app, release, &["up"]).await?;
     Ok(counts.into_iter().map(|(name, _, count)| (name, count)).collect())
 }
@@ -102,7 +102,7 @@ pub(super) async fn draining(
     app: &AppId,
     release: &Release,
     wanted: &ProcessCounts,
-) -> Answer<DrainingJobs> {
+) -> Result<DrainingJobs> {
     let found = count_in_states(db, app, release, &["starting", "up", "stopping"]).await?;
     let mut draining = DrainingJobs::None;
     for (name, wanted) in wanted {
@@ -129,7 +129,7 @@ async fn count_in_states(
     app: &AppId,
     release: &Release,
     states: &[&str],
-) -> Answer<Vec<(String, String, u32)>> {
+) -> Result<Vec<(String, String, u32)>> {
     let query = "SELECT type, state, count(*) AS count FROM jobs \
          WHERE release_id = $2::text::uuid AND app_id = $1::text::uuid AND type <> '' \
          AND state = ANY($3) GROUP BY type, state";
@@ -143,7 +143,7 @@ async fn count_in_states(
     found.iter().map(counted).collect()
 }
 
-fn request_from_row(row: &Row) -> Answer<StepRequest> {
+fn request_from_row(row: &Row) -> Result<StepRequest> {
     let phase = match rows::parsed(row, "state")? {
         ScaleState::Pending => RequestPhase::Pending,
         ScaleState::Complete => RequestPhase::Complete,
@@ -152,7 +152,7 @@ fn request_from_row(row: &Row) -> Answer<StepRequest> {
     Ok(StepRequest { id: rows::text(row, "id")?, phase, event: row.try_get("event")? })
 }
 
-fn job_from_row(row: &Row, release: &Release, ages: &mut Ages) -> Answer<ObservedJob> {
+fn job_from_row(row: &Row, release: &Release, ages: &mut Ages) -> Result<ObservedJob> {
     let (uuid, process_type) = (rows::text(row, "uuid")?, rows::text(row, "type")?);
     let state: JobState = rows::parsed(row, "state")?;
     let told: bool = row.try_get("told")?;
@@ -173,14 +173,14 @@ fn job_from_row(row: &Row, release: &Release, ages: &mut Ages) -> Answer<Observe
     Ok(ObservedJob { process_type, phase, since, blocker })
 }
 
-fn blocker_from_row(row: &Row, uuid: &str, ages: &mut Ages) -> Answer<Option<Blocker>> {
+fn blocker_from_row(row: &Row, uuid: &str, ages: &mut Ages) -> Result<Option<Blocker>> {
     let text: Option<String> = row.try_get("host_error")?;
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
     let since = ages.of(format!("{uuid} {text}"));
     Ok(Some(Blocker { is_program_error: messages::listens_elsewhere(&text), text, since }))
 }
 
-fn ended(row: &Row, process: Option<&controller_api::ProcessType>) -> Answer<JobPhase> {
+fn ended(row: &Row, process: Option<&controller_api::ProcessType>) -> Result<JobPhase> {
     let up_for: Option<f64> = row.try_get("up_for")?;
     let end = JobEnd {
         host_error: row.try_get("host_error")?,

@@ -10,7 +10,7 @@ use kit_pg::GenericClient;
 
 use super::Worker;
 use super::ages::Ages;
-use crate::failure::Answer;
+use crate::error::Result;
 use crate::rows;
 
 /// How long a job may stay registered before the deployment finishes anyway. The registrations of an unreachable
@@ -29,7 +29,7 @@ pub(super) async fn has_stopped(
     app: &AppId,
     release: &Release,
     ages: &mut Ages,
-) -> Answer<bool> {
+) -> Result<bool> {
     let Some(discoverd) = &worker.0.config.discoverd else { return Ok(true) };
     let ports = release.processes.values().flat_map(|process| &process.ports);
     let services: BTreeSet<_> =

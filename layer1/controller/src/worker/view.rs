@@ -9,7 +9,7 @@ use kit_pg::GenericClient;
 use rollout::{Counts, DesiredState};
 
 use super::Worker;
-use crate::failure::{Answer, Failure};
+use crate::error::{Error, Result};
 use crate::{apps, deployments, formations, releases};
 
 /// The state of a deployment.
@@ -38,10 +38,10 @@ pub(super) struct DeploymentView {
 
 impl DeploymentView {
     /// None when the deployment has ended or does not exist.
-    pub(super) async fn load(db: &impl GenericClient, id: &DeploymentId) -> Answer<Option<Self>> {
+    pub(super) async fn load(db: &impl GenericClient, id: &DeploymentId) -> Result<Option<Self>> {
         let row = match deployments::find_row(db, id).await {
             Ok(row) => row,
-            Err(Failure::NotFound) => return Ok(None),
+            Err(Error::NotFound) => return Ok(None),
             Err(failure) => return Err(failure),
         };
         let deployment = deployments::from_row(&row)?;
@@ -52,7 +52,7 @@ impl DeploymentView {
         };
         let app_deleted = match apps::find_id(db, app.as_str()).await {
             Ok(_) => false,
-            Err(Failure::NotFound) => true,
+            Err(Error::NotFound) => true,
             Err(failure) => return Err(failure),
         };
         let from_nothing: bool = row.try_get("from_nothing")?;
@@ -90,7 +90,7 @@ impl DeploymentView {
     pub(super) async fn strategy(
         &self,
         worker: &Worker,
-    ) -> Answer<Result<rollout::Strategy, String>> {
+    ) -> Result<Result<rollout::Strategy, String>> {
         let Some(old) = &self.old else { return Ok(Ok(rollout::Strategy::AllAtOnce)) };
         Ok(match self.deployment.strategy.unwrap_or(Strategy::AllAtOnce) {
             Strategy::AllAtOnce => Ok(rollout::Strategy::AllAtOnce),
@@ -176,7 +176,7 @@ async fn formation_counts(
     db: &impl GenericClient,
     app: &AppId,
     release: Option<&Release>,
-) -> Answer<(ProcessCounts, ProcessTags)> {
+) -> Result<(ProcessCounts, ProcessTags)> {
     let Some(id) = release.and_then(|release| release.id.as_ref()) else {
         return Ok(Default::default());
     };

@@ -92,7 +92,7 @@ impl Setting {
         let answer = client.build().unwrap().send_raw(Request::get("/")).await;
         answer
             .map(|answer| answer.status().as_u16())
-            .map_err(|error| kit_errors::with_causes(&error))
+            .map_err(|error| kit_diagnostics::with_causes(&error))
     }
 
     async fn stop(self) {

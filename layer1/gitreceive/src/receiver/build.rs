@@ -45,7 +45,7 @@ const GRACE: Duration = Duration::from_secs(3);
 const STOPPING: Duration = Duration::from_secs(8);
 
 /// How long git waits in a build for a host that sends nothing; what the platform's operator states wins.
-const GIT_PATIENCE: [(&str, &str); 2] =
+const GIT_TIMEOUTS: [(&str, &str); 2] =
     [("BUILD_ENV_GIT_HTTP_LOW_SPEED_LIMIT", "1"), ("BUILD_ENV_GIT_HTTP_LOW_SPEED_TIME", "30")];
 
 /// Why there is no slug.
@@ -175,7 +175,7 @@ fn env(
     let settings = context.settings;
     let mut env = BTreeMap::new();
     let mut set = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
-    GIT_PATIENCE.iter().for_each(|(name, value)| set(name, value));
+    GIT_TIMEOUTS.iter().for_each(|(name, value)| set(name, value));
     settings.build_env().for_each(|(name, value)| set(name, value));
     if let Some(url) = context.env().get("BUILDPACK_URL") {
         set("BUILDPACK_URL", url);

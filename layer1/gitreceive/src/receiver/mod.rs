@@ -220,7 +220,7 @@ async fn prepare<'a>(
         let missing = |reason| ReceiveError::Image { image, reason };
         let id = id.map_err(missing)?;
         let found = controller.artifact(&id).await;
-        found.map_err(|error| missing(kit_errors::with_causes(&error)))?;
+        found.map_err(|error| missing(kit_diagnostics::with_causes(&error)))?;
     }
     terminal.say(&format!("-----> Building {}...", target.app.name)).await;
     if let Some(note) = note {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use controller_api::{NewJob, Partition, Release};
 use host_api::frame::ClientFrame;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_ids::ReleaseId;
 use tokio::time::timeout;
 

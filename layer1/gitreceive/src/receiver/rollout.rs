@@ -20,7 +20,7 @@ use crate::outage;
 use crate::terminal::Terminal;
 
 /// How long other deployments of the app are waited for.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long that needs no word.
 const UNNOTICED: Duration = Duration::from_secs(2);
 
@@ -35,7 +35,7 @@ pub(super) async fn run(
     terminal: &mut Terminal,
     mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), ReceiveError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let artifact = context.controller.artifact(slug).await.map_err(ReceiveError::Slug)?;
     terminal.say("-----> Creating release...").await;
     let mut to_store = push;

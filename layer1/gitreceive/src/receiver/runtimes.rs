@@ -5,7 +5,7 @@ use bytes::Bytes;
 use controller_api::Artifact;
 use futures_util::stream;
 use kit_artifact::{BLOBSTORE_META, ImageManifest, Layer, Platform, Rootfs};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 use kit_ids::ArtifactId;
 

@@ -34,7 +34,7 @@ impl World {
         more: &[(&str, &str)],
         change: impl FnOnce(&mut Config),
     ) -> Self {
-        kit_telemetry::start();
+        kit_diagnostics::start_logging();
         let tasks = Tasks::root("test");
         let (controller, blobs) = (Controller::new(&tasks), Blobs::default());
         let controller_url = serve(&tasks, controller.router()).await;

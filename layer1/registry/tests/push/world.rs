@@ -45,7 +45,7 @@ impl World {
     }
 
     pub(crate) async fn start_with(limits: Limits) -> Self {
-        kit_telemetry::start();
+        kit_diagnostics::start_logging();
         let tasks = Tasks::root("test");
         let (controller, files) = (Controller::default(), Files::default());
         let folder = tempfile::tempdir().unwrap();

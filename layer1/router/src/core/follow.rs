@@ -84,5 +84,5 @@ async fn follow_backends(
 fn reason(ended: Result<(), SourceError>) -> String {
     ended
         .err()
-        .map_or_else(|| "the stream ended".to_owned(), |error| kit_errors::with_causes(&error))
+        .map_or_else(|| "the stream ended".to_owned(), |error| kit_diagnostics::with_causes(&error))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
 use host_api::{ActiveJob, HostClient, HostHealth, HostStatus, JobStatus, META_PREDECESSOR, Space};
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
 use super::{brief, ip_in};
@@ -84,7 +84,7 @@ fn no_answer(error: &ClientError) -> NoAnswer {
         let cause = cause.downcast_ref::<io::Error>();
         cause.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
     };
-    if kit_errors::causes(error).any(is_refusal) {
+    if kit_diagnostics::causes(error).any(is_refusal) {
         return NoAnswer::NoDaemon;
     }
     NoAnswer::Unreachable(with_causes(error))

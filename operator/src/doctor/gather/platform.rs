@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use controller_api::{ExpandedFormation, JobState};
 use discoverd_api::{Instance, ServiceMeta};
 use futures_util::StreamExt as _;
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::{Client, ClientError, Health, Request, STATUS_PATH, StatusBody};
 use router_api::{Route, RouteKind};
 

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use cluster_tests::{PATIENCE, binaries};
+use cluster_tests::{TIMEOUT, binaries};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -78,7 +78,7 @@ impl Members {
 
     async fn wait_for_leader(&self) -> anyhow::Result<usize> {
         let started = Instant::now();
-        while started.elapsed() < PATIENCE {
+        while started.elapsed() < TIMEOUT {
             for number in 0..MEMBERS {
                 let Ok(mut client) = Client::connect(self.kind, ip(number)).await else { continue };
                 if client.leads().await.unwrap_or(false) {

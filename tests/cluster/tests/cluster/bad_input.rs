@@ -121,7 +121,7 @@ const IDS: [&str; 6] = [
 /// More than any endpoint takes.
 const OVERSIZED: usize = 40 * 1024 * 1024;
 /// Answers come soon, or the endpoint hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn bodies() -> Vec<Vec<u8>> {
     let wrong_types = br#"{"id": 5, "name": {}, "ID": [], "env": "x", "processes": [], "meta": 7,
@@ -148,9 +148,9 @@ fn status_of(
     (method, path): (&str, &str),
     body: &[u8],
 ) -> anyhow::Result<u16> {
-    let mut stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: test\r\nAuthorization: Basic {key}\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\nConnection: close\r\n\r\n",

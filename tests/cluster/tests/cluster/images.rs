@@ -38,7 +38,7 @@ impl Docker {
         let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &config), parts);
         let path = format!("/v2/{APP}/manifests/{tag}");
         let put = Request::new(Method::PUT, &path).json(&manifest)?;
-        let put = put.header(CONTENT_TYPE, OCI_MANIFEST)?.timeout(cluster_tests::PATIENCE);
+        let put = put.header(CONTENT_TYPE, OCI_MANIFEST)?.timeout(cluster_tests::TIMEOUT);
         Ok(self.registry.send_raw(put).await?)
     }
 

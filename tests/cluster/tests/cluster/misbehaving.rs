@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, PATIENCE, Platform, alone_on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, TIMEOUT, alone_on_shared_platform, until};
 use host_api::JobStatus;
 use kit_ids::AppId;
 use serde_json::json;
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Below this, an answer counts as fast: the machine's processors may be shared.
 const FAST: Duration = Duration::from_millis(250);
 /// How long one request may take before it counts as failed.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Visitors of each kind: they connect, send this much of a request, and do nothing more.
 const VISITORS: usize = 150;
@@ -143,7 +143,8 @@ fn visitors() -> anyhow::Result<Vec<TcpStream>> {
     let mut all = Vec::new();
     for _ in 0..VISITORS {
         for request in [&unread, &unfinished, &socket] {
-            let mut stream = TcpStream::connect_timeout(&SocketAddr::from(ROUTER), TIMEOUT)?;
+            let mut stream =
+                TcpStream::connect_timeout(&SocketAddr::from(ROUTER), REQUEST_TIMEOUT)?;
             stream.write_all(request.as_bytes())?;
             all.push(stream);
         }
@@ -152,7 +153,7 @@ fn visitors() -> anyhow::Result<Vec<TcpStream>> {
     for (stream, status) in all.iter_mut().zip([Some("200"), None, Some("101")].iter().cycle()) {
         let Some(status) = status else { continue };
         let mut start = [0; "HTTP/1.1 200".len()];
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.read_exact(&mut start)?;
         ensure!(start.ends_with(status.as_bytes()), "{}", String::from_utf8_lossy(&start));
     }
@@ -173,8 +174,8 @@ fn measure() -> anyhow::Result<Duration> {
 }
 
 fn fetch(app: &str) -> anyhow::Result<()> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from(ROUTER), TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::from(ROUTER), REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     let request = format!("GET / HTTP/1.1\r\nHost: {app}.{DOMAIN}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut answer = String::new();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::several::{Several, in_job, knows, on, on_hosts, start_app};
-use cluster_tests::{Node, PATIENCE, until};
+use cluster_tests::{Node, TIMEOUT, until};
 
 #[test]
 fn jobs_of_different_hosts_talk() {
@@ -53,7 +53,7 @@ impl Talk {
         let (stopped, count) = (stop.clone(), said.clone());
         let talk = move || {
             let mut stream = TcpStream::connect(&to)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             // Many full packets a time.
             let (text, mut back) = (vec![7_u8; 64 << 10], vec![0_u8; 64 << 10]);
             while !stopped.load(Ordering::SeqCst) {
@@ -75,7 +75,7 @@ impl Talk {
         let (before, began) = (self.said.load(Ordering::SeqCst), std::time::Instant::now());
         while self.said.load(Ordering::SeqCst) < before + 10 {
             ensure!(!self.thread.is_finished(), "the connection ended");
-            ensure!(began.elapsed() < PATIENCE, "nothing is answered any more");
+            ensure!(began.elapsed() < TIMEOUT, "nothing is answered any more");
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(())
@@ -183,7 +183,7 @@ fn a_host_comes_back_without_quorum(
     let reached = in_job(&several.nodes[2], "ping", move || {
         let began = std::time::Instant::now();
         while TcpStream::connect_timeout(&to.parse().unwrap(), Duration::from_secs(1)).is_err() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 return false;
             }
         }

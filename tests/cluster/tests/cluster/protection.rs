@@ -179,7 +179,7 @@ fn only_the_new_release_gets_requests_after_a_deploy() {
 
 fn send(host: &str, path: &str) -> anyhow::Result<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", 80))?;
-    stream.set_read_timeout(Some(cluster_tests::PATIENCE))?;
+    stream.set_read_timeout(Some(cluster_tests::TIMEOUT))?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     Ok(stream)

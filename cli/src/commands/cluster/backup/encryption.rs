@@ -4,7 +4,7 @@ use std::io::{self, PipeWriter, Write};
 use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// A running `age`, whose output goes to a `W`.
 pub(super) struct Encryption<W> {
@@ -15,31 +15,30 @@ pub(super) struct Encryption<W> {
 }
 
 impl<W: Write + Send + 'static> Encryption<W> {
-    pub(super) fn begin(public_keys: &[String], mut output: W) -> Result<Self, Failure> {
-        let pipe = || io::pipe().map_err(Failure::io("cannot start age"));
+    pub(super) fn begin(public_keys: &[String], mut output: W) -> Result<Self, Error> {
+        let pipe = || io::pipe().map_err(Error::io("cannot start age"));
         let ((plain, input), (mut encrypted, of_age)) = (pipe()?, pipe()?);
         let recipients = public_keys.iter().map(|key| format!("--recipient={key}"));
         let mut age = Command::new("age");
         let age = age.args(recipients).stdin(plain).stdout(of_age).stderr(Stdio::piped()).spawn();
-        let age =
-            age.map_err(Failure::io("--encrypt-to needs the program age (apt install age)"))?;
+        let age = age.map_err(Error::io("--encrypt-to needs the program age (apt install age)"))?;
         let writing =
             std::thread::spawn(move || io::copy(&mut encrypted, &mut output).map(|_| output));
         Ok(Self { input, age, writing })
     }
 
     /// Ends the input, and returns the output once it has everything.
-    pub(super) fn finish(self) -> Result<W, Failure> {
+    pub(super) fn finish(self) -> Result<W, Error> {
         drop(self.input);
-        let ended = self.age.wait_with_output().map_err(Failure::io("cannot wait for age"))?;
+        let ended = self.age.wait_with_output().map_err(Error::io("cannot wait for age"))?;
         let written = self.writing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let output = written.map_err(Failure::io("could not write the backup"))?;
+        let output = written.map_err(Error::io("could not write the backup"))?;
         if ended.status.success() {
             return Ok(output);
         }
         let said = String::from_utf8_lossy(&ended.stderr);
         let reason = said.lines().next().map_or(ended.status.to_string(), str::to_owned);
-        Err(Failure::said(format!("no backup was made: {reason}")))
+        Err(Error::msg(format!("no backup was made: {reason}")))
     }
 }
 

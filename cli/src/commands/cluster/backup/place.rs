@@ -8,7 +8,7 @@ use kit_storage::Storage;
 
 use super::retention::{self, BackupName};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome};
+use crate::error::{Error, Result};
 use crate::render::{Table, show_size};
 
 /// A partial file that has not been written for this long belongs to a command that was killed.
@@ -18,12 +18,12 @@ pub(super) struct Place(pub(super) Storage);
 
 impl Place {
     /// A directory, or a bucket written as `s3://BUCKET/PREFIX`.
-    pub(super) fn new(text: &str, directory: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(text: &str, directory: &Path) -> Result<Self> {
         Ok(Self(Storage::new(text, directory, |name| std::env::var(name).ok())?))
     }
 
     /// Names and sizes of the backups, the oldest first. Other files are left out.
-    async fn backups(&self) -> Result<Vec<(BackupName, u64)>, Failure> {
+    async fn backups(&self) -> Result<Vec<(BackupName, u64)>> {
         let files = self.0.list().await?.into_iter();
         let mut found: Vec<_> =
             files.filter_map(|(name, size)| Some((BackupName::parse(&name)?, size))).collect();
@@ -33,11 +33,7 @@ impl Place {
 
     /// Deletes the expired backups of `new`'s cluster. Returns the number of backups that belong to other clusters or
     /// do not name one.
-    pub(super) async fn delete_expired(
-        &self,
-        new: &BackupName,
-        keep: usize,
-    ) -> Result<usize, Failure> {
+    pub(super) async fn delete_expired(&self, new: &BackupName, keep: usize) -> Result<usize> {
         let stored: Vec<_> = self.backups().await?.into_iter().map(|(name, _)| name).collect();
         for name in retention::expired(&stored, new, keep) {
             self.0.delete(&name.file_name()).await?;
@@ -45,7 +41,7 @@ impl Place {
         Ok(stored.iter().filter(|name| name.cluster != new.cluster).count())
     }
 
-    pub(super) async fn print(&self, context: &mut Context<'_>) -> Outcome {
+    pub(super) async fn print(&self, context: &mut Context<'_>) -> Result<()> {
         let mut table = Table::with_header(&["NAME", "SIZE"]);
         for (name, size) in self.backups().await? {
             table.row([name.file_name(), show_size(i64::try_from(size).unwrap_or(i64::MAX))]);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A tenth of the disk stays free, but no more than this. Databases become read-only with less.
@@ -13,8 +13,8 @@ const MAX_RESERVE: u64 = 5 << 30;
 /// stopped.
 pub(super) async fn keeping<T>(
     folder: &Path,
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<Option<T>, Failure> {
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<Option<T>, Error> {
     tokio::select! {
         biased;
         () = until_reached(folder) => Ok(None),

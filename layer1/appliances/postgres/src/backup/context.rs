@@ -139,7 +139,7 @@ impl Context {
         let problems = &mut self.status.lock().problems;
         let before = problems.remove(task);
         if let Err(error) = outcome {
-            let error = kit_errors::with_causes(error);
+            let error = kit_diagnostics::with_causes(error);
             if before.as_ref() != Some(&error) {
                 tracing::error!(task, error, "failed, trying again");
             }

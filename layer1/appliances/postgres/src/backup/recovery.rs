@@ -89,7 +89,8 @@ pub(super) async fn drill(context: &Context, time: DateTime<Utc>) -> Result<usiz
                     tracing::warn!(database = name, ?warnings, "restored with warnings")
                 }
                 Err(error) => {
-                    failures.push(format!("database {name}: {}", kit_errors::with_causes(&error)));
+                    failures
+                        .push(format!("database {name}: {}", kit_diagnostics::with_causes(&error)));
                 }
             }
         }

@@ -91,7 +91,8 @@ async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
         return Ok(());
     }
     let started = Instant::now();
-    let read = recovery::drill(context, now).await.map_err(|error| kit_errors::with_causes(&error));
+    let read =
+        recovery::drill(context, now).await.map_err(|error| kit_diagnostics::with_causes(&error));
     match &read {
         Ok(databases) => tracing::info!(databases, "the restore drill has passed"),
         Err(error) => tracing::error!(error, "the restore drill has failed"),

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio_postgres::error::SqlState;
 
 use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{PATIENCE, config, free_port, query, superuser, volume};
+use crate::support::{TIMEOUT, config, free_port, query, superuser, volume};
 
 async fn new_database(port: u16, tasks: &Tasks) -> String {
     let api = provisioner(port, tasks).await;
@@ -33,7 +33,7 @@ async fn shared_databases_are_closed_at_every_start() {
     // Data directories of earlier versions have PostgreSQL's default privileges.
     let reopen = "GRANT CONNECT, TEMP ON DATABASE postgres, template1 TO PUBLIC";
     query(&superuser(port), reopen).await.unwrap();
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 
     let tasks = Tasks::root("test");
     until_running(&start(volume.path(), port, &tasks).await).await;
@@ -44,7 +44,7 @@ async fn shared_databases_are_closed_at_every_start() {
     let heroku = "CREATE SCHEMA heroku_ext; CREATE EXTENSION citext SCHEMA heroku_ext; \
                   SELECT 'Ada'::heroku_ext.citext = 'ada'";
     assert_eq!(query(&url, heroku).await.unwrap(), ["t"], "heroku_ext is on the search path");
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 /// A copy of the installation's extensions, mounted over them in the test's sandbox.
@@ -130,5 +130,5 @@ async fn extension_scripts_do_not_see_the_objects_of_the_app() {
     let distance = "CREATE EXTENSION earthdistance; \
                     SELECT round(earth_distance(ll_to_earth(0, 0), ll_to_earth(0, 1)) / 1000)";
     assert_eq!(run(distance).await.unwrap(), ["111"]);
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }

@@ -11,7 +11,7 @@ use kit_tasks::{Running, Tasks};
 use serde_json::{Value, json};
 
 use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{PATIENCE, connection, free_port, query, superuser, until_answer, volume};
+use crate::support::{TIMEOUT, connection, free_port, query, superuser, until_answer, volume};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_comes_back_as_it_was_at_any_time() {
@@ -33,7 +33,7 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     let drill = service.until(|status| status["drill"].is_object()).await["drill"].take();
     assert_eq!((&drill["databases"], &drill["error"]), (&json!(1), &Value::Null));
 
-    service.running.stop(PATIENCE).await;
+    service.running.stop(TIMEOUT).await;
     let admin = async |sql| query(&superuser(port), sql).await.unwrap();
     assert_eq!(admin("SELECT count(*) FROM pg_replication_slots").await, ["0"]);
     run(&shop, "INSERT INTO orders VALUES ('service down')").await;
@@ -67,7 +67,7 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     assert_eq!(status["bases"].as_array().unwrap().len(), 1, "the archive has no gap");
     for (source, time, reason) in [
         (&shop, too_early, "no backup is as old as"),
-        (&shop, Utc::now() + 2 * PATIENCE, "is in the future"),
+        (&shop, Utc::now() + 2 * TIMEOUT, "is in the future"),
         (&copy, before_mistake, "did not exist"),
     ] {
         let said = service.restore(source, time, &create().await).await;
@@ -81,7 +81,7 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     std::fs::write(complete, bytes).unwrap();
     let said = service.restore(&shop, before_mistake, &create().await).await;
     assert!(said.contains("WAL is missing or damaged"), "{said}");
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,14 +90,14 @@ async fn a_new_base_backup_follows_a_gap_in_the_archive() {
     until_running(&start(data.path(), port, &tasks).await).await;
     let service = Service::start(port, storage.path(), &tasks).await;
     service.until(|status| status["drill"].is_object()).await;
-    service.running.stop(PATIENCE).await;
+    service.running.stop(TIMEOUT).await;
     let forget = ["ALTER SYSTEM SET wal_keep_size = 0", "SELECT pg_reload_conf()"];
     for sql in forget.into_iter().chain(["SELECT pg_switch_wal(); CHECKPOINT"; 3]) {
         query(&superuser(port), sql).await.unwrap();
     }
     let service = Service::start(port, storage.path(), &tasks).await;
     service.until(|status| status["bases"][1].is_object() && status["problems"] == json!([])).await;
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,7 +110,7 @@ async fn the_drill_fails_for_rows_that_can_be_dumped_but_not_loaded() {
     let service = Service::start(port, storage.path(), &tasks).await;
     let drill = service.until(|status| status["drill"].is_object()).await["drill"].take();
     assert!(drill["error"].as_str().unwrap().contains("COPY public.broken"), "{drill}");
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 async fn run(resource: &Value, sql: &str) -> Vec<String> {

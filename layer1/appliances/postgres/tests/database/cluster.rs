@@ -15,7 +15,7 @@ use kit_tasks::Tasks;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use crate::support::{PATIENCE, config, free_port, postmaster, query, superuser, volume};
+use crate::support::{TIMEOUT, config, free_port, postmaster, query, superuser, volume};
 
 const SERVICE: &str = "postgres";
 const WRITERS: i32 = 4;
@@ -133,7 +133,7 @@ impl Cluster {
     async fn create_table(&self) {
         let (url, started) = (superuser(self.peers[0].port), Instant::now());
         while let Err(error) = query(&url, "CREATE TABLE kept (n int PRIMARY KEY)").await {
-            assert!(started.elapsed() < PATIENCE, "the first server does not answer: {error}");
+            assert!(started.elapsed() < TIMEOUT, "the first server does not answer: {error}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -158,7 +158,7 @@ impl Cluster {
             if are_well && state.as_ref().is_some_and(is_chain) {
                 return;
             }
-            assert!(started.elapsed() < PATIENCE, "the chain is not complete: {state:?}");
+            assert!(started.elapsed() < TIMEOUT, "the chain is not complete: {state:?}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -171,7 +171,7 @@ impl Cluster {
                 return since.elapsed();
             }
             assert!(
-                since.elapsed() < PATIENCE,
+                since.elapsed() < TIMEOUT,
                 "no write is acknowledged: {:?}",
                 self.state().await
             );
@@ -233,7 +233,7 @@ impl Cluster {
                 process.wait().await.unwrap();
             }
         }
-        self.tasks.shutdown(PATIENCE).await;
+        self.tasks.shutdown(TIMEOUT).await;
     }
 }
 
@@ -302,5 +302,5 @@ async fn run_peer(volume: &Path) {
     let config = config(volume, variable("PEER_PORT").parse().unwrap());
     peer::start(config, discoverd, &tasks).await.unwrap();
     kit_tasks::terminate_signal().await.unwrap();
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }

@@ -6,7 +6,7 @@ use appliance_postgres::provision::Secret;
 use kit_tasks::Tasks;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{PASSWORD, PATIENCE, free_port, postmaster, query, superuser, volume};
+use crate::support::{PASSWORD, TIMEOUT, free_port, postmaster, query, superuser, volume};
 
 const IDS: [&str; 3] = ["one", "two", "three"];
 
@@ -74,5 +74,5 @@ impl conformance::Subject for Subject {
 async fn postgres_keeps_the_promises_of_an_engine() {
     let subject = Subject::new();
     conformance::check(&subject).await;
-    subject.tasks.shutdown(PATIENCE).await;
+    subject.tasks.shutdown(TIMEOUT).await;
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio_postgres::error::SqlState;
 
 use crate::single_server::{provisioner, start, until_running};
-use crate::support::{PATIENCE, free_port, query, until_answer, volume};
+use crate::support::{TIMEOUT, free_port, query, until_answer, volume};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_database_that_grows_becomes_read_only() {
@@ -30,7 +30,7 @@ async fn only_the_database_that_grows_becomes_read_only() {
         |error: tokio_postgres::Error| error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
     let started = Instant::now();
     while !run(&greedy, fill).await.is_err_and(is_refusal) {
-        assert!(started.elapsed() < PATIENCE, "it is not stopped");
+        assert!(started.elapsed() < TIMEOUT, "it is not stopped");
     }
     run(&other, "CREATE TABLE small AS SELECT 1").await.unwrap();
     let usage = format!("/databases/usage?id={}", greedy["id"].as_str().unwrap());
@@ -39,7 +39,7 @@ async fn only_the_database_that_grows_becomes_read_only() {
 
     // A connection that opens just as the database becomes read-only may still be terminated.
     while run(&greedy, "BEGIN READ WRITE; TRUNCATE big; COMMIT").await.is_err() {
-        assert!(started.elapsed() < PATIENCE, "it cannot truncate tables");
+        assert!(started.elapsed() < TIMEOUT, "it cannot truncate tables");
     }
 
     let overriding = "BEGIN READ WRITE; \
@@ -47,7 +47,7 @@ async fn only_the_database_that_grows_becomes_read_only() {
     let is_closed =
         |error: tokio_postgres::Error| error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS);
     while !run(&greedy, overriding).await.is_err_and(is_closed) {
-        assert!(started.elapsed() < PATIENCE, "it keeps its connections");
+        assert!(started.elapsed() < TIMEOUT, "it keeps its connections");
     }
     run(&other, "INSERT INTO small VALUES (2)").await.unwrap();
     let found: Value = api.get_json(&usage).await.unwrap();
@@ -57,8 +57,8 @@ async fn only_the_database_that_grows_becomes_read_only() {
     until_answer(&api, &usage, |usage| usage["problem"].is_null()).await;
     // Its connections are ended once more.
     while run(&greedy, fill).await.is_err() {
-        assert!(started.elapsed() < PATIENCE, "it stays read-only");
+        assert!(started.elapsed() < TIMEOUT, "it stays read-only");
     }
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
     unmount(volume.path(), UnmountFlags::DETACH).unwrap();
 }

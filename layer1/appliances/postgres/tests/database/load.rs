@@ -7,7 +7,7 @@ use kit_tasks::Tasks;
 use serde_json::Value;
 
 use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{PASSWORD, PATIENCE, connection, free_port, query, superuser};
+use crate::support::{PASSWORD, TIMEOUT, connection, free_port, query, superuser};
 
 /// A table whose generated column cannot be computed any more.
 pub(crate) const UNLOADABLE: &str = "
@@ -127,5 +127,5 @@ async fn a_format_1_backup_restores_despite_problems_in_app_databases() {
     let strict = [platform[0].clone(), variable(&broken, "PGDATABASE")];
     let refused = load(&strict, &dump.stdout).await;
     assert!(matches!(refused, Err(LoadError::Platform { .. })), "{refused:?}");
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }

@@ -7,7 +7,7 @@ use rustix::process::{Pid, getpriority_process};
 use serde_json::Value;
 
 use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{PATIENCE, free_port, query, superuser};
+use crate::support::{TIMEOUT, free_port, query, superuser};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endless_query_yields_to_others_and_ends_with_its_client() {
@@ -21,7 +21,7 @@ async fn an_endless_query_yields_to_others_and_ends_with_its_client() {
         () = until_priorities(port, &[19]) => {}
     }
     until_priorities(port, &[]).await;
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 /// Waits until the endless queries have these nice values.
@@ -35,7 +35,7 @@ async fn until_priorities(port: u16, wanted: &[i32]) {
         if found == wanted {
             return;
         }
-        assert!(started.elapsed() < PATIENCE, "{found:?} instead of {wanted:?}");
+        assert!(started.elapsed() < TIMEOUT, "{found:?} instead of {wanted:?}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }

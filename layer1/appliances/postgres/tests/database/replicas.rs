@@ -9,7 +9,7 @@ use appliance_postgres::slots::UnusedSlots;
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 
 use crate::engine::Subject;
-use crate::support::{PATIENCE, query, superuser};
+use crate::support::{TIMEOUT, query, superuser};
 
 const SLOTS: &str = "SELECT slot_name FROM pg_replication_slots ORDER BY 1";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -23,7 +23,7 @@ async fn start_primary(subject: &Subject) -> (Postgres, Following) {
 async fn until_following(replica: &mut Postgres, wanted: bool) {
     let started = Instant::now();
     while replica.report().await.unwrap().is_following != wanted {
-        assert!(started.elapsed() < PATIENCE, "is_following is not {wanted}");
+        assert!(started.elapsed() < TIMEOUT, "is_following is not {wanted}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -50,7 +50,7 @@ async fn a_copy_starts_only_with_space_for_it_and_the_reserve() {
     until_following(&mut replica, true).await;
     replica.stop().await;
     primary.stop().await;
-    subject.tasks.shutdown(PATIENCE).await;
+    subject.tasks.shutdown(TIMEOUT).await;
     unmount(volume, UnmountFlags::DETACH).unwrap();
 }
 
@@ -96,5 +96,5 @@ async fn a_replica_with_a_backlog_keeps_its_data_and_only_unused_slots_are_dropp
     until_following(&mut replica, true).await;
     replica.stop().await;
     primary.stop().await;
-    subject.tasks.shutdown(PATIENCE).await;
+    subject.tasks.shutdown(TIMEOUT).await;
 }

@@ -10,7 +10,7 @@ use kit_tasks::Tasks;
 use serde_json::Value;
 
 use crate::support::{
-    PATIENCE, config, connection, free_port, kill, postmaster, query, superuser, until_answer,
+    TIMEOUT, config, connection, free_port, kill, postmaster, query, superuser, until_answer,
     volume,
 };
 
@@ -39,7 +39,7 @@ async fn until_back(volume: &Path, port: u16, killed: i32, sql: &str) -> Vec<Str
     loop {
         match query(&superuser(port), sql).await {
             Ok(rows) if postmaster(volume) != killed => return rows,
-            _ => assert!(started.elapsed() < PATIENCE, "the server did not come back"),
+            _ => assert!(started.elapsed() < TIMEOUT, "the server did not come back"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -60,7 +60,7 @@ async fn a_killed_server_comes_back_with_its_data() {
     kill(killed);
     assert_eq!(until_back(volume.path(), port, killed, "SELECT n FROM kept").await, ["42"]);
 
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
     assert!(!volume.path().join("db/postmaster.pid").exists(), "the stop was a clean one");
 }
 
@@ -76,7 +76,7 @@ async fn a_server_never_runs_beside_what_a_killed_one_left() {
         let who = "SELECT pid FROM pg_stat_activity WHERE query LIKE 'DO %' AND state = 'active'";
         let started = Instant::now();
         let pid = loop {
-            assert!(started.elapsed() < PATIENCE, "the question does not run");
+            assert!(started.elapsed() < TIMEOUT, "the question does not run");
             if let [pid] = &query(&url, who).await.unwrap()[..] {
                 break pid.clone();
             }
@@ -87,7 +87,7 @@ async fn a_server_never_runs_beside_what_a_killed_one_left() {
         assert!(!Path::new("/proc").join(pid).exists(), "it still runs");
     });
     busy.unwrap_err();
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,7 +135,7 @@ async fn an_app_gets_a_database_of_its_own() {
     api.delete(&format!("/databases?id={id}&now=true")).await.unwrap();
     let removed: Value = api.get_json("/databases/removed").await.unwrap();
     assert_eq!(removed, serde_json::json!([]));
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,7 +156,7 @@ async fn one_app_cannot_take_the_connections_of_others() {
     assert_eq!(code, &tokio_postgres::error::SqlState::TOO_MANY_CONNECTIONS);
     assert_eq!(query(&url(&other), "SELECT 1").await.unwrap(), ["1"]);
     drop(kept);
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -173,7 +173,7 @@ async fn a_client_may_ask_for_an_encrypted_connection() {
     let name = "leader.postgres.discoverd".try_into().unwrap();
     let connected = tokio_rustls::TlsConnector::from(config).connect(name, stream).await;
     assert!(connected.is_ok(), "{connected:?}");
-    tasks.shutdown(PATIENCE).await;
+    tasks.shutdown(TIMEOUT).await;
 }
 
 pub(crate) async fn provisioner(port: u16, tasks: &Tasks) -> kit_http::Client {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use appliance_postgres::{peer, provision};
 use rustix::process::{Pid, Signal, kill_process};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const PASSWORD: &str = "not'simple";
 
 /// A port whose successor is free too, for the peer's API. Both are below the kernel's ephemeral ports, so that no
@@ -65,7 +65,7 @@ pub(crate) async fn until_answer(
         if is_wanted(&answer) {
             return answer;
         }
-        assert!(started.elapsed() < PATIENCE, "{path}: {answer}");
+        assert!(started.elapsed() < TIMEOUT, "{path}: {answer}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

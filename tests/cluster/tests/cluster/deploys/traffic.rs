@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(45);
 /// Long requests at a time, and WebSockets.
 const LONG: u64 = 20;
 /// How long any answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE: u8 = 0x88;
 
 /// Runs until it is stopped, in threads that live in the starter's network namespace.
@@ -94,7 +94,7 @@ impl Traffic {
             self.shared.requests.load(Ordering::Relaxed) > 100
                 && self.shared.messages.load(Ordering::Relaxed) > LONG
         };
-        while !begun() && self.shared.started.elapsed() < PATIENCE {
+        while !begun() && self.shared.started.elapsed() < TIMEOUT {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -132,7 +132,7 @@ impl Shared {
 
     fn connect(&self) -> anyhow::Result<BufReader<TcpStream>> {
         let stream = TcpStream::connect(("127.0.0.1", 80)).context("no connection")?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(BufReader::new(stream))
     }

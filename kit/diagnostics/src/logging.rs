@@ -3,12 +3,11 @@
 //!
 //! The level comes from `FLYNN_LOG` (as in `FLYNN_LOG=info,host=debug`), `info` when it is unset.
 //! Log fields must not contain secrets.
-#![forbid(unsafe_code)]
 
 use tracing_subscriber::EnvFilter;
 
 /// Starts logging for this process. Later calls have no effect, so that every test can call it.
-pub fn start() {
+pub fn start_logging() {
     let filter = EnvFilter::try_from_env("FLYNN_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)

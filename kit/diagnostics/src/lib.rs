@@ -1,8 +1,12 @@
-//! Errors with their causes as text.
+//! Diagnostics for all programs: errors with their causes, and structured logs.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod logging;
+
 use std::error::Error;
+
+pub use logging::start_logging;
 
 /// The causes of an error, the nearest first.
 pub fn causes(error: &dyn Error) -> impl Iterator<Item = &(dyn Error + 'static)> {

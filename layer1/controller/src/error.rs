@@ -5,18 +5,18 @@ use http::StatusCode;
 use kit_http::ApiError;
 use kit_pg::PgError;
 
-pub(crate) type Answer<T> = Result<T, Failure>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a request failed.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum Error {
     /// An object named by the path does not exist: 404 without a body, by which clients recognize it.
     NotFound,
     /// An error with code and message.
     Api(ApiError),
 }
 
-impl Failure {
+impl Error {
     /// An internal error, with its causes in the log.
     pub(crate) fn internal(error: &dyn std::error::Error) -> Self {
         Self::Api(ApiError::internal(error))
@@ -33,7 +33,7 @@ impl Failure {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for Error {
     fn into_response(self) -> Response {
         match self {
             Self::NotFound => StatusCode::NOT_FOUND.into_response(),
@@ -42,23 +42,23 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<ApiError> for Failure {
+impl From<ApiError> for Error {
     fn from(error: ApiError) -> Self {
         Self::Api(error)
     }
 }
 
-impl From<tokio_postgres::Error> for Failure {
+impl From<tokio_postgres::Error> for Error {
     fn from(error: tokio_postgres::Error) -> Self {
         PgError::from(error).into()
     }
 }
 
-impl From<PgError> for Failure {
+impl From<PgError> for Error {
     fn from(error: PgError) -> Self {
         Self::Api(match &error {
             PgError::Unavailable(_) | PgError::Timeout { .. } | PgError::Conflict(_) => {
-                tracing::warn!(error = %kit_errors::with_causes(&error), "database not available");
+                tracing::warn!(error = %kit_diagnostics::with_causes(&error), "database not available");
                 ApiError::service_unavailable("the database is not available, try again")
             }
             PgError::Unique { constraint } => ApiError::object_exists(taken(constraint)),

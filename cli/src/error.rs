@@ -1,6 +1,6 @@
 //! How a command ends badly: what is said on stderr, and the exit status.
 
-use kit_errors::with_causes;
+use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
 use crate::git::GitError;
@@ -9,10 +9,10 @@ use crate::target::TargetError;
 
 /// Why a command did not succeed. `Display` is the whole message, without prefix.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum Error {
     /// The whole message, as scripts may know it.
     #[error("{0}")]
-    Said(String),
+    Message(String),
     /// Everything was said; only the status is left.
     #[error("exit status {0}")]
     Status(u8),
@@ -34,10 +34,10 @@ pub(crate) enum Failure {
     Io { what: String, source: std::io::Error },
 }
 
-impl Failure {
+impl Error {
     /// The whole message, as scripts may know it.
-    pub(crate) fn said(message: impl Into<String>) -> Self {
-        Self::Said(message.into())
+    pub(crate) fn msg(message: impl Into<String>) -> Self {
+        Self::Message(message.into())
     }
 
     /// A message, and a status that tells more than that something failed.
@@ -49,7 +49,7 @@ impl Failure {
     pub(crate) fn about<E: std::error::Error>(
         what: impl std::fmt::Display,
     ) -> impl FnOnce(E) -> Self {
-        move |error| Self::Said(format!("{what}: {}", with_causes(&error)))
+        move |error| Self::Message(format!("{what}: {}", with_causes(&error)))
     }
 
     /// For `map_err` on a file or stream.
@@ -78,7 +78,7 @@ impl Failure {
     pub(crate) fn status(&self) -> u8 {
         match self {
             Self::Status(status) | Self::Ended { status, .. } => *status,
-            Self::Said(_)
+            Self::Message(_)
             | Self::Rc(_)
             | Self::Target(_)
             | Self::Git(_)
@@ -92,7 +92,7 @@ impl Failure {
         match self {
             Self::Status(_) => None,
             // Its text holds its cause already.
-            Self::Io { .. } | Self::Said(_) | Self::Ended { .. } => Some(self.to_string()),
+            Self::Io { .. } | Self::Message(_) | Self::Ended { .. } => Some(self.to_string()),
             Self::Controller(error) if error.is_not_found() => Some(match error.api() {
                 Some(error) if error.message.ends_with("not found") => error.message.clone(),
                 Some(error) => error.to_string(),
@@ -113,10 +113,10 @@ fn is_outage(error: &ClientError) -> bool {
     matches!(error, ClientError::Status { status, .. } if matches!(status.as_u16(), 502 | 503))
 }
 
-impl From<kit_storage::StorageError> for Failure {
+impl From<kit_storage::StorageError> for Error {
     fn from(error: kit_storage::StorageError) -> Self {
-        Self::Said(with_causes(&error))
+        Self::Message(with_causes(&error))
     }
 }
 
-pub(crate) type Outcome = Result<(), Failure>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;

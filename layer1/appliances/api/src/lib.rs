@@ -1,0 +1,1 @@
+//! Wire types of database drivers and providers.

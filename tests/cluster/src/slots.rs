@@ -1,0 +1,83 @@
+//! Limits how many tests run at once, and measures each of them.
+//!
+//! `script/test` starts all tests together, each in its own thread. A test then waits here until the machine has
+//! capacity for it, so a test that waits occupies nothing. Large tests start first, which keeps the end of a run short.
+
+use std::io::Write as _;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Overrides [`SLOTS`].
+const SLOTS_ENV: &str = "FLYNN_TEST_SLOTS";
+/// Tests spend most of their time waiting for timeouts and deployments, so two cores serve this many.
+const SLOTS: usize = 4;
+
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { used: 0, tickets: 0, waiting: Vec::new() });
+static CHANGED: Condvar = Condvar::new();
+
+/// What a test needs, in the order in which waiting tests start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Demand {
+    /// The shared platform, for which other tests are waiting.
+    Shared,
+    Cluster,
+    Host,
+    /// The whole machine: the test measures latency or keeps all CPUs busy.
+    Exclusive,
+}
+
+struct Queue {
+    used: usize,
+    tickets: u64,
+    waiting: Vec<(Demand, u64)>,
+}
+
+/// A test's share of the machine. Dropping it records the test's duration.
+pub(crate) struct Slot {
+    count: usize,
+    started: Instant,
+}
+
+impl Slot {
+    pub(crate) fn acquire(demand: Demand) -> Self {
+        let slots = std::env::var(SLOTS_ENV).map_or(SLOTS, |text| text.parse().expect(SLOTS_ENV));
+        let count = if demand == Demand::Exclusive { slots } else { 1 };
+        let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.tickets += 1;
+        let entry = (demand, queue.tickets);
+        queue.waiting.push(entry);
+        let is_blocked = |queue: &mut Queue| {
+            queue.waiting.iter().min() != Some(&entry) || queue.used + count > slots
+        };
+        queue = CHANGED.wait_while(queue, is_blocked).unwrap_or_else(PoisonError::into_inner);
+        queue.waiting.retain(|other| *other != entry);
+        queue.used += count;
+        CHANGED.notify_all();
+        Self { count, started: Instant::now() }
+    }
+}
+
+/// Waits until no test has run or waited for a second. Tests take shorter than that to start, or to hand over a slot.
+pub(crate) fn wait_until_idle() {
+    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    loop {
+        let waited = CHANGED.wait_timeout(queue, Duration::from_secs(1));
+        let (guard, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        queue = guard;
+        if wait.timed_out() && queue.used == 0 && queue.waiting.is_empty() {
+            return;
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let thread = std::thread::current();
+        let name = thread.name().unwrap_or_default();
+        // Written past the test harness, which captures `println!`.
+        let line = format!("\ntime {:.0} s {name}\n", self.started.elapsed().as_secs_f32());
+        drop(std::io::stdout().write_all(line.as_bytes()));
+        QUEUE.lock().unwrap_or_else(PoisonError::into_inner).used -= self.count;
+        CHANGED.notify_all();
+    }
+}
