@@ -1,11 +1,15 @@
-//! The user's terminal while a job uses it: its size, and raw mode.
+//! Terminal input and output: window size, raw mode and tables.
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod table;
+
 use std::io;
 
 use rustix::termios::{OptionalActions, Termios, isatty, tcgetattr, tcgetwinsize, tcsetattr};
+
+pub use table::Table;
 
 /// A terminal in raw mode at standard input. Its old mode is restored when dropped.
 #[derive(Debug)]

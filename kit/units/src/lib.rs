@@ -3,15 +3,19 @@
 //! Suffixes are binary ("512MB" is 512 · 1024²), as in `flynn limit set web memory=512MB`.
 #![forbid(unsafe_code)]
 
+mod size;
+
 use std::fmt;
 use std::str::FromStr;
+
+pub use size::{format_iec_size, format_size, parse_binary_size, parse_decimal_size};
 
 /// A size in bytes, with binary suffixes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct Bytes(pub u64);
 
-/// Thousandths of a processor core.
+/// Thousandths of a CPU core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct Millicpu(pub u64);
