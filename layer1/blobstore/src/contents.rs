@@ -38,17 +38,17 @@ impl Backend {
 pub(crate) enum ContentsError {
     #[error("the database failed")]
     Database(#[from] PgError),
-    #[error("{doing} failed in the blob directory")]
+    #[error("error {doing} in the blob directory")]
     File {
         doing: &'static str,
         #[source]
         source: std::io::Error,
     },
-    #[error("the disk of the database is nearly full")]
+    #[error("the database's disk is nearly full")]
     DiskFull,
-    #[error("file {0} is cut short")]
+    #[error("file {0} is truncated")]
     Truncated(Uuid),
-    #[error("file {id} is kept by backend {backend:?}, which is not configured")]
+    #[error("file {id} is stored in backend {backend:?}, which is not configured")]
     UnknownBackend { id: Uuid, backend: String },
 }
 
@@ -71,8 +71,8 @@ impl Contents {
             (Backend::Fs, Some(dir)) => {
                 let path = path_of(dir, id);
                 let parent = path.parent().unwrap_or(dir);
-                fs::create_dir_all(parent).await.map_err(file_error("making a directory"))?;
-                let file = fs::File::create(&path).await.map_err(file_error("making a file"))?;
+                fs::create_dir_all(parent).await.map_err(file_error("creating a directory"))?;
+                let file = fs::File::create(&path).await.map_err(file_error("creating a file"))?;
                 Sink::Fs { file, path }
             }
             (Backend::Fs, None) => {
@@ -212,10 +212,10 @@ impl Writer {
     /// Makes what was written durable.
     pub(crate) async fn finish(&mut self) -> Result<(), ContentsError> {
         let Sink::Fs { file, path } = &mut self.sink else { return Ok(()) };
-        file.sync_all().await.map_err(file_error("making a file durable"))?;
+        file.sync_all().await.map_err(file_error("syncing a file"))?;
         for dir in path.ancestors().skip(1).take(2) {
             let dir = fs::File::open(dir).await.map_err(file_error("opening a directory"))?;
-            dir.sync_all().await.map_err(file_error("making a directory durable"))?;
+            dir.sync_all().await.map_err(file_error("syncing a directory"))?;
         }
         Ok(())
     }

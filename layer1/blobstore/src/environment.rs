@@ -17,13 +17,11 @@ const MAX_SIZE: u64 = 16 << 30;
 /// What is wrong with the environment.
 #[derive(Debug, thiserror::Error)]
 pub enum EnvironmentError {
-    /// PORT is no port.
-    #[error("PORT={0:?} is not a port: a number from 0 to 65535 is")]
+    #[error("invalid PORT {0:?}: expected a number from 0 to 65535")]
     Port(String),
-    /// An unknown place for contents.
-    #[error("DEFAULT_BACKEND={0:?} is not known: use postgres or fs")]
+    #[error("invalid DEFAULT_BACKEND {0:?}: expected postgres or fs")]
     Backend(String),
-    #[error("no database")]
+    #[error("invalid database settings")]
     Database(#[from] SettingsError),
 }
 
@@ -78,6 +76,6 @@ mod tests {
             assert_eq!(config.ok().map(|config| config.backend), want, "{backend}");
         }
         let error = Config::from_env(|_| None).unwrap_err();
-        assert_eq!(error.to_string(), "no database");
+        assert_eq!(error.to_string(), "invalid database settings");
     }
 }

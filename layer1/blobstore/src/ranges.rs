@@ -1,11 +1,14 @@
 //! Byte ranges of a request (RFC 9110 §14). Pure.
 
+use std::num::NonZeroUsize;
 use std::ops::Range;
 
-/// More ranges than this are answered with the whole file.
-const MAX_RANGES: usize = 32;
+use http_range_header::{RangeUnsatisfiableError, parse_range_header_with_max_ranges};
 
-/// The part of a file that a request asks for.
+/// A request with more ranges gets the whole file.
+const MAX_RANGES: NonZeroUsize = NonZeroUsize::new(32).unwrap();
+
+/// The requested part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// The whole file: no range was given, or none that is valid.
@@ -16,41 +19,17 @@ pub(crate) enum Part {
 
 /// Reads the value of a `Range` header for a file of `size` bytes.
 pub(crate) fn parse(header: &str, size: u64) -> Part {
-    let Some(list) = header.trim().strip_prefix("bytes=") else { return Part::Whole };
-    let (mut ranges, mut asked) = (Vec::new(), 0);
-    for spec in list.split(',').map(str::trim).filter(|spec| !spec.is_empty()) {
-        asked += 1;
-        match one(spec, size) {
-            Ok(Some(range)) => ranges.push(range),
-            Ok(None) => {}
-            Err(Malformed) => return Part::Whole,
-        }
-    }
-    let wanted: u64 = ranges.iter().map(|range| range.end - range.start).sum();
-    if asked == 0 || asked > MAX_RANGES || wanted > size {
+    let parsed = parse_range_header_with_max_ranges(header.trim(), MAX_RANGES);
+    let ranges: Vec<_> = match parsed.and_then(|parsed| parsed.validate(size)) {
+        Ok(ranges) => ranges.iter().map(|range| *range.start()..range.end() + 1).collect(),
+        Err(RangeUnsatisfiableError::Unsatisfiable) => Vec::new(),
+        Err(_) => return Part::Whole,
+    };
+    // Overlapping ranges must not make the response larger than the file.
+    if ranges.iter().map(|range| range.end - range.start).sum::<u64>() > size {
         return Part::Whole;
     }
     if ranges.is_empty() { Part::Unsatisfiable } else { Part::Ranges(ranges) }
-}
-
-struct Malformed;
-
-fn one(spec: &str, size: u64) -> Result<Option<Range<u64>>, Malformed> {
-    let (first, last) = spec.split_once('-').ok_or(Malformed)?;
-    let number = |text: &str| text.trim().parse::<u64>().map_err(|_| Malformed);
-    if first.trim().is_empty() {
-        let length = number(last)?.min(size);
-        return Ok((length > 0).then(|| size - length..size));
-    }
-    let first = number(first)?;
-    let end = match last.trim() {
-        "" => size,
-        last => number(last)?.saturating_add(1),
-    };
-    if end <= first && !last.trim().is_empty() {
-        return Err(Malformed);
-    }
-    Ok((first < size).then(|| first..end.min(size)))
 }
 
 #[cfg(test)]
@@ -74,6 +53,7 @@ mod tests {
             ("bytes=", Part::Whole),
             ("bytes=x-", Part::Whole),
             ("lines=1-", Part::Whole),
+            ("bytes=0-,0-", Part::Whole),
             ("bytes=0-,0-,0-", Part::Whole),
         ] {
             assert_eq!(parse(header, 3), want, "{header}");

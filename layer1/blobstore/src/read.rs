@@ -16,20 +16,20 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalogue::{self, File};
 use crate::ranges::{self, Part};
-use crate::server::{Failure, Store, text};
+use crate::server::{Error, Store, text};
 
 /// Separates the parts of an answer with several ranges. No stored file contains it.
 const BOUNDARY: &str = "flynn-blobstore-part-7c9e6679f247";
 
 /// The list of names below `?dir=`.
-pub(crate) async fn list(store: &Store, dir: &str) -> Result<Response, Failure> {
+pub(crate) async fn list(store: &Store, dir: &str) -> Result<Response, Error> {
     let dir = dir.strip_suffix('/').unwrap_or(dir);
     let names = if dir.is_empty() || dir.starts_with('/') {
         catalogue::list(&store.pool, dir).await?
     } else {
         Vec::new()
     };
-    let mut body = kit_http::encode_json(&names).map_err(|_| Failure::Internal)?;
+    let mut body = kit_http::encode_json(&names).map_err(|_| Error::Internal)?;
     body.push(b'\n');
     Ok(text(StatusCode::OK, body))
 }
@@ -40,8 +40,8 @@ pub(crate) async fn file(
     method: &Method,
     headers: &HeaderMap,
     name: &str,
-) -> Result<Response, Failure> {
-    let file = catalogue::find(&store.pool, name).await?.ok_or(Failure::NotFound)?;
+) -> Result<Response, Error> {
+    let file = catalogue::find(&store.pool, name).await?.ok_or(Error::NotFound)?;
     let tag = tag(&file);
     if is_unchanged(headers, &tag, &file) {
         return Ok(with(StatusCode::NOT_MODIFIED, &[(ETAG, tag)], Body::empty()));
@@ -73,7 +73,7 @@ fn answer(
     let read = |range: &std::ops::Range<u64>| {
         let (start, length) = (range.start, range.end - range.start);
         store.contents.read(file.id, &file.backend, start, length).inspect_err(|error| {
-            tracing::error!(%error, "a file cannot be read to its end");
+            tracing::error!(%error, "cannot read a file completely");
         })
     };
     let content_range = |range: &std::ops::Range<u64>| {

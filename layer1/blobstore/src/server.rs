@@ -67,7 +67,7 @@ pub(crate) struct Store {
     ready: Arc<AtomicBool>,
 }
 
-/// Starts a blobstore. It listens at once and answers 503 until the database is there.
+/// Starts a blob store. It listens immediately and returns 503 until the database is available.
 pub async fn start(
     config: Config,
     clock: Arc<dyn Clock>,
@@ -105,7 +105,7 @@ pub enum StartError {
     #[error("cannot listen")]
     Listen(#[source] std::io::Error),
     /// The connection pool cannot be made.
-    #[error("no pool of connections")]
+    #[error("cannot create the connection pool")]
     Pool(#[from] PgError),
     /// `FLYNN_HOST_API` is not a valid URL.
     #[error("invalid FLYNN_HOST_API")]
@@ -123,7 +123,7 @@ fn prepare(store: Store, database: Settings, tasks: &Tasks) {
                 Err(error @ MigrateError::Database(_)) => {
                     tracing::info!(%error, "waiting for the database");
                 }
-                Err(error) => tracing::error!(%error, "the schema is not usable"),
+                Err(error) => tracing::error!(%error, "schema migration failed"),
             }
             tokio::time::sleep(pause.next_delay()).await;
         }
@@ -140,27 +140,29 @@ impl Store {
     }
 
     /// Checks a request for a file. Returns the build that sent it, if any.
-    async fn authorize(&self, request: &Parts, name: &str) -> Result<Option<BuildScope>, Failure> {
+    async fn authorize(&self, request: &Parts, name: &str) -> Result<Option<BuildScope>, Error> {
         let (now, method, headers) = (self.clock.wall(), &request.method, &request.headers);
         let peer = request.extensions.get::<ConnectInfo<SocketAddr>>();
         let holder = access::holder(&self.keys, now, headers);
-        let is_host = match peer.filter(|_| holder.is_none()) {
+        // The router connects from a host's address on behalf of anybody. It always sets this header.
+        let is_proxied = headers.contains_key("x-forwarded-for");
+        let is_host = match peer.filter(|_| holder.is_none() && !is_proxied) {
             Some(peer) => self.hosts.contains(peer.0.ip()).await,
             None => false,
         };
         if !access::is_allowed(&self.keys, now, method, headers, name, is_host) {
-            return Err(Failure::Unauthorized);
+            return Err(Error::Unauthorized);
         }
         let Some(Holder::Build(build)) = holder else {
             return Ok(None);
         };
         if builds::has_ended(&self.pool, &build.artifact).await? {
-            return Err(Failure::Unauthorized);
+            return Err(Error::Unauthorized);
         }
         // Another app's file looks like a missing one, so a build that has the same contents uploads them.
         let reads_shared = *method != Method::PUT && access::digest(name).is_some();
         if reads_shared && !builds::has_uploaded(&self.pool, &build.app, name).await? {
-            return Err(Failure::NotFound);
+            return Err(Error::NotFound);
         }
         Ok(Some(build))
     }
@@ -184,14 +186,14 @@ async fn handle(
     let path = percent_decode_str(uri.path()).decode_utf8_lossy();
     let (parts, body) = request.into_parts();
     let outcome = match name::target(&path) {
-        Target::Invalid => Err(Failure::BadRequest),
+        Target::Invalid => Err(Error::BadRequest),
         Target::Redirect(to) => return moved(&to),
-        _ if !store.ready.load(Ordering::Acquire) => Err(Failure::Unavailable),
+        _ if !store.ready.load(Ordering::Acquire) => Err(Error::Unavailable),
         Target::Root => match (&parts.method, query.unwrap_or_default().0.dir) {
             (&Method::GET, _) | (&Method::DELETE, Some(_))
                 if !store.allows_directories(&parts.headers) =>
             {
-                Err(Failure::Unauthorized)
+                Err(Error::Unauthorized)
             }
             (&Method::GET, dir) => read::list(&store, &dir.unwrap_or_default()).await,
             (&Method::DELETE, Some(dir)) => write::delete_directory(&store, &dir).await,
@@ -208,7 +210,7 @@ async fn handle(
     outcome.unwrap_or_else(IntoResponse::into_response)
 }
 
-async fn file(store: &Store, request: &Parts, name: &str, body: Body) -> Result<Response, Failure> {
+async fn file(store: &Store, request: &Parts, name: &str, body: Body) -> Result<Response, Error> {
     let build = store.authorize(request, name).await?;
     match (&request.method, builds::of_path(name)) {
         (&Method::DELETE, Some(ended)) => {
@@ -217,7 +219,7 @@ async fn file(store: &Store, request: &Parts, name: &str, body: Body) -> Result<
         }
         (&Method::HEAD, Some(build)) => match builds::has_ended(&store.pool, &build).await? {
             true => Ok(StatusCode::GONE.into_response()),
-            false => Err(Failure::NotFound),
+            false => Err(Error::NotFound),
         },
         (&Method::DELETE, None) => write::delete(store, name).await,
         (&Method::PUT, _) => write::put(store, &request.headers, name, body, build).await,
@@ -229,11 +231,11 @@ fn moved(to: &str) -> Response {
     let status = StatusCode::MOVED_PERMANENTLY;
     match HeaderValue::from_str(to) {
         Ok(location) => (status, [(LOCATION, location)]).into_response(),
-        Err(_) => Failure::BadRequest.into_response(),
+        Err(_) => Error::BadRequest.into_response(),
     }
 }
 
-/// An answer of plain text.
+/// A plain text response.
 pub(crate) fn text(status: StatusCode, body: impl Into<Body>) -> Response {
     let kind = [(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"))];
     (status, kind, body.into()).into_response()
@@ -241,7 +243,7 @@ pub(crate) fn text(status: StatusCode, body: impl Into<Body>) -> Response {
 
 /// Why a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum Error {
     NotFound,
     BadRequest,
     Conflict,
@@ -257,27 +259,28 @@ pub(crate) enum Failure {
     Internal,
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for Error {
     fn into_response(self) -> Response {
         match self {
             Self::NotFound => text(StatusCode::NOT_FOUND, "NotFound\n"),
             Self::BadRequest => text(StatusCode::BAD_REQUEST, "Bad Request\n"),
             Self::Conflict => text(StatusCode::CONFLICT, "Internal Server Error\n"),
             Self::Changed => text(StatusCode::PRECONDITION_FAILED, "Precondition Failed\n"),
-            Self::Digest => {
-                text(StatusCode::BAD_REQUEST, "the contents do not have the digest in their name\n")
-            }
+            Self::Digest => text(
+                StatusCode::BAD_REQUEST,
+                "digest mismatch: the contents do not match the digest in the file name\n",
+            ),
             Self::TooLarge => text(StatusCode::PAYLOAD_TOO_LARGE, "the file is too large\n"),
             Self::Quota => {
                 text(StatusCode::PAYLOAD_TOO_LARGE, "the build has exceeded its upload quota\n")
             }
             Self::DiskFull => {
-                let reason = "the disk of the platform is nearly full: see `flynn-host disk`, delete apps or \
+                let reason = "the platform's disk is nearly full: see `flynn-host disk`, delete apps or \
                               releases or enlarge the disk, and try again";
                 let error = kit_http::ApiError::service_unavailable(reason).with_retry(false);
                 (StatusCode::INSUFFICIENT_STORAGE, error).into_response()
             }
-            Self::Unauthorized => text(StatusCode::UNAUTHORIZED, "a key is needed for this\n"),
+            Self::Unauthorized => text(StatusCode::UNAUTHORIZED, "authentication required\n"),
             Self::Unavailable => {
                 text(StatusCode::SERVICE_UNAVAILABLE, "the database is not available\n")
             }
@@ -286,7 +289,7 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<PgError> for Failure {
+impl From<PgError> for Error {
     fn from(error: PgError) -> Self {
         if error.is_transient() {
             return Self::Unavailable;
@@ -294,12 +297,12 @@ impl From<PgError> for Failure {
         if matches!(error, PgError::Unique { .. }) {
             return Self::Conflict;
         }
-        tracing::error!(error = %kit_diagnostics::with_causes(&error), "the database refused");
+        tracing::error!(error = %kit_diagnostics::with_causes(&error), "database query failed");
         Self::Internal
     }
 }
 
-impl From<ContentsError> for Failure {
+impl From<ContentsError> for Error {
     fn from(error: ContentsError) -> Self {
         match error {
             ContentsError::Database(error) => error.into(),
@@ -307,7 +310,7 @@ impl From<ContentsError> for Failure {
             ContentsError::File { .. }
             | ContentsError::Truncated(_)
             | ContentsError::UnknownBackend { .. } => {
-                tracing::error!(error = %kit_diagnostics::with_causes(&error), "contents failed");
+                tracing::error!(error = %kit_diagnostics::with_causes(&error), "cannot access file contents");
                 Self::Internal
             }
         }

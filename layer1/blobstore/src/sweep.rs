@@ -21,7 +21,7 @@ pub(crate) fn start(store: Store, tasks: &Tasks) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if let Err(error) = once(&store, READER_TIMEOUT, UPLOAD_TIMEOUT).await {
-                tracing::warn!(%error, "the sweep of unnamed files failed and is tried again");
+                tracing::warn!(%error, "cannot remove unreferenced files, will retry");
             }
         }
     });

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha512, Sha512_256};
 
 use crate::catalogue::{self, Expected, File, NewFile, Swap};
 use crate::contents::{CHUNK, ContentsError, Writer};
-use crate::server::{Failure, Store};
+use crate::server::{Error, Store};
 use crate::{access, builds, name};
 
 /// How long the rest of a refused upload is read.
@@ -39,7 +39,7 @@ pub(crate) async fn put(
     name: &str,
     body: Body,
     build: Option<BuildScope>,
-) -> Result<Response, Failure> {
+) -> Result<Response, Error> {
     let mode = mode(store, headers, name).await?;
     let seen = seen(store, headers, name).await?;
     let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -56,7 +56,7 @@ pub(crate) async fn put(
     }
     if access::digest(name).is_some_and(|digest| digest != upload.content_digest()) {
         upload.abandon(store).await;
-        return Err(Failure::Digest);
+        return Err(Error::Digest);
     }
     let expected = match (&seen, &mode) {
         (Some(seen), _) => *seen,
@@ -64,7 +64,7 @@ pub(crate) async fn put(
         (None, UploadMode::Append(file)) => Expected::File(file.id),
         (None, UploadMode::Copy(_)) => Expected::Absent,
     };
-    let refused = if seen.is_some() { Failure::Changed } else { Failure::Conflict };
+    let refused = if seen.is_some() { Error::Changed } else { Error::Conflict };
     let sha512 = upload.hash.clone().finalize();
     let new = NewFile {
         id: upload.writer.id,
@@ -83,7 +83,7 @@ pub(crate) async fn put(
         }
         Ok(swap) => {
             upload.abandon(store).await;
-            Err(if swap == Swap::Incomplete { Failure::Unavailable } else { refused })
+            Err(if swap == Swap::Incomplete { Error::Unavailable } else { refused })
         }
         // The swap may have happened; the sweep removes what has no name.
         Err(error) => Err(error.into()),
@@ -91,26 +91,26 @@ pub(crate) async fn put(
 }
 
 /// The file that the request's conditions expect, if it has any.
-async fn seen(store: &Store, headers: &HeaderMap, name: &str) -> Result<Option<Expected>, Failure> {
+async fn seen(store: &Store, headers: &HeaderMap, name: &str) -> Result<Option<Expected>, Error> {
     let text = |key| headers.get(key).map(|value: &axum::http::HeaderValue| value.to_str());
     match (text(IF_MATCH), text(IF_NONE_MATCH)) {
         (None, None) => Ok(None),
         (None, Some(Ok("*"))) => match catalogue::find(&store.pool, name).await? {
             None => Ok(Some(Expected::Absent)),
-            Some(_) => Err(Failure::Changed),
+            Some(_) => Err(Error::Changed),
         },
         (Some(Ok(tags)), None) => {
-            let file = catalogue::find(&store.pool, name).await?.ok_or(Failure::Changed)?;
+            let file = catalogue::find(&store.pool, name).await?.ok_or(Error::Changed)?;
             let tag = crate::read::tag(&file);
             let is_it = tags.split(',').any(|one| one.trim() == "*" || one.trim() == tag);
-            if is_it { Ok(Some(Expected::File(file.id))) } else { Err(Failure::Changed) }
+            if is_it { Ok(Some(Expected::File(file.id))) } else { Err(Error::Changed) }
         }
-        (_, Some(_)) | (Some(Err(_)), None) => Err(Failure::BadRequest),
+        (_, Some(_)) | (Some(Err(_)), None) => Err(Error::BadRequest),
     }
 }
 
 /// Deletes a file, and everything below it unless that belongs to many apps.
-pub(crate) async fn delete(store: &Store, name: &str) -> Result<Response, Failure> {
+pub(crate) async fn delete(store: &Store, name: &str) -> Result<Response, Error> {
     catalogue::delete(&store.pool, name).await?;
     if !name::is_shared(name) {
         catalogue::delete_below(&store.pool, name).await?;
@@ -119,31 +119,31 @@ pub(crate) async fn delete(store: &Store, name: &str) -> Result<Response, Failur
 }
 
 /// Deletes everything below a directory.
-pub(crate) async fn delete_directory(store: &Store, dir: &str) -> Result<Response, Failure> {
+pub(crate) async fn delete_directory(store: &Store, dir: &str) -> Result<Response, Error> {
     let dir = dir.strip_suffix('/').unwrap_or(dir);
     if !dir.starts_with('/') {
-        return Err(Failure::NotFound);
+        return Err(Error::NotFound);
     }
     catalogue::delete_below(&store.pool, dir).await?;
     Ok(StatusCode::OK.into_response())
 }
 
-async fn mode(store: &Store, headers: &HeaderMap, name: &str) -> Result<UploadMode, Failure> {
+async fn mode(store: &Store, headers: &HeaderMap, name: &str) -> Result<UploadMode, Error> {
     let text = |key: &str| headers.get(key).map(|value| value.to_str().unwrap_or_default());
     if let Some(source) = text("Blobstore-Copy-From") {
-        let file = catalogue::find(&store.pool, source).await?.ok_or(Failure::NotFound)?;
+        let file = catalogue::find(&store.pool, source).await?.ok_or(Error::NotFound)?;
         return Ok(UploadMode::Copy(file));
     }
     let offset: i64 = match text("Blobstore-Offset") {
         None => 0,
-        Some(offset) => offset.trim().parse().map_err(|_| Failure::BadRequest)?,
+        Some(offset) => offset.trim().parse().map_err(|_| Error::BadRequest)?,
     };
     if offset <= 0 {
         return Ok(UploadMode::Replace);
     }
-    let file = catalogue::find(&store.pool, name).await?.ok_or(Failure::Conflict)?;
+    let file = catalogue::find(&store.pool, name).await?.ok_or(Error::Conflict)?;
     let fits = u64::try_from(offset).is_ok_and(|offset| offset == file.size);
-    if fits { Ok(UploadMode::Append(file)) } else { Err(Failure::Conflict) }
+    if fits { Ok(UploadMode::Append(file)) } else { Err(Error::Conflict) }
 }
 
 async fn fill(
@@ -152,7 +152,7 @@ async fn fill(
     mode: &UploadMode,
     body: Body,
     build: Option<&ArtifactId>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     if let UploadMode::Append(file) | UploadMode::Copy(file) = mode {
         let bytes = store.contents.read(file.id, &file.backend, 0, file.size);
         let mut bytes = std::pin::pin!(bytes);
@@ -169,11 +169,11 @@ async fn fill(
                 if builds::charge(&store.pool, build).await?
                     > store.max_size.saturating_mul(QUOTA_FILES)
                 {
-                    return Err(Failure::Quota);
+                    return Err(Error::Quota);
                 }
             }
-            let written = upload.write(piece.map_err(|_| Failure::BadRequest)?).await;
-            if matches!(written, Err(Failure::DiskFull)) {
+            let written = upload.write(piece.map_err(|_| Error::BadRequest)?).await;
+            if matches!(written, Err(Error::DiskFull)) {
                 // Clients read the reason only after they have sent everything.
                 let rest = async { while let Some(Ok(_)) = body.next().await {} };
                 let _too_slow = tokio::time::timeout(DISCARD_TIMEOUT, rest).await;
@@ -201,10 +201,10 @@ impl Upload {
         Self { writer, hash, name_hash, size: 0, max_size, waiting: BytesMut::new() }
     }
 
-    async fn write(&mut self, bytes: Bytes) -> Result<(), Failure> {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         self.size += bytes.len() as u64;
         if self.size > self.max_size {
-            return Err(Failure::TooLarge);
+            return Err(Error::TooLarge);
         }
         self.hash.update(&bytes);
         self.name_hash.update(&bytes);
@@ -216,7 +216,7 @@ impl Upload {
         Ok(())
     }
 
-    async fn finish(&mut self) -> Result<(), Failure> {
+    async fn finish(&mut self) -> Result<(), Error> {
         let rest = self.waiting.split();
         if !rest.is_empty() {
             self.writer.write(&rest).await?;
@@ -234,7 +234,7 @@ impl Upload {
         let removed: Result<(), ContentsError> =
             store.contents.remove(self.writer.id, backend).await;
         if let Err(error) = removed {
-            tracing::warn!(%error, "an abandoned upload stays until the next sweep");
+            tracing::warn!(%error, "cannot remove an abandoned upload, leaving it to the next sweep");
         }
     }
 }

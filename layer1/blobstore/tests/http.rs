@@ -1,7 +1,9 @@
 //! Exchanges as clients of the original blobstore know them, on both backends, and error cases.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,7 +30,15 @@ impl Store {
     }
 
     async fn start_on_host(backend: Backend, keys: &str, host_api: Option<String>) -> Self {
-        let database = TestDatabase::create().await;
+        Self::start_with(TestDatabase::create().await, backend, keys, host_api).await
+    }
+
+    async fn start_with(
+        database: TestDatabase,
+        backend: Backend,
+        keys: &str,
+        host_api: Option<String>,
+    ) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let tasks = Tasks::root("test");
         let config = Config {
@@ -416,8 +426,71 @@ async fn only_listed_hosts_read_layers_without_a_key() {
         let url = format!("http://{}", host.addr());
         let store = Store::start_on_host(Backend::Fs, "k", Some(url)).await;
         assert_eq!(store.status(get(&named("aa"), &[])).await, want, "{address}");
+        let routed = [("x-forwarded-for", address)];
+        assert_eq!(store.status(get(&named("aa"), &routed)).await, 401, "through the router");
         assert_eq!(store.status(get("/repos/a.tar", &[])).await, 401);
         assert_eq!(store.status(put("/a", &[], "")).await, 401);
         tasks.stop();
     }
+}
+
+/// Starts a script of the backup or the restore, with the client programs of the test server's version.
+async fn start_script(database: &TestDatabase, script: &str, args: &[&str]) -> Child {
+    let query = "SELECT setting, current_setting('unix_socket_directories'), current_setting('port'), \
+                 current_user::text, current_database()::text FROM pg_config WHERE name = 'BINDIR'";
+    let row = database.pool().client().await.unwrap().query_one(query, &[]).await.unwrap();
+    let [programs, host, port, user, name] = [0, 1, 2, 3, 4].map(|at| row.get::<usize, String>(at));
+    let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
+    let mut command = Command::new("bash");
+    command.args(["-c", script, "script"]).args(args).arg(name);
+    command.envs([("PATH", path), ("PGHOST", host), ("PGPORT", port), ("PGUSER", user)]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+fn finish_script(mut script: Child, input: &[u8]) -> Vec<u8> {
+    script.stdin.take().unwrap().write_all(input).unwrap();
+    let output = script.wait_with_output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+#[tokio::test]
+async fn a_backup_is_a_consistent_snapshot_while_files_are_replaced_and_deleted() {
+    // Pauses the backup after it has taken its snapshot and before it reads any table.
+    const PAUSE: &str = r#"pg_dump() { echo paused >&2; read -r; command pg_dump "$@"; }"#;
+    const DUMP: &str = include_str!("../../controller/src/backup/dump.sh");
+    // The target database exists, so the statements that create it are skipped.
+    const LOAD_NAMES: &str = r#"gunzip | sed '1,/^\\connect/d' | psql -qX -v ON_ERROR_STOP=1 "$1""#;
+    const LOAD_CONTENTS: &str = include_str!("../../../bootstrap/src/actions/restore/blobs.sh");
+
+    let store = Store::start(Backend::Postgres, "").await;
+    let files = ["/deleted", "/kept", "/replaced"].map(|name| (name, name.repeat(300_000)));
+    for (name, contents) in &files {
+        assert_eq!(store.status(put(name, &[], contents)).await, 200);
+    }
+    let mut backup =
+        start_script(&store.database, &format!("{PAUSE}\n{DUMP}"), &["blobstore"]).await;
+    let stderr = BufReader::new(backup.stderr.as_mut().unwrap());
+    assert!(stderr.lines().any(|line| line.unwrap() == "paused"), "the backup did not start");
+
+    assert_eq!(store.status(put("/replaced", &[], "new")).await, 200);
+    assert_eq!(store.status(put("/added", &[], "new")).await, 200);
+    assert_eq!(store.status(Request::new(Method::DELETE, "/deleted")).await, 200);
+    let sweep = "WITH gone AS (DELETE FROM files WHERE deleted_at IS NOT NULL RETURNING file_id) \
+                 DELETE FROM file_chunks WHERE file_id IN (SELECT file_id FROM gone)";
+    store.sql(sweep).await;
+    let output = finish_script(backup, b"\n");
+
+    let (length, parts) = output.split_at(20);
+    let (names, chunks) = parts.split_at(String::from_utf8_lossy(length).parse().unwrap());
+    let database = TestDatabase::create().await;
+    finish_script(start_script(&database, LOAD_NAMES, &[]).await, names);
+    finish_script(start_script(&database, LOAD_CONTENTS, &[]).await, chunks);
+    let restored = Store::start_with(database, Backend::Postgres, "", None).await;
+    assert_eq!(restored.body("/").await, "[\"/deleted\",\"/kept\",\"/replaced\"]\n");
+    for (name, contents) in &files {
+        assert!(restored.body(name).await == *contents, "{name}");
+    }
+    store.tasks.stop();
+    restored.tasks.stop();
 }
