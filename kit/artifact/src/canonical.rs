@@ -9,7 +9,9 @@ use serde_json::Value;
 pub fn canonical_json<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let value = serde_json::to_value(value)?;
     if has_floats(&value) {
-        return Err(serde::ser::Error::custom("canonical JSON has no floating-point numbers"));
+        return Err(serde::ser::Error::custom(
+            "canonical JSON does not allow floating-point numbers",
+        ));
     }
     Ok(canonical_text(&value).into_bytes())
 }

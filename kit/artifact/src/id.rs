@@ -11,7 +11,7 @@ const MAX_LENGTH: usize = 128;
 
 /// Why a text is no content id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no {what}: 1 to {MAX_LENGTH} lower-case hex digits are")]
+#[error("invalid {what} {text:?}: expected 1 to {MAX_LENGTH} lower-case hex digits")]
 pub struct ParseContentIdError {
     what: &'static str,
     text: String,

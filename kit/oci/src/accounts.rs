@@ -1,10 +1,10 @@
-//! USER: who a program runs as, by the image's own `/etc/passwd` and `/etc/group`.
+//! Resolves an image's USER with the image's own `/etc/passwd` and `/etc/group`.
 
-/// USER as it is written: names or numbers.
+/// An unresolved USER: names or numeric IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     pub name: String,
-    /// None for the user's own groups.
+    /// `None` selects the user's own groups.
     pub group: Option<String>,
 }
 
@@ -17,27 +17,27 @@ impl User {
     }
 }
 
-/// Who a program runs as.
+/// The resolved identity of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserIds {
     pub uid: u32,
     pub gid: u32,
-    /// Further groups the user is a member of.
+    /// Supplementary groups.
     pub groups: Vec<u32>,
-    /// The user's home; `/` for who has none.
+    /// The home directory, or `/` if the user has none.
     pub home: String,
 }
 
-/// A name that the image does not know.
+/// A user or group name that the image does not define.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the image's USER names the {kind} {name:?}, which its /etc/{file} does not have")]
+#[error("invalid USER: {kind} {name:?} not found in the image's /etc/{file}")]
 pub struct UnknownUser {
     kind: &'static str,
     name: String,
     file: &'static str,
 }
 
-/// The files of an image that names are looked up in; empty where it has none.
+/// The contents of an image's account files; empty if a file is missing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Accounts<'a> {
     /// `/etc/passwd`.
@@ -60,7 +60,7 @@ struct Group<'a> {
 }
 
 impl Accounts<'_> {
-    /// Looks a user up as Docker does: numbers need not be known, names must be.
+    /// Resolves a user as Docker does: names must exist, numeric IDs need not.
     pub fn resolve(&self, user: &User) -> Result<UserIds, UnknownUser> {
         let wanted = if user.name.is_empty() { "0" } else { &user.name };
         let number = wanted.parse().ok();
@@ -122,7 +122,7 @@ mod tests {
     };
 
     #[test]
-    fn users_are_found_as_docker_finds_them() {
+    fn users_resolve_as_in_docker() {
         for (text, want) in [
             ("", Some((0, 0, "/root", vec![]))),
             ("web", Some((33, 34, "/srv", vec![4]))),
@@ -143,7 +143,7 @@ mod tests {
             assert_eq!(found, want, "{text}");
         }
         let error = Accounts::default().resolve(&User::parse("app")).unwrap_err();
-        let want = "the image's USER names the user \"app\", which its /etc/passwd does not have";
+        let want = "invalid USER: user \"app\" not found in the image's /etc/passwd";
         assert_eq!(error.to_string(), want);
     }
 }

@@ -1,4 +1,4 @@
-//! An image's configuration as it stands in registries.
+//! The image configuration, as stored in registries.
 
 use std::collections::BTreeMap;
 
@@ -7,27 +7,26 @@ use serde::{Deserialize, Serialize};
 use crate::wire::null_as_default;
 use crate::{Digest, MAX_DOCUMENT, Platform, Process, ProcessError};
 
-/// What an image is for, how it runs and what its layers are.
+/// An image's platform, run settings and layers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImageConfig {
-    /// When it was made, RFC 3339.
+    /// The creation time in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// What it runs on.
     #[serde(flatten)]
     pub platform: Platform,
-    /// How it runs unless told otherwise.
+    /// The default settings of its containers.
     #[serde(deserialize_with = "null_as_default")]
     pub config: RunConfig,
     #[serde(deserialize_with = "null_as_default")]
     pub rootfs: RootFs,
-    /// Where its layers come from.
+    /// The build steps.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<History>,
 }
 
-/// What Dockerfiles state about running: each field is named for its instruction.
+/// The run settings. Each field is named after its Dockerfile instruction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RunConfig {
@@ -58,7 +57,7 @@ pub struct RunConfig {
     pub shell: Vec<String>,
 }
 
-/// Go writes sets as maps to nothing.
+/// The value type of a Go set, which is encoded as a map of empty objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Empty {}
 
@@ -69,13 +68,12 @@ pub struct HealthConfig {
     /// `NONE`, or `CMD` and a program with its arguments, or `CMD-SHELL` and a command line.
     #[serde(deserialize_with = "null_as_default")]
     pub test: Vec<String>,
-    /// From the end of one check to the next.
+    /// The delay between checks.
     pub interval: u64,
-    /// How long one check may take.
     pub timeout: u64,
-    /// How long failures do not count at first.
+    /// The initial period in which failures are ignored.
     pub start_period: u64,
-    /// Failures in a row that count.
+    /// Consecutive failures before the container is unhealthy.
     pub retries: u32,
 }
 
@@ -95,29 +93,27 @@ impl Default for RootFs {
     }
 }
 
-/// Where a layer comes from.
+/// One build step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
-    /// When, RFC 3339.
+    /// The creation time in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// The command that made it.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub created_by: String,
-    /// It changed the configuration only and has no layer.
+    /// The step changed only the configuration and created no layer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
 }
 
-/// Why bytes are no configuration of an image.
+/// An invalid image configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// Longer than [`MAX_DOCUMENT`].
-    #[error("the image's configuration is larger than 4 MiB")]
+    #[error("the image configuration is larger than 4 MiB")]
     TooLarge,
-    /// No JSON, or JSON of another form.
-    #[error("the image's configuration cannot be read")]
+    #[error("invalid image configuration")]
     Json(#[from] serde_json::Error),
 }
 
@@ -129,8 +125,8 @@ impl ImageConfig {
         Ok(serde_json::from_slice(bytes)?)
     }
 
-    /// What it means for a process.
+    /// The process settings that the configuration describes.
     pub fn process(&self) -> Result<Process, ProcessError> {
-        Process::of(&self.config)
+        Process::from_config(&self.config)
     }
 }

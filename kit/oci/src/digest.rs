@@ -1,4 +1,4 @@
-//! Digests as `sha256:HEX`, and how bytes are held against them.
+//! Content digests (`sha256:HEX`) and their verification.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,9 +9,7 @@ use sha2::{Digest as _, Sha256, Sha512};
 /// A registered digest algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Algorithm {
-    /// The one that everybody uses.
     Sha256,
-    /// The other one that registries have to know.
     Sha512,
 }
 
@@ -32,7 +30,7 @@ impl Algorithm {
     }
 }
 
-/// The name of a blob by its contents: `sha256:` and lower-case hex.
+/// A content digest: the algorithm, a colon and lower-case hex digits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest {
     algorithm: Algorithm,
@@ -41,37 +39,41 @@ pub struct Digest {
 
 impl Digest {
     /// The SHA-256 digest of bytes in memory.
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn sha256(bytes: &[u8]) -> Self {
         let mut hasher = Hasher::new(Algorithm::Sha256);
         hasher.update(bytes);
         hasher.finish()
+    }
+
+    /// The old name of [`Self::sha256`].
+    pub fn of(bytes: &[u8]) -> Self {
+        Self::sha256(bytes)
     }
 
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// What follows the colon; safe in paths.
+    /// The hex digits, which are safe to use in paths.
     pub fn hex(&self) -> &str {
         &self.hex
     }
 
-    /// Whether bytes in memory are the ones it names.
-    pub fn names(&self, bytes: &[u8]) -> bool {
+    /// Whether `bytes` have this digest.
+    pub fn matches(&self, bytes: &[u8]) -> bool {
         let mut hasher = Hasher::new(self.algorithm);
         hasher.update(bytes);
         hasher.finish() == *self
     }
 }
 
-/// Why a text is no digest.
+/// An invalid digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DigestError {
-    /// Of another algorithm, or without one.
-    #[error("the digest must begin with sha256: or sha512:")]
+    /// The algorithm is missing or unsupported.
+    #[error("invalid digest: expected the prefix sha256: or sha512:")]
     Algorithm,
-    /// Of the wrong length or with other characters.
-    #[error("the digest must have {} lower-case hex digits after {}:", .0.hex_length(), .0.as_str())]
+    #[error("invalid digest: expected {} lower-case hex digits after {}:", .0.hex_length(), .0.as_str())]
     Hex(Algorithm),
 }
 
@@ -105,11 +107,11 @@ impl Serialize for Digest {
 
 impl<'de> Deserialize<'de> for Digest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        crate::wire::from_text(deserializer)
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }
 
-/// Takes a blob's bytes in pieces and gives its digest.
+/// Computes a digest incrementally.
 #[derive(Clone, Debug)]
 pub struct Hasher(State);
 
@@ -144,6 +146,17 @@ impl Hasher {
     }
 }
 
+impl std::io::Write for Hasher {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -152,19 +165,19 @@ mod tests {
     const ABC: &str = "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
     #[test]
-    fn bytes_are_held_against_their_digest() {
+    fn digests_verify_contents() {
         let digest: Digest = ABC.parse().unwrap();
-        assert_eq!((digest.to_string().as_str(), &digest), (ABC, &Digest::of(b"abc")));
-        assert!(digest.names(b"abc") && !digest.names(b"abd"));
+        assert_eq!((digest.to_string().as_str(), &digest), (ABC, &Digest::sha256(b"abc")));
+        assert!(digest.matches(b"abc") && !digest.matches(b"abd"));
         let mut hasher = Hasher::new(Algorithm::Sha512);
         hasher.update(b"a");
         hasher.update(b"bc");
         let long = hasher.finish();
-        assert!(long.names(b"abc") && long.to_string().parse() == Ok(long));
+        assert!(long.matches(b"abc") && long.to_string().parse() == Ok(long));
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_digests_are_rejected() {
         let upper = ABC.replace("ba", "BA");
         for text in ["", "sha256", "sha256:", "md5:00", "sha256:../../x", &upper, &ABC[..70]] {
             assert!(text.parse::<Digest>().is_err(), "{text}");

@@ -1,5 +1,5 @@
-//! From an image's configuration to Flynn's manifest: how it starts goes into the default entrypoint, what
-//! else a process made of it should know into the manifest's metadata.
+//! Converts an image configuration to a Flynn manifest. The command and its environment become the default entrypoint;
+//! the other settings become metadata.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::config::HealthConfig;
 use crate::process::health;
 use crate::{HealthCheck, ImageConfig, ProcessError};
 
-/// ENTRYPOINT alone, a JSON list: other commands are put behind it.
+/// ENTRYPOINT without CMD, as a JSON list.
 const META_ENTRYPOINT: &str = "image.entrypoint";
 /// TCP ports, a JSON list.
 const META_PORTS: &str = "image.ports";
@@ -20,12 +20,12 @@ const META_HEALTH: &str = "image.healthcheck";
 /// VOLUME, a JSON list.
 const META_VOLUMES: &str = "image.volumes";
 
-/// What an image says about the processes made of it, beside its entrypoint.
+/// The image settings that are stored in a manifest's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageFacts {
-    /// ENTRYPOINT without CMD: what Docker puts before other commands.
+    /// ENTRYPOINT without CMD, which Docker prepends to every command.
     pub entrypoint: Vec<String>,
-    /// The TCP ports it exposes, the one that answers HTTP first.
+    /// The exposed TCP ports, the HTTP port first.
     pub ports: Vec<u16>,
     pub health: Option<HealthCheck>,
     pub volumes: Vec<String>,
@@ -64,8 +64,8 @@ pub fn image_manifest(
 }
 
 impl ImageFacts {
-    /// Reads the metadata of a manifest that [`image_manifest`] made. What is missing or odd counts as not said.
-    pub fn of(manifest: &ImageManifest) -> Self {
+    /// Reads the metadata written by [`image_manifest`]. Missing or invalid values are ignored.
+    pub fn from_manifest(manifest: &ImageManifest) -> Self {
         let meta = &manifest.meta;
         let stated: Option<HealthConfig> = read(meta, META_HEALTH);
         Self {
@@ -74,6 +74,11 @@ impl ImageFacts {
             health: stated.and_then(|stated| health(&stated, &[]).ok().flatten()),
             volumes: read(meta, META_VOLUMES).unwrap_or_default(),
         }
+    }
+
+    /// The old name of [`Self::from_manifest`].
+    pub fn of(manifest: &ImageManifest) -> Self {
+        Self::from_manifest(manifest)
     }
 
     fn to_meta(&self) -> BTreeMap<String, String> {
@@ -106,7 +111,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_manifest_says_how_the_image_starts_and_what_else_is_known() {
+    fn manifest_has_entrypoint_and_metadata() {
         let config = json!({"architecture": "arm64", "os": "linux", "config": {
             "Entrypoint": ["/run"], "Cmd": ["x"], "User": "node:1", "StopSignal": "3",
             "ExposedPorts": {"22": {}, "3000/tcp": {}, "53/udp": {}}, "Volumes": {"/data": {}}, "WorkingDir": "/srv",
@@ -121,7 +126,7 @@ mod tests {
         );
         assert_eq!((start.user.as_str(), start.stop_signal.as_str()), ("node:1", "SIGQUIT"));
         assert_eq!(manifest.rootfs[0].platform.as_ref().unwrap().architecture, "arm64");
-        let facts = ImageFacts::of(&manifest);
+        let facts = ImageFacts::from_manifest(&manifest);
         assert_eq!((facts.ports, facts.volumes), (vec![3000, 22], vec!["/data".to_owned()]));
         assert_eq!(facts.entrypoint, ["/run"]);
         let health = facts.health.unwrap();
@@ -130,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn an_image_that_says_nothing_has_no_metadata() {
+    fn empty_config_has_no_metadata() {
         let manifest = image_manifest(&ImageConfig::default(), Vec::new()).unwrap();
         assert!(manifest.meta.is_empty());
-        assert_eq!(ImageFacts::of(&manifest), ImageFacts::default());
+        assert_eq!(ImageFacts::from_manifest(&manifest), ImageFacts::default());
     }
 }

@@ -1,5 +1,4 @@
-//! OCI and Docker images as data. What comes from outside is parsed once and bounded; fetching and storing
-//! is done elsewhere.
+//! Data types of OCI and Docker images, with bounded parsers. This crate does no I/O.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 

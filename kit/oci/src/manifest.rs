@@ -1,4 +1,4 @@
-//! Manifests and indexes: what an image consists of, and which image is for which platform.
+//! Image manifests, and indexes of manifests by platform.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::wire::null_as_default;
 use crate::{DOCKER_INDEX, DOCKER_MANIFEST, Digest, OCI_INDEX, OCI_MANIFEST, Platform};
 
-/// The longest manifest, index or configuration, bytes. Registries agree on 4 MiB.
+/// The maximum size of a manifest, index or configuration in bytes, as in other registries.
 pub const MAX_DOCUMENT: usize = 4 << 20;
-/// An image has at most so many layers, as with Docker.
+/// The maximum number of layers, as in Docker.
 pub const MAX_LAYERS: usize = 127;
 const MAX_MANIFESTS: usize = 1000;
 
@@ -22,7 +22,7 @@ pub struct Descriptor {
     pub digest: Digest,
     /// Its length in bytes.
     pub size: u64,
-    /// Of a manifest in an index: what it is for.
+    /// The platform of a manifest in an index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
     #[serde(
@@ -31,18 +31,22 @@ pub struct Descriptor {
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub annotations: BTreeMap<String, String>,
-    /// Where a layer is that no registry has. Such layers are not taken.
+    /// The locations of a foreign layer. Foreign layers are not supported.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
 }
 
 impl Descriptor {
     /// The descriptor of bytes in memory.
-    pub fn of(media_type: &str, bytes: &[u8]) -> Self {
-        Self::new(media_type, Digest::of(bytes), bytes.len() as u64)
+    pub fn from_bytes(media_type: &str, bytes: &[u8]) -> Self {
+        Self::new(media_type, Digest::sha256(bytes), bytes.len() as u64)
     }
 
-    /// The descriptor of what was stored elsewhere.
+    /// The old name of [`Self::from_bytes`].
+    pub fn of(media_type: &str, bytes: &[u8]) -> Self {
+        Self::from_bytes(media_type, bytes)
+    }
+
     pub fn new(media_type: &str, digest: Digest, size: u64) -> Self {
         Self {
             media_type: media_type.to_owned(),
@@ -61,14 +65,14 @@ impl Descriptor {
 pub struct Manifest {
     /// Always 2.
     pub schema_version: u8,
-    /// Its own type; old OCI manifests have none.
+    /// Empty in old OCI manifests.
     #[serde(
         default,
         deserialize_with = "null_as_default",
         skip_serializing_if = "String::is_empty"
     )]
     pub media_type: String,
-    /// What it is if it is no image.
+    /// The type of an artifact that is not an image.
     #[serde(
         default,
         deserialize_with = "null_as_default",
@@ -79,7 +83,7 @@ pub struct Manifest {
     /// The layers, lowest first.
     #[serde(default, deserialize_with = "null_as_default")]
     pub layers: Vec<Descriptor>,
-    /// What it belongs to, such as the image that it signs.
+    /// The manifest that this one refers to, such as the image that it signs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
     #[serde(
@@ -104,20 +108,20 @@ impl Manifest {
         }
     }
 
-    /// Whether it is an image and not a signature, a chart or another thing that registries keep, too.
+    /// Whether this is an image rather than another artifact, such as a signature or a Helm chart.
     pub fn is_image(&self) -> bool {
         let is_config = [crate::OCI_CONFIG, crate::DOCKER_CONFIG];
         self.artifact_type.is_empty() && is_config.contains(&self.config.media_type.as_str())
     }
 }
 
-/// Images of one name by platform.
+/// The manifests of a multi-platform image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
     /// Always 2.
     pub schema_version: u8,
-    /// Its own type; old OCI indexes have none.
+    /// Empty in old OCI indexes.
     #[serde(
         default,
         deserialize_with = "null_as_default",
@@ -136,16 +140,15 @@ pub struct Index {
 
 /// An index without an image for the host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the image is not made for {wanted}, only for {}", listed(.offered))]
+#[error("the image is not available for {wanted}; available platforms: {}", listed(.offered))]
 pub struct NoPlatform {
-    /// What was looked for.
     pub wanted: Platform,
     pub offered: Vec<Platform>,
 }
 
 fn listed(platforms: &[Platform]) -> String {
     let names: Vec<_> = platforms.iter().take(10).map(Platform::to_string).collect();
-    if names.is_empty() { "no platform at all".to_owned() } else { names.join(", ") }
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 impl Index {
@@ -158,7 +161,7 @@ impl Index {
         }
     }
 
-    /// The image for a host: the first that names its platform, or the only one if it names none.
+    /// Selects the first manifest for the host's platform, or the only manifest if it has no platform.
     pub fn choose(&self, host: &Platform) -> Result<&Descriptor, NoPlatform> {
         let runs = |one: &&Descriptor| one.platform.as_ref().is_some_and(|it| it.runs_on(host));
         if let Some(found) = self.manifests.iter().find(runs) {
@@ -176,7 +179,7 @@ impl Index {
     }
 }
 
-/// What a tag names.
+/// The document that a tag points to.
 #[expect(clippy::large_enum_variant, reason = "there are few at a time, and most are manifests")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Document {
@@ -184,37 +187,26 @@ pub enum Document {
     Index(Index),
 }
 
-/// Why bytes are no manifest or index.
+/// An invalid manifest or index.
 #[derive(Debug, thiserror::Error)]
 pub enum DocumentError {
     /// Longer than [`MAX_DOCUMENT`].
     #[error("the manifest is larger than 4 MiB")]
     TooLarge,
-    /// No JSON, or JSON of another form.
-    #[error("the manifest cannot be read")]
+    #[error("invalid manifest")]
     Json(#[from] serde_json::Error),
-    /// Of 2015 or earlier.
-    #[error("manifests of schema 1 are not taken: push again with a current client")]
+    /// Docker's obsolete schema 1.
+    #[error("schema 1 manifests are not supported: push again with a current client")]
     Schema1,
     /// Neither a manifest nor an index.
     #[error("{0:?} is neither an image manifest nor an image index")]
     Type(String),
-    /// The type that was announced is another one.
-    #[error("the manifest says that it is {stated:?}, but was sent as {announced:?}")]
-    OtherType {
-        stated: String,
-        /// In the request's or answer's header.
-        announced: String,
-    },
-    /// More parts than an image may have.
-    #[error("the manifest names {found} {what}; at most {most} are allowed")]
-    TooMany {
-        what: &'static str,
-        /// How many there are.
-        found: usize,
-        /// How many there may be.
-        most: usize,
-    },
+    /// The `Content-Type` differs from the document's `mediaType`.
+    #[error("the manifest has media type {stated:?} but was sent as {announced:?}")]
+    OtherType { stated: String, announced: String },
+    /// Too many layers or manifests.
+    #[error("the manifest has {found} {what}; at most {most} are allowed")]
+    TooMany { what: &'static str, found: usize, most: usize },
 }
 
 #[derive(Deserialize)]
@@ -228,7 +220,7 @@ struct Head {
 }
 
 impl Document {
-    /// Its own type, or the OCI one of documents that name none.
+    /// The document's media type, or the OCI type if it has none.
     pub fn media_type(&self) -> &str {
         let (stated, default) = match self {
             Self::Manifest(manifest) => (&manifest.media_type, OCI_MANIFEST),
@@ -237,7 +229,7 @@ impl Document {
         if stated.is_empty() { default } else { stated }
     }
 
-    /// Reads a manifest or an index. `announced` is the media type it came with; empty when there was none.
+    /// Parses a manifest or an index. `announced` is its `Content-Type`, which may be empty.
     pub fn parse(bytes: &[u8], announced: &str) -> Result<Self, DocumentError> {
         if bytes.len() > MAX_DOCUMENT {
             return Err(DocumentError::TooLarge);
@@ -290,7 +282,7 @@ mod tests {
             os: if architecture == "unknown" { "unknown" } else { "linux" }.to_owned(),
             variant: String::new(),
         };
-        let of = Descriptor::of(OCI_MANIFEST, architecture.as_bytes());
+        let of = Descriptor::from_bytes(OCI_MANIFEST, architecture.as_bytes());
         Descriptor { platform: Some(platform), ..of }
     }
 
@@ -302,15 +294,15 @@ mod tests {
         assert_eq!(index.choose(&host), Ok(&index.manifests[2]));
         let index = Index::new(["amd64", "unknown", "s390x"].map(image).into());
         let error = index.choose(&host).unwrap_err().to_string();
-        let want = "the image is not made for linux/arm64, only for linux/amd64, linux/s390x";
+        let want = "the image is not available for linux/arm64; available platforms: linux/amd64, linux/s390x";
         assert_eq!(error, want);
-        let nameless = Index::new(vec![Descriptor::of(OCI_MANIFEST, b"x")]);
+        let nameless = Index::new(vec![Descriptor::from_bytes(OCI_MANIFEST, b"x")]);
         assert!(nameless.choose(&host).is_ok());
     }
 
     #[test]
-    fn documents_are_what_they_and_their_senders_say() {
-        let manifest = Manifest::new(Descriptor::of(crate::OCI_CONFIG, b"{}"), vec![]);
+    fn media_type_must_match_content_type() {
+        let manifest = Manifest::new(Descriptor::from_bytes(crate::OCI_CONFIG, b"{}"), vec![]);
         let bytes = serde_json::to_vec(&manifest).unwrap();
         for announced in ["", "application/json", "application/vnd.oci.image.manifest.v1+json; x=1"]
         {
@@ -326,11 +318,11 @@ mod tests {
     }
 
     #[test]
-    fn too_much_is_refused() {
-        let layer = Descriptor::of(crate::OCI_LAYER, b"x");
+    fn oversized_manifests_are_rejected() {
+        let layer = Descriptor::from_bytes(crate::OCI_LAYER, b"x");
         let manifest = Manifest::new(layer.clone(), vec![layer; MAX_LAYERS + 1]);
         let error = Document::parse(json!(manifest).to_string().as_bytes(), "").unwrap_err();
-        assert_eq!(error.to_string(), "the manifest names 128 layers; at most 127 are allowed");
+        assert_eq!(error.to_string(), "the manifest has 128 layers; at most 127 are allowed");
         let long = vec![b' '; MAX_DOCUMENT + 1];
         assert!(matches!(Document::parse(&long, ""), Err(DocumentError::TooLarge)));
     }

@@ -21,7 +21,6 @@ pub const DOCKER_LAYER_GZIP: &str = "application/vnd.docker.image.rootfs.diff.ta
 /// How a layer's tar is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// It is a plain tar.
     None,
     /// RFC 1952.
     Gzip,
@@ -30,8 +29,8 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// By the media type of a layer; none when it is no layer of files that can be unpacked.
-    pub fn of_layer(media_type: &str) -> Option<Self> {
+    /// The compression of a layer with this media type, or `None` if it is not a file system layer.
+    pub fn from_media_type(media_type: &str) -> Option<Self> {
         match media_type {
             OCI_LAYER | "application/vnd.docker.image.rootfs.diff.tar" => Some(Self::None),
             OCI_LAYER_GZIP | DOCKER_LAYER_GZIP => Some(Self::Gzip),
@@ -42,8 +41,8 @@ impl Compression {
         }
     }
 
-    /// By the first bytes, which are always right where the media type may not be.
-    pub fn of_bytes(start: &[u8]) -> Self {
+    /// Detects the compression from the magic bytes, which are more reliable than the media type.
+    pub fn detect(start: &[u8]) -> Self {
         if start.starts_with(&[0x1f, 0x8b]) {
             Self::Gzip
         } else if start.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) || is_skippable_frame(start) {
@@ -54,7 +53,7 @@ impl Compression {
     }
 }
 
-/// Zstandard data may begin with frames for other programs.
+/// Zstandard data may begin with a skippable frame.
 fn is_skippable_frame(start: &[u8]) -> bool {
     matches!(start, [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..])
 }
@@ -64,13 +63,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compression_is_told_by_type_and_bytes() {
-        assert_eq!(Compression::of_layer(DOCKER_LAYER_GZIP), Some(Compression::Gzip));
-        assert_eq!(Compression::of_layer(OCI_LAYER_ZSTD), Some(Compression::Zstd));
-        assert_eq!(Compression::of_layer("text/plain"), None);
-        assert_eq!(Compression::of_bytes(&[0x1f, 0x8b, 8]), Compression::Gzip);
-        assert_eq!(Compression::of_bytes(&[0x28, 0xb5, 0x2f, 0xfd]), Compression::Zstd);
-        assert_eq!(Compression::of_bytes(b"etc/"), Compression::None);
-        assert_eq!(Compression::of_bytes(b""), Compression::None);
+    fn compression_is_detected_from_type_and_bytes() {
+        assert_eq!(Compression::from_media_type(DOCKER_LAYER_GZIP), Some(Compression::Gzip));
+        assert_eq!(Compression::from_media_type(OCI_LAYER_ZSTD), Some(Compression::Zstd));
+        assert_eq!(Compression::from_media_type("text/plain"), None);
+        assert_eq!(Compression::detect(&[0x1f, 0x8b, 8]), Compression::Gzip);
+        assert_eq!(Compression::detect(&[0x28, 0xb5, 0x2f, 0xfd]), Compression::Zstd);
+        assert_eq!(Compression::detect(b"etc/"), Compression::None);
+        assert_eq!(Compression::detect(b""), Compression::None);
     }
 }

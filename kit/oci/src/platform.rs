@@ -1,10 +1,9 @@
-//! What an image runs on, named as Go names it.
+//! Image platforms, with Go's names for architectures and operating systems.
 
 use serde::{Deserialize, Serialize};
 
 use crate::wire::null_as_default;
 
-/// Architecture and system of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Platform {
@@ -20,7 +19,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Linux on the processor that this program is built for.
+    /// Linux on the CPU architecture of this build.
     pub fn host() -> Self {
         let architecture = match std::env::consts::ARCH {
             "x86_64" => "amd64",
@@ -35,8 +34,7 @@ impl Platform {
         }
     }
 
-    /// Whether programs for `self` run on `host`. Variants are not looked at: the processors that Flynn runs
-    /// on have one each.
+    /// Whether images for `self` run on `host`. Variants are ignored: each supported architecture has only one.
     pub fn runs_on(&self, host: &Self) -> bool {
         self.architecture == host.architecture && self.os == host.os
     }

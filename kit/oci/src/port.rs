@@ -1,6 +1,5 @@
-//! EXPOSE: ports that a program says it listens on.
+//! The ports that an image declares with EXPOSE.
 
-/// What a port speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
     Tcp,
@@ -10,12 +9,12 @@ pub enum Protocol {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExposedPort {
-    /// Its number, never 0.
+    /// The port number, never 0.
     pub number: u16,
     pub protocol: Protocol,
 }
 
-/// The ports of `80`, `80/tcp` or `8000-8010/udp`; none when it is nothing like that.
+/// Parses `80`, `80/tcp` or `8000-8010/udp`.
 pub(crate) fn parse(text: &str) -> Option<impl Iterator<Item = ExposedPort>> {
     let (numbers, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = match protocol.to_ascii_lowercase().as_str() {
@@ -30,8 +29,7 @@ pub(crate) fn parse(text: &str) -> Option<impl Iterator<Item = ExposedPort>> {
     is_range.then(|| (first..=last).map(move |number| ExposedPort { number, protocol }))
 }
 
-/// The port that speaks HTTP, as far as that can be told: the only one for TCP, else `stated` if it is among
-/// them, else a usual one, else the lowest.
+/// Guesses the HTTP port among the TCP ports: `stated` if it is exposed, else a common one, else the lowest.
 pub(crate) fn web(ports: &[ExposedPort], stated: Option<u16>) -> Option<u16> {
     let tcp = ports.iter().filter(|port| port.protocol == Protocol::Tcp);
     let mut numbers: Vec<_> = tcp.map(|port| port.number).collect();

@@ -1,5 +1,4 @@
-//! What an image's configuration means for a process: the instructions of a Dockerfile, read as Docker reads
-//! them.
+//! Interprets an image configuration as process settings, following Docker's rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,21 +6,21 @@ use std::time::Duration;
 use crate::config::{HealthConfig, RunConfig};
 use crate::{ExposedPort, Protocol, Signal, UnknownSignal, User, port};
 
-/// The search path of images that state none, as with Docker.
+/// The default `PATH`, as in Docker.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Ranges may name thousands.
+/// Port ranges can contain thousands of ports.
 const MAX_PORTS: usize = 32;
 
-/// How an image's program runs.
+/// The settings of an image's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// ENTRYPOINT, then CMD. Empty when the image has neither: then somebody has to say what runs.
+    /// ENTRYPOINT followed by CMD. Empty if the image has neither.
     pub args: Vec<String>,
     /// ENV, with [`DEFAULT_PATH`] where the image has no PATH.
     pub env: BTreeMap<String, String>,
     pub cwd: String,
-    /// USER; [`crate::Accounts::resolve`] finds the numbers.
+    /// USER, which [`crate::Accounts::resolve`] turns into IDs.
     pub user: User,
     pub ports: Vec<ExposedPort>,
     pub stop_signal: Option<Signal>,
@@ -30,40 +29,35 @@ pub struct Process {
     pub labels: BTreeMap<String, String>,
 }
 
-/// A command that ends with status 0 while all is well, with Docker's defaults filled in.
+/// A command that exits with 0 while the container is healthy. Docker's defaults are filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
     /// Program and arguments, run in the container.
     pub args: Vec<String>,
-    /// From the end of one check to the next.
+    /// The delay between checks.
     pub interval: Duration,
-    /// How long one check may take.
     pub timeout: Duration,
-    /// How long failures do not count at first.
+    /// The initial period in which failures are ignored.
     pub start_period: Duration,
-    /// Failures in a row that count.
+    /// Consecutive failures before the container is unhealthy.
     pub retries: u32,
 }
 
-/// Why a configuration cannot be followed.
+/// An invalid setting in an image configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProcessError {
-    /// An EXPOSE that is no port.
-    #[error("EXPOSE {0:?} is no port: use a number, or one with /tcp or /udp")]
+    #[error("invalid EXPOSE {0:?}: expected a port number, optionally followed by /tcp or /udp")]
     Port(String),
-    /// A STOPSIGNAL that is no signal.
     #[error(transparent)]
     Signal(#[from] UnknownSignal),
-    /// A VOLUME that is no absolute path, or leads upwards.
-    #[error("VOLUME {0:?} is no absolute path")]
+    #[error("invalid VOLUME {0:?}: expected an absolute path without \"..\"")]
     Volume(String),
-    /// A HEALTHCHECK of an unknown form.
-    #[error("HEALTHCHECK {0:?} is neither NONE nor CMD nor CMD-SHELL")]
+    #[error("invalid HEALTHCHECK {0:?}: expected NONE, CMD or CMD-SHELL")]
     Health(String),
 }
 
 impl Process {
-    pub(crate) fn of(config: &RunConfig) -> Result<Self, ProcessError> {
+    pub(crate) fn from_config(config: &RunConfig) -> Result<Self, ProcessError> {
         Ok(Self {
             args: [config.entrypoint.as_slice(), &config.cmd].concat(),
             env: env(&config.env),
@@ -80,14 +74,14 @@ impl Process {
         })
     }
 
-    /// The exposed port that answers HTTP, as far as that can be told: the only one for TCP; of several the one
-    /// that the image's own PORT names, else 80, 8080, 3000, 5000 or 8000, else the lowest.
+    /// Guesses the HTTP port among the exposed TCP ports: the image's PORT, else 80, 8080, 3000, 5000 or 8000, else the
+    /// lowest.
     pub fn web_port(&self) -> Option<u16> {
         let stated = self.env.get("PORT").and_then(|text| text.parse().ok());
         port::web(&self.ports, stated)
     }
 
-    /// The exposed TCP ports, that of [`Self::web_port`] first; at most 32 of them.
+    /// Up to 32 exposed TCP ports, [`Self::web_port`] first.
     pub fn tcp_ports(&self) -> Vec<u16> {
         let web = self.web_port();
         let others = self.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
@@ -175,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn every_instruction_means_what_it_means_in_docker() {
+    fn instructions_behave_as_in_docker() {
         let process = process(&json!({
             "User": "web:log",
             "ExposedPorts": {"443/tcp": {}, "8080": {}, "53/udp": {}},
@@ -202,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_may_say_nothing() {
+    fn null_settings_get_defaults() {
         let process = process(&json!({"Cmd": null, "Env": null, "Healthcheck": null})).unwrap();
         assert_eq!((process.args.len(), process.cwd.as_str()), (0, "/"));
         assert_eq!(process.env["PATH"], DEFAULT_PATH);
@@ -210,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_port_that_answers_http_is_found_among_several() {
+    fn http_port_is_chosen_among_several() {
         let of = |ports: &[&str], env: &[&str]| {
             let ports: BTreeMap<_, _> = ports.iter().map(|port| (port, json!({}))).collect();
             process(&json!({"ExposedPorts": ports, "Env": env})).unwrap().web_port()
@@ -224,13 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_followed_is_named() {
+    fn invalid_settings_are_reported() {
         for (config, want) in [
-            (json!({"ExposedPorts": {"http": {}}}), "EXPOSE \"http\" is no port"),
-            (json!({"ExposedPorts": {"0/tcp": {}}}), "EXPOSE \"0/tcp\" is no port"),
-            (json!({"StopSignal": "SIGNAL"}), "STOPSIGNAL \"SIGNAL\" is no signal"),
-            (json!({"Volumes": {"/a/../b": {}}}), "VOLUME \"/a/../b\" is no absolute path"),
-            (json!({"Healthcheck": {"Test": ["HTTP", "/"]}}), "HEALTHCHECK \"HTTP\" is neither"),
+            (json!({"ExposedPorts": {"http": {}}}), "invalid EXPOSE \"http\""),
+            (json!({"ExposedPorts": {"0/tcp": {}}}), "invalid EXPOSE \"0/tcp\""),
+            (json!({"StopSignal": "SIGNAL"}), "invalid STOPSIGNAL \"SIGNAL\""),
+            (json!({"Volumes": {"/a/../b": {}}}), "invalid VOLUME \"/a/../b\""),
+            (json!({"Healthcheck": {"Test": ["HTTP", "/"]}}), "invalid HEALTHCHECK \"HTTP\""),
         ] {
             let error = process(&config).unwrap_err().to_string();
             assert!(error.starts_with(want), "{error}");

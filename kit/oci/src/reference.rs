@@ -1,4 +1,4 @@
-//! References as people type them: `nginx`, `ghcr.io/owner/app:1.2`, `app@sha256:…`.
+//! Image references: `nginx`, `ghcr.io/owner/app:1.2`, `app@sha256:…`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,7 +18,7 @@ pub struct Repository(String);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tag(String);
 
-/// An image somewhere. Short names are of Docker Hub, as everywhere.
+/// An image reference. Names without a registry refer to Docker Hub.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
     /// The registry's host, with its port if it has one.
@@ -26,25 +26,21 @@ pub struct Reference {
     pub repository: Repository,
     /// The tag; `latest` where neither tag nor digest is given.
     pub tag: Option<Tag>,
-    /// The digest, which wins over the tag.
+    /// The digest, which takes precedence over the tag.
     pub digest: Option<Digest>,
 }
 
-/// Why a text is no reference.
+/// An invalid image reference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
-    /// The registry's part is no host.
-    #[error("{0:?} is no registry: use HOST or HOST:PORT")]
+    #[error("invalid registry {0:?}: expected HOST or HOST:PORT")]
     Registry(String),
-    /// The repository's part has other characters, or is too long.
     #[error(
-        "{0:?} is no name of a repository: use lower-case letters, digits, '.', '_' and '-', in parts separated by '/'"
+        "invalid repository name {0:?}: use lower-case letters, digits, '.', '_' and '-', in parts separated by '/'"
     )]
     Repository(String),
-    /// The part after the colon is no tag.
-    #[error("{0:?} is no tag: use up to 128 letters, digits, '.', '_' and '-'")]
+    #[error("invalid tag {0:?}: use up to 128 letters, digits, '.', '_' and '-'")]
     Tag(String),
-    /// The part after the at sign is no digest.
     #[error(transparent)]
     Digest(#[from] DigestError),
 }
@@ -71,10 +67,10 @@ impl FromStr for Repository {
 /// Letters and digits, with separators between them: one dot, one or two underscores, any dashes.
 fn is_component(text: &str) -> bool {
     let is_letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    let ends_well = |byte: Option<&u8>| byte.is_some_and(|byte| is_letter(*byte));
+    let is_valid_end = |byte: Option<&u8>| byte.is_some_and(|byte| is_letter(*byte));
     let bytes = text.as_bytes();
-    ends_well(bytes.first())
-        && ends_well(bytes.last())
+    is_valid_end(bytes.first())
+        && is_valid_end(bytes.last())
         && text.split(|it: char| it.is_ascii_lowercase() || it.is_ascii_digit()).all(|between| {
             matches!(between, "" | "." | "_" | "__") || between.bytes().all(|byte| byte == b'-')
         })
@@ -96,8 +92,8 @@ impl FromStr for Tag {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        let starts_well = text.bytes().next().is_some_and(is_word);
-        let is_tag = starts_well
+        let has_valid_start = text.bytes().next().is_some_and(is_word);
+        let is_tag = has_valid_start
             && text.len() <= MAX_TAG
             && text.bytes().all(|byte| is_word(byte) || matches!(byte, b'.' | b'-'));
         if is_tag { Ok(Self(text.to_owned())) } else { Err(ReferenceError::Tag(text.to_owned())) }
@@ -105,12 +101,12 @@ impl FromStr for Tag {
 }
 
 impl Reference {
-    /// The host whose API has the image: Docker Hub's has another name.
+    /// The registry's API host, which differs from its name for Docker Hub.
     pub fn api_host(&self) -> &str {
         if self.registry == DOCKER_HUB { "registry-1.docker.io" } else { &self.registry }
     }
 
-    /// What a manifest is asked for by: the digest if there is one, else the tag.
+    /// The reference for a manifest request: the digest if there is one, else the tag.
     pub fn manifest_name(&self) -> String {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => digest.to_string(),
@@ -119,7 +115,7 @@ impl Reference {
         }
     }
 
-    /// The same image, pinned.
+    /// Pins the reference to a digest.
     #[must_use]
     pub fn with_digest(self, digest: Digest) -> Self {
         Self { digest: Some(digest), ..self }
@@ -154,7 +150,7 @@ impl FromStr for Reference {
     }
 }
 
-/// Whether the first part of a name is a registry: hosts have a dot or a port, or are this machine.
+/// Whether the first component of a name is a registry host.
 fn is_host(part: &str) -> bool {
     part == "localhost" || part.contains(['.', ':']) || part.bytes().any(|b| b.is_ascii_uppercase())
 }
@@ -209,8 +205,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_are_read_as_docker_reads_them() {
-        let digest = Digest::of(b"x");
+    fn references_parse_as_in_docker() {
+        let digest = Digest::sha256(b"x");
         for (text, want) in [
             ("nginx", "docker.io/library/nginx:latest".to_owned()),
             ("bitnami/redis:7", "docker.io/bitnami/redis:7".to_owned()),
@@ -232,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_references_are_rejected() {
         let long = "a".repeat(250);
         for text in [
             "",

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A signal of Linux.
+/// A valid Linux signal number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Signal(u8);
 
@@ -17,7 +17,7 @@ const NAMES: [&str; 31] = [
 const REAL_TIME: (u8, u8) = (34, 64);
 
 impl Signal {
-    /// What ends programs that ask for nothing else.
+    /// The default stop signal.
     pub const TERM: Self = Self(15);
 
     pub fn number(self) -> u8 {
@@ -25,9 +25,9 @@ impl Signal {
     }
 }
 
-/// No signal of Linux.
+/// An invalid signal name or number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("STOPSIGNAL {0:?} is no signal: use a name such as SIGQUIT, or a number")]
+#[error("invalid STOPSIGNAL {0:?}: expected a number or a name such as SIGQUIT")]
 pub struct UnknownSignal(pub String);
 
 impl FromStr for Signal {

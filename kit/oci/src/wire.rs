@@ -1,6 +1,4 @@
-//! Small helpers for reading and writing JSON.
-
-use std::str::FromStr;
+//! Lenient deserialization of JSON written by Go.
 
 use serde::{Deserialize, Deserializer};
 
@@ -11,13 +9,4 @@ where
     T: Deserialize<'de> + Default,
 {
     Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
-}
-
-/// A value that is a text on the wire.
-pub(crate) fn from_text<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: FromStr<Err: std::fmt::Display>,
-{
-    String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
 }

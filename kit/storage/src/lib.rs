@@ -21,17 +21,17 @@ pub enum Storage {
 /// Why the storage cannot be used. No text has a signed address or a key.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    #[error("{variable} is needed for s3://{place}")]
+    #[error("{variable} is required for s3://{place}")]
     Missing { variable: &'static str, place: String },
-    #[error("s3://{place} at {endpoint} is no bucket")]
+    #[error("invalid bucket s3://{place} at {endpoint}")]
     NoBucket { place: String, endpoint: String },
     #[error(transparent)]
     Tls(#[from] kit_tls::TlsError),
-    #[error("the storage could not be reached: {0}")]
+    #[error("cannot reach the storage: {0}")]
     Unreachable(String),
-    #[error("the storage answered {status}: {reason}")]
+    #[error("the storage returned {status}: {reason}")]
     Refused { status: http::StatusCode, reason: String },
-    #[error("the storage's answer is not readable: {0}")]
+    #[error("invalid response from the storage: {0}")]
     Unreadable(String),
     #[error("cannot {doing} {}", path.display())]
     File { doing: &'static str, path: PathBuf, source: io::Error },
@@ -82,7 +82,7 @@ impl Storage {
     pub async fn list(&self) -> Result<Vec<(String, u64)>, StorageError> {
         match self {
             Self::Bucket(bucket) => bucket.list().await,
-            Self::Folder(folder) => files(folder).map_err(file_error("read the folder", folder)),
+            Self::Folder(folder) => files(folder).map_err(file_error("read the directory", folder)),
         }
     }
 

@@ -129,7 +129,7 @@ async fn after_a_failure_nothing_is_left_and_the_reason_is_told() {
     let (storage, bucket) = storage().await;
     storage.lock().unwrap().refusals = ATTEMPTS;
     let error = bucket.store("one.tar", file(10).path()).await.unwrap_err().to_string();
-    assert_eq!(error, "the storage answered 503 Service Unavailable: Reduce your request rate.");
+    assert_eq!(error, "the storage returned 503 Service Unavailable: Reduce your request rate.");
     let storage = storage.lock().unwrap();
     assert!(storage.aborted && storage.objects.is_empty());
 }
@@ -137,5 +137,5 @@ async fn after_a_failure_nothing_is_left_and_the_reason_is_told() {
 #[test]
 fn a_missing_account_is_named() {
     let error = Bucket::new("nightly", |_| None).map(drop).unwrap_err().to_string();
-    assert_eq!(error, "AWS_ACCESS_KEY_ID is needed for s3://nightly");
+    assert_eq!(error, "AWS_ACCESS_KEY_ID is required for s3://nightly");
 }

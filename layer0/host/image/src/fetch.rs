@@ -36,7 +36,7 @@ pub enum FetchError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// No source has the layer.
-    #[error("layer {layer} is on no source: tried {tried}; the last one said: {last}")]
+    #[error("cannot download layer {layer}: tried {tried}; last error: {last}")]
     NoSource {
         layer: String,
         tried: String,
@@ -51,7 +51,7 @@ enum SourceError {
     Http(#[from] ClientError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the source sends more than {0} bytes")]
+    #[error("the source sent more than {0} bytes")]
     TooMuch(u64),
     #[error("a layer's URL must begin with http://, https:// or file://")]
     Scheme,
@@ -79,7 +79,7 @@ impl Fetcher {
             return Ok(key);
         }
         let sources = sources(layer, &key, peers);
-        let mut last = "there is no source".to_owned();
+        let mut last = "no sources".to_owned();
         for _ in 0..ROUNDS {
             for source in &sources {
                 let keys = self.keys.as_ref().filter(|_| is_of_a_peer(source, peers));

@@ -33,7 +33,7 @@ pub enum ImageError {
         source: io::Error,
     },
     /// The file is no JSON object of artifacts.
-    #[error("{} is damaged", path.display())]
+    #[error("{} is corrupt", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
     /// The artifact has no valid manifest.
     #[error("image {0:?} has no usable manifest")]
@@ -147,7 +147,7 @@ impl Images {
     /// Adds an image or replaces the one with its name. A lock serializes concurrent imports.
     pub fn put(&self, image: Image) -> Result<(), ImageError> {
         let lock_path = self.path.with_extension("lock");
-        let lock = File::create(&lock_path).map_err(io_error("make", &lock_path))?;
+        let lock = File::create(&lock_path).map_err(io_error("create", &lock_path))?;
         lock.lock().map_err(io_error("lock", &lock_path))?;
         let mut artifacts = self.read()?;
         artifacts.insert(image.name, image.artifact);

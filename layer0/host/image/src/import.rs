@@ -76,7 +76,7 @@ impl Part {
     fn new(store: &LayerStore) -> Result<Self, ImportError> {
         let parts = store.dir().join("parts");
         let file = tempfile::Builder::new().prefix("import-").tempfile_in(&parts);
-        Ok(Self(file.map_err(io_error("make a file in", &parts))?.into_temp_path()))
+        Ok(Self(file.map_err(io_error("create a file in", &parts))?.into_temp_path()))
     }
 
     fn path(&self) -> &Path {

@@ -36,7 +36,7 @@ pub enum LayerError {
     #[error("verify: size of layer {0:?} must be greater than zero")]
     NoSize(String),
     /// A digest is not hexadecimal or has the wrong length.
-    #[error("{0:?} is no {1} digest")]
+    #[error("invalid {1} digest {0:?}")]
     BadDigest(String, &'static str),
     /// The file is shorter than stated.
     #[error("verify: data too short")]

@@ -64,7 +64,10 @@ fn attach(file: &File, image: &Path, kind: FileSystem) -> io::Result<(PathBuf, F
             Err(error) => return Err(error),
         }
     }
-    Err(io::Error::new(io::ErrorKind::ResourceBusy, "every free loop device was taken by others"))
+    Err(io::Error::new(
+        io::ErrorKind::ResourceBusy,
+        "all free loop devices were claimed by other processes",
+    ))
 }
 
 const LOOP_CONFIGURE: Opcode = 0x4c0a;

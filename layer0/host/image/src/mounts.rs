@@ -141,7 +141,7 @@ impl LayerMounts {
         let file = self.store.file(key);
         match self.store.form() {
             Form::Squashfs => {
-                fs::create_dir_all(path).map_err(io_error("make", path))?;
+                fs::create_dir_all(path).map_err(io_error("create", path))?;
                 mount_file(&file, path, FileSystem::Squashfs).map_err(io_error("mount", &file))
             }
             Form::Directory => unpack(&file, path, self.store.dir()),

@@ -52,7 +52,7 @@ impl LayerStore {
         for name in [FILES, PARTS, MOUNTS, DIRECTORIES] {
             let path = dir.join(name);
             let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
-            made.map_err(io_error("make", &path))?;
+            made.map_err(io_error("create", &path))?;
         }
         Ok(Self { dir, form })
     }

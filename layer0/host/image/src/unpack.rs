@@ -15,7 +15,7 @@ use crate::mounts::{MountError, io_error, run};
 /// existing directory is always complete.
 pub(crate) fn unpack(file: &Path, path: &Path, near: &Path) -> Result<(), MountError> {
     let made = tempfile::Builder::new().prefix("unpack-").tempdir_in(near);
-    let folder = made.map_err(io_error("make a folder in", near))?;
+    let folder = made.map_err(io_error("create a directory in", near))?;
     let target = folder.path().join("layer");
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "--"]);

@@ -164,7 +164,7 @@ async fn a_missing_layer_is_downloaded_and_verified() {
     let fetcher = Fetcher::new(other.clone(), None);
 
     let nowhere = fetcher.ensure(&layer, &[]).await.unwrap_err();
-    assert!(nowhere.to_string().contains("on no source"), "{nowhere}");
+    assert!(nowhere.to_string().contains("cannot download layer"), "{nowhere}");
     let wrong = Layer {
         hashes: BTreeMap::from([("sha512_256".to_owned(), "0".repeat(64))]),
         url: url.clone(),
