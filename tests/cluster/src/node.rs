@@ -306,14 +306,19 @@ impl Drop for Node {
     }
 }
 
-/// Waits until `condition` holds.
+/// Waits until `condition` holds. A condition that starts processes is polled less often, to leave the CPU to the
+/// platform.
 pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> anyhow::Result<()> {
     let started = Instant::now();
-    while !condition().await {
-        if started.elapsed() > TIMEOUT {
-            bail!("waited {TIMEOUT:?} in vain until {what}");
+    loop {
+        let poll = Instant::now();
+        if condition().await {
+            return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        if started.elapsed() > TIMEOUT {
+            bail!("timed out after {TIMEOUT:?} waiting until {what}");
+        }
+        let pause = poll.elapsed() * 3;
+        tokio::time::sleep(pause.clamp(Duration::from_millis(20), Duration::from_secs(1))).await;
     }
-    Ok(())
 }

@@ -5,14 +5,17 @@
 
 use std::io::Write as _;
 use std::sync::{Condvar, Mutex, PoisonError};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 /// Overrides [`SLOTS`].
 const SLOTS_ENV: &str = "FLYNN_TEST_SLOTS";
 /// Tests spend most of their time waiting for timeouts and deployments, so two cores serve this many.
 const SLOTS: usize = 4;
+/// Each host of a cluster runs a whole platform, and its faults have deadlines.
+const MAX_CLUSTERS: usize = 2;
 
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { used: 0, tickets: 0, waiting: Vec::new() });
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { running: Vec::new(), waiting: Vec::new() });
 static CHANGED: Condvar = Condvar::new();
 
 /// What a test needs, in the order in which waiting tests start.
@@ -27,33 +30,44 @@ pub(crate) enum Demand {
 }
 
 struct Queue {
-    used: usize,
-    tickets: u64,
-    waiting: Vec<(Demand, u64)>,
+    running: Vec<(Demand, ThreadId)>,
+    /// In the order of arrival.
+    waiting: Vec<(Demand, ThreadId)>,
+}
+
+impl Queue {
+    /// The waiting test that may start now.
+    fn next(&self, slots: usize) -> Option<(Demand, ThreadId)> {
+        let count = |demand| self.running.iter().filter(|test| test.0 == demand).count();
+        let fits = |demand| match demand {
+            Demand::Exclusive => self.running.is_empty(),
+            Demand::Cluster => count(Demand::Cluster) < MAX_CLUSTERS,
+            Demand::Shared | Demand::Host => true,
+        };
+        let is_full = self.running.len() >= slots || count(Demand::Exclusive) > 0;
+        let candidates = self.waiting.iter().filter(|test| !is_full && fits(test.0));
+        candidates.min_by_key(|test| test.0).copied()
+    }
 }
 
 /// A test's share of the machine. Dropping it records the test's duration.
 pub(crate) struct Slot {
-    count: usize,
+    entry: (Demand, ThreadId),
     started: Instant,
 }
 
 impl Slot {
     pub(crate) fn acquire(demand: Demand) -> Self {
         let slots = std::env::var(SLOTS_ENV).map_or(SLOTS, |text| text.parse().expect(SLOTS_ENV));
-        let count = if demand == Demand::Exclusive { slots } else { 1 };
         let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.tickets += 1;
-        let entry = (demand, queue.tickets);
+        let entry = (demand, std::thread::current().id());
         queue.waiting.push(entry);
-        let is_blocked = |queue: &mut Queue| {
-            queue.waiting.iter().min() != Some(&entry) || queue.used + count > slots
-        };
+        let is_blocked = |queue: &mut Queue| queue.next(slots) != Some(entry);
         queue = CHANGED.wait_while(queue, is_blocked).unwrap_or_else(PoisonError::into_inner);
         queue.waiting.retain(|other| *other != entry);
-        queue.used += count;
+        queue.running.push(entry);
         CHANGED.notify_all();
-        Self { count, started: Instant::now() }
+        Self { entry, started: Instant::now() }
     }
 }
 
@@ -64,7 +78,7 @@ pub(crate) fn wait_until_idle() {
         let waited = CHANGED.wait_timeout(queue, Duration::from_secs(1));
         let (guard, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         queue = guard;
-        if wait.timed_out() && queue.used == 0 && queue.waiting.is_empty() {
+        if wait.timed_out() && queue.running.is_empty() && queue.waiting.is_empty() {
             return;
         }
     }
@@ -77,7 +91,8 @@ impl Drop for Slot {
         // Written past the test harness, which captures `println!`.
         let line = format!("\ntime {:.0} s {name}\n", self.started.elapsed().as_secs_f32());
         drop(std::io::stdout().write_all(line.as_bytes()));
-        QUEUE.lock().unwrap_or_else(PoisonError::into_inner).used -= self.count;
+        let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.running.retain(|other| *other != self.entry);
         CHANGED.notify_all();
     }
 }

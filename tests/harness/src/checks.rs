@@ -134,8 +134,17 @@ fn forbidden_dependencies(package: &Package, ours: &[&Package]) -> Vec<String> {
 /// The folders of a crate below the root: `layer0/host/api`.
 fn folder(package: &Package) -> String {
     let path = directory(package).to_string_lossy().into_owned();
-    let tops =
-        ["/bin/", "/layer0/", "/layer1/", "/kit/", "/tests/", "/cli", "/bootstrap", "/operator"];
+    let tops = [
+        "/bin/",
+        "/layer0/",
+        "/layer1/",
+        "/kit/",
+        "/tests/",
+        "/cli",
+        "/bootstrap",
+        "/installer",
+        "/operator",
+    ];
     let start = tops.iter().filter_map(|top| path.rfind(top)).max().map_or(0, |at| at + 1);
     path[start..].to_owned()
 }

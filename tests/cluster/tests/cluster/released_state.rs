@@ -1,18 +1,55 @@
-//! What the first release stored opens with the present programs, and the platform goes on from there.
+//! The current programs open the state, backups and exports of earlier releases.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_released_platform, until};
+use cluster_tests::{
+    DOMAIN, Platform, on_released_platform, on_restored_cluster, on_shared_platform, until,
+};
 
 use crate::examples::{Example, know_cluster};
 use crate::update::update;
 
-const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/97236ce/platform.tar.xz");
+/// A file of `tests/data`.
+fn data(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../data").join(name)
+}
 
 #[test]
-fn the_platform_of_the_first_release_goes_on() {
-    on_released_platform(Path::new(ARCHIVE), async |platform| {
+fn a_platform_of_97236ce_starts_and_is_updated() {
+    start_and_update("97236ce/platform.tar.xz");
+}
+
+#[test]
+fn a_platform_of_0d0a3d3_starts_and_is_updated() {
+    start_and_update("0d0a3d3/platform.tar.xz");
+}
+
+#[test]
+fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
+    let backup = data("0d0a3d3/backup.tar");
+    on_restored_cluster("oldbackup", 1, &backup.to_string_lossy(), async |cluster| {
+        let platform = &cluster.platform;
+        ensure!(platform.sql("shop", "SELECT count(*) FROM offers")? == "1");
+        has_everything(platform).await?;
+        push_site(platform).await
+    });
+}
+
+#[test]
+fn an_export_of_0d0a3d3_is_imported() {
+    on_shared_platform(async |platform| {
+        let export = data("0d0a3d3/export.tar");
+        platform.flynn(&["import", "--name", "oldshop", "--file", &export.to_string_lossy()])?;
+        let counts = "SELECT count(*), (SELECT count(*) FROM offers) FROM orders";
+        ensure!(platform.sql("oldshop", counts)? == "1000|1");
+        until_page(&platform, "oldshop", "Hello from Flynn").await?;
+        platform.flynn(&["-a", "oldshop", "delete", "-y"]).map(drop)
+    });
+}
+
+fn start_and_update(archive: &str) {
+    on_released_platform(&data(archive), async |platform| {
         let apps = || platform.flynn(&["apps"]);
         let listed = until("the controller answers", async || apps().is_ok()).await;
         listed.with_context(|| format!("{:?}", apps()))?;
@@ -28,22 +65,28 @@ fn the_platform_of_the_first_release_goes_on() {
         for (app, connections) in [("controller", "-1"), ("blobstore", "-1"), ("shop", "100")] {
             ensure!(platform.sql(app, limit)? == connections, "the connection limit of {app}");
         }
-
-        know_cluster(&platform)?;
-        let site = Example::clone_app(&platform, "site")?;
-        std::fs::write(site.dir().join("index.html"), "after the update")?;
-        site.git(&platform, &["commit", "-q", "-a", "-m", "next"])?;
-        site.git(&platform, &["push", "flynn", "master"])?;
-        site.until_page(&platform, "after the update").await
+        push_site(&platform).await
     });
 }
 
+async fn push_site(platform: &Platform) -> anyhow::Result<()> {
+    know_cluster(platform)?;
+    let site = Example::clone_app(platform, "site")?;
+    std::fs::write(site.dir().join("index.html"), "after the update")?;
+    site.git(platform, &["commit", "-q", "-a", "-m", "next"])?;
+    site.git(platform, &["push", "flynn", "master"])?;
+    site.until_page(platform, "after the update").await
+}
+
+async fn until_page(platform: &Platform, name: &str, text: &str) -> anyhow::Result<()> {
+    let page = || platform.fetch(&format!("http://{name}.{DOMAIN}/"));
+    let shown = until(name, async || page().is_ok_and(|page| page.contains(text))).await;
+    shown.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))
+}
+
 async fn has_everything(platform: &Platform) -> anyhow::Result<()> {
-    for (name, text) in [("site", "This page is a file."), ("store", "Hello from Flynn")] {
-        let page = || platform.fetch(&format!("http://{name}.{DOMAIN}/"));
-        let shown = until(name, async || page().is_ok_and(|page| page.contains(text))).await;
-        shown.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))?;
-    }
+    until_page(platform, "site", "This page is a file.").await?;
+    until_page(platform, "store", "Hello from Flynn").await?;
     ensure!(platform.sql("shop", "SELECT count(*), sum(n) FROM orders")? == "1000|500500");
     ensure!(platform.flynn(&["-a", "shop", "env", "get", "GREETING"])? == "it's kept\n");
     let releases = platform.flynn(&["-a", "shop", "release", "-q"])?;

@@ -1,8 +1,7 @@
-//! One host that becomes three and then five, one platform over all of them, and what can happen to one of
-//! them or to all, under load: whoever did not depend on what was lost does not notice, and afterwards everything is there
-//! once. One cluster lives through all of it, one after the other, as those of people do.
+//! Clusters that grow from one host to three or five, and survive faults under load. Requests that do not depend on a
+//! failed part succeed, and afterwards every job runs exactly once.
 //!
-//! `script/test` has each fault once and short; `LONG=1`, set by `script/soak hosts`, has the full text.
+//! `script/test` runs a short form of each fault; `LONG=1`, set by `script/soak`, runs the long form.
 
 mod crowd;
 mod databases;
@@ -11,7 +10,7 @@ mod members;
 mod recovery;
 mod sharing;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use cluster_tests::{Cluster, on_cluster};
@@ -65,60 +64,54 @@ impl Times {
     }
 }
 
-/// What happens to the cluster, in this order. `STAGE=NAME` selects one that three hosts suffice for.
-const STAGES: [&str; 13] = [
-    "leader",
-    "database",
-    "flapping",
-    "frozen",
-    "control-plane",
-    "clocks",
-    "disk",
-    "schedulers",
-    "five",
-    "crowd",
-    "leaving",
-    "power",
-    "chain",
-];
-
-async fn stage(name: &str, cluster: &mut Cluster, times: Times) -> anyhow::Result<()> {
-    match name {
-        "leader" => faults::leaders_host_is_cut_off(cluster, times).await,
-        "database" => faults::databases_host_is_lost(cluster, times).await,
-        "flapping" => faults::host_comes_and_goes(cluster, times).await,
-        "frozen" => faults::processes_stand_still(cluster, times).await,
-        "control-plane" => faults::control_plane_stands_still(cluster, times).await,
-        "clocks" => faults::clocks_are_wrong(cluster, times).await,
-        "disk" => faults::disk_is_full(cluster).await,
-        "schedulers" => sharing::schedulers_share_hosts(cluster, times).await,
-        "five" => members::come_and_vote(cluster, 5).await,
-        "crowd" => crowd::comes_and_goes(cluster, times).await,
-        "leaving" => members::one_is_replaced_and_two_leave(cluster).await,
-        "power" => faults::power_fails(cluster, times).await,
-        "chain" => databases::chain_fails_over(cluster, times).await,
-        _ => anyhow::bail!("STAGE is one of {STAGES:?}"),
-    }
+/// Runs `test` on a cluster that has grown from one host to three, with a job of the app on each.
+fn on_three_hosts(
+    prefix: &str,
+    test: impl AsyncFnOnce(&mut Cluster, Times) -> anyhow::Result<()> + Send,
+) {
+    on_cluster(prefix, 1, async |mut cluster| {
+        app(&cluster).await?;
+        members::one_becomes_three(&mut cluster).await.context("three hosts")?;
+        test(&mut cluster, Times::of_this_run()).await
+    });
 }
 
 #[test]
-fn several_hosts_are_one_platform_that_outlives_what_happens_to_them() {
-    on_cluster("several", 1, async |mut cluster| {
-        let times = Times::of_this_run();
-        let started = Instant::now();
-        let told = |what: &str| note(&format!("{:.1} s: {what}", started.elapsed().as_secs_f32()));
+fn the_cluster_survives_host_failures() {
+    on_three_hosts("failing", async |cluster, times| {
+        faults::leaders_host_is_cut_off(cluster, times).await.context("partition")?;
+        faults::databases_host_is_lost(cluster, times).await.context("lost host")?;
+        faults::host_comes_and_goes(cluster, times).await.context("flapping")?;
+        faults::disk_is_full(cluster).await.context("full disk")
+    });
+}
+
+#[test]
+fn the_cluster_survives_pauses_and_clock_skew() {
+    on_three_hosts("frozen", async |cluster, times| {
+        faults::processes_stand_still(cluster, times).await.context("frozen processes")?;
+        faults::control_plane_stands_still(cluster, times).await.context("frozen control plane")?;
+        faults::clocks_are_wrong(cluster, times).await.context("clock skew")
+    });
+}
+
+#[test]
+fn the_cluster_grows_shrinks_and_survives_a_power_cut() {
+    on_three_hosts("growing", async |cluster, times| {
+        sharing::schedulers_share_hosts(cluster, times).await.context("two schedulers")?;
+        members::come_and_vote(cluster, 5).await.context("five hosts")?;
+        crowd::comes_and_goes(cluster, times).await.context("many jobs")?;
+        members::one_is_replaced_and_two_leave(cluster).await.context("leaving hosts")?;
+        faults::power_fails(cluster, times).await.context("power cut")
+    });
+}
+
+#[test]
+fn the_database_fails_over() {
+    // This test adds the other hosts itself, while its clients write.
+    on_cluster("chain", 1, async |mut cluster| {
         app(&cluster).await?;
-        let only = std::env::var("STAGE").ok();
-        // That stage adds the hosts itself, while its clients write.
-        if only.as_deref() != Some("chain") {
-            members::one_becomes_three(&mut cluster).await.context("three hosts")?;
-            told("one host became three");
-        }
-        for name in only.as_deref().map_or(STAGES.to_vec(), |name| vec![name]) {
-            stage(name, &mut cluster, times).await.with_context(|| name.to_owned())?;
-            told(name);
-        }
-        Ok(())
+        databases::chain_fails_over(&mut cluster, Times::of_this_run()).await
     });
 }
 

@@ -30,17 +30,20 @@ pub(super) fn broken(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// Pages below `docs/` that the README's tables do not list; decisions have a list of their own.
+const INDEX: &str = "docs/README.md";
+
+/// Pages below `docs/` that its index does not list; decision records have an index of their own.
 pub(super) fn unlisted_pages(tree: &Tree) -> Vec<String> {
     let listed: BTreeSet<_> =
-        tree.text("README.md").unwrap_or_default().lines().flat_map(links).collect();
+        tree.text(INDEX).unwrap_or_default().lines().flat_map(links).collect();
     let pages = tree
         .files()
         .map(|(file, _)| file)
         .filter(|file| file.starts_with("docs/") && has_extension(file, "md"));
+    let is_listed = |page: &str| page.strip_prefix("docs/").is_some_and(|to| listed.contains(to));
     pages
-        .filter(|page| !page.starts_with("docs/adr/") && !listed.contains(page))
-        .map(|page| format!("README.md does not link to {page}"))
+        .filter(|page| *page != INDEX && !page.starts_with("docs/adr/") && !is_listed(page))
+        .map(|page| format!("{INDEX} does not link to {page}"))
         .collect()
 }
 
@@ -224,15 +227,15 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_lists_every_page() {
-        let readme = "| [a](docs/a.md), [b](docs/guide/b.md) |";
+    fn the_index_lists_every_page() {
+        let readme = "| [a](a.md), [b](guide/b.md) |";
         let files = [
-            ("README.md", readme),
+            (INDEX, readme),
             ("docs/a.md", ""),
             ("docs/guide/b.md", ""),
             ("docs/adr/1.md", ""),
             ("docs/c.md", ""),
         ];
-        assert_eq!(unlisted_pages(&tree(&files)), ["README.md does not link to docs/c.md"]);
+        assert_eq!(unlisted_pages(&tree(&files)), ["docs/README.md does not link to docs/c.md"]);
     }
 }

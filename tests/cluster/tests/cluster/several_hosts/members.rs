@@ -9,9 +9,6 @@ use super::recovery::{EVERYWHERE, jobs_on, loads, logs, name, stop, until_recove
 /// A single host becomes three while its only job serves. What there is one of on a single host is scaled,
 /// and the app has a job on each.
 pub(super) async fn one_becomes_three(cluster: &mut Cluster) -> anyhow::Result<()> {
-    if !cluster.others.is_empty() {
-        return Ok(());
-    }
     come_and_vote(cluster, WANTED).await?;
     cluster.platform.flynn(&["-a", "controller", "scale", "web=2", "worker=2"])?;
     let two = [
