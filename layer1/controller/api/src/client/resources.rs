@@ -1,4 +1,4 @@
-//! Calls about providers and resources.
+//! Requests about providers and resources.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use kit_ids::{AppId, ResourceId};
 
 use super::path::with_query;
 use super::{Client, path};
-use crate::{Provider, RemovedResource, Resource, ResourceReq};
+use crate::{Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
 
 /// A provider may have to start a database cluster first.
 const PROVISION_TIMEOUT: Duration = Duration::from_secs(330);
@@ -21,7 +21,7 @@ impl Client {
         self.http.get_json(&path(&["providers", provider])).await
     }
 
-    /// Makes a provider known.
+    /// Registers a provider.
     pub async fn create_provider(&self, provider: &Provider) -> Result<Provider, ClientError> {
         self.http.post_json("/providers", provider).await
     }
@@ -38,7 +38,7 @@ impl Client {
         self.http.get_json(&resource_path(provider, id)).await
     }
 
-    /// Has a provider make a resource.
+    /// Provisions a new resource.
     pub async fn provision_resource(
         &self,
         provider: &str,
@@ -49,7 +49,7 @@ impl Client {
         self.http.call(call.timeout(PROVISION_TIMEOUT)).await
     }
 
-    /// Records a resource that was made elsewhere.
+    /// Records a resource that was provisioned elsewhere.
     pub async fn put_resource(
         &self,
         provider: &str,
@@ -59,7 +59,7 @@ impl Client {
         self.http.put_json(&path(&["providers", provider, "resources", id]), resource).await
     }
 
-    /// Resources that were removed and can be had back, the last removed first.
+    /// Removed resources that can be restored, most recently removed first.
     pub async fn removed_resources(
         &self,
         provider: &str,
@@ -67,7 +67,7 @@ impl Client {
         self.http.get_json(&path(&["providers", provider, "removed-resources"])).await
     }
 
-    /// Has the provider open a removed resource again, for these apps.
+    /// Restores a removed resource and attaches it to these apps.
     pub async fn restore_resource(
         &self,
         provider: &str,
@@ -79,7 +79,7 @@ impl Client {
         self.provision_resource(provider, &ResourceReq { apps, config }).await
     }
 
-    /// Has the provider destroy a resource and its data at once.
+    /// Destroys a resource and its data immediately.
     pub async fn destroy_resource(
         &self,
         provider: &str,
@@ -89,7 +89,7 @@ impl Client {
         self.delete_json(&with_query(&resource_path(provider, id), &now)).await
     }
 
-    /// Has the provider remove a resource. Providers that can keep its data do so for some days.
+    /// Removes a resource. Some providers keep its data for several days.
     pub async fn delete_resource(
         &self,
         provider: &str,
@@ -98,7 +98,37 @@ impl Client {
         self.delete_json(&resource_path(provider, id)).await
     }
 
-    /// Lets an app use a resource.
+    /// Like [`delete_resource`](Self::delete_resource), but fails unless the resource is attached to the app.
+    pub async fn delete_app_resource(
+        &self,
+        provider: &str,
+        id: &ResourceId,
+        app: &str,
+    ) -> Result<Resource, ClientError> {
+        let app = [("app", app.to_owned())];
+        self.delete_json(&with_query(&resource_path(provider, id), &app)).await
+    }
+
+    /// The size and health of a resource. Not all providers report them.
+    pub async fn resource_usage(
+        &self,
+        provider: &str,
+        id: &ResourceId,
+    ) -> Result<ResourceUsage, ClientError> {
+        self.http.get_json(&format!("{}/usage", resource_path(provider, id))).await
+    }
+
+    /// Replaces a resource's password. Returns the resource with its new variables.
+    pub async fn rotate_credentials(
+        &self,
+        provider: &str,
+        id: &ResourceId,
+    ) -> Result<Resource, ClientError> {
+        let url = format!("{}/credentials", resource_path(provider, id));
+        self.http.post_json(&url, &serde_json::json!({})).await
+    }
+
+    /// Attaches a resource to an app.
     pub async fn add_resource_app(
         &self,
         provider: &str,
@@ -109,7 +139,7 @@ impl Client {
         self.http.call(Request::new(http::Method::PUT, &url)).await
     }
 
-    /// Ends an app's use of a resource.
+    /// Detaches a resource from an app.
     pub async fn remove_resource_app(
         &self,
         provider: &str,

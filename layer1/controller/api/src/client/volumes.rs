@@ -1,13 +1,42 @@
-//! Calls that remove an app's volumes by name, and have them back.
+//! Requests that remove, restore, download and upload an app's volumes.
 
-use kit_http::{ClientError, Request};
+use kit_http::{ClientError, Request, Response};
 
 use super::path::with_query;
 use super::{Client, path};
 use crate::Volume;
 
 impl Client {
-    /// Takes all volumes that jobs of a process type have at a path out of use. Their data is kept for some days,
+    /// The app's volumes that belong in a backup or export. Older controllers respond with 404.
+    pub async fn persistent_volumes(&self, app: &str) -> Result<Vec<Volume>, ClientError> {
+        self.http.get_json(&path(&["apps", app, "volumes", "persistent"])).await
+    }
+
+    /// Returns the response whose body is the volume's files as a gzip-compressed tar archive.
+    pub async fn download_volume(&self, app: &str, id: &str) -> Result<Response, ClientError> {
+        self.http.send(Request::get(&path(&["apps", app, "volumes", id, "files"]))).await
+    }
+
+    /// Creates a volume with the release, process type, path, size and (optionally) host of `volume`. `with_archive`
+    /// adds its files to the request as a gzip-compressed tar archive, for example with [`Request::body_stream`].
+    pub async fn upload_volume(
+        &self,
+        app: &str,
+        volume: &Volume,
+        with_archive: impl FnOnce(Request) -> Request,
+    ) -> Result<Volume, ClientError> {
+        let mut query =
+            Vec::from_iter(volume.release.as_ref().map(|id| ("release", id.to_string())));
+        query.extend(name(&volume.job_type, &volume.path));
+        query.push(("size", volume.size.to_string()));
+        query.extend(volume.host_id.as_ref().map(|id| ("host", id.to_string())));
+        let url = with_query(&path(&["apps", app, "volumes"]), &query);
+        let request = Request::new(http::Method::POST, &url)
+            .header(http::header::CONTENT_TYPE, "application/gzip")?;
+        self.http.call(with_archive(request).timeout(host_api::VOLUME_UPLOAD_TIMEOUT)).await
+    }
+
+    /// Removes all volumes of a process type at a path. Their data is kept
     /// until [`Volume::kept_until`].
     pub async fn remove_volumes(
         &self,
@@ -19,7 +48,7 @@ impl Client {
         self.delete_json(&with_query(&path(&["apps", app, "volumes"]), &name)).await
     }
 
-    /// Gives the volumes back that were removed last under this name.
+    /// Restores the most recently removed volumes of a process type at a path.
     pub async fn restore_volumes(
         &self,
         app: &str,
