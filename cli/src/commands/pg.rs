@@ -1,4 +1,4 @@
-//! `flynn pg`: PostgreSQL's own tools, run beside the database in a job of the app, and its servers.
+//! `flynn pg`: runs PostgreSQL's client tools in jobs of the app, and manages the database servers.
 
 mod backups;
 mod chain;
@@ -24,28 +24,28 @@ use crate::error::{Error, Result};
 
 /// The app's variable that names the app of its database.
 const DATABASE_APP: &str = "FLYNN_POSTGRES";
-/// Who makes such databases.
+/// The provider of the databases, and the service of their servers.
 const PROVIDER: &str = "postgres";
 const NO_DATABASE: &str =
     "No postgres database found. Provision one with `flynn resource add postgres`";
-/// What the tools need to know.
-const NEEDED: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
+/// The variables that the client tools need.
+const CONNECTION_VARS: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
 
-/// What shows long answers: the image's pager, or all lines where it has none.
+/// The pager for psql: `less` if the image has it.
 const PAGER: &str = "if command -v less > /dev/null; then less; else cat; fi";
 
-/// Writes plain SQL that older servers take as well: only newer ones know this setting.
+/// Dumps plain SQL without `transaction_timeout`, which older servers reject.
 const PLAIN: &str =
     "set -o pipefail; pg_dump \"$@\" | sed '1,/^SET row_security/{/^SET transaction_timeout = /d}'";
 
-/// Manage a postgres database
+/// Manage PostgreSQL databases
 #[derive(Debug, clap::Parser)]
 #[command(
     override_usage = "flynn pg psql [--] [<argument>...]\nflynn pg dump [-q] [--format <format>] [-f <file>]\n\
     flynn pg restore [-q] [--clean] [-f <file>]\nflynn pg status\n\
     flynn pg failover [--to <server>]\nflynn pg failover --alone [--to <server>] [--accept-loss]\n\
     flynn pg fork [-y] [--at <time>] <app>\nflynn pg credentials rotate\nflynn pg backups\n\
-    flynn pg backups enable [--keep-days <days>] <folder>|s3://<bucket>\nflynn pg backups disable\n\
+    flynn pg backups enable [--keep-days <days>] <directory>|s3://<bucket>\nflynn pg backups disable\n\
     flynn pg backups restore [-y] <time>"
 )]
 pub(crate) struct Args {
@@ -60,11 +60,11 @@ pub(crate) struct Args {
 enum Action {
     #[command(flatten)]
     Tool(Tool),
-    /// Show the servers behind all databases: roles, how far behind each is, and the last failover
+    /// Show the database servers: roles, replication lag and the last failover
     Status,
-    /// Make another server the primary
+    /// Promote another server to primary
     Failover(chain::Failover),
-    /// Give the app a new database that is a copy of another app's
+    /// Attach a new database with a copy of another app's data
     Fork(fork::Args),
     /// Manage the password of the app's database
     #[command(subcommand)]
@@ -73,41 +73,41 @@ enum Action {
     Backups(backups::Args),
 }
 
-/// What concerns the app's own database.
+/// Commands that run a client tool against the app's database.
 #[derive(Debug, clap::Subcommand)]
 enum Tool {
-    /// Open a console, or run what psql's arguments say
+    /// Open a psql console, or run psql with the given arguments
     Psql {
-        /// For psql
+        /// Arguments for psql
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Write the database as a dump: for pg_restore, or with --format plain as SQL for any version
+    /// Dump the database
     Dump {
-        /// Show no progress
+        /// Do not show progress
         #[arg(short, long)]
         quiet: bool,
-        /// custom, for flynn pg restore and pg_restore of this version or a newer one; plain, as SQL
+        /// custom: for flynn pg restore, or pg_restore of this or a newer version; plain: SQL for any version
         #[arg(long, value_parser = ["custom", "plain"], default_value = "custom")]
         format: String,
-        /// Where to; standard output otherwise
+        /// Output file (default: standard output)
         #[arg(short, long)]
         file: Option<PathBuf>,
     },
-    /// Replace what is in the database by what is in a dump, all of it or nothing
+    /// Restore a dump into the database in a single transaction
     ///
-    /// A dump may be SQL or of the custom, tar or directory format, packed by gzip or not.
+    /// Accepts plain SQL and the custom, tar and directory formats, optionally compressed with gzip.
     Restore {
-        /// Show no progress
+        /// Do not show progress
         #[arg(short, long)]
         quiet: bool,
-        /// Empty the database first, also of what the dump does not have
+        /// Drop all objects first, including those that are not in the dump
         #[arg(long)]
         clean: bool,
-        /// A transaction has one connection; taken for scripts that name a number
+        /// Ignored: a restore uses one transaction. Accepted for existing scripts
         #[arg(short, long, hide = true)]
         jobs: Option<u32>,
-        /// Where from; standard input otherwise
+        /// Input file (default: standard input)
         #[arg(short, long)]
         file: Option<PathBuf>,
     },
@@ -127,12 +127,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn all_databases() -> Error {
-    Error::msg("this command applies to all databases of the cluster: remove --db")
+    Error::msg("this command applies to all databases of the cluster").hint("remove --db")
 }
 
 async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let database = Database::of(&controller, &app, db).await?;
+    let database = Database::for_app(&controller, &app, db).await?;
     match tool {
         Tool::Psql { arguments } => {
             let mut job = database.job("psql", &arguments);
@@ -174,7 +174,7 @@ pub(super) fn has_database(release: &Release) -> bool {
     release.env.contains_key(DATABASE_APP)
 }
 
-/// Writes the app's database into a file.
+/// Dumps the app's database to a file.
 pub(super) async fn dump_to(
     controller: &Controller,
     app: &str,
@@ -182,12 +182,12 @@ pub(super) async fn dump_to(
     file: PathBuf,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let database = Database::named_in(controller, &release.env).await?;
+    let database = Database::from_vars(controller, &release.env).await?;
     let ends = Ends { input: Source::Nothing, output: Some(file) };
     attached::run(controller, app, &dump(&database, "custom"), ends, context).await
 }
 
-/// Makes a database for an app, with what is in a dump; gives the variables by which the app has it.
+/// Provisions a database for an app and restores a dump into it. Returns its variables.
 pub(super) async fn restored_copy(
     controller: &Controller,
     app: &str,
@@ -195,10 +195,10 @@ pub(super) async fn restored_copy(
     context: &mut Context<'_>,
 ) -> Result<Vars> {
     let request = ResourceReq { apps: vec![app.to_owned()], ..ResourceReq::default() };
-    let made = controller.api().provision_resource(PROVIDER, &request).await?;
-    let database = Database::named_in(controller, &made.env).await?;
+    let resource = controller.provision_resource(PROVIDER, &request).await?;
+    let database = Database::from_vars(controller, &resource.env).await?;
     restore::run(Some(dump), false, (controller, app), &database, context).await?;
-    Ok(made.env)
+    Ok(resource.env)
 }
 
 /// The app's database, and the release whose image has its tools.
@@ -212,50 +212,50 @@ type Vars = BTreeMap<String, String>;
 
 impl Database {
     /// The app's database with this name, or its default one.
-    async fn of(controller: &Controller, app: &str, db: Option<&str>) -> Result<Self> {
+    async fn for_app(controller: &Controller, app: &str, db: Option<&str>) -> Result<Self> {
         let release = deploy::current(controller, app).await?;
         let release = release.ok_or_else(|| {
-            Error::msg("error getting app release: controller: resource not found")
+            Error::verbatim("error getting app release: controller: resource not found")
         })?;
         if let Some(vars) = names::variables(&release.env, db) {
-            return Self::named_in(controller, &vars).await;
+            return Self::from_vars(controller, &vars).await;
         }
         let others = names::additional(&release.env).join(", ");
-        let hint =
-            if others.is_empty() { String::new() } else { format!("; --db accepts: {others}") };
-        Err(Error::msg(match db {
-            Some(db) => {
-                format!("{app} has no database of this cluster in {}{hint}", url_variable(db))
-            }
-            None if others.is_empty() => NO_DATABASE.to_owned(),
-            None => format!("{app} has no default database{hint}"),
-        }))
+        let error = match db {
+            Some(db) => Error::msg(format!(
+                "{} of {app} is not a database of this cluster",
+                url_variable(db)
+            )),
+            None if others.is_empty() => Error::verbatim(NO_DATABASE),
+            None => Error::msg(format!("{app} has no default database")),
+        };
+        Err(if others.is_empty() { error } else { error.hint(format!("--db accepts: {others}")) })
     }
 
     /// The database that an app's variables name.
-    async fn named_in(controller: &Controller, vars: &Vars) -> Result<Self> {
-        let name = vars.get(DATABASE_APP).ok_or_else(|| Error::msg(NO_DATABASE))?;
+    async fn from_vars(controller: &Controller, vars: &Vars) -> Result<Self> {
+        let name = vars.get(DATABASE_APP).ok_or_else(|| Error::verbatim(NO_DATABASE))?;
         let mut env = Vars::new();
-        for key in NEEDED {
+        for key in CONNECTION_VARS {
             let value = vars.get(key);
-            let value =
-                value.ok_or_else(|| Error::msg(format!("missing {key} in app environment")))?;
+            let value = value
+                .ok_or_else(|| Error::verbatim(format!("missing {key} in app environment")))?;
             env.insert(key.to_owned(), value.clone());
         }
         let found = deploy::current(controller, name).await?;
         let release = found.ok_or_else(|| {
-            Error::msg("error getting postgres release: controller: resource not found")
+            Error::verbatim("error getting postgres release: controller: resource not found")
         })?;
         Ok(Self { release, env })
     }
 
-    /// The app's resource that this database is. None if somebody has set the variables by hand.
+    /// The app's resource for this database. None if the variables were set manually.
     async fn resource(&self, controller: &Controller, app: &str) -> Result<Option<Resource>> {
-        let all = controller.api().app_resources(app).await?;
+        let all = controller.app_resources(app).await?;
         Ok(all.into_iter().find(|one| one.env.get("PGDATABASE") == self.env.get("PGDATABASE")))
     }
 
-    /// A job of the database's image that sees this database alone.
+    /// A job in the database's image with credentials for this database only.
     fn job<T: AsRef<str>>(&self, program: &str, arguments: &[T]) -> NewJob {
         let arguments: Vec<String> =
             arguments.iter().map(|argument| argument.as_ref().to_owned()).collect();

@@ -1,11 +1,10 @@
-//! `flynn provider`: who makes databases and the like.
+//! `flynn provider`: the services that provision resources such as databases.
 
 use controller_api::Provider;
+use kit_terminal::Table;
 
-use crate::connection::Path;
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::Table;
 
 /// Manage resource providers
 #[derive(Debug, clap::Parser)]
@@ -17,11 +16,11 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Make a provider known
+    /// Register a provider
     Add {
-        /// Its name
+        /// Name of the provider
         name: String,
-        /// Where resources are asked for
+        /// URL at which resources are provisioned
         url: String,
     },
 }
@@ -30,10 +29,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     if let Some(Action::Add { name, url }) = args.action {
         let new = Provider { name, url, ..Provider::default() };
-        let made: Provider = controller.post(Path::of(&["providers"]), &new).await?;
-        return context.stderr(format!("Created provider {}.", made.name));
+        let created = controller.create_provider(&new).await?;
+        return context.stderr(format!("Created provider {}.", created.name));
     }
-    let providers: Vec<Provider> = controller.get(Path::of(&["providers"])).await?;
+    let providers = controller.providers().await?;
     if providers.is_empty() {
         return Ok(());
     }

@@ -1,19 +1,21 @@
-//! `flynn resource`: databases and the like for an app.
+//! `flynn resource`: an app's resources, such as databases.
 
 pub(super) mod variables;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use controller_api::{App, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
-use kit_ids::ReleaseId;
+use controller_api::{ClientError, Resource, ResourceReq};
+use kit_ids::{ReleaseId, ResourceId};
+use kit_terminal::Table;
+use kit_units::format_size;
 use tokio::time::timeout;
 
 use super::deploy;
-use crate::connection::{Controller, Path};
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{Table, ago, show_size};
+use crate::render::ago;
 
 /// How long the list waits for the size of a resource.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,31 +37,31 @@ enum Action {
     Add {
         #[command(flatten)]
         name: Name,
-        /// The provider
+        /// Name of the provider
         provider: String,
     },
-    /// Take one away from the app, with its data
+    /// Remove a resource and its data
     Remove {
-        /// Do not ask
+        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
-        /// The provider
+        /// Name of the provider
         provider: String,
-        /// Which, if the app has several
+        /// Resource ID; required if the app has several
         resource: Option<String>,
     },
-    /// List those that were removed and can be had back
+    /// List removed resources that can be restored
     Removed {
-        /// The provider
+        /// Name of the provider
         provider: String,
     },
-    /// Give a removed one to the app, with its data
+    /// Restore a removed resource and attach it to the app
     Restore {
         #[command(flatten)]
         name: Name,
-        /// The provider
+        /// Name of the provider
         provider: String,
-        /// As `flynn resource removed` lists it
+        /// ID, as listed by `flynn resource removed`
         removed: String,
     },
 }
@@ -87,9 +89,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn list(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let resources: Vec<Resource> = controller.get(Path::of(&["apps", &app, "resources"])).await?;
+    let resources = controller.app_resources(&app).await?;
     let mut names = BTreeMap::new();
-    // With several resources, their variables tell them apart.
+    // With several resources, their variables distinguish them.
     let env = match resources.len() {
         0 | 1 => None,
         _ => Some(deploy::current(&controller, &app).await?.unwrap_or_default().env),
@@ -98,25 +100,24 @@ async fn list(context: &mut Context<'_>) -> Result<()> {
     let mut table = Table::with_header(&header[..4 + usize::from(env.is_some())]);
     let mut problems = Vec::new();
     for resource in resources {
-        let id = id_of(&resource);
+        let id = required_id(&resource)?;
         let provider = resource.provider.as_ref().map(ToString::to_string).unwrap_or_default();
         let name = match names.get(&provider) {
             Some(name) => String::clone(name),
             None => {
-                let found: Provider = controller.get(Path::of(&["providers", &provider])).await?;
+                let found = controller.provider(&provider).await?;
                 names.entry(provider.clone()).or_insert(found.name).clone()
             }
         };
-        // Not every provider and controller tells sizes.
-        let usage = controller.get(Path::of(&["providers", &provider, "resources", &id, "usage"]));
-        let usage: Option<ResourceUsage> =
-            timeout(USAGE_TIMEOUT, usage).await.ok().and_then(Result::ok);
-        let size = usage.as_ref().map_or("-".to_owned(), |usage| show_size(usage.bytes));
+        // Not all providers and controllers report sizes.
+        let usage = timeout(USAGE_TIMEOUT, controller.resource_usage(&provider, id)).await;
+        let usage = usage.ok().and_then(Result::ok);
+        let size = usage.as_ref().map_or("-".to_owned(), |usage| format_size(usage.bytes));
         problems.extend(
             usage.and_then(|usage| usage.problem).map(|why| format!("Resource {id}: {why}.")),
         );
         let variable = env.as_ref().map(|env| variables::url_variables(env, &resource).join(","));
-        table.row([id, provider, name, size].into_iter().chain(variable));
+        table.row([id.to_string(), provider, name, size].into_iter().chain(variable));
     }
     context.print(&table.render())?;
     problems.iter().try_for_each(|problem| context.stderr(problem))
@@ -128,31 +129,30 @@ async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) ->
     let resource = match unused(&controller, &app, provider).await? {
         Some(resource) => {
             context.stderr(format!(
-                "Using resource {}, which no release of {app} has yet.",
+                "Using resource {}, which is attached to {app} but not in use.",
                 id_of(&resource)
             ))?;
             resource
         }
         None => {
             let request = ResourceReq { apps: vec![app.clone()], ..ResourceReq::default() };
-            let made = controller.api().provision_resource(provider, &request).await;
-            match made {
-                Ok(made) => made,
-                Err(error) => return Err(no_provider(&controller, provider, error.into()).await),
+            match controller.provision_resource(provider, &request).await {
+                Ok(resource) => resource,
+                Err(error) => {
+                    return Err(explain_unknown_provider(&controller, provider, error).await);
+                }
             }
         }
     };
-    let release = give(&controller, &app, provider, &resource, name, context).await?;
+    let release = attach(&controller, &app, provider, &resource, name, context).await?;
     context.stderr(format!("Created resource {} and release {release}.", id_of(&resource)))
 }
 
-/// A resource that was made for the app and whose deployment failed then: another try must not make
-/// another one.
+/// A resource left over from an attempt whose deployment failed. Reusing it avoids a duplicate.
 async fn unused(controller: &Controller, app: &str, provider: &str) -> Result<Option<Resource>> {
-    let known: Option<Vec<Resource>> =
-        controller.find(Path::of(&["apps", app, "resources"])).await?;
+    let known = optional(controller.app_resources(app).await)?;
     let Some(known) = known.filter(|known| !known.is_empty()) else { return Ok(None) };
-    let provider: Option<Provider> = controller.find(Path::of(&["providers", provider])).await?;
+    let provider = optional(controller.provider(provider).await)?;
     let provider = provider.and_then(|provider| provider.id);
     let env = deploy::current(controller, app).await?.unwrap_or_default().env;
     let is_free = |resource: &Resource| {
@@ -168,15 +168,14 @@ async fn unused(controller: &Controller, app: &str, provider: &str) -> Result<Op
 async fn require_free(controller: &Controller, app: &str, name: Option<&str>) -> Result<()> {
     let Some(variable) = name.map(variables::url_variable) else { return Ok(()) };
     if deploy::current(controller, app).await?.unwrap_or_default().env.contains_key(&variable) {
-        return Err(Error::msg(format!(
-            "{app} already has {variable}: choose another name, or unset the variable first"
-        )));
+        return Err(Error::msg(format!("{app} already has {variable}"))
+            .hint("choose another name, or unset the variable first"));
     }
     Ok(())
 }
 
 /// Puts the resource's variables into the app's environment, without replacing those of its other resources.
-async fn give(
+async fn attach(
     controller: &Controller,
     app: &str,
     provider: &str,
@@ -185,18 +184,17 @@ async fn give(
     context: &mut Context<'_>,
 ) -> Result<ReleaseId> {
     let env = deploy::current(controller, app).await?.unwrap_or_default().env;
-    let others = controller.find::<Vec<Resource>>(Path::of(&["apps", app, "resources"])).await?;
-    let others = others.unwrap_or_default();
+    let others = optional(controller.app_resources(app).await)?.unwrap_or_default();
     let name = name.or_else(|| variables::automatic_name(&env, provider, resource, &others));
     let added = name.as_ref().map_or(resource.env.clone(), |name| variables::named(resource, name));
-    let given = deploy::change(controller, app, context, |release| {
+    let deployed = deploy::change(controller, app, context, |release| {
         release.env.extend(added.clone());
         Ok(())
     });
-    let (given, id) = (given.await, id_of(resource));
+    let (deployed, id) = (deployed.await, id_of(resource));
     let is_replaced = |key: &&String| env.get(*key).is_some_and(|old| added.get(*key) != Some(old));
     let replaced: Vec<_> = added.keys().filter(is_replaced).cloned().collect();
-    match (&given, &name) {
+    match (&deployed, &name) {
         (Ok(_), None) if replaced.is_empty() => {}
         (Ok(_), None) => context.stderr(format!(
             "Replaced {}. To undo this: flynn -a {app} release rollback",
@@ -213,7 +211,7 @@ async fn give(
             "Resource {id} exists, but {app} does not use it. Before you try again: flynn -a {app} resource remove {provider} {id}"
         ))?,
     }
-    given
+    deployed
 }
 
 async fn remove(
@@ -224,60 +222,61 @@ async fn remove(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let resource = match id {
-        Some(id) => controller.get(Path::of(&["providers", provider, "resources", &id])).await?,
-        None => only_one(&controller, &app, provider).await?,
+        Some(id) => {
+            let id = id.parse().map_err(|_| Error::msg(format!("invalid resource ID {id:?}")))?;
+            controller.resource(provider, &id).await?
+        }
+        None => sole_resource(&controller, &app, provider).await?,
     };
-    let id = id_of(&resource);
-    let all = controller.find::<Vec<Resource>>(Path::of(&["apps", &app, "resources"])).await?;
+    let id = required_id(&resource)?;
+    let all = optional(controller.app_resources(&app).await)?;
     let (own, staying): (Vec<_>, Vec<_>) =
         all.into_iter().flatten().partition(|other| other.id == resource.id);
     if own.is_empty() {
-        return Err(Error::msg(format!(
-            "{app} does not have resource {id}. To list its resources: flynn -a {app} resource"
-        )));
+        return Err(Error::msg(format!("{app} does not have resource {id}"))
+            .hint(format!("list its resources with `flynn -a {app} resource`")));
     }
     // The controller refuses the removal, but only after the release without the resource was deployed.
-    if controller.get::<App>(Path::of(&["apps", &app])).await?.is_system() {
+    if controller.app(&app).await?.is_system() {
         return Err(Error::msg(format!(
             "{app} is a system app, and its resources hold the platform's data: they cannot be removed"
         )));
     }
-    let others = if resource.apps.len() > 1 { ", which other apps use as well," } else { "" };
+    let others = if resource.apps.len() > 1 { ", which other apps also use," } else { "" };
     let question = format!(
-        "Are you sure you want to remove the {provider} resource {id:?}{others} with its data?"
+        "Are you sure you want to remove the {provider} resource \"{id}\"{others} and its data?"
     );
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
-    // First the release without it: when that fails, the app goes on with its data.
+    // Deploy first: if that fails, the app keeps running with its data.
     let release = deploy::change(&controller, &app, context, |release| {
         variables::remove(&mut release.env, &resource, &staying);
         Ok(())
     });
     let release = release.await?;
-    let path = Path::of(&["providers", provider, "resources", &id]).with("app", &app);
-    let _: Resource = controller.delete_for(path).await?;
+    controller.delete_app_resource(provider, id, &app).await?;
     context.stderr(format!("Deleted resource {id}, created release {release}."))?;
-    tell_way_back(&controller, &app, provider, &resource, context).await
+    print_restore_command(&controller, &app, provider, &resource, context).await
 }
 
-/// Says until when the data can be had back, where the provider keeps it.
-async fn tell_way_back(
+/// Prints how to restore the resource, if the provider keeps its data.
+async fn print_restore_command(
     controller: &Controller,
     app: &str,
     provider: &str,
     resource: &Resource,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    // Older controllers do not know of any.
-    let removed = controller.api().removed_resources(provider).await.unwrap_or_default();
+    // Older controllers do not list removed resources.
+    let removed = controller.removed_resources(provider).await.unwrap_or_default();
     let Some(removed) = removed.into_iter().find(|removed| removed.id == resource.external_id)
     else {
         return Ok(());
     };
     let until = removed.destroyed_at.map(|at| at.0.format(" until %Y-%m-%d %H:%M UTC").to_string());
     context.stderr(format!(
-        "Its data can be had back{}: flynn -a {app} resource restore {provider} {}",
+        "You can restore it{}: flynn -a {app} resource restore {provider} {}",
         until.unwrap_or_default(),
         removed.id
     ))
@@ -285,9 +284,9 @@ async fn tell_way_back(
 
 async fn removed(provider: &str, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    let removed: Vec<RemovedResource> = match controller.api().removed_resources(provider).await {
+    let removed = match controller.removed_resources(provider).await {
         Ok(removed) => removed,
-        Err(error) => return Err(no_provider(&controller, provider, error.into()).await),
+        Err(error) => return Err(explain_unknown_provider(&controller, provider, error).await),
     };
     let mut table = Table::with_header(&["ID", "APPS", "SIZE", "REMOVED", "KEPT UNTIL"]);
     let now = chrono::Utc::now();
@@ -296,7 +295,7 @@ async fn removed(provider: &str, context: &mut Context<'_>) -> Result<()> {
         table.row([
             resource.id,
             resource.apps.join(", "),
-            show_size(resource.bytes),
+            format_size(resource.bytes),
             ago(resource.removed_at.map(|at| at.0), now),
             until.unwrap_or_default(),
         ]);
@@ -312,47 +311,57 @@ async fn restore(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     require_free(&controller, &app, name.as_deref()).await?;
-    let resource = match controller.api().restore_resource(provider, removed, &[&app]).await {
+    let resource = match controller.restore_resource(provider, removed, &[&app]).await {
         Ok(resource) => resource,
-        Err(error) => return Err(no_provider(&controller, provider, error.into()).await),
+        Err(error) => return Err(explain_unknown_provider(&controller, provider, error).await),
     };
-    let release = give(&controller, &app, provider, &resource, name, context).await?;
+    let release = attach(&controller, &app, provider, &resource, name, context).await?;
     context.stderr(format!("Restored resource {} and created release {release}.", id_of(&resource)))
 }
 
 /// The app's resource of the provider, if it has exactly one.
-async fn only_one(controller: &Controller, app: &str, provider: &str) -> Result<Resource> {
-    let found = match controller.get::<Provider>(Path::of(&["providers", provider])).await {
+async fn sole_resource(controller: &Controller, app: &str, provider: &str) -> Result<Resource> {
+    let found = match controller.provider(provider).await {
         Ok(found) => found,
-        Err(failure) => return Err(no_provider(controller, provider, failure).await),
+        Err(error) => return Err(explain_unknown_provider(controller, provider, error).await),
     };
-    let resources: Vec<Resource> = controller.get(Path::of(&["apps", app, "resources"])).await?;
+    let resources = controller.app_resources(app).await?;
     let mut of_provider = resources.into_iter().filter(|resource| resource.provider == found.id);
     match (of_provider.next(), of_provider.next()) {
         (Some(only), None) => Ok(only),
-        (None, _) => Err(Error::msg(format!("{app} has no resource of {provider}"))),
-        (Some(_), Some(_)) => Err(Error::msg(format!(
+        (None, _) => Err(Error::msg(format!("{app} has no {provider} resource"))),
+        (Some(_), Some(_)) => Err(Error::verbatim(format!(
             "App has more than one resource for {provider}, specify resource ID"
         ))),
     }
 }
 
-/// What to say when something of a provider was not found: mostly there is no such provider.
-async fn no_provider(controller: &Controller, name: &str, failure: Error) -> Error {
-    if !failure.is_missing() || failure.is_about_the_app() {
-        return failure;
+/// Replaces a not-found error with a list of the providers if the cause is an unknown provider.
+async fn explain_unknown_provider(
+    controller: &Controller,
+    name: &str,
+    error: ClientError,
+) -> Error {
+    let error = Error::from(error);
+    if !error.is_missing() || error.is_about_the_app() {
+        return error;
     }
-    let Ok(known) = controller.get::<Vec<Provider>>(Path::of(&["providers"])).await else {
-        return failure;
+    let Ok(known) = controller.providers().await else {
+        return error;
     };
     if known.iter().any(|provider| provider.name == name) {
-        return failure;
+        return error;
     }
     let names: Vec<&str> = known.iter().map(|provider| provider.name.as_str()).collect();
-    Error::msg(match names.as_slice() {
-        [] => format!("no provider {name}; there are none"),
-        names => format!("no provider {name}; there are: {}", names.join(", ")),
-    })
+    let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    Error::msg(format!("unknown provider {name:?} (available: {names})"))
+}
+
+pub(super) fn required_id(resource: &Resource) -> Result<&ResourceId> {
+    resource
+        .id
+        .as_ref()
+        .ok_or_else(|| Error::msg("the controller returned a resource without an ID"))
 }
 
 pub(super) fn id_of(resource: &Resource) -> String {

@@ -8,7 +8,7 @@ use controller_api::{Volume, VolumeState};
 
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 pub(super) use name::not_shared;
 
@@ -27,32 +27,32 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Keep the files below a path, as in web:/data. Each job of the type has a volume of its own
+    /// Add a volume, such as web:/data. Each job of the process type gets its own
     Add {
-        /// The most it may hold, such as 5GB; reserved on its host's disk. Without, that disk is the limit
+        /// Maximum size, such as 5GB, reserved on the host's disk (default: limited only by that disk)
         #[arg(short, long)]
         size: Option<String>,
         /// The volume as TYPE:PATH, such as web:/data
         volume: String,
     },
-    /// Take a volume away, with its files
+    /// Remove a volume and its files
     Remove {
-        /// Do not ask
+        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
         /// The volume as TYPE:PATH, such as web:/data
         volume: String,
     },
-    /// List removed volumes that can be had back
+    /// List removed volumes that can be restored
     Removed,
-    /// Give the app back what was removed, with its files
+    /// Restore a removed volume and its files
     Restore {
         /// The volume as TYPE:PATH, such as web:/data
         volume: String,
     },
-    /// Give up a single volume, such as that of a lost host: its job gets an empty one
+    /// Abandon one volume, for example on a lost host; its job gets an empty one
     Decommission {
-        /// As `flynn volume` lists it
+        /// Volume ID, as listed by `flynn volume`
         id: String,
     },
 }
@@ -68,9 +68,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-/// The app's volumes that hold data, those too that were removed and are kept.
+/// The app's volumes that hold data, including removed ones that can still be restored.
 async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>> {
-    let mut volumes = controller.api().app_volumes(app).await?;
+    let mut volumes = controller.app_volumes(app).await?;
     volumes.retain(|volume| volume.state != Some(VolumeState::Destroyed) && !volume.delete_on_stop);
     volumes.sort_by(|a, b| {
         (&a.job_type, &a.path, a.created_at).cmp(&(&b.job_type, &b.path, b.created_at))

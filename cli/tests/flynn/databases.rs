@@ -18,31 +18,31 @@ fn chain(primary: &str, sync: &str) -> String {
 async fn the_servers_are_listed_without_an_app() {
     let controller = Controller::start().await;
     controller.answer(CLUSTER, &chain("host1", "host2"));
-    let said = TestUser::with(&controller).flynn("pg status").await;
+    let output = TestUser::with(&controller).flynn("pg status").await;
     let lines = [
         "1| ID     HOST   ROLE     BEHIND  STATUS",
         "1| host1  host1  primary  -       accepts writes",
         "1| host2  host2  sync     1kB     replicates",
     ];
-    TestUser::check(&said, 0, &lines);
+    TestUser::check(&output, 0, &lines);
 }
 
 #[tokio::test]
-async fn a_failover_ends_with_the_new_primary() {
+async fn failover_waits_for_the_new_primary() {
     let controller = Controller::start().await;
     controller
         .answer(CLUSTER, &chain("host1", "host2"))
         .answer(CLUSTER, &chain("host2", "host1"))
         .answer("POST /databases/postgres/failover", "null");
     let user = TestUser::with(&controller);
-    let said = user.flynn("pg failover --to host2").await;
-    TestUser::check(&said, 0, &["1| host2 is the primary and accepts writes."]);
-    let asked = r#"POST /databases/postgres/failover {"to":"host2-id"}"#;
-    assert!(controller.changes()[0].ends_with(asked), "{:?}", controller.changes());
+    let output = user.flynn("pg failover --to host2").await;
+    TestUser::check(&output, 0, &["1| host2 is the primary and accepts writes."]);
+    let request = r#"POST /databases/postgres/failover {"to":"host2-id"}"#;
+    assert!(controller.changes()[0].ends_with(request), "{:?}", controller.changes());
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_as_it_is() {
+async fn controller_errors_are_printed() {
     let controller = Controller::start().await;
     let refusal = r#"{"code":"conflict","message":"the cluster has other peers: use a failover"}"#;
     controller.answer(CLUSTER, &chain("host1", "host2")).answer_status(
@@ -50,7 +50,7 @@ async fn a_refusal_is_told_as_it_is() {
         409,
         refusal,
     );
-    let said = TestUser::with(&controller).flynn("pg failover --alone").await;
-    assert_eq!(said.status, 1);
-    assert!(said.err.contains("the cluster has other peers: use a failover"), "{said:?}");
+    let output = TestUser::with(&controller).flynn("pg failover --alone").await;
+    assert_eq!(output.status, 1);
+    assert!(output.err.contains("the cluster has other peers: use a failover"), "{output:?}");
 }

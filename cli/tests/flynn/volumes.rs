@@ -1,4 +1,4 @@
-//! `flynn volume`: what a release asks for, what exists, and what is kept of it.
+//! `flynn volume`: listing, adding, removing and restoring volumes.
 
 use crate::answers::*;
 use crate::controller::Controller;
@@ -6,7 +6,7 @@ use crate::invocation::TestUser;
 
 const V: &str = "0a100000-0000-4000-8000-000000000001";
 
-/// App `demo` with a volume of web that a job uses, and this JSON in the volume's record.
+/// App `demo` with a volume of web that a job uses, and extra JSON members in the volume's record.
 async fn with_volume(more: &str) -> Controller {
     let controller = Controller::start().await;
     let release = release().replace(
@@ -35,39 +35,39 @@ async fn with_volume(more: &str) -> Controller {
 #[tokio::test]
 async fn volumes_are_listed_with_their_jobs() {
     let user = TestUser::with(&with_volume("").await);
-    let said = user.flynn("-a demo volume").await;
+    let output = user.flynn("-a demo volume").await;
     let rows: Vec<Vec<&str>> =
-        said.out.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0], ["ID", "TYPE", "PATH", "SIZE", "HOST", "IN", "USE", "BY"], "{said:?}");
+        output.out.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!(rows[0], ["ID", "TYPE", "PATH", "SIZE", "HOST", "IN", "USE", "BY"], "{output:?}");
     assert_eq!(rows[1], [V, "web", "/data", "5GB", "host0", &format!("host0-{}", job(1))]);
     assert_eq!(rows[2], ["-", "web", "/new", "-", "-", "-"]);
-    assert_eq!((said.status, said.err.as_str()), (0, ""));
+    assert_eq!((output.status, output.err.as_str()), (0, ""));
 }
 
 #[tokio::test]
-async fn a_volume_is_added_by_a_release_and_says_what_it_is_not() {
+async fn add_deploys_a_release_and_explains_the_limitations() {
     let controller = demo().await;
     let counts = format!(r#"{{"app":"{A}","release":"{R2}","processes":{{"web":2}}}}"#);
     controller
         .answer("GET /apps/demo/volumes", "[]")
         .answer(&format!("GET /apps/demo/formations/{R2}"), &counts);
     let user = TestUser::with(&controller);
-    let said = user.flynn("-a demo volume add --size 5GB web:/data").await;
+    let output = user.flynn("-a demo volume add --size 5GB web:/data").await;
     let lines = [
         &format!("2| Created release {R2} with the volume web:/data."),
-        "2| Each of the 2 jobs of web has a volume of its own at /data: they share no files.",
-        "2| A volume is on the disk of one host. Its job always runs there, and no other host has a copy.",
+        "2| Each of the 2 web jobs has its own volume at /data: they share no files.",
+        "2| A volume is stored on one host and is not replicated. Its job always runs on that host.",
     ];
-    TestUser::check(&said, 0, &lines);
+    TestUser::check(&output, 0, &lines);
     let release = &controller.changes()[0];
     assert!(release.contains(r#""volumes":[{"path":"/data","size":5368709120}]"#), "{release}");
-    let said = user.flynn("-a demo volume add wbe:/data").await;
-    let refusal = r#"2| the app has no process type "wbe": its types are web, worker"#;
-    TestUser::check(&said, 1, &[refusal]);
+    let output = user.flynn("-a demo volume add wbe:/data").await;
+    let error = r#"2| error: unknown process type "wbe" (available: web, worker)"#;
+    TestUser::check(&output, 1, &[error]);
 }
 
 #[tokio::test]
-async fn removed_files_can_be_had_back() {
+async fn remove_prints_the_restore_command() {
     let controller = with_volume("").await;
     let kept = format!(r#"[{{"id":"{V}","kept_until":"2026-12-28T03:30:00Z"}}]"#);
     let delete = "DELETE /apps/demo/volumes?type=web&path=%2Fdata";
@@ -75,18 +75,21 @@ async fn removed_files_can_be_had_back() {
     let user = TestUser::with(&controller);
     let no = user.flynn_answering("-a demo volume remove web:/data", "no\n").await;
     assert_eq!((no.status, controller.changes().len()), (0, 0));
-    let said = user.flynn("-a demo volume remove -y web:/data").await;
+    let output = user.flynn("-a demo volume remove -y web:/data").await;
     let lines = [
         &format!("2| Created release {R2} without the volume web:/data."),
-        "2| Its files can be had back until 2026-12-28 03:30 UTC: flynn -a demo volume restore web:/data",
+        "2| You can restore it until 2026-12-28 03:30 UTC: flynn -a demo volume restore web:/data",
     ];
-    TestUser::check(&said, 0, &lines);
+    TestUser::check(&output, 0, &lines);
     let changes = controller.changes();
     assert!(changes[0].contains(r#""volumes":[{"path":"/new"}]"#), "{}", changes[0]);
     assert_eq!(changes[2], delete, "after the deployment");
     let unknown = user.flynn("-a demo volume remove -y web:/other").await;
-    let refusal = "2| demo has no volume web:/other: `flynn -a demo volume` lists those it has";
-    TestUser::check(&unknown, 1, &[refusal]);
+    let lines = [
+        "2| error: demo has no volume web:/other",
+        "2| hint: list its volumes with `flynn -a demo volume`",
+    ];
+    TestUser::check(&unknown, 1, &lines);
 }
 
 #[tokio::test]
@@ -99,14 +102,18 @@ async fn a_restored_volume_is_in_the_next_release() {
     let row = listed.out.lines().nth(1).unwrap_or_default().split_whitespace().collect::<Vec<_>>();
     assert_eq!(row, ["web", "/data", "5GB", "host0", "2026-12-28", "03:30", "UTC"]);
     let used = user.flynn("-a demo volume restore web:/data").await;
-    TestUser::check(&used, 1, &["2| demo has another volume web:/data in use"]);
+    TestUser::check(
+        &used,
+        1,
+        &["2| error: cannot restore web:/data: demo already uses another volume at that path"],
+    );
 
     let controller = demo().await;
     let restored = format!(r#"[{{"id":"{V}","size":5368709120}}]"#);
     controller.answer("POST /apps/demo/volumes/restore?type=web&path=%2Fdata", &restored);
-    let said = TestUser::with(&controller).flynn("-a demo volume restore web:/data").await;
+    let output = TestUser::with(&controller).flynn("-a demo volume restore web:/data").await;
     let line = format!("2| Restored the volume web:/data and created release {R2}.");
-    TestUser::check(&said, 0, &[&line]);
+    TestUser::check(&output, 0, &[&line]);
     let release = &controller.changes()[1];
     assert!(release.contains(r#""volumes":[{"path":"/data","size":5368709120}]"#), "{release}");
 }

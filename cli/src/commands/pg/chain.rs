@@ -1,33 +1,32 @@
-//! `flynn pg status` and `flynn pg failover`: the servers behind all databases, and who is the primary.
+//! `flynn pg status` and `flynn pg failover`: the replication chain of the database servers.
 
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use controller_api::{DatabaseCluster, DatabaseServer};
-use kit_http::Ignored;
-use serde_json::json;
+use kit_terminal::Table;
+use kit_units::format_size;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{Controller, Path};
+use super::PROVIDER;
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{Table, ago, show_size};
+use crate::render::ago;
 
-/// The service in which the servers are registered.
-const SERVICE: &str = "postgres";
-/// A failover takes seconds. To an async it takes two.
+/// A failover takes seconds; promoting an async takes two failovers.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Failover {
-    /// The next primary, by its host or id as `flynn pg status` lists them; the sync otherwise
+    /// Host or ID of the new primary, as listed by `flynn pg status` (default: the sync)
     #[arg(long, value_name = "server")]
     to: Option<String>,
-    /// Let one server go on without the others, because they are lost
+    /// Run a single server without replicas because the others are lost
     #[arg(long)]
     alone: bool,
-    /// With --alone: also if that server may lack writes that were acknowledged
+    /// With --alone: proceed even if the server may lack acknowledged writes
     #[arg(long, requires = "alone")]
     accept_loss: bool,
 }
@@ -41,13 +40,11 @@ pub(super) async fn fail_over(args: Failover, context: &mut Context<'_>) -> Resu
     let controller = context.controller()?;
     let before = read(&controller).await?;
     let old = before.servers.first().map(|server| server.id.clone()).unwrap_or_default();
-    let path = |action| Path::of(&["databases", SERVICE, action]);
     let to = args.to.map(|wanted| find(&before, &wanted)).transpose()?;
     if args.alone {
-        let body = json!({ "server": to, "accept_loss": args.accept_loss });
-        controller.post::<Ignored>(path("alone"), &body).await?;
+        controller.run_database_alone(PROVIDER, to.as_deref(), args.accept_loss).await?;
     } else {
-        controller.post::<Ignored>(path("failover"), &json!({ "to": to })).await?;
+        controller.fail_over_database(PROVIDER, to.as_deref()).await?;
     }
     let is_done = |cluster: &DatabaseCluster| {
         let changed = if args.alone { cluster.singleton } else { cluster.servers[0].id != old };
@@ -59,13 +56,13 @@ pub(super) async fn fail_over(args: Failover, context: &mut Context<'_>) -> Resu
 }
 
 async fn read(controller: &Controller) -> Result<DatabaseCluster> {
-    let found: Option<DatabaseCluster> = controller.find(Path::of(&["databases", SERVICE])).await?;
+    let found = optional(controller.database_cluster(PROVIDER).await)?;
     found.filter(|cluster| !cluster.servers.is_empty()).ok_or_else(|| {
-        Error::msg("the controller knows no servers of PostgreSQL; `flynn-host doctor` looks for the reason")
+        Error::msg("no PostgreSQL servers found").hint("run `flynn-host doctor` to find the cause")
     })
 }
 
-/// Waits until the cluster is as wanted. The controller may fail while the database does.
+/// Polls until `is_done`. Ignores errors, because the controller is unavailable during a failover.
 async fn wait(
     controller: &Controller,
     is_done: impl Fn(&DatabaseCluster) -> bool,
@@ -79,23 +76,25 @@ async fn wait(
             return Ok(cluster);
         }
         if Instant::now() > until {
-            return Err(Error::msg(
-                "the database does not accept writes on another server yet; `flynn pg status` says what it waits for",
-            ));
+            return Err(Error::msg("timed out waiting for the new primary to accept writes")
+                .hint("run `flynn pg status` to see the cause"));
         }
     }
 }
 
-/// The id of the server that a person names.
+/// Resolves a host name or an ID prefix to a server ID.
 fn find(cluster: &DatabaseCluster, wanted: &str) -> Result<String> {
-    let is_it = |server: &&DatabaseServer| server.host == wanted || server.id.starts_with(wanted);
-    let mut found = cluster.servers.iter().filter(is_it);
+    let is_match =
+        |server: &&DatabaseServer| server.host == wanted || server.id.starts_with(wanted);
+    let mut found = cluster.servers.iter().filter(is_match);
     match (found.next(), found.next()) {
         (Some(server), None) if !wanted.is_empty() => Ok(server.id.clone()),
-        (None, _) => {
-            Err(Error::msg(format!("there is no server {wanted:?}; `flynn pg status` lists them")))
+        (None, _) => Err(Error::msg(format!("unknown server {wanted:?}"))
+            .hint("list the servers with `flynn pg status`")),
+        _ => {
+            Err(Error::msg(format!("multiple servers match {wanted:?}"))
+                .hint("specify a server ID"))
         }
-        _ => Err(Error::msg(format!("several servers fit {wanted:?}: use the id of one"))),
     }
 }
 
@@ -104,7 +103,7 @@ fn short(id: &str) -> &str {
     id.split('-').next().unwrap_or(id)
 }
 
-/// The host of a server if no other is on it, otherwise its id.
+/// The server's host, or its ID if it shares the host with another server.
 fn name<'a>(cluster: &DatabaseCluster, server: &'a DatabaseServer) -> &'a str {
     let on_it = cluster.servers.iter().filter(|other| other.host == server.host).count();
     if server.host.is_empty() || on_it > 1 { short(&server.id) } else { &server.host }
@@ -114,9 +113,9 @@ fn text(cluster: &DatabaseCluster, now: DateTime<Utc>) -> String {
     let mut table = Table::with_header(&["ID", "HOST", "ROLE", "BEHIND", "STATUS"]);
     for server in &cluster.servers {
         let behind = server.behind.filter(|_| server.role != "primary");
-        let behind = behind.map(|bytes| show_size(i64::try_from(bytes).unwrap_or(i64::MAX)));
-        let well = if server.read_write { "accepts writes" } else { "replicates" };
-        let status = server.problem.as_deref().unwrap_or(well);
+        let behind = behind.map(|bytes| format_size(i64::try_from(bytes).unwrap_or(i64::MAX)));
+        let healthy = if server.read_write { "accepts writes" } else { "replicates" };
+        let status = server.problem.as_deref().unwrap_or(healthy);
         table.row([
             short(&server.id),
             if server.host.is_empty() { "-" } else { &server.host },
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_names_roles_lag_and_the_last_failover() {
+    fn status_shows_roles_lag_and_the_last_failover() {
         let text = text(&cluster(), "2026-11-21T04:05:00Z".parse().unwrap());
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
@@ -195,12 +194,12 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_named_by_host_or_id() {
+    fn servers_are_found_by_host_or_id() {
         let cluster = cluster();
         assert_eq!(find(&cluster, "host2").unwrap(), cluster.servers[1].id);
         assert_eq!(find(&cluster, "0c").unwrap(), cluster.servers[2].id);
-        for (wanted, answer) in [("x", "there is no server \"x\""), ("0", "several servers fit")] {
-            assert!(find(&cluster, wanted).unwrap_err().to_string().starts_with(answer));
+        for (wanted, message) in [("x", "unknown server \"x\""), ("0", "multiple servers match")] {
+            assert!(find(&cluster, wanted).unwrap_err().to_string().starts_with(message));
         }
     }
 }

@@ -1,17 +1,15 @@
-//! `flynn pg fork`: a new database for the app, with the contents that another one has now or had at some time.
+//! `flynn pg fork`: a new database with another database's current or past data.
 
 use std::time::Duration;
 
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
-use controller_api::{
-    DatabaseRestore, DatabaseRestoreRequest, DeploymentStatus, Release, ResourceReq, Timestamp,
-};
+use controller_api::{DatabaseRestoreRequest, DeploymentStatus, ResourceReq, Timestamp};
 
-use super::{Database, PROVIDER, backups, names, restore};
+use super::{Database, PROVIDER, Vars, backups, names, restore};
 use crate::attached::{self, Ends, Source};
 use crate::commands::deploy;
 use crate::commands::resource::{id_of, variables};
-use crate::connection::{Controller, Path};
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -19,10 +17,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Do not ask if the app has a database already
+    /// Skip the confirmation if the app already has a database
     #[arg(short, long)]
     pub(super) yes: bool,
-    /// Copy the database as it was then, from the backup: "2026-03-01 14:30" in UTC, or "20 minutes ago"
+    /// Copy the data at this time from the backup: "2026-03-01 14:30" in UTC, or "20 minutes ago"
     #[arg(long, value_name = "time", value_parser = parse_time)]
     pub(super) at: Option<DateTime<Utc>>,
     /// The app whose database is copied
@@ -33,7 +31,7 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let from = match args.at {
-        None => Database::of(&controller, &args.from, db).await?,
+        None => Database::for_app(&controller, &args.from, db).await?,
         Some(at) => {
             backups::require_enabled(&controller).await?;
             database_at(&controller, &args.from, db, at).await?
@@ -42,42 +40,42 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
     let mut old = None;
     if let Some(vars) = names::variables(&env, db) {
-        let question = format!("{app} will use the copy; its present database is kept. Go on?");
+        let question = format!("{app} will use the copy; its current database is kept. Continue?");
         if !args.yes && !context.confirm(&question)? {
             return Ok(());
         }
-        old = Some(Database::named_in(&controller, &vars).await?);
+        old = Some(Database::from_vars(&controller, &vars).await?);
     }
     let request = ResourceReq { apps: vec![app.clone()], ..ResourceReq::default() };
-    let made = controller.api().provision_resource(PROVIDER, &request).await?;
-    let to = Database::named_in(&controller, &made.env).await?;
+    let resource = controller.provision_resource(PROVIDER, &request).await?;
+    let to = Database::from_vars(&controller, &resource.env).await?;
     context.stderr(format!(
         "Copying the database of {} into resource {}...",
         args.from,
-        id_of(&made)
+        id_of(&resource)
     ))?;
     let copied = match args.at {
-        Some(at) => from_backup(&controller, &from, &to, at, context).await,
+        Some(at) => restore_backup(&controller, &from, to.env.clone(), at, context).await.map(drop),
         None => {
             let ends = Ends { input: Source::Nothing, output: None };
             attached::run(&controller, &app, &restore::copy(&from, &to), ends, context).await
         }
     };
-    if let (Err(_), Some(id)) = (&copied, &made.id)
-        && controller.api().destroy_resource(PROVIDER, id).await.is_ok()
+    if let (Err(_), Some(id)) = (&copied, &resource.id)
+        && controller.destroy_resource(PROVIDER, id).await.is_ok()
     {
-        context.stderr(format!("Nothing was copied, {app} is as it was."))?;
+        context.stderr(format!("Nothing was copied; {app} is unchanged."))?;
     }
     copied?;
     let release = deploy::change(&controller, &app, context, |release| {
         if let Some(old) = &old {
-            names::replace_copies(&mut release.env, &old.env, &made.env);
+            names::replace_copies(&mut release.env, &old.env, &resource.env);
         }
-        release.env.extend(db.map_or(made.env.clone(), |db| variables::named(&made, db)));
+        release.env.extend(db.map_or(resource.env.clone(), |db| variables::named(&resource, db)));
         Ok(())
     });
     let release = release.await?;
-    context.stderr(format!("Created resource {} and release {release}.", id_of(&made)))?;
+    context.stderr(format!("Created resource {} and release {release}.", id_of(&resource)))?;
     let Some(old) = old else { return Ok(()) };
     context.stderr(format!("To return to the old database: flynn -a {app} release rollback"))?;
     let users = apps_using(&controller, &old).await?;
@@ -95,7 +93,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
 /// The apps whose current release refers to the database.
 async fn apps_using(controller: &Controller, database: &Database) -> Result<Vec<String>> {
     let mut users = Vec::new();
-    for app in controller.api().apps().await?.into_iter().filter(|app| !app.is_system()) {
+    for app in controller.apps().await?.into_iter().filter(|app| !app.is_system()) {
         let env = deploy::current(controller, &app.name).await?.unwrap_or_default().env;
         if names::refers_to(&env, &database.env) {
             users.push(app.name);
@@ -104,59 +102,58 @@ async fn apps_using(controller: &Controller, database: &Database) -> Result<Vec<
     Ok(users)
 }
 
-/// The database that an app used at some time. After a restore, that is not its present one.
+/// The database that an app used at the given time. After a restore, it differs from the current one.
 pub(super) async fn database_at(
     controller: &Controller,
     app: &str,
     db: Option<&str>,
     at: DateTime<Utc>,
 ) -> Result<Database> {
-    let mut deployments = controller.api().deployments(app).await?;
+    let mut deployments = controller.deployments(app).await?;
     deployments.retain(|deployment| {
         deployment.status == Some(DeploymentStatus::Complete)
             && deployment.finished_at > Some(Timestamp(at))
     });
     let next = deployments.into_iter().min_by_key(|deployment| deployment.finished_at);
-    let release: Option<Release> = match next.and_then(|deployment| deployment.old_release) {
-        Some(id) => controller.find(Path::of(&["releases", id.as_str()])).await?,
+    let release = match next.and_then(|deployment| deployment.old_release) {
+        Some(id) => optional(controller.release(&id).await)?,
         None => None,
     };
     match release.and_then(|release| names::variables(&release.env, db)) {
-        Some(vars) => Database::named_in(controller, &vars).await,
-        None => Database::of(controller, app, db).await,
+        Some(vars) => Database::from_vars(controller, &vars).await,
+        None => Database::for_app(controller, app, db).await,
     }
 }
 
-async fn from_backup(
+/// Restores the database's data at the given time into the database of `into`, or into a file if `into` is empty.
+/// Returns the ID of the restore.
+pub(super) async fn restore_backup(
     controller: &Controller,
     from: &Database,
-    to: &Database,
+    into: Vars,
     at: DateTime<Utc>,
     context: &mut Context<'_>,
-) -> Result<()> {
+) -> Result<String> {
     let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
-    let request = DatabaseRestoreRequest { database, at: Timestamp(at), into: to.env.clone() };
-    let mut restore: DatabaseRestore =
-        controller.post(Path::of(&["databases", PROVIDER, "restores"]), &request).await?;
+    let request = DatabaseRestoreRequest { database, at: Timestamp(at), into };
+    let mut restore = controller.start_database_restore(PROVIDER, &request).await?;
     while !restore.is_finished {
         tokio::time::sleep(POLL_INTERVAL).await;
-        restore =
-            controller.get(Path::of(&["databases", PROVIDER, "restores", &restore.id])).await?;
+        restore = controller.database_restore(PROVIDER, &restore.id).await?;
     }
-    restore
-        .warnings
-        .iter()
-        .try_for_each(|warning| context.stderr(format!("warning: {warning}")))?;
-    restore.error.map_or(Ok(()), |error| Err(Error::msg(error)))
+    for warning in &restore.warnings {
+        context.stderr(format!("warning: {warning}"))?;
+    }
+    restore.error.map_or(Ok(restore.id), |error| Err(Error::msg(error)))
 }
 
 pub(super) fn parse_time(text: &str) -> Result<DateTime<Utc>, String> {
     let forms =
-        r#"write "2026-03-01 14:30" (UTC), "2026-03-01T14:30:00+01:00" or "20 minutes ago""#;
-    time_of(text.trim(), Utc::now()).ok_or_else(|| forms.to_owned())
+        r#"expected "2026-03-01 14:30" (UTC), "2026-03-01T14:30:00+01:00" or "20 minutes ago""#;
+    parse_time_at(text.trim(), Utc::now()).ok_or_else(|| forms.to_owned())
 }
 
-fn time_of(text: &str, now: DateTime<Utc>) -> Option<DateTime<Utc>> {
+fn parse_time_at(text: &str, now: DateTime<Utc>) -> Option<DateTime<Utc>> {
     if let [count, unit, "ago"] = text.split_whitespace().collect::<Vec<_>>()[..] {
         let units = [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
         let (_, seconds) =
@@ -179,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_people_logs_and_psql_write_them() {
+    fn absolute_and_relative_times_are_parsed() {
         let now = "2026-03-01T15:30:00Z".parse().unwrap();
         for text in [
             "2026-03-01 14:30",
@@ -191,10 +188,10 @@ mod tests {
             "60 minutes ago",
             "1 hour ago",
         ] {
-            assert_eq!(time_of(text, now), "2026-03-01T14:30:00Z".parse().ok(), "{text}");
+            assert_eq!(parse_time_at(text, now), "2026-03-01T14:30:00Z".parse().ok(), "{text}");
         }
         for text in ["", "14:30", "2026-03-01", "2026-03-01 14:30 CET", "4000000000 days ago"] {
-            assert_eq!(time_of(text, now), None, "{text}");
+            assert_eq!(parse_time_at(text, now), None, "{text}");
         }
     }
 }

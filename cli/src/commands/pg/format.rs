@@ -1,14 +1,13 @@
-//! What a file to restore is, told from its first bytes: its name says nothing about dumps that were renamed
-//! or come by standard input.
+//! Detects a dump's format from its first bytes, because file names are unreliable and standard input has none.
 
 use std::io::{self, BufReader, Cursor, Read};
 
 use flate2::read::MultiGzDecoder;
 
-/// Enough to see the mark of a tar.
+/// Enough bytes to include tar's magic number.
 const HEAD: u64 = 512;
 
-/// A dump without the compression around it.
+/// A dump after decompression.
 pub(super) enum Dump {
     /// For pg_restore: the custom format, or a tar.
     Archive(Box<dyn Read + Send>),
@@ -17,16 +16,15 @@ pub(super) enum Dump {
 }
 
 impl Dump {
-    /// Looks at the beginning.
-    pub(super) fn of(input: Box<dyn Read + Send>) -> io::Result<Self> {
+    pub(super) fn detect(input: Box<dyn Read + Send>) -> io::Result<Self> {
         let (head, input) = peek(input)?;
         Ok(match head.as_slice() {
-            [0x1f, 0x8b, ..] => return Self::of(Box::new(MultiGzDecoder::new(input))),
+            [0x1f, 0x8b, ..] => return Self::detect(Box::new(MultiGzDecoder::new(input))),
             [b'P', b'G', b'D', b'M', b'P', ..] => Self::Archive(input),
             _ if head.get(257..262) == Some(b"ustar") => Self::Archive(input),
             [0xFF, 0xFE, b'P', 0, b'G', 0, ..] => {
-                return refused(
-                    "PowerShell's > has damaged this dump: write it with pg_dump --file",
+                return invalid(
+                    "the dump was corrupted by PowerShell's > redirection: create it with pg_dump --file",
                 );
             }
             [0xFF, 0xFE, ..] => Self::Script(Box::new(Utf16::new(input, u16::from_le_bytes))),
@@ -36,21 +34,21 @@ impl Dump {
                 input.read_exact(&mut [0; 3])?;
                 Self::Script(input)
             }
-            [] => return refused("the dump is empty"),
-            _ => match packed_by(&head) {
+            [] => return invalid("the dump is empty"),
+            _ => match compressor(&head) {
                 Some(program) => {
-                    return refused(&format!(
-                        "unpack it first: {program} -dc FILE | flynn pg restore"
+                    return invalid(&format!(
+                        "unsupported compression: use {program} -dc FILE | flynn pg restore"
                     ));
                 }
-                None if head.contains(&0) => return refused("this is no dump of PostgreSQL"),
+                None if head.contains(&0) => return invalid("not a PostgreSQL dump"),
                 None => Self::Script(input),
             },
         })
     }
 }
 
-fn refused(why: &str) -> io::Result<Dump> {
+fn invalid(why: &str) -> io::Result<Dump> {
     Err(io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
@@ -62,22 +60,22 @@ fn peek(input: Box<dyn Read + Send>) -> io::Result<(Vec<u8>, Box<dyn Read + Send
     Ok((head.clone(), Box::new(Cursor::new(head).chain(input))))
 }
 
-fn packed_by(head: &[u8]) -> Option<&'static str> {
-    let marks: [(&[u8], _); 4] = [
+fn compressor(head: &[u8]) -> Option<&'static str> {
+    let magic_numbers: [(&[u8], _); 4] = [
         (b"\x28\xb5\x2f\xfd", "zstd"),
         (b"\xfd7zXZ", "xz"),
         (b"BZh", "bzip2"),
         (b"\x04\x22\x4d\x18", "lz4"),
     ];
-    marks.into_iter().find(|(mark, _)| head.starts_with(mark)).map(|(_, program)| program)
+    magic_numbers.into_iter().find(|(magic, _)| head.starts_with(magic)).map(|(_, program)| program)
 }
 
-/// UTF-16 with its mark, read as UTF-8.
+/// Converts UTF-16 with a byte order mark to UTF-8.
 struct Utf16 {
     input: BufReader<Box<dyn Read + Send>>,
     unit: fn([u8; 2]) -> u16,
     is_begun: bool,
-    /// The first half of a letter that has two.
+    /// The first half of a surrogate pair.
     half: Option<u16>,
     ready: Cursor<Vec<u8>>,
 }
@@ -88,7 +86,7 @@ impl Utf16 {
         Self { input, unit, is_begun: false, half: None, ready: Cursor::new(Vec::new()) }
     }
 
-    /// The text of the next units; none at the end.
+    /// Decodes the next chunk. Empty at the end of the input.
     fn more(&mut self) -> io::Result<String> {
         let mut bytes = Vec::new();
         self.input.by_ref().take(8 << 10).read_to_end(&mut bytes)?;
@@ -125,9 +123,9 @@ mod tests {
 
     use super::*;
 
-    /// `archive` or `script` and the content, or the refusal.
-    fn seen(bytes: &[u8]) -> String {
-        let (kind, mut input) = match Dump::of(Box::new(Cursor::new(bytes.to_vec()))) {
+    /// `archive` or `script` and the content, or the error.
+    fn detect(bytes: &[u8]) -> String {
+        let (kind, mut input) = match Dump::detect(Box::new(Cursor::new(bytes.to_vec()))) {
             Ok(Dump::Archive(input)) => ("archive", input),
             Ok(Dump::Script(input)) => ("script", input),
             Err(error) => return error.to_string(),
@@ -137,35 +135,38 @@ mod tests {
         format!("{kind} {content}")
     }
 
-    fn packed(bytes: &[u8]) -> Vec<u8> {
-        let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        packer.write_all(bytes).unwrap();
-        packer.finish().unwrap()
+    fn gzip(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(bytes).unwrap();
+        encoder.finish().unwrap()
     }
 
     #[test]
-    fn dumps_are_told_by_what_they_are() {
-        assert_eq!(seen(b"PGDMP\x01"), "archive PGDMP\x01");
-        assert_eq!(seen(b"SELECT 1;"), "script SELECT 1;");
-        assert_eq!(seen(&packed(b"SELECT 1;")), "script SELECT 1;");
-        assert_eq!(seen(&packed(b"PGDMP")), "archive PGDMP");
-        assert_eq!(seen("\u{feff}SELECT 'ü';".as_bytes()), "script SELECT 'ü';");
+    fn formats_are_detected_by_content() {
+        assert_eq!(detect(b"PGDMP\x01"), "archive PGDMP\x01");
+        assert_eq!(detect(b"SELECT 1;"), "script SELECT 1;");
+        assert_eq!(detect(&gzip(b"SELECT 1;")), "script SELECT 1;");
+        assert_eq!(detect(&gzip(b"PGDMP")), "archive PGDMP");
+        assert_eq!(detect("\u{feff}SELECT 'ü';".as_bytes()), "script SELECT 'ü';");
         let long = "SELECT '😀ü'; ".repeat(3000);
         let wide = |bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
             format!("\u{feff}{long}").encode_utf16().flat_map(bytes).collect()
         };
-        assert_eq!(seen(&wide(u16::to_le_bytes)), format!("script {long}"));
-        assert_eq!(seen(&wide(u16::to_be_bytes)), format!("script {long}"));
+        assert_eq!(detect(&wide(u16::to_le_bytes)), format!("script {long}"));
+        assert_eq!(detect(&wide(u16::to_be_bytes)), format!("script {long}"));
         let mut tar = vec![b'x'; 512];
         tar[257..262].copy_from_slice(b"ustar");
-        assert!(seen(&tar).starts_with("archive "));
+        assert!(detect(&tar).starts_with("archive "));
     }
 
     #[test]
-    fn what_is_no_dump_says_what_to_do() {
-        assert_eq!(seen(b""), "the dump is empty");
-        assert_eq!(seen(b"\xfd7zXZ\0"), "unpack it first: xz -dc FILE | flynn pg restore");
-        assert_eq!(seen(b"\x7fELF\0\0"), "this is no dump of PostgreSQL");
-        assert!(seen(b"\xff\xfeP\0G\0D\0M\0P\0").contains("PowerShell"));
+    fn unsupported_input_is_explained() {
+        assert_eq!(detect(b""), "the dump is empty");
+        assert_eq!(
+            detect(b"\xfd7zXZ\0"),
+            "unsupported compression: use xz -dc FILE | flynn pg restore"
+        );
+        assert_eq!(detect(b"\x7fELF\0\0"), "not a PostgreSQL dump");
+        assert!(detect(b"\xff\xfeP\0G\0D\0M\0P\0").contains("PowerShell"));
     }
 }

@@ -1,4 +1,4 @@
-//! `flynn pg restore`: a dump of any kind into the app's database, in one transaction: all of it, or nothing.
+//! `flynn pg restore`: restores a dump of any format into the app's database in one transaction.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -21,14 +21,14 @@ const ARCHIVE: &str = include_str!("restore.sh");
 const COPY: &str = "set -o pipefail; PGHOST=$FROM_PGHOST PGUSER=$FROM_PGUSER PGPASSWORD=$FROM_PGPASSWORD \
     PGDATABASE=$FROM_PGDATABASE pg_dump --format=custom --compress=1 | bash -c \"$1\" restore ''";
 
-/// Takes away everything that is in the database.
+/// Drops all objects in the database.
 const EMPTY: &str = "DO $flynn$ DECLARE name text; BEGIN \
     FOR name IN SELECT nspname FROM pg_catalog.pg_namespace \
         WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' LOOP \
     EXECUTE pg_catalog.format('DROP SCHEMA %I CASCADE', name); END LOOP; \
     CREATE SCHEMA public; END $flynn$;";
 
-/// What plain SQL is run by: its input holds the transaction.
+/// Options for running plain SQL. The input itself begins and commits the transaction.
 const PSQL: [&str; 4] = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--output=/dev/null"];
 
 /// Restores the file, or standard input.
@@ -43,17 +43,17 @@ pub(super) async fn run(
     let what = file.as_ref().map_or("standard input".to_owned(), |file| file.display().to_string());
     let file = file.map(|file| context.environment.directory.join(file));
     let owned = database.clone();
-    // Standard input may take its time.
+    // Reading standard input may block.
     let planned = tokio::task::spawn_blocking(move || plan(file.as_deref(), clean, &owned)).await;
     let planned = planned.unwrap_or_else(|error| Err(io::Error::other(error)));
-    let (job, input) = planned.map_err(Error::io(format!("could not read {what}")))?;
+    let (job, input) = planned.map_err(Error::io(format!("cannot read {what}")))?;
     let ends = Ends { input: Source::Made(input), output: None };
     let done = attached::run(controller, app, &job, ends, context).await;
     if let Err(Error::Status(_)) = done {
-        context.stderr("Nothing was restored, the database is as it was.")?;
+        context.stderr("Nothing was restored; the database is unchanged.")?;
         if !clean {
             context.stderr(
-                "If the error is about an existing object: --clean empties the database first.",
+                "hint: if an object already exists, use --clean to empty the database first",
             )?;
         }
     }
@@ -68,7 +68,7 @@ fn plan(
 ) -> io::Result<(NewJob, InputWriter)> {
     let first = if clean { EMPTY } else { "" };
     Ok(match open(file)? {
-        Input::Folder(input) => (archive(database, first), input),
+        Input::Directory(input) => (archive(database, first), input),
         Input::Dump(Dump::Archive(mut input)) => {
             (archive(database, first), Box::new(move |job| io::copy(&mut input, job).map(drop)))
         }
@@ -78,7 +78,7 @@ fn plan(
     })
 }
 
-/// The job that copies one database into another, without a detour through this machine.
+/// The job that copies one database into another, within the cluster.
 pub(super) fn copy(from: &Database, to: &Database) -> NewJob {
     let mut job = archive_job(to, &["-c", COPY, "copy", ARCHIVE]);
     job.env.extend(from.env.iter().map(|(name, value)| (format!("FROM_{name}"), value.clone())));
@@ -89,37 +89,37 @@ fn archive(database: &Database, first: &str) -> NewJob {
     archive_job(database, &["-c", ARCHIVE, "restore", first])
 }
 
-/// A shell with what [`ARCHIVE`] needs.
+/// A shell job with the variables and disk that [`ARCHIVE`] needs.
 fn archive_job(database: &Database, arguments: &[&str]) -> NewJob {
     let mut job = database.job("bash", arguments);
     job.env.insert("SUSPEND_CHECKS".to_owned(), script::SUSPEND_CHECKS.to_owned());
     job.env.insert("RESUME_CHECKS".to_owned(), script::RESUME_CHECKS.to_owned());
-    // The archive is read twice, so it is kept meanwhile.
+    // The archive is read twice, so it is stored on a temporary volume.
     NewJob { data: true, ..job }
 }
 
 enum Input {
     Dump(Dump),
     /// A dump of the directory format, as a tar.
-    Folder(InputWriter),
+    Directory(InputWriter),
 }
 
 fn open(file: Option<&Path>) -> io::Result<Input> {
     let input: Box<dyn Read + Send> = match file {
-        Some(folder) if folder.join("toc.dat").is_file() => {
-            let folder = folder.to_owned();
-            return Ok(Input::Folder(Box::new(move |job| {
-                tar::Builder::new(job).append_dir_all(".", folder).map(drop)
+        Some(directory) if directory.join("toc.dat").is_file() => {
+            let directory = directory.to_owned();
+            return Ok(Input::Directory(Box::new(move |job| {
+                tar::Builder::new(job).append_dir_all(".", directory).map(drop)
             })));
         }
         Some(file) => Box::new(File::open(file)?),
         None => Box::new(io::stdin()),
     };
-    Dump::of(input).map(Input::Dump)
+    Dump::detect(input).map(Input::Dump)
 }
 
-/// The script between the beginning and the end of a transaction. Without its end, which a broken
-/// connection or a bad file leaves out, the server takes everything back.
+/// Wraps the script in a transaction. After a broken connection or an invalid file, COMMIT is never sent and the
+/// server rolls back.
 fn transaction(first: &str, script: impl Read, job: &mut dyn Write) -> io::Result<()> {
     writeln!(job, "BEGIN;\n{first}")?;
     script::copy(BufReader::with_capacity(64 << 10, script), job)?;
@@ -136,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    /// A database of an app's role, which is no superuser.
+    /// A database of an app's role, which is not a superuser.
     struct Shop {
         env: BTreeMap<String, String>,
     }
@@ -163,9 +163,9 @@ mod tests {
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
             let mut child = command.spawn().unwrap();
             let mut stdin = child.stdin.take().unwrap();
-            let made = std::thread::spawn(move || input(&mut stdin));
+            let writer = std::thread::spawn(move || input(&mut stdin));
             let output = child.wait_with_output().unwrap();
-            drop(made.join().unwrap());
+            drop(writer.join().unwrap());
             output
         }
 
@@ -197,10 +197,10 @@ mod tests {
             String::from_utf8(output.stderr).unwrap()
         }
 
-        /// Restores a file's bytes; gives what was said when it failed.
+        /// Restores a file's bytes; returns stderr on failure.
         fn restore(&self, bytes: &[u8], clean: bool) -> Result<(), String> {
-            let folder = tempfile::tempdir().unwrap();
-            let file = folder.path().join("dump");
+            let directory = tempfile::tempdir().unwrap();
+            let file = directory.path().join("dump");
             std::fs::write(&file, bytes).unwrap();
             self.restore_from(&file, clean)
         }
@@ -209,8 +209,8 @@ mod tests {
             let (job, input) =
                 plan(Some(file), clean, &self.database()).map_err(|error| error.to_string())?;
             let output = self.run(&job, input);
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            if output.status.success() { Ok(()) } else { Err(said) }
+            let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+            if output.status.success() { Ok(()) } else { Err(stderr) }
         }
     }
 
@@ -221,64 +221,64 @@ mod tests {
         INSERT INTO users (mail, kind) VALUES ('Ada@x.test', 'b'); \
         INSERT INTO audit.log VALUES (1, E'two\\nlines; \\\\.');";
 
-    const LOOK: &str = "SELECT greet(), kind, what FROM users JOIN audit.log ON who = id WHERE mail = 'ada@X.test'";
-    const SEEN: &str = "GRANT;|b|two\nlines; \\.";
+    const QUERY: &str = "SELECT greet(), kind, what FROM users JOIN audit.log ON who = id WHERE mail = 'ada@X.test'";
+    const EXPECTED: &str = "GRANT;|b|two\nlines; \\.";
 
     #[tokio::test]
-    async fn a_dump_of_either_kind_brings_everything_back_here_and_elsewhere() {
+    async fn both_formats_restore_into_the_same_and_another_database() {
         let shop = Shop::new("shop").await;
         shop.psql(FILL);
         for (format, other) in [("custom", "other_custom"), ("plain", "other_plain")] {
             let dump = shop.dump(format);
             shop.psql("DROP TABLE audit.log");
             assert_eq!(shop.restore(&dump, false), Ok(()), "{format}");
-            assert_eq!(shop.psql(LOOK), SEEN, "{format}");
+            assert_eq!(shop.psql(QUERY), EXPECTED, "{format}");
             let other = Shop::new(other).await;
             assert_eq!(other.restore(&dump, false), Ok(()), "{format}");
-            assert_eq!(other.psql(LOOK), SEEN, "{format}");
+            assert_eq!(other.psql(QUERY), EXPECTED, "{format}");
         }
     }
 
     #[tokio::test]
-    async fn a_copy_has_everything() {
+    async fn copy_includes_all_objects() {
         let (live, staging) = (Shop::new("live").await, Shop::new("staging").await);
         live.psql(FILL);
         let output =
             staging.run(&copy(&live.database(), &staging.database()), Box::new(|_| Ok(())));
         assert!(output.status.success(), "{output:?}");
-        assert_eq!(staging.psql(LOOK), SEEN);
+        assert_eq!(staging.psql(QUERY), EXPECTED);
     }
 
     #[tokio::test]
-    async fn dumps_that_others_made_are_taken() {
+    async fn all_pg_dump_formats_are_accepted() {
         let source = Shop::new("source").await;
         source.psql(FILL);
-        let folder = tempfile::tempdir().unwrap();
-        let files = folder.path().join("files");
-        let made = |args: &[&str]| {
+        let directory = tempfile::tempdir().unwrap();
+        let files = directory.path().join("files");
+        let pg_dump = |args: &[&str]| {
             let output = source.run(&source.database().job("pg_dump", args), Box::new(|_| Ok(())));
             assert!(output.status.success(), "{output:?}");
             output.stdout
         };
-        made(&["--format=directory", &format!("--file={}", files.display())]);
-        let mut tar_of_folder = tar::Builder::new(Vec::new());
-        tar_of_folder.append_dir_all("backup", &files).unwrap();
-        let plain = made(&["--format=plain"]);
+        pg_dump(&["--format=directory", &format!("--file={}", files.display())]);
+        let mut tar_of_directory = tar::Builder::new(Vec::new());
+        tar_of_directory.append_dir_all("backup", &files).unwrap();
+        let plain = pg_dump(&["--format=plain"]);
         assert!(String::from_utf8_lossy(&plain).contains("OWNER TO source"));
         let dumps = [
-            ("tar", made(&["--format=tar"])),
-            ("directory", tar_of_folder.into_inner().unwrap()),
+            ("tar", pg_dump(&["--format=tar"])),
+            ("directory", tar_of_directory.into_inner().unwrap()),
             ("plain", plain.clone()),
-            ("inserts", made(&["--format=plain", "--inserts"])),
+            ("inserts", pg_dump(&["--format=plain", "--inserts"])),
         ];
         for (kind, dump) in dumps {
             let target = Shop::new(&format!("from_{kind}")).await;
             assert_eq!(target.restore(&dump, false), Ok(()), "{kind}");
-            assert_eq!(target.psql(LOOK), SEEN, "{kind}");
+            assert_eq!(target.psql(QUERY), EXPECTED, "{kind}");
         }
-        let target = Shop::new("from_folder").await;
+        let target = Shop::new("from_directory").await;
         assert_eq!(target.restore_from(&files, false), Ok(()));
-        assert_eq!(target.psql(LOOK), SEEN);
+        assert_eq!(target.psql(QUERY), EXPECTED);
     }
 
     #[tokio::test]
@@ -351,10 +351,7 @@ mod tests {
             shop.restore(b"CREATE TABLE extra (a int);\nCREATE TABLE users (id int);\n", false);
         assert!(refused.unwrap_err().contains("already exists"));
         let half = b"-- PostgreSQL database dump\nDROP TABLE users;\n";
-        assert!(
-            shop.restore(half, false).is_ok(),
-            "the program ends well, and nothing was committed"
-        );
+        assert!(shop.restore(half, false).is_ok(), "psql succeeds without committing");
         assert_eq!(shop.psql("SELECT id FROM users"), "7");
         assert_eq!(shop.psql("SELECT to_regclass('extra') IS NULL"), "t");
         let replacing = b"CREATE TABLE users (id int);\nINSERT INTO users VALUES (8)";

@@ -1,15 +1,15 @@
-//! Dumps in plain SQL, made ready for another server: what depends on the roles, rights and settings of the
-//! server they come from is left out, everything else passes byte by byte.
+//! Filters a plain SQL dump for another server: statements that depend on the source's roles, privileges and settings
+//! are skipped, and everything else is copied unchanged.
 //!
-//! The text is read as psql reads it, so that only whole statements are judged, never a line that looks like
-//! one inside a function, a text or a table's data.
+//! The input is tokenized like psql does, so that text inside a function, a string or table data is never mistaken
+//! for a statement.
 
 use std::io::{self, BufRead, Write};
 
-use super::statement::{Fate, fate};
+use super::statement::{Action, classify};
 
-/// Longer statements are none that would be left out.
-const JUDGED: usize = 64 << 10;
+/// Longer statements are never skipped, so they are not buffered.
+const MAX_BUFFERED: usize = 64 << 10;
 /// Runs before the first rows of a dump. A CHECK may call a function whose result has changed since a row was written.
 pub(super) const SUSPEND_CHECKS: &str = include_str!("suspend_checks.sql");
 /// Runs at the end of a dump.
@@ -17,7 +17,7 @@ pub(super) const RESUME_CHECKS: &str = include_str!("resume_checks.sql");
 /// Ends the rows of a table.
 const LAST_ROW: &[u8] = br"\.";
 
-/// Copies a script. One that ends before its end is an error, and so is the dump of a whole server.
+/// Copies a script. Fails on a truncated script and on the output of pg_dumpall.
 pub(super) fn copy(mut input: impl BufRead, output: &mut dyn Write) -> io::Result<()> {
     let mut script = Script::new(output);
     loop {
@@ -42,13 +42,13 @@ pub(super) fn copy(mut input: impl BufRead, output: &mut dyn Write) -> io::Resul
 
 struct Script<'a> {
     output: &'a mut dyn Write,
-    /// What was read of a statement that may be left out.
+    /// The buffered part of a statement that may be skipped.
     held: Vec<u8>,
-    /// Whether the present statement can still be left out.
-    judged: bool,
+    /// Whether the current statement can still be skipped.
+    is_buffering: bool,
     text: Text,
     words: Words,
-    /// Whether the last text in quotes had escapes: `''` in it looks like its end.
+    /// Whether the last string had escapes: `''` in it looks like its end.
     escapes: bool,
     /// pg_dump's first comment was seen, and its last one not yet.
     is_unfinished: bool,
@@ -71,16 +71,16 @@ enum Text {
         tag: Vec<u8>,
         end: Vec<u8>,
     },
-    /// To the line's end.
+    /// A comment up to the end of the line.
     Comment,
-    /// To the end of as many as were opened.
+    /// A block comment, which may be nested.
     Block {
         depth: u32,
         last: u8,
     },
-    /// A command of psql's own, to the line's end.
+    /// A psql meta-command, up to the end of the line.
     Command,
-    /// The rows of `COPY … FROM stdin`; the present line's first bytes.
+    /// The rows of `COPY … FROM stdin`; the current line's first bytes.
     Rows {
         line: Vec<u8>,
     },
@@ -91,7 +91,7 @@ impl<'a> Script<'a> {
         Self {
             output,
             held: Vec::new(),
-            judged: true,
+            is_buffering: true,
             text: Text::Sql,
             words: Words::default(),
             escapes: false,
@@ -100,7 +100,7 @@ impl<'a> Script<'a> {
         }
     }
 
-    /// Passes rows on up to a line's end; gives their length.
+    /// Copies rows up to the end of a line. Returns the number of bytes.
     fn rows(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let end = bytes.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
         let count = end.unwrap_or(bytes.len());
@@ -119,14 +119,14 @@ impl<'a> Script<'a> {
 
     fn push(&mut self, byte: u8) -> io::Result<()> {
         self.held.push(byte);
-        if !self.judged || self.held.len() > JUDGED {
-            self.judged = false;
+        if !self.is_buffering || self.held.len() > MAX_BUFFERED {
+            self.is_buffering = false;
             self.release()?;
         }
         self.step(byte)
     }
 
-    /// Writes what was held.
+    /// Writes the buffered bytes.
     fn release(&mut self) -> io::Result<()> {
         self.output.write_all(&self.held)?;
         self.held.clear();
@@ -178,8 +178,8 @@ impl<'a> Script<'a> {
         let ended_word = self.words.push(byte);
         match byte {
             b'\'' => {
-                let goes_on = before == byte && self.escapes;
-                self.escapes = ended_word.eq_ignore_ascii_case(b"e") || goes_on;
+                let continues = before == byte && self.escapes;
+                self.escapes = ended_word.eq_ignore_ascii_case(b"e") || continues;
                 self.text = Text::Quoted { quote: byte, escapes: self.escapes, escaped: false };
             }
             b'"' => self.text = Text::Quoted { quote: byte, escapes: false, escaped: false },
@@ -191,13 +191,13 @@ impl<'a> Script<'a> {
                 }
             }
             b'\\' if is_first => self.text = Text::Command,
-            b';' if self.words.is_whole() => return self.statement(),
+            b';' if self.words.is_complete() => return self.statement(),
             _ => {}
         }
         Ok(())
     }
 
-    /// A comment has ended. Between statements it passes at once.
+    /// Handles the end of a comment. Between statements, it is written immediately.
     fn between(&mut self) -> io::Result<()> {
         self.words.comment();
         if !self.words.is_start {
@@ -220,8 +220,8 @@ impl<'a> Script<'a> {
                 write!(self.output, "\n{SUSPEND_CHECKS}")?;
             }
             "-- PostgreSQL database cluster dump" => {
-                return refused(
-                    "this is the dump of a whole server (pg_dumpall): dump one database with pg_dump",
+                return invalid(
+                    "the output of pg_dumpall is not supported: dump one database with pg_dump",
                 );
             }
             _ => {}
@@ -232,11 +232,11 @@ impl<'a> Script<'a> {
     fn statement(&mut self) -> io::Result<()> {
         let begins_rows = self.words.begins_rows();
         self.words = Words::default();
-        if std::mem::replace(&mut self.judged, true) {
-            match fate(&String::from_utf8_lossy(&self.held)) {
-                Fate::Passes => self.release()?,
-                Fate::LeftOut => self.held.clear(),
-                Fate::Becomes(other) => {
+        if std::mem::replace(&mut self.is_buffering, true) {
+            match classify(&String::from_utf8_lossy(&self.held)) {
+                Action::Keep => self.release()?,
+                Action::Skip => self.held.clear(),
+                Action::Replace(other) => {
                     self.held.clear();
                     self.output.write_all(other.as_bytes())?;
                 }
@@ -251,8 +251,8 @@ impl<'a> Script<'a> {
         Ok(())
     }
 
-    /// Commands of psql that dumps have: another database, or no commands from here on. Others would do on a
-    /// server what was meant for somebody's own machine.
+    /// Skips the meta-commands that pg_dump writes. Others are rejected, because they would run in the cluster rather
+    /// than on the user's machine.
     fn command(&mut self) -> io::Result<()> {
         let line = String::from_utf8_lossy(&self.held).trim().to_owned();
         self.held.clear();
@@ -261,31 +261,31 @@ impl<'a> Script<'a> {
         if [r"\connect", r"\c", r"\restrict", r"\unrestrict"].contains(&word) {
             return Ok(());
         }
-        refused(&format!(
-            "the dump has a command for psql, {line}: run it with flynn pg psql < FILE"
+        invalid(&format!(
+            "the dump contains the psql meta-command {line}: run it with flynn pg psql < FILE"
         ))
     }
 
     fn end(mut self) -> io::Result<()> {
         if self.is_unfinished || !matches!(self.text, Text::Sql | Text::Comment) {
-            return refused("the dump ends before its end: a part of it is missing");
+            return invalid("the dump is truncated");
         }
         let is_between = self.words.is_start || self.text == Text::Comment;
         self.release()?;
-        // A last statement may lack its sign.
+        // The last statement may lack its semicolon.
         self.output.write_all(if is_between { b"\n" } else { b"\n;\n" })
     }
 }
 
-fn refused(why: &str) -> io::Result<()> {
+fn invalid(why: &str) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
-/// The words of the present statement, as far as they say where it ends.
+/// Tracks the keywords that determine where the current statement ends.
 #[derive(Debug)]
 struct Words {
     last: u8,
-    /// Nothing but blanks so far.
+    /// Only whitespace was read so far.
     is_start: bool,
     word: Vec<u8>,
     /// How many words there were, and whether the first ones create a function.
@@ -319,7 +319,7 @@ impl Default for Words {
 }
 
 impl Words {
-    /// Takes a byte; gives the word that it ends.
+    /// Consumes a byte. Returns the word that it terminates.
     fn push(&mut self, byte: u8) -> Vec<u8> {
         self.last = byte;
         self.is_start &= byte.is_ascii_whitespace();
@@ -356,7 +356,7 @@ impl Words {
         self.from = word == b"from";
     }
 
-    /// What was a minus or a slash begins nothing once its comment is over.
+    /// Forgets the `-` or `/` that opened a comment.
     fn comment(&mut self) {
         self.last = b'\n';
         if self.count == 0 && self.word.is_empty() && self.parentheses == 0 {
@@ -364,7 +364,7 @@ impl Words {
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.parentheses == 0 && self.blocks == 0
     }
 
@@ -386,7 +386,7 @@ mod tests {
 
     fn copied(text: &str) -> Result<String, String> {
         let mut output = Vec::new();
-        // Pieces of every size meet every state.
+        // Different buffer sizes put chunk boundaries in every state.
         for size in [1, 7, 4096] {
             output.clear();
             let input = io::BufReader::with_capacity(size, text.as_bytes());
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_statements_are_left_out() {
+    fn only_whole_statements_are_skipped() {
         let script = "-- first\nCREATE TABLE t (a text);\nALTER TABLE t OWNER TO alice;\n\
             /* GRANT; /* nested */ */ SELECT 'GRANT;', E'\\';GRANT', \"a;b\";\n\
             CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $x$\nGRANT ALL ON t TO bob;\n$$ $x$;\n\
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_data_whatever_they_look_like() {
+    fn copy_rows_are_never_parsed() {
         let script = "COPY public.t (a) FROM stdin;\nGRANT;\n\\.x\n'\n\\connect\n\\.\n\n\\connect other\nSELECT 1;\n";
         assert_eq!(copied(script), Ok(script.replace("\n\\connect other\n", "") + "\n"));
         let windows = "COPY t FROM stdin;\r\n1\r\n\\.\r\nREVOKE x;\r\n";
@@ -416,8 +416,8 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_not_taken_for_the_whole() {
-        let missing = Err("the dump ends before its end: a part of it is missing".to_owned());
+    fn truncated_and_unsupported_dumps_are_rejected() {
+        let missing = Err("the dump is truncated".to_owned());
         for script in [
             "COPY t FROM stdin;\n1\n2\n",
             "INSERT INTO t VALUES ('half",
@@ -426,7 +426,7 @@ mod tests {
             assert_eq!(copied(script), missing, "{script}");
         }
         let whole = "-- PostgreSQL database dump\nSELECT 1\n-- PostgreSQL database dump complete";
-        assert!(copied(whole).is_err(), "a comment inside a statement says nothing");
+        assert!(copied(whole).is_err(), "a comment inside a statement is not the end marker");
         assert_eq!(copied("SELECT 1"), Ok("SELECT 1\n;\n".to_owned()));
         let other = copied("-- PostgreSQL database cluster dump\n").unwrap_err();
         assert!(other.contains("pg_dumpall"), "{other}");

@@ -1,16 +1,16 @@
-//! What becomes of a statement of a dump on another server.
+//! Decides which statements of a dump to keep, skip or rewrite for another server.
 
-/// Whether a statement is run.
+/// What to do with a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    Passes,
-    /// It is about what this server does not have or does not need: roles, their rights, the database itself.
-    LeftOut,
-    /// This one is run in its place.
-    Becomes(String),
+pub(super) enum Action {
+    Keep,
+    /// It is specific to the source server: roles, privileges or the database itself.
+    Skip,
+    /// Run this statement instead.
+    Replace(String),
 }
 
-/// Settings that all servers know.
+/// Settings that all PostgreSQL versions support.
 const KNOWN: [&str; 9] = [
     "check_function_bodies",
     "client_encoding",
@@ -27,33 +27,32 @@ const KNOWN: [&str; 9] = [
 const HEROKU_NOTE: &str =
     "\n\\warn 'note: skipping Heroku''s schema _heroku and its event triggers'\n";
 
-/// Judges a statement by its words.
-pub(super) fn fate(statement: &str) -> Fate {
+pub(super) fn classify(statement: &str) -> Action {
     let words = words(statement);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["create", ..] if heroku_object(&words) == Some("schema") => {
-            Fate::Becomes(HEROKU_NOTE.to_owned())
+            Action::Replace(HEROKU_NOTE.to_owned())
         }
-        _ if heroku_object(&words).is_some() => Fate::LeftOut,
+        _ if heroku_object(&words).is_some() => Action::Skip,
         // An app cannot have event triggers, so there is none to drop.
-        ["drop", "event", "trigger", ..] => Fate::LeftOut,
-        // One transaction around all of it begins and ends elsewhere.
-        ["begin" | "commit" | "end"] | ["start", "transaction"] => Fate::LeftOut,
-        ["grant" | "revoke", ..] | ["alter", "default", "privileges", ..] => Fate::LeftOut,
-        ["set" | "reset", "session", "authorization", ..] | ["set", "role", ..] => Fate::LeftOut,
-        ["create" | "drop" | "alter", "database", ..] => Fate::LeftOut,
-        // What is there already stays and is used.
-        ["drop", "extension" | "schema", ..] | ["comment", "on", "extension", ..] => Fate::LeftOut,
+        ["drop", "event", "trigger", ..] => Action::Skip,
+        // The restore has its own transaction.
+        ["begin" | "commit" | "end"] | ["start", "transaction"] => Action::Skip,
+        ["grant" | "revoke", ..] | ["alter", "default", "privileges", ..] => Action::Skip,
+        ["set" | "reset", "session", "authorization", ..] | ["set", "role", ..] => Action::Skip,
+        ["create" | "drop" | "alter", "database", ..] => Action::Skip,
+        // Existing schemas and extensions are reused.
+        ["drop", "extension" | "schema", ..] | ["comment", "on", "extension", ..] => Action::Skip,
         ["create", "schema", name, ..] if *name != "if" && *name != "authorization" => {
-            Fate::Becomes(replaced(statement, "schema", "SCHEMA IF NOT EXISTS"))
+            Action::Replace(replaced(statement, "schema", "SCHEMA IF NOT EXISTS"))
         }
         ["create", "extension", name, ..] if *name != "if" => {
-            Fate::Becomes(replaced(statement, "extension", "EXTENSION IF NOT EXISTS"))
+            Action::Replace(replaced(statement, "extension", "EXTENSION IF NOT EXISTS"))
         }
-        ["alter", rest @ ..] if changes_owner(rest) => Fate::LeftOut,
-        ["set", name, value] if !KNOWN.contains(name) => Fate::Becomes(set_if_known(name, value)),
-        _ => Fate::Passes,
+        ["alter", rest @ ..] if changes_owner(rest) => Action::Skip,
+        ["set", name, value] if !KNOWN.contains(name) => Action::Replace(set_if_known(name, value)),
+        _ => Action::Keep,
     }
 }
 
@@ -74,12 +73,12 @@ fn heroku_object<'a>(words: &[&'a str]) -> Option<&'a str> {
     is_heroku.then_some(kind)
 }
 
-/// `… OWNER TO somebody`, which is no `RENAME COLUMN owner TO somebody`.
+/// Matches `… OWNER TO role`, but not `RENAME COLUMN owner TO name`.
 fn changes_owner(words: &[&str]) -> bool {
     matches!(words, [.., before, "owner", "to", _] if *before != "column" && *before != "rename")
 }
 
-/// Sets a parameter of newer and older servers where this one has it.
+/// Sets a version-specific parameter only if this server supports it.
 fn set_if_known(name: &str, value: &str) -> String {
     let value = value.trim_matches(['\'', '"']);
     format!(
@@ -87,7 +86,7 @@ fn set_if_known(name: &str, value: &str) -> String {
     )
 }
 
-/// The statement with its first `word`, whatever its case, as `by`.
+/// Replaces the first occurrence of `word`, ignoring case.
 fn replaced(statement: &str, word: &str, by: &str) -> String {
     match statement.to_ascii_lowercase().find(word) {
         Some(at) => format!("{}{by}{}", &statement[..at], &statement[at + word.len()..]),
@@ -95,7 +94,7 @@ fn replaced(statement: &str, word: &str, by: &str) -> String {
     }
 }
 
-/// The words in lower case, quoted names and texts as one each with their quotes, without signs and equals.
+/// Splits a statement into lowercase words without punctuation. A quoted name or string is one word, with its quotes.
 fn words(statement: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quote = None;
@@ -122,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_belongs_to_the_old_server_is_left_out() {
+    fn statements_specific_to_the_source_are_skipped() {
         for statement in [
             "ALTER TABLE public.users OWNER TO alice;",
             "\nALTER FUNCTION public.f(a integer, b text) OWNER TO \"Al-ice\";",
@@ -136,12 +135,12 @@ mod tests {
             "BEGIN;",
             "commit ;",
         ] {
-            assert_eq!(fate(statement), Fate::LeftOut, "{statement}");
+            assert_eq!(classify(statement), Action::Skip, "{statement}");
         }
     }
 
     #[test]
-    fn everything_else_is_run() {
+    fn other_statements_are_kept() {
         for statement in [
             "CREATE TABLE public.owner (\"to\" text);",
             "ALTER TABLE public.t RENAME COLUMN owner TO keeper;",
@@ -154,16 +153,19 @@ mod tests {
             "DROP TABLE IF EXISTS audit.log;",
             "INSERT INTO t VALUES ('BEGIN;');",
         ] {
-            assert_eq!(fate(statement), Fate::Passes, "{statement}");
+            assert_eq!(classify(statement), Action::Keep, "{statement}");
         }
     }
 
     #[test]
-    fn what_may_be_there_or_unknown_is_no_error() {
-        let becomes = |text: &str| Fate::Becomes(text.to_owned());
-        assert_eq!(fate("\nCREATE SCHEMA audit;"), becomes("\nCREATE SCHEMA IF NOT EXISTS audit;"));
+    fn existing_schemas_and_unknown_settings_are_tolerated() {
+        let becomes = |text: &str| Action::Replace(text.to_owned());
         assert_eq!(
-            fate("SET transaction_timeout = 0;"),
+            classify("\nCREATE SCHEMA audit;"),
+            becomes("\nCREATE SCHEMA IF NOT EXISTS audit;")
+        );
+        assert_eq!(
+            classify("SET transaction_timeout = 0;"),
             becomes(
                 "\nSELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings \
                  WHERE name = 'transaction_timeout';"

@@ -1,25 +1,25 @@
-//! What volumes an app has, and which of its removed ones are kept.
+//! Lists an app's current and removed volumes.
 
 use controller_api::{Job, Release, Volume};
+use kit_terminal::Table;
+use kit_units::format_size;
 
 use super::existing;
 use super::name::Name;
 use crate::commands::deploy;
-use crate::connection::Path;
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::{Table, show_size};
 
-/// A cell that says that there is nothing: scripts count columns.
+/// Fills empty cells, because scripts count columns.
 const NONE: &str = "-";
 
-/// Those that exist, then those that the release asks for and no job has got yet.
+/// Lists the existing volumes, then those that the release declares but no job has created yet.
 pub(super) async fn current(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let release = deploy::current(&controller, &app).await?.unwrap_or_default();
     let mut volumes = existing(&controller, &app).await?;
     volumes.retain(|volume| volume.decommissioned_at.is_none());
-    let jobs: Vec<Job> = controller.get(Path::of(&["apps", &app, "jobs"])).await?;
+    let jobs = controller.jobs(&app).await?;
     let mut table = Table::with_header(&["ID", "TYPE", "PATH", "SIZE", "HOST", "IN USE BY"]);
     for volume in &volumes {
         table.row(row(volume, &jobs));
@@ -59,10 +59,10 @@ fn row(volume: &Volume, jobs: &[Job]) -> [String; 6] {
 }
 
 fn size(volume: &Volume) -> String {
-    if volume.size > 0 { show_size(volume.size) } else { NONE.to_owned() }
+    if volume.size > 0 { format_size(volume.size) } else { NONE.to_owned() }
 }
 
-/// The volumes that a release asks for.
+/// The volumes that a release declares.
 fn requested(release: &Release) -> impl Iterator<Item = Name> {
     release.processes.iter().flat_map(|(process_type, process)| {
         let kept = process.volumes.iter().filter(|volume| !volume.delete_on_stop);

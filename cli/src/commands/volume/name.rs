@@ -1,19 +1,19 @@
-//! Volumes as people name them, `web:/data`, and as releases ask for them.
+//! Volume names such as `web:/data`, and their declarations in releases.
 
 use controller_api::{ProcessCounts, Release, Volume, VolumeReq};
+use kit_units::parse_binary_size;
 
 use crate::error::Error;
-use crate::render::parse_binary_size;
 
-/// Directories of the system and the app: a volume would hide what is in them.
+/// System and app directories whose contents a volume would hide.
 const SYSTEM: [&str; 12] = [
     "/", "/app", "/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/runner", "/sbin", "/sys",
     "/usr",
 ];
-/// Directories in which the kernel has its own files.
+/// Mount points of the kernel's virtual file systems.
 const KERNEL: [&str; 3] = ["/dev/", "/proc/", "/sys/"];
-/// No file system fits into less.
-const LEAST_SIZE: i64 = 16 << 20;
+/// The smallest size that holds a file system.
+const MIN_SIZE: i64 = 16 << 20;
 
 /// All volumes that jobs of a type have at a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,26 +29,25 @@ impl std::fmt::Display for Name {
 }
 
 impl Name {
-    /// Reads `TYPE:PATH`.
+    /// Parses `TYPE:PATH`.
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
-        let refuse = |why: &str| Error::msg(format!("invalid volume {text:?}: {why}"));
+        let invalid = |why: &str| Error::msg(format!("invalid volume {text:?}: {why}"));
         let Some((process_type, path)) = text.split_once(':') else {
-            return Err(refuse("write TYPE:PATH, such as web:/data"));
+            return Err(invalid("expected TYPE:PATH, for example web:/data"));
         };
         let is_known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         if process_type.is_empty() || !process_type.chars().all(is_known) {
-            return Err(refuse("a process type comes first, as in web:/data"));
+            return Err(invalid("expected a process type before the colon, for example web:/data"));
         }
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let is_plain = |part: &&str| *part != "." && *part != "..";
         if !path.starts_with('/') || !parts.iter().all(is_plain) {
-            return Err(refuse("the path begins with / and has no . or .., as in web:/data"));
+            return Err(invalid("the path must be absolute and must not contain . or .."));
         }
         let path = format!("/{}", parts.join("/"));
         if SYSTEM.contains(&path.as_str()) || KERNEL.iter().any(|kernel| path.starts_with(kernel)) {
-            return Err(refuse(
-                "it would hide files that the app needs: take a directory of its own, as in web:/data",
-            ));
+            return Err(invalid("it would hide files that the app needs")
+                .hint("use a separate directory, such as web:/data"));
         }
         Ok(Self { process_type: process_type.to_owned(), path })
     }
@@ -57,26 +56,29 @@ impl Name {
         volume.job_type == self.process_type && volume.path == self.path
     }
 
-    /// Whether the release asks for it.
+    /// Whether the release declares this volume.
     pub(super) fn is_in(&self, release: &Release) -> bool {
         let process = release.processes.get(&self.process_type);
         process.is_some_and(|process| process.volumes.iter().any(|known| known.path == self.path))
     }
 
-    /// Has the release ask for it. An app without code takes any type: its first push may bring it.
+    /// Declares this volume in the release. Before the first deploy, any process type is accepted.
     pub(super) fn add_to(&self, release: &mut Release, size: i64) -> Result<(), Error> {
         let Self { process_type, path } = self;
         if !release.artifacts.is_empty() && !release.processes.contains_key(process_type) {
             let types: Vec<&str> = release.processes.keys().map(String::as_str).collect();
             let types = types.join(", ");
             return Err(Error::msg(format!(
-                "the app has no process type {process_type:?}: its types are {types}"
+                "unknown process type {process_type:?} (available: {types})"
             )));
         }
         let volumes = &mut release.processes.entry(process_type.clone()).or_default().volumes;
         if let Some(known) = volumes.iter().find(|known| overlap(&known.path, path)) {
-            let how = if known.path == *path { "already" } else { "and one would hide the other" };
-            return Err(Error::msg(format!("{process_type} has a volume at {} {how}", known.path)));
+            let nested = if known.path == *path { "" } else { ", and volumes cannot be nested" };
+            return Err(Error::msg(format!(
+                "{process_type} already has a volume at {}{nested}",
+                known.path
+            )));
         }
         volumes.push(VolumeReq { path: path.clone(), size, delete_on_stop: false });
         Ok(())
@@ -89,7 +91,7 @@ impl Name {
     }
 }
 
-/// Whether one path is the other, or lies in it.
+/// Whether the paths are equal or one contains the other.
 fn overlap(a: &str, b: &str) -> bool {
     let is_in = |inner: &str, outer: &str| {
         inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -97,20 +99,20 @@ fn overlap(a: &str, b: &str) -> bool {
     is_in(a, b) || is_in(b, a)
 }
 
-/// Reads a size such as `5GB`.
+/// Parses a size such as `5GB`.
 pub(super) fn parse_size(text: &str) -> Result<i64, Error> {
     match parse_binary_size(text) {
-        Some(size) if size >= LEAST_SIZE => Ok(size),
-        Some(_) => {
-            Err(Error::msg(format!("no volume fits into {text}: write 16MB or more, as in 5GB")))
-        }
-        None => {
-            Err(Error::msg(format!("invalid size {text:?}: write a number and a unit, as in 5GB")))
-        }
+        Some(size) if size >= MIN_SIZE => Ok(size),
+        Some(_) => Err(Error::msg(format!(
+            "invalid size {text:?}: expected at least 16MB, for example 5GB"
+        ))),
+        None => Err(Error::msg(format!(
+            "invalid size {text:?}: expected a number and a unit, for example 5GB"
+        ))),
     }
 }
 
-/// What to say to somebody who starts several jobs of a type with volumes.
+/// The notice for scaling a process type with volumes to more than one job.
 pub(in crate::commands) fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
     let several = counts.iter().filter(|(_, count)| **count > 1);
     let mut with_volumes = several.filter_map(|(name, _)| {
@@ -119,9 +121,7 @@ pub(in crate::commands) fn not_shared(release: &Release, counts: &ProcessCounts)
         Some((name, &kept.path))
     });
     let (process_type, path) = with_volumes.next()?;
-    Some(format!(
-        "Each job of {process_type} has a volume of its own at {path}: they share no files."
-    ))
+    Some(format!("Each {process_type} job has its own volume at {path}: they share no files."))
 }
 
 #[cfg(test)]
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_people_write_them() {
+    fn names_are_normalized_and_validated() {
         for (text, want) in [
             ("web:/data", "web:/data"),
             ("web:/data/", "web:/data"),
@@ -139,35 +139,35 @@ mod tests {
             assert_eq!(Name::parse(text).unwrap().to_string(), want);
         }
         for (text, want) in [
-            ("/data", "write TYPE:PATH, such as web:/data"),
-            (":/data", "a process type comes first"),
-            ("web:data", "the path begins with /"),
-            ("web:/a/../etc", "has no . or .."),
+            ("/data", "expected TYPE:PATH, for example web:/data"),
+            (":/data", "expected a process type"),
+            ("web:data", "must be absolute"),
+            ("web:/a/../etc", "must not contain . or .."),
             ("web:/", "would hide files"),
             ("web:/app", "would hide files"),
             ("web:/proc/x", "would hide files"),
         ] {
-            let refusal = Name::parse(text).unwrap_err().to_string();
-            assert!(refusal.contains(want), "{text}: {refusal}");
+            let error = Name::parse(text).unwrap_err().to_string();
+            assert!(error.contains(want), "{text}: {error}");
         }
     }
 
     #[test]
-    fn a_release_has_a_path_once() {
+    fn duplicate_and_nested_paths_are_rejected() {
         let mut release: Release = serde_json::from_str(
             r#"{"artifacts":["0c000000-0000-4000-8000-000000000001"],"processes":{"web":{},"worker":{}}}"#,
         )
         .unwrap();
         let mut add = |text: &str| {
             let added = Name::parse(text).unwrap().add_to(&mut release, 0);
-            added.map_err(|failure| failure.to_string())
+            added.map_err(|error| error.to_string())
         };
         assert_eq!(add("web:/data"), Ok(()));
         assert_eq!(add("web:/database"), Ok(()));
-        assert_eq!(add("web:/data").unwrap_err(), "web has a volume at /data already");
-        let nested = "web has a volume at /data and one would hide the other";
+        assert_eq!(add("web:/data").unwrap_err(), "web already has a volume at /data");
+        let nested = "web already has a volume at /data, and volumes cannot be nested";
         assert_eq!(add("web:/data/inner").unwrap_err(), nested);
-        let unknown = r#"the app has no process type "wbe": its types are web, worker"#;
+        let unknown = r#"unknown process type "wbe" (available: web, worker)"#;
         assert_eq!(add("wbe:/data").unwrap_err(), unknown);
         let mut empty = Release::default();
         Name::parse("web:/data").unwrap().add_to(&mut empty, 5).unwrap();
@@ -179,10 +179,13 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_a_unit() {
+    fn invalid_sizes_are_rejected() {
         assert_eq!(parse_size("5GB").unwrap(), 5 << 30);
         for text in ["5", "big", "", "1MB"] {
-            assert!(parse_size(text).unwrap_err().to_string().ends_with("as in 5GB"), "{text}");
+            assert!(
+                parse_size(text).unwrap_err().to_string().ends_with("for example 5GB"),
+                "{text}"
+            );
         }
     }
 }
