@@ -1,4 +1,4 @@
-//! `flynn cluster backup`: all that a new cluster needs to go on as this one, in one file that the controller makes.
+//! `flynn cluster backup`: downloads the archive from which a new cluster can be restored.
 
 mod encryption;
 mod place;
@@ -13,10 +13,9 @@ use std::path::{Path, PathBuf};
 
 use chrono::{SubsecRound as _, Utc};
 use controller_api::{
-    App, BackupStatus, ClusterBackup, EventFilter, EventType, Volume, VolumeState, VolumeType,
+    BackupStatus, ClusterBackup, EventFilter, EventType, Volume, VolumeState, VolumeType,
 };
 use futures_util::StreamExt as _;
-use http::HeaderName;
 use kit_http::Response;
 use kit_storage::Storage;
 use sha2::{Digest as _, Sha512};
@@ -24,37 +23,35 @@ use sha2::{Digest as _, Sha512};
 use self::encryption::Encryption;
 use self::place::Place;
 use self::progress::Progress;
+use self::reserve::IsFull;
 use self::retention::{BackupName, CLUSTER_ID_LENGTH};
 use crate::attached::Output;
-use crate::connection::{Controller, Path as ApiPath};
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// The id of the events about a backup.
-const ID: HeaderName = HeaderName::from_static("flynn-backup");
-
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Args {
-    /// Where to; standard output otherwise
+    /// Output file (default: standard output)
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Write into this folder or bucket, under a name with the time. A bucket needs AWS_ACCESS_KEY_ID,
+    /// Store the backup in this directory or bucket under a timestamped name. A bucket needs AWS_ACCESS_KEY_ID,
     /// AWS_SECRET_ACCESS_KEY and AWS_REGION or AWS_ENDPOINT_URL in the environment
-    #[arg(long, value_name = "FOLDER|s3://BUCKET/FOLDER", conflicts_with = "file")]
+    #[arg(long, value_name = "DIRECTORY|s3://BUCKET/PREFIX", conflicts_with = "file")]
     to: Option<String>,
-    /// Keep this many complete backups of this cluster there, and delete its older ones
+    /// Keep this many complete backups of this cluster and delete older ones
     #[arg(long, value_name = "COUNT", requires = "to", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
-    /// Show the backups that are there, and make none
+    /// List the stored backups instead of creating one
     #[arg(long, requires = "to", conflicts_with = "keep")]
     list: bool,
-    /// Encrypt the backup for this public key of age or SSH; needs the program age
+    /// Encrypt the backup for this age or SSH public key; requires age
     #[arg(long, value_name = "KEY", conflicts_with = "list")]
     encrypt_to: Vec<String>,
-    /// Leave out the files of apps' volumes
+    /// Exclude the files of app volumes
     #[arg(long, conflicts_with = "list")]
     no_volumes: bool,
-    /// Say nothing unless it fails
+    /// Print only errors and warnings
     #[arg(short, long)]
     quiet: bool,
 }
@@ -68,25 +65,28 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let file = args.file.as_ref().filter(|file| file.as_os_str() != "-");
     let file = file.map(|file| directory.join(file));
     if place.is_none() && file.is_none() && std::io::stdout().is_terminal() {
-        return Err(Error::msg("a backup is no text for a terminal: use --file"));
+        return Err(Error::msg("refusing to write a backup to a terminal")
+            .hint("use --file or redirect the output"));
     }
     if place.is_none() && file.is_none() && !args.encrypt_to.is_empty() {
-        return Err(Error::msg("--encrypt-to needs --file or --to; in a pipe, use age itself"));
+        return Err(Error::msg("--encrypt-to requires --file or --to")
+            .hint("to encrypt standard output, pipe it to age"));
     }
     let controller = context.controller()?;
-    let say = |line: &str, context: &mut Context<'_>| {
+    let report = |line: &str, context: &mut Context<'_>| {
         if args.quiet { Ok(()) } else { context.stderr(line) }
     };
-    say("Creating cluster backup...", context)?;
-    let missing = match &place {
-        None => make(&controller, file.as_deref(), &args, context).await?,
-        Some(place) => {
-            let (name, missing) = store(&controller, place, &args, context).await?;
+    report("Creating cluster backup...", context)?;
+    let missing = match (&place, &file) {
+        (None, None) => receive(&controller, &mut *context.streams.out, &args).await?,
+        (None, Some(file)) => write_file(&controller, file, &args).await?,
+        (Some(place), _) => {
+            let (name, missing) = store(&controller, place, &args, &reserve::is_reached).await?;
             if let Some(keep) = args.keep {
                 let foreign = place.delete_expired(&name, usize::from(keep)).await?;
                 if foreign > 0 {
                     let kept = "backups of other clusters or earlier versions";
-                    say(
+                    report(
                         &format!("--keep does not count or delete {kept}: {foreign} found."),
                         context,
                     )?;
@@ -96,9 +96,17 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     if (args.no_volumes || !includes_volumes(&controller).await?)
-        && let Some(missing) = volumes(&controller).await?
+        && let Some(names) = volume_names(&controller).await?
     {
-        say(&format!("Not in the backup: the files in {missing}"), context)?;
+        let excluded = format!("Not in the backup: the files in {names}");
+        if args.no_volumes {
+            report(&excluded, context)?;
+        } else {
+            // The user expects these files, so --quiet does not hide this.
+            context.stderr(format!(
+                "warning: this cluster's version cannot back up volumes. {excluded}"
+            ))?;
+        }
     }
     if !missing.is_empty() {
         return Err(Error::msg(format!(
@@ -106,7 +114,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             missing.join("\n")
         )));
     }
-    say("Backup complete.", context)
+    report("Backup complete.", context)
 }
 
 /// Stores a new backup in a directory or bucket. Returns its name, and what is missing from it.
@@ -114,7 +122,7 @@ async fn store(
     controller: &Controller,
     Place(storage): &Place,
     args: &Args,
-    context: &mut Context<'_>,
+    is_full: IsFull<'_>,
 ) -> Result<(BackupName, Vec<String>)> {
     // It is named as complete only once that is known.
     let mut name = BackupName {
@@ -138,7 +146,7 @@ async fn store(
         temporary.path()
     };
     let file = directory.join(name.file_name());
-    let missing = make_within_reserve(controller, directory, &file, args, context).await?;
+    let missing = write_within_reserve(controller, directory, &file, args, is_full).await?;
     name.is_complete = missing.is_empty();
     if matches!(storage, Storage::Folder(_)) {
         // Synced before older backups are deleted.
@@ -151,61 +159,53 @@ async fn store(
     Ok((name, missing))
 }
 
-/// If the backup does not fit on the disk, makes one without volumes, so that the databases are still saved.
-async fn make_within_reserve(
+/// If the backup does not fit on the disk, creates one without volumes, so that the databases are still saved.
+async fn write_within_reserve(
     controller: &Controller,
     directory: &Path,
     file: &Path,
     args: &Args,
-    context: &mut Context<'_>,
+    is_full: IsFull<'_>,
 ) -> Result<Vec<String>> {
-    let made = reserve::keeping(directory, make(controller, Some(file), args, context)).await?;
-    if let Some(missing) = made {
+    let attempt = write_file(controller, file, args);
+    if let Some(missing) = reserve::unless_full(directory, is_full, attempt).await? {
         return Ok(missing);
     }
     let full = format!("the disk of {} is nearly full", directory.display());
-    let advice = "Free some space, or use another disk";
+    let hint = "free some space, or use another disk";
     if !args.no_volumes
-        && let Some(names) = volumes(controller).await?
+        && let Some(names) = volume_names(controller).await?
     {
         let smaller = Args { no_volumes: true, ..args.clone() };
-        let retry = make(controller, Some(file), &smaller, context);
-        if let Some(mut missing) = reserve::keeping(directory, retry).await? {
-            missing.push(format!("the files in {names} are not in the backup: {full}. {advice}"));
+        let retry = write_file(controller, file, &smaller);
+        if let Some(mut missing) = reserve::unless_full(directory, is_full, retry).await? {
+            missing.push(format!("the files in {names} are not in the backup: {full}; {hint}"));
             return Ok(missing);
         }
     }
-    Err(Error::msg(format!("no backup was made: {full}. {advice}")))
+    Err(Error::msg(format!("no backup was made: {full}")).hint(hint))
 }
 
 /// Identifies a cluster by its controller app. That app keeps its id in a restore, so the restore gives it another one in
 /// its metadata: a restored copy must not delete the backups of the original.
 async fn cluster_id(controller: &Controller) -> Result<String> {
-    let mut app: App = controller.get(ApiPath::of(&["apps", "controller"])).await?;
+    let mut app = controller.app("controller").await?;
     let id = app.meta.remove("flynn-cluster-id").or(app.id.map(|id| id.to_string()));
     let id = id.ok_or_else(|| Error::msg("the controller app has no id"))?;
     Ok(hex::encode(Sha512::digest(id)).chars().take(CLUSTER_ID_LENGTH).collect())
 }
 
-/// Writes a new backup to standard output, or into a file that appears only once its checksum is verified. Returns one
+/// Writes a new backup to a file that appears only once its checksum is verified. Returns one
 /// message for each database or volume that is missing from it.
-async fn make(
-    controller: &Controller,
-    file: Option<&Path>,
-    args: &Args,
-    context: &mut Context<'_>,
-) -> Result<Vec<String>> {
-    let Some(file) = file else {
-        return receive(controller, &mut *context.streams.out, args).await;
-    };
+async fn write_file(controller: &Controller, file: &Path, args: &Args) -> Result<Vec<String>> {
     let mut output = Output::begin_private(file)?;
     if args.encrypt_to.is_empty() {
         let missing = receive(controller, &mut output, args).await?;
         return output.finish().map(|()| missing);
     }
-    let mut encryption = Encryption::begin(&args.encrypt_to, output)?;
+    let mut encryption = Encryption::start(&args.encrypt_to, output)?;
     let received = receive(controller, &mut encryption.input, args).await;
-    // When age has failed, its reason says more than the broken pipe.
+    // If age failed, its error is more useful than the broken pipe.
     let output = encryption.finish()?;
     let missing = received?;
     output.finish().map(|()| missing)
@@ -216,76 +216,138 @@ async fn receive(
     output: &mut dyn Write,
     args: &Args,
 ) -> Result<Vec<String>> {
-    let path = ApiPath::of(&["backup"]);
-    let path = if args.no_volumes { path.with("volumes", "false") } else { path };
-    let answer = controller.tar(path).await?;
-    let id = answer.headers().get(ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
-    let id = id.to_owned();
-    let sum = copy(answer, output, args.quiet).await;
-    // The answer's end does not tell whether all of it was sent.
-    let said = ending(controller, &id).await;
-    match (sum, said) {
-        (Err(failure @ Error::Io { .. }), _) => Err(failure),
-        (Ok(sum), Ok(said))
-            if said.status == Some(BackupStatus::Complete) && said.sha512 == sum =>
+    let (id, response) = controller.download_backup(!args.no_volumes).await?;
+    let sum = copy(response, output, args.quiet).await;
+    // A truncated response may end without an error, so compare checksums.
+    let status = final_status(controller, &id).await;
+    match (sum, status) {
+        (Err(error @ Error::Io { .. }), _) => Err(error),
+        (Ok(sum), Ok(backup))
+            if backup.status == Some(BackupStatus::Complete) && backup.sha512 == sum =>
         {
-            Ok(said.failed_databases)
+            Ok(backup.failed_databases)
         }
         (_, Ok(ClusterBackup { status: Some(BackupStatus::Error), error, .. })) => {
             Err(Error::msg(format!("no backup was made: {error}")))
         }
-        (Err(failure), _) | (Ok(_), Err(failure)) => Err(failure),
-        (Ok(_), Ok(_)) => Err(Error::msg("the backup did not arrive as it was sent: try again")),
+        (Err(error), _) | (Ok(_), Err(error)) => Err(error),
+        (Ok(_), Ok(_)) => {
+            Err(Error::msg("the backup was corrupted in transit: checksum mismatch")
+                .hint("try again"))
+        }
     }
 }
 
-/// Passes the tar on; gives its SHA-512 in hex.
-async fn copy(answer: Response, output: &mut dyn Write, quiet: bool) -> Result<String> {
+/// Copies the archive to `output`. Returns its SHA-512 in hex.
+async fn copy(response: Response, output: &mut dyn Write, quiet: bool) -> Result<String> {
     let (mut sum, mut progress) = (Sha512::new(), Progress::new(output, quiet));
-    let mut pieces = std::pin::pin!(answer.into_stream(None));
-    while let Some(piece) = pieces.next().await {
-        let piece = piece?;
-        sum.update(&piece);
-        progress.write_all(&piece).map_err(Error::io("could not write the backup"))?;
+    let mut chunks = std::pin::pin!(response.into_stream(None));
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk?;
+        sum.update(&chunk);
+        progress.write_all(&chunk).map_err(Error::io("cannot write the backup"))?;
     }
-    progress.end().map_err(Error::io("could not write the backup"))?;
+    progress.end().map_err(Error::io("cannot write the backup"))?;
     Ok(hex::encode(sum.finalize()))
 }
 
-/// How the controller says that a backup ended.
-async fn ending(controller: &Controller, id: &str) -> Result<ClusterBackup> {
+/// The backup's status according to its last event.
+async fn final_status(controller: &Controller, id: &str) -> Result<ClusterBackup> {
     let filter = EventFilter::default().types(&[EventType::ClusterBackup]).object(id);
-    let events = controller.api().events(&filter, Some(1)).await?;
+    let events = controller.events(&filter, Some(1)).await?;
     let backup = events.iter().find_map(|event| event.data_as().ok());
-    backup.ok_or_else(|| Error::msg("the controller does not know how the backup ended"))
+    backup.ok_or_else(|| Error::msg("cannot verify the backup: the controller has no record of it"))
 }
 
 /// Whether the controller's version includes volumes in its backups.
 async fn includes_volumes(controller: &Controller) -> Result<bool> {
-    let probe = ApiPath::of(&["apps", "controller", "volumes", "persistent"]);
-    Ok(controller.find::<Vec<Volume>>(probe).await?.is_some())
+    Ok(optional(controller.persistent_volumes("controller").await)?.is_some())
 }
 
 /// The names of the volumes of apps. None if there are none.
-async fn volumes(controller: &Controller) -> Result<Option<String>> {
-    let apps = controller.api().apps().await?.into_iter().filter(|app| !app.is_system());
+async fn volume_names(controller: &Controller) -> Result<Option<String>> {
+    let apps = controller.apps().await?.into_iter().filter(|app| !app.is_system());
     let apps: BTreeMap<_, _> = apps.filter_map(|app| Some((app.id?, app.name))).collect();
-    let volumes = controller.api().volumes().await?;
+    let volumes = controller.volumes().await?;
     let name = |volume: &Volume| {
         let app = apps.get(volume.app.as_ref()?)?;
         Some(format!("{app} {}:{}", volume.job_type, volume.path))
     };
     let mut names: Vec<_> =
-        volumes.iter().filter(|volume| is_kept(volume)).filter_map(name).collect();
+        volumes.iter().filter(|volume| is_persistent(volume)).filter_map(name).collect();
     names.sort();
     names.dedup();
     Ok((!names.is_empty()).then(|| names.join(", ")))
 }
 
-fn is_kept(volume: &Volume) -> bool {
+fn is_persistent(volume: &Volume) -> bool {
     volume.kind == Some(VolumeType::Data)
         && !volume.delete_on_stop
         && !volume.app_deleted
         && volume.decommissioned_at.is_none()
         && volume.state != Some(VolumeState::Destroyed)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use axum::extract::RawQuery;
+    use axum::routing::get;
+
+    use super::*;
+
+    const ID: &str = "0a000000-0000-4000-8000-000000000001";
+    const DATABASES: &str = "databases only";
+
+    /// A backup with volumes fills the disk. The space is free again when the fallback lists the volumes.
+    fn controller(is_full: &'static AtomicBool) -> axum::Router {
+        let backup = move |RawQuery(query): RawQuery| async move {
+            if query.as_deref() != Some("volumes=false") {
+                is_full.store(true, Ordering::SeqCst);
+                std::future::pending::<()>().await;
+            }
+            DATABASES
+        };
+        let volumes = move || async move {
+            is_full.store(false, Ordering::SeqCst);
+            format!(r#"[{{"app":"{ID}","type":"data","job_type":"web","path":"/data"}}]"#)
+        };
+        let sum = hex::encode(Sha512::digest(DATABASES));
+        axum::Router::new()
+            .route("/backup", get(backup))
+            .route("/volumes", get(volumes))
+            .route("/apps", get(format!(r#"[{{"id":"{ID}","name":"shop"}}]"#)))
+            .route("/apps/controller", get(format!(r#"{{"id":"{ID}"}}"#)))
+            .route(
+                "/events",
+                get(format!(r#"[{{"data":{{"status":"complete","sha512":"{sum}"}}}}]"#)),
+            )
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_falls_back_to_an_incomplete_backup_without_volumes() {
+        static IS_FULL: AtomicBool = AtomicBool::new(false);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let controller_url = format!("http://{}", listener.local_addr().unwrap());
+        let client = crate::connection::connect(&crate::rc::Cluster {
+            controller_url,
+            ..Default::default()
+        })
+        .unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let place = Place::new(".", directory.path()).unwrap();
+        let args = Args { quiet: true, ..Args::default() };
+        let is_full = |_: &Path| IS_FULL.load(Ordering::SeqCst);
+        let (name, missing) = tokio::select! {
+            stored = store(&client, &place, &args, &is_full) => stored.unwrap(),
+            served = axum::serve(listener, controller(&IS_FULL)) => panic!("{served:?}"),
+        };
+        assert!(name.file_name().ends_with("-incomplete.tar"), "{name:?}");
+        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 1, "a partial file is left");
+        let content = std::fs::read_to_string(directory.path().join(name.file_name())).unwrap();
+        assert_eq!(content, DATABASES);
+        let warning = "the files in shop web:/data are not in the backup: the disk of";
+        assert!(matches!(&missing[..], [only] if only.starts_with(warning)), "{missing:?}");
+    }
 }

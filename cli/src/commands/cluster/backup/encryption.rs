@@ -1,4 +1,4 @@
-//! Encrypts a backup on its way to a file with the program `age`, so that the plain text is on no disk.
+//! Encrypts a backup by piping it through `age`, so that the plaintext is never written to disk.
 
 use std::io::{self, PipeWriter, Write};
 use std::process::{Child, Command, Stdio};
@@ -8,36 +8,53 @@ use crate::error::Error;
 
 /// A running `age`, whose output goes to a `W`.
 pub(super) struct Encryption<W> {
-    /// Takes the plain text of the backup.
+    /// Receives the plaintext. Declared first: dropping it makes age exit, which `writer` waits for.
     pub(super) input: PipeWriter,
     age: Child,
-    writing: JoinHandle<io::Result<W>>,
+    writer: Writer<W>,
+}
+
+/// The thread that copies age's output. It is joined on drop, so that a cancelled backup has deleted its partial file
+/// before a retry creates one with the same name.
+struct Writer<W>(Option<JoinHandle<io::Result<W>>>);
+
+impl<W> Writer<W> {
+    fn join(&mut self) -> io::Result<W> {
+        let joined = self.0.take().and_then(|thread| thread.join().ok());
+        joined.unwrap_or_else(|| Err(io::Error::other("the writer thread panicked")))
+    }
+}
+
+impl<W> Drop for Writer<W> {
+    fn drop(&mut self) {
+        drop(self.join());
+    }
 }
 
 impl<W: Write + Send + 'static> Encryption<W> {
-    pub(super) fn begin(public_keys: &[String], mut output: W) -> Result<Self, Error> {
+    pub(super) fn start(public_keys: &[String], mut output: W) -> Result<Self, Error> {
         let pipe = || io::pipe().map_err(Error::io("cannot start age"));
-        let ((plain, input), (mut encrypted, of_age)) = (pipe()?, pipe()?);
+        let ((plain, input), (mut encrypted, age_output)) = (pipe()?, pipe()?);
         let recipients = public_keys.iter().map(|key| format!("--recipient={key}"));
         let mut age = Command::new("age");
-        let age = age.args(recipients).stdin(plain).stdout(of_age).stderr(Stdio::piped()).spawn();
-        let age = age.map_err(Error::io("--encrypt-to needs the program age (apt install age)"))?;
-        let writing =
+        let age =
+            age.args(recipients).stdin(plain).stdout(age_output).stderr(Stdio::piped()).spawn();
+        let age = age.map_err(Error::io("--encrypt-to requires age (apt install age)"))?;
+        let thread =
             std::thread::spawn(move || io::copy(&mut encrypted, &mut output).map(|_| output));
-        Ok(Self { input, age, writing })
+        Ok(Self { input, age, writer: Writer(Some(thread)) })
     }
 
-    /// Ends the input, and returns the output once it has everything.
-    pub(super) fn finish(self) -> Result<W, Error> {
+    /// Closes the input and returns the output once it is complete.
+    pub(super) fn finish(mut self) -> Result<W, Error> {
         drop(self.input);
-        let ended = self.age.wait_with_output().map_err(Error::io("cannot wait for age"))?;
-        let written = self.writing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let output = written.map_err(Error::io("could not write the backup"))?;
-        if ended.status.success() {
+        let exited = self.age.wait_with_output().map_err(Error::io("cannot wait for age"))?;
+        let output = self.writer.join().map_err(Error::io("cannot write the backup"))?;
+        if exited.status.success() {
             return Ok(output);
         }
-        let said = String::from_utf8_lossy(&ended.stderr);
-        let reason = said.lines().next().map_or(ended.status.to_string(), str::to_owned);
+        let stderr = String::from_utf8_lossy(&exited.stderr);
+        let reason = stderr.lines().next().map_or(exited.status.to_string(), str::to_owned);
         Err(Error::msg(format!("no backup was made: {reason}")))
     }
 }
@@ -47,26 +64,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_private_key_opens_what_was_written() {
-        let folder = tempfile::tempdir().unwrap();
+    fn the_private_key_decrypts_the_output() {
+        let directory = tempfile::tempdir().unwrap();
         let run = |program, args: &[&str]| {
-            let done = Command::new(program).args(args).current_dir(&folder).output().unwrap();
+            let done = Command::new(program).args(args).current_dir(&directory).output().unwrap();
             assert!(done.status.success(), "{done:?}");
             String::from_utf8(done.stdout).unwrap()
         };
         run("age-keygen", &["-o", "key"]);
-        let public = run("age-keygen", &["-y", "key"]).trim().to_owned();
+        let keys = [run("age-keygen", &["-y", "key"]).trim().to_owned()];
         let text = "more than a pipe holds ".repeat(50_000);
-        let mut encryption = Encryption::begin(&[public], Vec::new()).unwrap();
+        let mut encryption = Encryption::start(&keys, Vec::new()).unwrap();
         encryption.input.write_all(text.as_bytes()).unwrap();
-        std::fs::write(folder.path().join("backup"), encryption.finish().unwrap()).unwrap();
-        assert!(run("age", &["-d", "-i", "key", "backup"]) == text, "another text came back");
+        std::fs::write(directory.path().join("backup"), encryption.finish().unwrap()).unwrap();
+        assert!(run("age", &["-d", "-i", "key", "backup"]) == text, "the decrypted text differs");
+
+        let output = crate::attached::Output::begin(&directory.path().join("cancelled")).unwrap();
+        drop(Encryption::start(&keys, output).unwrap());
+        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 2, "a partial file is left");
     }
 
     #[test]
-    fn a_wrong_key_is_named() {
-        let encryption = Encryption::begin(&["age1wrong".to_owned()], Vec::new()).unwrap();
-        let said = encryption.finish().unwrap_err().to_string();
-        assert!(said.starts_with("no backup was made: ") && said.contains("age1wrong"), "{said}");
+    fn an_invalid_key_is_reported() {
+        let encryption = Encryption::start(&["age1wrong".to_owned()], Vec::new()).unwrap();
+        let error = encryption.finish().unwrap_err().to_string();
+        assert!(
+            error.starts_with("no backup was made: ") && error.contains("age1wrong"),
+            "{error}"
+        );
     }
 }

@@ -1,15 +1,16 @@
-//! Where backups are collected under names with their time: a directory or a bucket.
+//! The directory or bucket that stores backups under timestamped names.
 
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use kit_storage::Storage;
+use kit_terminal::Table;
+use kit_units::format_size;
 
 use super::retention::{self, BackupName};
 use crate::context::Context;
-use crate::error::{Error, Result};
-use crate::render::{Table, show_size};
+use crate::error::Result;
 
 /// A partial file that has not been written for this long belongs to a command that was killed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(6 * 60 * 60);
@@ -22,7 +23,7 @@ impl Place {
         Ok(Self(Storage::new(text, directory, |name| std::env::var(name).ok())?))
     }
 
-    /// Names and sizes of the backups, the oldest first. Other files are left out.
+    /// Names and sizes of the backups, the oldest first. Other files are ignored.
     async fn backups(&self) -> Result<Vec<(BackupName, u64)>> {
         let files = self.0.list().await?.into_iter();
         let mut found: Vec<_> =
@@ -44,7 +45,7 @@ impl Place {
     pub(super) async fn print(&self, context: &mut Context<'_>) -> Result<()> {
         let mut table = Table::with_header(&["NAME", "SIZE"]);
         for (name, size) in self.backups().await? {
-            table.row([name.file_name(), show_size(i64::try_from(size).unwrap_or(i64::MAX))]);
+            table.row([name.file_name(), format_size(i64::try_from(size).unwrap_or(i64::MAX))]);
         }
         context.print(&table.render())
     }

@@ -9,24 +9,30 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A tenth of the disk stays free, but no more than this. Databases become read-only with less.
 const MAX_RESERVE: u64 = 5 << 30;
 
-/// Runs `work`, which writes into `folder`, as long as its disk has more than the reserve. None if it was
-/// stopped.
-pub(super) async fn keeping<T>(
-    folder: &Path,
+/// Checks the disk of a directory: [`is_reached`], except in tests.
+pub(super) type IsFull<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
+
+/// Runs `work`, which writes to `directory`. Cancels it and returns None when the disk is full.
+pub(super) async fn unless_full<T>(
+    directory: &Path,
+    is_full: IsFull<'_>,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<Option<T>, Error> {
+    let full = async {
+        while !is_full(directory) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    };
     tokio::select! {
         biased;
-        () = until_reached(folder) => Ok(None),
-        outcome = work => outcome.map(Some),
+        () = full => Ok(None),
+        result = work => result.map(Some),
     }
 }
 
-async fn until_reached(folder: &Path) {
-    let is_reached = |disk: rustix::fs::StatVfs| {
+/// Whether the disk has less free space than the reserve.
+pub(super) fn is_reached(directory: &Path) -> bool {
+    rustix::fs::statvfs(directory).is_ok_and(|disk| {
         disk.f_bavail * disk.f_frsize < (disk.f_blocks / 10 * disk.f_frsize).min(MAX_RESERVE)
-    };
-    while !rustix::fs::statvfs(folder).is_ok_and(is_reached) {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-    }
+    })
 }

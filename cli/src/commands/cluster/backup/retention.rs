@@ -10,7 +10,7 @@ const ENCRYPTED: &str = ".age";
 /// Hexadecimal digits of a cluster's id in a name.
 pub(super) const CLUSTER_ID_LENGTH: usize = 8;
 
-/// What a file's name says about a backup: `flynn-backup-TIME-CLUSTER[-incomplete].tar[.age]`.
+/// The parts of a backup's file name: `flynn-backup-TIME-CLUSTER[-incomplete].tar[.age]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BackupName {
     pub(super) time: DateTime<Utc>,

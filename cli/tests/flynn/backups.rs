@@ -1,0 +1,90 @@
+//! `flynn cluster backup` with volumes that are excluded or cannot be read.
+
+use serde_json::json;
+use sha2::{Digest as _, Sha512};
+
+use crate::answers::{A, Q};
+use crate::controller::Controller;
+use crate::invocation::TestUser;
+
+const ARCHIVE: &str = "the archive";
+const PERSISTENT: &str = "GET /apps/controller/volumes/persistent";
+const EXCLUDED: &str = "Not in the backup: the files in demo web:/data";
+
+/// A cluster with one volume. `request` returns `body`, and the controller reports `failures` and the digest of [`ARCHIVE`].
+async fn cluster(request: &str, body: &str, failures: &[&str]) -> Controller {
+    let controller = Controller::start().await;
+    let sum = hex::encode(Sha512::digest(ARCHIVE));
+    let status = json!({ "status": "complete", "sha512": sum, "failed_databases": failures });
+    let volume = json!({ "app": A, "type": "data", "job_type": "web", "path": "/data" });
+    controller
+        .answer_headers(request, 200, &[("flynn-backup", "b1")], body)
+        .answer(
+            "GET /events?object_types=cluster_backup&object_id=b1&count=1",
+            &json!([{ "data": status }]).to_string(),
+        )
+        .answer("GET /apps/controller", &json!({ "id": Q }).to_string())
+        .answer("GET /apps", &json!([{ "id": A, "name": "demo" }]).to_string())
+        .answer("GET /volumes", &json!([volume]).to_string());
+    controller
+}
+
+#[tokio::test]
+async fn no_volumes_names_the_excluded_volumes() {
+    let controller = cluster("GET /backup?volumes=false", ARCHIVE, &[]).await;
+    let user = TestUser::with(&controller);
+    let output = user.flynn("cluster backup --no-volumes -f b.tar").await;
+    let lines = ["2| Creating cluster backup...", &format!("2| {EXCLUDED}"), "2| Backup complete."];
+    TestUser::check(&output, 0, &lines);
+    assert_eq!(std::fs::read_to_string(user.home.path().join("b.tar")).unwrap(), ARCHIVE);
+    TestUser::check(&user.flynn("cluster backup --no-volumes -q -f b.tar").await, 0, &[]);
+}
+
+#[tokio::test]
+async fn quiet_still_warns_if_the_controller_cannot_back_up_volumes() {
+    let controller = cluster("GET /backup", ARCHIVE, &[]).await;
+    let user = TestUser::with(&controller);
+    let warning = format!("2| warning: this cluster's version cannot back up volumes. {EXCLUDED}");
+    TestUser::check(&user.flynn("cluster backup -q -f b.tar").await, 0, &[&warning]);
+    controller.answer(PERSISTENT, "[]");
+    TestUser::check(&user.flynn("cluster backup -q -f b.tar").await, 0, &[]);
+}
+
+#[tokio::test]
+async fn a_backup_without_a_volume_is_incomplete_and_displaces_no_complete_one() {
+    let failure = "volume web:/data of app demo is not in the backup: host1 is down";
+    let controller = cluster("GET /backup", ARCHIVE, &[failure]).await;
+    controller.answer(PERSISTENT, "[]");
+    let user = TestUser::with(&controller);
+    let directory = user.home.path().join("backups");
+    let id = hex::encode(&Sha512::digest(Q)[..4]);
+    let complete = format!("flynn-backup-2020-01-01_030000-{id}.tar");
+    let expired = format!("flynn-backup-2020-01-02_030000-{id}-incomplete.tar");
+    std::fs::create_dir(&directory).unwrap();
+    for name in [&complete, &expired] {
+        std::fs::write(directory.join(name), "old").unwrap();
+    }
+
+    let output = user.flynn("cluster backup -q --to backups --keep 1").await;
+    let lines = [
+        &format!("2| error: {failure}"),
+        "2| The backup is incomplete. It was saved, and everything else in it can be restored.",
+    ];
+    TestUser::check(&output, 1, &lines);
+    let entries = std::fs::read_dir(&directory).unwrap();
+    let mut names: Vec<_> =
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    let [kept, new] = &names[..] else { panic!("{names:?}") };
+    assert_eq!(*kept, complete);
+    assert!(new.ends_with(&format!("-{id}-incomplete.tar")), "{new}");
+    assert_eq!(std::fs::read_to_string(directory.join(new)).unwrap(), ARCHIVE);
+}
+
+#[tokio::test]
+async fn a_truncated_backup_is_not_stored() {
+    let user = TestUser::with(&cluster("GET /backup", &ARCHIVE[..3], &[]).await);
+    let output = user.flynn("cluster backup --to backups").await;
+    assert!(output.status == 1 && output.err.contains("checksum mismatch"), "{output:?}");
+    assert_eq!(std::fs::read_dir(user.home.path().join("backups")).unwrap().count(), 0);
+}
