@@ -1,7 +1,8 @@
-//! An app as a tar: what `flynn export` writes and `flynn import` reads. Its parts are
-//! collected in a folder, so that a failure leaves no half of an archive.
+//! The tar archive of `flynn export` and `flynn import`. Its entries are collected in a temporary directory, so that a
+//! failure leaves no partial archive.
 
 mod files;
+mod lossless;
 pub(super) mod volumes;
 
 use std::fs::File;
@@ -13,6 +14,7 @@ use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
 pub(super) use files::{Files, is_stored, layer_name, manifest_of};
+pub(super) use lossless::Lossless;
 
 use crate::error::Error;
 
@@ -26,22 +28,24 @@ pub(super) const POSTGRES: &str = "postgres.dump";
 /// The parts of an archive.
 #[derive(Debug)]
 pub(super) struct Parts {
-    folder: TempDir,
+    directory: TempDir,
     /// In the order of the archive.
     names: Vec<String>,
 }
 
 impl Parts {
     pub(super) fn new() -> Result<Self, Error> {
-        let folder =
-            tempfile::tempdir().map_err(Error::io("could not make a folder to work in"))?;
-        Ok(Self { folder, names: Vec::new() })
+        let directory =
+            tempfile::tempdir().map_err(Error::io("cannot create a temporary directory"))?;
+        Ok(Self { directory, names: Vec::new() })
     }
 
-    /// The parts of a tar. Folders in it do not matter.
+    /// The parts of a tar. Directories in entry names are ignored.
     pub(super) fn read(input: impl io::Read) -> Result<Self, Error> {
         let mut parts = Self::new()?;
-        parts.unpack(input).map_err(Error::io("error reading export tar"))?;
+        parts
+            .unpack(input)
+            .map_err(|error| Error::verbatim(format!("error reading export tar: {error}")))?;
         Ok(parts)
     }
 
@@ -56,7 +60,7 @@ impl Parts {
         Ok(())
     }
 
-    /// The place of a new part.
+    /// Adds a part and returns the path for its content.
     pub(super) fn add(&mut self, name: &str) -> PathBuf {
         if !self.has(name) {
             self.names.push(name.to_owned());
@@ -69,28 +73,28 @@ impl Parts {
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     pub(super) fn add_json(&mut self, name: &str, value: &impl Serialize) -> Result<(), Error> {
         let text =
             serde_json::to_vec_pretty(value).map_err(|error| Error::msg(error.to_string()))?;
-        std::fs::write(self.add(name), text).map_err(Error::io(format!("could not write {name}")))
+        std::fs::write(self.add(name), text).map_err(Error::io(format!("cannot write {name}")))
     }
 
-    /// A part as an object; None when the archive does not have it.
+    /// Parses a JSON part; None when the archive does not have it.
     pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
         if !self.has(name) {
             return Ok(None);
         }
         let bytes =
-            std::fs::read(self.path(name)).map_err(Error::io(format!("could not read {name}")))?;
+            std::fs::read(self.path(name)).map_err(Error::io(format!("cannot read {name}")))?;
         let read = serde_json::from_slice(&bytes);
-        read.map(Some).map_err(|error| Error::msg(format!("{name} cannot be used: {error}")))
+        read.map(Some).map_err(|error| Error::msg(format!("invalid {name}: {error}")))
     }
 
-    /// Writes all parts as a tar with one folder.
-    pub(super) fn write(&self, folder: &str, output: &mut dyn Write) -> io::Result<()> {
+    /// Writes all parts as a tar with one directory.
+    pub(super) fn write(&self, directory: &str, output: &mut dyn Write) -> io::Result<()> {
         let mut archive = tar::Builder::new(output);
         for name in &self.names {
             let mut file = File::open(self.path(name))?;
@@ -98,7 +102,7 @@ impl Parts {
             header.set_size(file.metadata()?.len());
             header.set_mode(0o644);
             header.set_cksum();
-            archive.append_data(&mut header, format!("{folder}/{name}"), &mut file)?;
+            archive.append_data(&mut header, format!("{directory}/{name}"), &mut file)?;
         }
         archive.into_inner()?.flush()
     }
@@ -109,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_read() {
+    fn archives_round_trip() {
         let mut parts = Parts::new().unwrap();
         parts.add_json(APP, &["shop"]).unwrap();
         std::fs::write(parts.add("a.layer"), "bytes").unwrap();

@@ -1,40 +1,40 @@
-//! `flynn import`: an app from what `flynn export` wrote, on this or another cluster.
+//! `flynn import`: creates an app from an archive of `flynn export`, on this or another cluster.
 
 use controller_api::{App, Artifact, Formation, ProcessCounts, Release, Route};
 use kit_ids::ArtifactId;
 
-use super::archive::{self, Files, Parts, is_stored, layer_name, manifest_of};
+use super::archive::{self, Files, Lossless, Parts, is_stored, layer_name, manifest_of};
 use super::{deploy, pg};
-use crate::connection::{Controller, Path};
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// The app that knows the images which pushed code runs on, and its variable that names the present one.
+/// The app whose variable `RUNNER` names the current run image for buildpack apps.
 const BUILDS: &str = "gitreceive";
 const RUNNER: &str = "SLUGRUNNER_18_IMAGE_ID";
 
-/// Create an app from a file that flynn export wrote
+/// Create an app from an archive of flynn export
 #[derive(Debug, clap::Parser)]
 #[command(
     override_usage = "flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>] [--no-volumes]"
 )]
 pub(crate) struct Args {
-    /// Where from; standard input otherwise
+    /// Input file (default: standard input)
     #[arg(short, long)]
     file: Option<String>,
-    /// Another name than the app had
+    /// Name of the new app (default: the exported name)
     #[arg(short, long)]
     name: Option<String>,
-    /// Show no progress
+    /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
-    /// Make the app's routes, too
+    /// Also create the app's routes
     #[arg(short, long)]
     routes: bool,
     /// Ignore the files of volumes in the archive: the app starts with empty volumes
     #[arg(long)]
     no_volumes: bool,
-    /// Taken for scripts that name a number: a database is restored in one transaction
+    /// Ignored: a database is restored in one transaction. Accepted for existing scripts
     #[arg(short, long, hide = true)]
     jobs: Option<u32>,
 }
@@ -42,25 +42,30 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let parts = read(args.file.filter(|file| file != "-"), context)?;
-    let old: App = parts.json(archive::APP)?.ok_or_else(|| Error::msg("missing app.json"))?;
-    let new = App {
+    let mut new: Lossless<App> =
+        parts.json(archive::APP)?.ok_or_else(|| Error::verbatim("missing app.json"))?;
+    let old = new.value;
+    new.value = App {
         name: args.name.unwrap_or_else(|| old.name.clone()),
-        meta: old.meta.clone(),
+        meta: old.meta,
         strategy: old.strategy,
         deploy_timeout: old.deploy_timeout,
         ..App::default()
     };
-    let app = controller.api().create_app(&new).await;
-    let app = app.map_err(|error| Error::msg(format!("error creating app: {error}")))?;
+    let app = controller.create_app_from(&new).await;
+    let app = app.map_err(|error| Error::verbatim(format!("error creating app: {error}")))?;
     let import = Import { controller, parts, old: old.name, app, no_volumes: args.no_volumes };
     let resources = match import.fill(context).await {
         Ok(resources) => resources,
-        Err(failure) => {
-            context.stderr(format!("{0} is incomplete: flynn -a {0} delete", import.app.name))?;
-            return Err(failure);
+        Err(error) => {
+            context.stderr(format!(
+                "{0} is incomplete. To remove it: flynn -a {0} delete",
+                import.app.name
+            ))?;
+            return Err(error);
         }
     };
-    // The route that every app begins with counts.
+    // The count includes the app's default route.
     let routes = 1 + if args.routes { import.add_routes().await? } else { 0 };
     let name = &import.app.name;
     context.stdout(format!(
@@ -73,7 +78,11 @@ fn read(file: Option<String>, context: &mut Context<'_>) -> Result<Parts> {
         None => Parts::read(&mut *context.streams.input),
         Some(file) => {
             let opened = std::fs::File::open(context.environment.directory.join(file));
-            Parts::read(opened.map_err(Error::io("error opening export file"))?)
+            Parts::read(
+                opened.map_err(|error| {
+                    Error::verbatim(format!("error opening export file: {error}"))
+                })?,
+            )
         }
     }
 }
@@ -81,16 +90,19 @@ fn read(file: Option<String>, context: &mut Context<'_>) -> Result<Parts> {
 struct Import {
     controller: Controller,
     parts: Parts,
-    /// What the app was called.
+    /// The name of the exported app.
     old: String,
     app: App,
     no_volumes: bool,
 }
 
 impl Import {
-    /// Gives the new app everything but routes; answers how many resources were made.
+    /// Imports everything except routes. Returns the number of provisioned resources.
     async fn fill(&self, context: &mut Context<'_>) -> Result<usize> {
-        let Some(mut release) = self.parts.json::<Release>(archive::RELEASE)? else { return Ok(0) };
+        let Some(mut imported) = self.parts.json::<Lossless<Release>>(archive::RELEASE)? else {
+            return Ok(0);
+        };
+        let release = &mut imported.value;
         let has_dump = self.parts.has(archive::POSTGRES);
         for name in pg::names::additional(&release.env) {
             context.stderr(format!(
@@ -104,12 +116,15 @@ impl Import {
             pg::names::replace_copies(&mut release.env, &original, &env);
             release.env.extend(env);
         }
-        release.artifacts = self.artifacts(&release, context).await?;
-        self.rename_services(&mut release);
+        release.artifacts = self.artifacts(release, context).await?;
+        self.rename_services(release);
         let formation: Option<Formation> = self.parts.json(archive::FORMATION)?;
         let counts: ProcessCounts =
             formation.and_then(|formation| formation.processes).unwrap_or_default();
-        let release = deploy::create(&self.controller, &self.app.name, release).await?;
+        (release.id, release.app_id, release.artifact) = (None, self.app.id.clone(), None);
+        let release = self.controller.create_release_from(&imported).await?.id;
+        let release =
+            release.ok_or_else(|| Error::msg("the controller returned a release without an ID"))?;
         if !self.no_volumes {
             let owner = (self.app.name.as_str(), &release);
             archive::volumes::import(&self.controller, owner, &self.parts, context).await?;
@@ -118,48 +133,53 @@ impl Import {
         Ok(usize::from(has_dump))
     }
 
-    /// The release's artifacts as they are called here.
+    /// Imports the release's artifacts and returns their IDs in this cluster.
     async fn artifacts(
         &self,
         release: &Release,
         context: &mut Context<'_>,
     ) -> Result<Vec<ArtifactId>> {
-        let known: Vec<Artifact> = self.parts.json(archive::ARTIFACTS)?.unwrap_or_default();
-        let mut here = Vec::new();
+        let known: Vec<Lossless<Artifact>> =
+            self.parts.json(archive::ARTIFACTS)?.unwrap_or_default();
+        let mut ids = Vec::new();
         for id in &release.artifacts {
-            let artifact = known.iter().find(|artifact| artifact.id.as_ref() == Some(id));
-            here.push(match artifact.filter(|artifact| is_stored(artifact)) {
+            let artifact = known.iter().find(|artifact| artifact.value.id.as_ref() == Some(id));
+            ids.push(match artifact.filter(|artifact| is_stored(&artifact.value)) {
                 Some(artifact) => self.store(artifact, context).await?,
-                None => self.image_of_the_platform(id).await?,
+                None => self.system_image(id).await?,
             });
         }
-        Ok(here)
+        Ok(ids)
     }
 
-    /// Stores an artifact's files and has the controller know it.
-    async fn store(&self, artifact: &Artifact, context: &mut Context<'_>) -> Result<ArtifactId> {
-        let files = Files::of(&self.controller).await?;
+    /// Uploads an artifact's files and registers it with the controller.
+    async fn store(
+        &self,
+        exported: &Lossless<Artifact>,
+        context: &mut Context<'_>,
+    ) -> Result<ArtifactId> {
+        let artifact = &exported.value;
+        let files = Files::new(&self.controller).await?;
         let manifest = manifest_of(artifact)?;
         for layer in manifest.layers() {
             let name = format!("{}.layer", layer.id);
             if !self.parts.has(&name) {
-                return Err(Error::msg(format!("the archive lacks {name}")));
+                return Err(Error::msg(format!("{name} is missing from the archive")));
             }
             files
                 .put_layer(&layer_name(artifact, &layer.id)?, &self.parts.path(&name), context)
                 .await?;
         }
         files.put_manifest(artifact, &manifest, context).await?;
-        let new = Artifact { id: None, created_at: None, ..artifact.clone() };
-        let made: Artifact = self.controller.post(Path::of(&["artifacts"]), &new).await?;
-        made.id.ok_or_else(|| Error::msg("the controller answered an artifact without an id"))
+        let mut new = exported.clone();
+        (new.value.id, new.value.created_at) = (None, None);
+        let created = self.controller.create_artifact_from(&new).await?;
+        created.id.ok_or_else(|| Error::msg("the controller returned an artifact without an ID"))
     }
 
-    /// An image that every platform has: the same one here, or the one that has taken its place.
-    async fn image_of_the_platform(&self, id: &ArtifactId) -> Result<ArtifactId> {
-        let same: Option<Artifact> =
-            self.controller.find(Path::of(&["artifacts", id.as_str()])).await?;
-        if same.is_some() {
+    /// The same system image if this cluster has it, or else the current run image.
+    async fn system_image(&self, id: &ArtifactId) -> Result<ArtifactId> {
+        if optional(self.controller.artifact(id).await)?.is_some() {
             return Ok(id.clone());
         }
         let builds = deploy::current(&self.controller, BUILDS).await?.unwrap_or_default();
@@ -167,7 +187,7 @@ impl Import {
         runner.ok_or_else(|| Error::msg(format!("this cluster has no image for artifact {id}")))
     }
 
-    /// Services carry the app's name.
+    /// Service names start with the app's name.
     fn rename_services(&self, release: &mut Release) {
         let (old, new) = (format!("{}-", self.old), format!("{}-", self.app.name));
         let rename = |service: &mut String| {
@@ -182,22 +202,23 @@ impl Import {
         }
     }
 
-    /// Makes the routes that nobody has here; answers how many.
+    /// Creates the routes that do not conflict with existing ones. Returns their number.
     async fn add_routes(&self) -> Result<usize> {
-        let mut routes: Vec<Route> = self.parts.json(archive::ROUTES)?.unwrap_or_default();
-        // A path needs the route of its domain, and the oldest are last.
-        routes.sort_by_key(|route| route.path.len());
+        let mut routes: Vec<Lossless<Route>> =
+            self.parts.json(archive::ROUTES)?.unwrap_or_default();
+        // A path route requires its domain's route, so shorter paths go first.
+        routes.sort_by_key(|route| route.value.path.len());
         let mut added = 0;
-        for mut route in routes {
+        for mut imported in routes {
+            let route = &mut imported.value;
             if let Some(rest) = route.service.strip_prefix(&format!("{}-", self.old)) {
                 route.service = format!("{}-{rest}", self.app.name);
             }
-            let route = Route { id: None, parent_ref: String::new(), ..route };
-            let path = Path::of(&["apps", &self.app.name, "routes"]);
-            match self.controller.post::<Route>(path, &route).await {
+            (route.id, route.parent_ref) = (None, String::new());
+            match self.controller.create_route_from(&self.app.name, &imported).await {
                 Ok(_) => added += 1,
-                Err(failure) if failure.is_conflict() => {}
-                Err(failure) => return Err(failure),
+                Err(error) if error.is_conflict() => {}
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(added)

@@ -1,6 +1,6 @@
-//! Files of the blob store, which only jobs of the cluster reach: each is handed over by one.
+//! Transfers blob store files through jobs, because the store is reachable only inside the cluster.
 
-use std::path::Path as FilePath;
+use std::path::Path;
 
 use controller_api::{Artifact, META_BLOBSTORE, META_SYSTEM_IMAGE, NewJob, Partition, Release};
 use kit_artifact::{ImageManifest, LayerId};
@@ -11,11 +11,11 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// The app of the store; its jobs have its key.
+/// The blob store's app, whose jobs have its key.
 const STORE: &str = "blobstore";
 const PROGRAM: &str = "/bin/flynn-component";
 
-/// Whether an artifact's files are the app's own, in the blob store. Others are images of the platform.
+/// Whether an artifact's files are the app's own, in the blob store. Others are system images.
 pub(in crate::commands) fn is_stored(artifact: &Artifact) -> bool {
     let is = |key: &str| artifact.meta.get(key).is_some_and(|value| value == "true");
     is(META_BLOBSTORE) && !is(META_SYSTEM_IMAGE)
@@ -25,7 +25,7 @@ pub(in crate::commands) fn is_stored(artifact: &Artifact) -> bool {
 pub(in crate::commands) fn manifest_of(artifact: &Artifact) -> Result<ImageManifest> {
     let manifest = artifact.manifest.clone().unwrap_or_default();
     serde_json::from_value(manifest).map_err(|error| {
-        Error::msg(format!("the manifest of {} cannot be used: {error}", artifact.uri))
+        Error::msg(format!("invalid manifest in artifact {}: {error}", artifact.uri))
     })
 }
 
@@ -35,39 +35,39 @@ pub(in crate::commands) struct Files<'a> {
 }
 
 impl<'a> Files<'a> {
-    pub(in crate::commands) async fn of(controller: &'a Controller) -> Result<Self> {
+    pub(in crate::commands) async fn new(controller: &'a Controller) -> Result<Self> {
         let release = deploy::current(controller, STORE).await?;
         let missing =
-            || Error::msg("error getting blobstore release: controller: resource not found");
+            || Error::verbatim("error getting blobstore release: controller: resource not found");
         Ok(Self { controller, release: release.ok_or_else(missing)? })
     }
 
-    /// Writes a layer into a file.
+    /// Downloads a layer to a file.
     pub(in crate::commands) async fn get_layer(
         &self,
         name: &str,
-        to: &FilePath,
+        to: &Path,
         context: &mut Context<'_>,
     ) -> Result<()> {
         let ends = Ends { input: Source::Nothing, output: Some(to.to_owned()) };
         self.run(&["get", name], ends, context).await
     }
 
-    /// Stores a layer, unless it is there.
+    /// Uploads a layer unless it already exists.
     pub(in crate::commands) async fn put_layer(
         &self,
         name: &str,
-        from: &FilePath,
+        from: &Path,
         context: &mut Context<'_>,
     ) -> Result<()> {
-        let failed = || Error::io(format!("could not read {}", from.display()));
+        let failed = || Error::io(format!("cannot read {}", from.display()));
         let mut file = std::fs::File::open(from).map_err(failed())?;
         let length = file.metadata().map_err(failed())?.len().to_string();
         let input = Source::Made(Box::new(move |job| std::io::copy(&mut file, job).map(drop)));
         self.run(&["put", name, &length], Ends { input, output: None }, context).await
     }
 
-    /// Stores a manifest where its artifact says that it is.
+    /// Uploads a manifest to the artifact's directory.
     pub(in crate::commands) async fn put_manifest(
         &self,
         artifact: &Artifact,
@@ -81,13 +81,13 @@ impl<'a> Files<'a> {
         self.run(&["put", &name, &length], Ends { input, output: None }, context).await
     }
 
-    async fn run(&self, order: &[&str], ends: Ends, context: &mut Context<'_>) -> Result<()> {
-        let args = [&[PROGRAM, "file"][..], order].concat();
+    async fn run(&self, command: &[&str], ends: Ends, context: &mut Context<'_>) -> Result<()> {
+        let args = [&[PROGRAM, "file"][..], command].concat();
         let job = NewJob {
             release: self.release.id.clone(),
             release_env: true,
             disable_log: true,
-            // Jobs of people's apps do not reach the store's network.
+            // Jobs of user apps cannot reach the store's network.
             partition: Some(Partition::System),
             args: args.into_iter().map(str::to_owned).collect(),
             ..NewJob::default()
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_are_where_the_artifact_says() {
+    fn layer_names_follow_the_url_template() {
         let id: LayerId = "ab".repeat(32).parse().unwrap();
         let name = |directory: &str| {
             let layer_url_template =

@@ -1,0 +1,75 @@
+//! A typed view of a JSON object that keeps the members unknown to the type, such as those of a newer controller.
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+/// Serializes as the JSON that it was read from, with the changes made to `value`.
+#[derive(Clone)]
+pub(in crate::commands) struct Lossless<T> {
+    pub(in crate::commands) value: T,
+    original: Value,
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Lossless<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let original = Value::deserialize(deserializer)?;
+        Ok(Self { value: T::deserialize(&original).map_err(D::Error::custom)?, original })
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Serialize for Lossless<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let before = T::deserialize(&self.original).and_then(serde_json::to_value);
+        let after = serde_json::to_value(&self.value).map_err(S::Error::custom)?;
+        let mut json = self.original.clone();
+        apply_changes(&mut json, &before.map_err(S::Error::custom)?, &after);
+        json.serialize(serializer)
+    }
+}
+
+/// Applies the differences between `before` and `after` to `json`.
+fn apply_changes(json: &mut Value, before: &Value, after: &Value) {
+    match (json, before, after) {
+        _ if before == after => {}
+        (Value::Object(json), Value::Object(before), Value::Object(after)) => {
+            json.retain(|key, _| after.contains_key(key) || !before.contains_key(key));
+            for (key, after) in after.iter().filter(|(key, after)| before.get(*key) != Some(after))
+            {
+                let member = json.entry(key).or_insert(Value::Null);
+                apply_changes(member, before.get(key).unwrap_or(&Value::Null), after);
+            }
+        }
+        (Value::Array(json), Value::Array(before), Value::Array(after))
+            if json.len() == before.len() && before.len() == after.len() =>
+        {
+            for (item, (before, after)) in json.iter_mut().zip(before.iter().zip(after)) {
+                apply_changes(item, before, after);
+            }
+        }
+        (json, ..) => json.clone_from(after),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use controller_api::Release;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn changes_keep_unknown_members() {
+        let json = |env: Value, port: u16| {
+            let ports = [json!({ "port": port, "proto": "tcp", "future": 3 })];
+            json!({ "future": 1, "env": env, "processes": { "web": { "future": 2, "ports": ports } } })
+        };
+        let original = json(json!({ "OLD": "1" }), 80);
+        let mut release: Lossless<Release> = serde_json::from_value(original.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&release).unwrap(), original);
+        release.value.env = [("NEW".to_owned(), "2".to_owned())].into();
+        release.value.processes.get_mut("web").unwrap().ports[0].port = 81;
+        assert_eq!(serde_json::to_value(&release).unwrap(), json(json!({ "NEW": "2" }), 81));
+    }
+}
