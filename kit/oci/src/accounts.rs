@@ -22,7 +22,7 @@ impl User {
 pub struct UserIds {
     pub uid: u32,
     pub gid: u32,
-    /// Supplementary groups.
+    /// The IDs of the supplementary groups.
     pub groups: Vec<u32>,
     /// The home directory, or `/` if the user has none.
     pub home: String,

@@ -21,7 +21,7 @@ pub struct ImageConfig {
     pub config: RunConfig,
     #[serde(deserialize_with = "null_as_default")]
     pub rootfs: RootFs,
-    /// The build steps.
+    /// The steps that built the image.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<History>,
 }
@@ -93,7 +93,7 @@ impl Default for RootFs {
     }
 }
 
-/// One build step.
+/// One step of the image's build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {

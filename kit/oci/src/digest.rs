@@ -67,7 +67,7 @@ impl Digest {
     }
 }
 
-/// An invalid digest.
+/// The reason why a digest is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DigestError {
     /// The algorithm is missing or unsupported.
