@@ -1,4 +1,4 @@
-//! Blobs by digest: stored in the blob store, and for a while on the local disk, where their conversion reads them.
+//! Blob storage. Blobs are stored in the blob store; recent ones are also cached on local disk for conversion.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -19,26 +19,26 @@ use crate::uploads::Blob;
 #[derive(Clone, Debug)]
 pub(crate) struct Blobs {
     store: Store,
-    folder: PathBuf,
+    dir: PathBuf,
     recent: Arc<Mutex<Recent>>,
 }
 
-/// The newest ones, up to a size.
+/// The most recent blobs, up to a total size.
 #[derive(Debug)]
 struct Recent {
     files: VecDeque<(Digest, u64, TempPath)>,
-    most: u64,
+    max: u64,
 }
 
 impl Blobs {
-    pub(crate) fn new(store: Store, folder: &Path, most: u64) -> Self {
-        let recent = Arc::new(Mutex::new(Recent { files: VecDeque::new(), most }));
-        Self { store, folder: folder.to_owned(), recent }
+    pub(crate) fn new(store: Store, dir: &Path, max: u64) -> Self {
+        let recent = Arc::new(Mutex::new(Recent { files: VecDeque::new(), max }));
+        Self { store, dir: dir.to_owned(), recent }
     }
 
-    /// Stores a blob for good.
+    /// Stores a blob in the blob store and the local cache.
     pub(crate) async fn keep(&self, blob: Blob) -> Result<(), ClientError> {
-        // One that is there is written again: it may be about to be collected.
+        // An existing blob is rewritten, because it may be about to be garbage collected.
         let name = names::blob(&blob.digest);
         self.store.put_file(&name, &blob.path, Replace::Anything).await?;
         let mut recent = self.recent.lock();
@@ -46,18 +46,18 @@ impl Blobs {
         Ok(())
     }
 
-    /// A blob as a local file; none when there is no such blob.
+    /// Opens a blob as a local file. Returns `None` if it does not exist.
     pub(crate) async fn open(&self, digest: &Digest) -> Result<Option<File>, FetchError> {
         if let Some(file) = self.recent(digest) {
             return Ok(Some(file));
         }
-        let file = tempfile::tempfile_in(&self.folder)?;
+        let file = tempfile::tempfile_in(&self.dir)?;
         let mut copy = tokio::fs::File::from_std(file.try_clone()?);
-        let is_there = self.store.fetch(&names::blob(digest), &mut copy).await?;
-        Ok(Some(file).filter(|_| is_there))
+        let exists = self.store.fetch(&names::blob(digest), &mut copy).await?;
+        Ok(Some(file).filter(|_| exists))
     }
 
-    /// An open file stays readable when it is dropped from the list.
+    /// The file stays readable after it is evicted from the cache.
     fn recent(&self, digest: &Digest) -> Option<File> {
         let recent = self.recent.lock();
         let (_, _, path) = recent.files.iter().find(|(known, _, _)| known == digest)?;
@@ -69,7 +69,7 @@ impl Recent {
     fn add(&mut self, blob: Blob) {
         self.files.retain(|(known, _, _)| *known != blob.digest);
         self.files.push_back((blob.digest, blob.length, blob.path));
-        while self.files.iter().map(|(_, length, _)| length).sum::<u64>() > self.most {
+        while self.files.iter().map(|(_, length, _)| length).sum::<u64>() > self.max {
             self.files.pop_front();
         }
     }

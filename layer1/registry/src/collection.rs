@@ -1,5 +1,5 @@
-//! Deletes what nothing leads to: images of deleted apps, manifests that neither a tag nor a release names, blobs that no
-//! manifest names. Jobs need none of them: what they run is in the artifacts of their release.
+//! Garbage collection. Deletes the images of deleted apps, manifests that no tag or release references, and blobs that
+//! no manifest references. Jobs are not affected: they run the artifacts of their release.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use kit_tasks::Tasks;
 use registry_api::digest_of;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use crate::names::{self, APPS, BLOBS, Folder};
+use crate::names::{self, APPS, BLOBS, RepositoryDir};
 use crate::server::Registry;
 
-/// Keeps blobs from being deleted between the check that they are there and the manifest that names them.
+/// Prevents blobs from being deleted between checking that they exist and storing the manifest that references them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InUse(Arc<RwLock<()>>);
 
@@ -24,13 +24,13 @@ impl InUse {
     }
 }
 
-/// Looks at regular intervals.
+/// Starts periodic garbage collection.
 pub(crate) fn start(registry: Registry, tasks: &Tasks) {
     tasks.spawn_until_stop("collection", async move {
         loop {
             tokio::time::sleep(registry.config.limits.collection).await;
             if let Err(error) = registry.collect().await {
-                tracing::info!(%error, "images that nothing leads to are looked for again later");
+                tracing::info!(%error, "garbage collection failed and will be retried");
             }
         }
     });
@@ -51,7 +51,7 @@ impl Registry {
                     named.append(&mut of_app);
                 }
                 Err(error) if error.is_not_found() => {
-                    self.store.delete_folder(&format!("{APPS}/{app}")).await?;
+                    self.store.delete_directory(&format!("{APPS}/{app}")).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -66,8 +66,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Deletes the manifests of an app that neither a tag nor a release leads to, and adds to `named` what the others
-    /// name.
+    /// Deletes an app's unreferenced manifests, and adds the blobs of the remaining ones to `named`.
     async fn collect_manifests(
         &self,
         app: &str,
@@ -75,12 +74,12 @@ impl Registry {
         named: &mut BTreeSet<Digest>,
     ) -> Result<(), ClientError> {
         for name in self.store.list(&format!("{APPS}/{app}/tags")).await? {
-            let folder = Folder::listed(app, name.trim_end_matches('/'));
-            for tag in self.manifests.tags(&folder).await? {
-                kept.extend(self.manifests.digest(&folder, &tag).await?);
+            let dir = RepositoryDir::listed(app, name.trim_end_matches('/'));
+            for tag in self.manifests.tags(&dir).await? {
+                kept.extend(self.manifests.digest(&dir, &tag).await?);
             }
         }
-        let any = Folder::listed(app, "");
+        let any = RepositoryDir::listed(app, "");
         for digest in kept.clone() {
             if let Some(Document::Index(index)) = self.document(&any, &digest).await? {
                 kept.extend(index.manifests.into_iter().map(|part| part.digest));
@@ -103,7 +102,8 @@ impl Registry {
         app: &str,
         referenced: &BTreeSet<Digest>,
     ) -> Result<(), ClientError> {
-        for name in self.ownership.unreferenced(&Folder::listed(app, ""), referenced).await? {
+        for name in self.ownership.unreferenced(&RepositoryDir::listed(app, ""), referenced).await?
+        {
             if self.is_old(&name).await? {
                 self.store.delete(&name).await?;
             }
@@ -113,15 +113,15 @@ impl Registry {
 
     async fn document(
         &self,
-        folder: &Folder,
+        dir: &RepositoryDir,
         digest: &Digest,
     ) -> Result<Option<Document>, ClientError> {
-        let text = self.store.read(&folder.manifest(digest)).await?;
+        let text = self.store.read(&dir.manifest(digest)).await?;
         Ok(text.and_then(|text| Document::parse(&text.bytes, &text.media_type).ok()))
     }
 
     async fn is_old(&self, name: &str) -> Result<bool, ClientError> {
         let age = self.store.age(name).await?;
-        Ok(age.is_some_and(|age| age >= self.config.limits.unnamed))
+        Ok(age.is_some_and(|age| age >= self.config.limits.grace_period))
     }
 }

@@ -1,4 +1,4 @@
-//! What the registry needs to know, and every bound it keeps.
+//! The registry's configuration and limits.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -7,61 +7,61 @@ use std::time::Duration;
 use kit_auth::Keys;
 use kit_units::Bytes;
 
-use crate::layer::Bounds;
+use crate::layer::LayerLimits;
 
 const PORT: u16 = 3000;
 const CONTROLLER: &str = "http://controller.discoverd";
 const BLOBSTORE: &str = "http://blobstore.discoverd";
 
-/// What the registry needs to know.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub listen: SocketAddr,
     pub keys: Keys,
-    /// Where the controller is.
     pub controller_url: String,
-    /// Where the blob store is. Hosts fetch layers there.
+    /// Hosts also download layers from this URL.
     pub blobstore_url: String,
-    /// Where uploads and conversions are; emptied at the start.
+    /// The working directory for uploads and conversions. It is emptied at startup.
     pub directory: PathBuf,
     pub limits: Limits,
-    /// Version shown by the status.
+    /// The version in the status response.
     pub version: String,
 }
 
-/// What one registry takes on.
+/// The limits of one registry instance.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The largest blob as it is sent.
+    /// The maximum size of an uploaded blob.
     pub blob: Bytes,
-    /// The largest layer when it is unpacked.
+    /// The maximum uncompressed size of a layer.
     pub unpacked: Bytes,
     /// Files and directories in one layer.
     pub entries: usize,
-    /// Their names in all.
+    /// The total length of the paths in one layer.
     pub names: Bytes,
     /// How long one layer may take to convert.
     pub conversion: Duration,
-    /// Layers converted at one time.
+    /// The maximum number of concurrent conversions.
     pub conversions: usize,
     pub uploads: usize,
-    /// How long an interrupted upload can be gone on with.
-    pub interrupted: Duration,
-    /// How long a client may send nothing while it is its turn.
-    pub silence: Duration,
-    /// Blobs that are kept on the local disk for their conversion.
+    /// What one build token may store: its uploads and the layers converted from them.
+    pub build_quota: Bytes,
+    /// How long an interrupted upload can be resumed.
+    pub resume_timeout: Duration,
+    /// How long a client may pause while sending a body.
+    pub idle_timeout: Duration,
+    /// The size of the local blob cache.
     pub recent: Bytes,
     /// How long a push waits for other deployments of its app.
-    pub others: Duration,
-    /// How often what nobody names is looked for.
+    pub deploy_wait: Duration,
+    /// The interval of garbage collection.
     pub collection: Duration,
-    /// How long a blob or manifest that nothing names stays.
-    pub unnamed: Duration,
+    /// How long unreferenced blobs and manifests are kept.
+    pub grace_period: Duration,
 }
 
 impl Limits {
-    pub(crate) fn layer(&self) -> Bounds {
-        Bounds { entries: self.entries, names: self.names, size: self.unpacked }
+    pub(crate) fn layer(&self) -> LayerLimits {
+        LayerLimits { entries: self.entries, names: self.names, size: self.unpacked }
     }
 }
 
@@ -75,23 +75,22 @@ impl Default for Limits {
             conversion: Duration::from_secs(900),
             conversions: 2,
             uploads: 64,
-            interrupted: Duration::from_secs(3600),
-            silence: Duration::from_secs(300),
+            build_quota: Bytes::gib(32),
+            resume_timeout: Duration::from_secs(3600),
+            idle_timeout: Duration::from_secs(300),
             recent: Bytes::gib(4),
-            others: Duration::from_secs(300),
+            deploy_wait: Duration::from_secs(300),
             collection: Duration::from_secs(3600),
-            unnamed: Duration::from_secs(24 * 3600),
+            grace_period: Duration::from_secs(24 * 3600),
         }
     }
 }
 
-/// Why the environment cannot be used.
+/// An invalid environment variable.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// PORT is no port.
-    #[error("PORT={0:?} is not a port: a number from 0 to 65535 is")]
+    #[error("invalid PORT {0:?}: expected a number from 0 to 65535")]
     Port(String),
-    /// Without a key nobody could push.
     #[error("CONTROLLER_KEY is not set")]
     NoKey,
 }

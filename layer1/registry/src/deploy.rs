@@ -1,5 +1,5 @@
-//! From an image to a running release, as `git push` deploys: made of the app's current release, refused by the
-//! controller and made again when another one is current by then. The first push starts one process.
+//! Deploys an image the way `git push` deploys code. The new release is based on the current one, and is recreated if
+//! another deployment changes that first. The first push starts one process.
 
 use std::time::Duration;
 
@@ -14,36 +14,37 @@ use kit_ids::{DeploymentId, JobId, ReleaseId};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-/// How often a deployment is looked at.
-const LOOK_AGAIN: Duration = Duration::from_millis(300);
-/// Lines that are shown of a job that did not start.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// The number of log lines shown for a job that failed to start.
 const LINES: usize = 8;
-/// How long the controller may be away while a deployment is followed.
-const AWAY: Duration = Duration::from_secs(60);
+/// How long the controller may be unavailable during a deployment.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why the image does not run. The text is what whoever pushed it reads.
+/// A failed deployment. The client shows the message to the user.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeployError {
     #[error("the image was stored, but not deployed: {0}")]
     Failed(String),
-    #[error("the image was stored, but not deployed: another deployment of the app takes long")]
+    #[error(
+        "the image was stored, but not deployed: timed out waiting for another deployment of the app"
+    )]
     Others,
-    #[error("the controller does not answer as it should")]
+    #[error("the request to the controller failed")]
     Controller(#[from] ClientError),
 }
 
-/// Makes the image what the app runs. Nothing is done when it is that already.
+/// Deploys the image, unless the app already runs it.
 pub(crate) async fn deploy(
     controller: &Client,
     app: &App,
     image: &Artifact,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<(), DeployError> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + time_limit;
     let id = app.id.as_ref().map_or(app.name.as_str(), |id| id.as_str());
     loop {
         match controller.wait_for_running_deployment(id, deadline).await {
-            Err(ClientError::Timeout { .. }) if Instant::now() + LOOK_AGAIN > deadline => {
+            Err(ClientError::Timeout { .. }) if Instant::now() + POLL_INTERVAL > deadline => {
                 return Err(DeployError::Others);
             }
             other => other?,
@@ -77,15 +78,15 @@ fn runs(release: &Release, image: &Artifact) -> bool {
     release.artifacts.iter().eq(image.id.iter())
 }
 
-fn found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match answer {
+fn found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Makes the release, under another name of its service where another app has the usual one.
+/// Creates the release. If another app owns the default service name, the service is renamed.
 async fn create(
     controller: &Client,
     app: &App,
@@ -119,7 +120,7 @@ fn rename(release: &mut Release, service: &str, app: &str) {
     }
 }
 
-/// Waits for the deployment's end.
+/// Waits for the deployment to finish.
 async fn follow(
     controller: &Client,
     app: &str,
@@ -133,19 +134,19 @@ async fn follow(
             Err(DeployError::Failed("the deployment has no id".to_owned()))
         };
     };
-    let mut answered = Instant::now();
+    let mut last_response = Instant::now();
     let mut known = deployment.clone();
     while known.finished_at.is_none() {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match controller.deployment(id).await {
             Ok(now) => {
                 known = now;
-                answered = Instant::now();
+                last_response = Instant::now();
             }
-            Err(error) if error.is_not_found() || answered.elapsed() > AWAY => {
+            Err(error) if error.is_not_found() || last_response.elapsed() > OUTAGE_TIMEOUT => {
                 return Err(error.into());
             }
-            Err(error) => tracing::debug!(%error, "a deployment is looked at again"),
+            Err(error) => tracing::debug!(%error, "cannot get the deployment, retrying"),
         }
     }
     if known.status != Some(DeploymentStatus::Failed) {
@@ -153,7 +154,7 @@ async fn follow(
     }
     let mut reason = reason(controller, app, id).await;
     if let Some(job) = failed_job(controller, app, release).await {
-        reason.push_str(&last_words(controller, app, &job).await);
+        reason.push_str(&output_tail(controller, app, &job).await);
     }
     Err(DeployError::Failed(reason))
 }
@@ -167,7 +168,7 @@ async fn reason(controller: &Client, app: &str, deployment: &DeploymentId) -> St
     reasons.next().unwrap_or_else(|| "the deployment failed".to_owned())
 }
 
-/// The job of the release that ended last.
+/// The release's newest job, preferring jobs that have exited.
 async fn failed_job(controller: &Client, app: &str, release: &ReleaseId) -> Option<JobId> {
     let jobs = controller.jobs(app).await.ok()?;
     let has_ended = |job: &Job| {
@@ -183,15 +184,15 @@ struct Line {
     msg: String,
 }
 
-/// What a job printed last. Nothing when the log is away: the failure itself is told all the same.
-async fn last_words(controller: &Client, app: &str, job: &JobId) -> String {
+/// A job's last log lines, or an empty string if the log is unavailable.
+async fn output_tail(controller: &Client, app: &str, job: &JobId) -> String {
     let path = format!("/apps/{app}/log?job_id={job}&lines={LINES}");
-    let Ok(answer) = controller.http().send(Request::get(&path)).await else {
+    let Ok(response) = controller.http().send(Request::get(&path)).await else {
         return String::new();
     };
-    let text = answer.bytes().await.unwrap_or_default();
+    let text = response.bytes().await.unwrap_or_default();
     let lines = text.split(|byte| *byte == b'\n');
     let lines = lines.filter_map(|line| serde_json::from_slice::<Line>(line).ok());
     let shown: String = lines.map(|line| format!("\n    {}", line.msg)).collect();
-    if shown.is_empty() { shown } else { format!(". Its last lines:{shown}") }
+    if shown.is_empty() { shown } else { format!(". Last log lines:{shown}") }
 }

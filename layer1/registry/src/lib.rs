@@ -1,4 +1,4 @@
-//! The registry of container images: takes what `docker push` sends, gives it back to `docker pull`, and deploys it.
+//! The container registry: serves `docker push` and `docker pull`, and deploys pushed images.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -6,6 +6,7 @@ mod blobs;
 mod collection;
 mod config;
 mod deploy;
+mod error;
 mod images;
 mod layer;
 mod locks;
@@ -14,7 +15,7 @@ mod names;
 mod old_clients;
 mod ownership;
 mod push;
-mod refusal;
+mod quota;
 mod request;
 mod server;
 mod store;

@@ -1,4 +1,4 @@
-//! One lock for each of many things; forgotten when nobody holds it.
+//! Locks by key. A lock is removed when it is no longer held.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

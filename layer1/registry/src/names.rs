@@ -1,5 +1,5 @@
-//! Where things are in the blob store. Images are below `/repos`, where only holders of the key read; layers and
-//! Flynn's manifests are where hosts fetch them and the controller deletes them.
+//! Paths in the blob store. Images are below `/repos`, which only the cluster key can read. Layers and Flynn manifests
+//! are where hosts download them and the controller deletes them.
 
 use kit_ids::AppId;
 use kit_oci::{Digest, Tag};
@@ -8,26 +8,26 @@ use kit_oci::{Digest, Tag};
 pub(crate) const APPS: &str = "/repos/images/apps";
 /// All blobs, by digest.
 pub(crate) const BLOBS: &str = "/repos/images/blobs";
-/// Where layers are, for hosts; of the form that artifacts have.
+/// The URL template of layers in artifacts.
 pub(crate) const LAYERS: &str = "/tarreceive/layers/{id}.squashfs";
 
-/// A repository: an app's own, or one of its others, such as `APP/cache`. All repositories of an app share their
-/// manifests, so that whoever knows a digest finds it in any of them.
+/// The directory of a repository: `APP` or another one such as `APP/cache`. An app's repositories share their
+/// manifests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Folder {
+pub(crate) struct RepositoryDir {
     app: String,
     tags: String,
 }
 
-impl Folder {
-    /// `rest` is what follows the app in the repository's name; empty for the app's own.
+impl RepositoryDir {
+    /// `rest` is the repository name after `APP/`, or empty.
     pub(crate) fn new(app: &AppId, rest: &str) -> Self {
-        // Names of repositories have slashes, names of folders have not; neither has a tilde.
+        // Repository names cannot contain a tilde, so it replaces the slashes.
         let rest = if rest.is_empty() { "~".to_owned() } else { rest.replace('/', "~") };
         Self::listed(app.as_str(), &rest)
     }
 
-    /// Of the names that a listing gives.
+    /// From the names in a directory listing.
     pub(crate) fn listed(app: &str, name: &str) -> Self {
         let app = format!("{APPS}/{app}");
         Self { tags: format!("{app}/tags/{name}"), app }
@@ -63,22 +63,22 @@ pub(crate) fn blob(digest: &Digest) -> String {
     format!("{BLOBS}/{}", file(digest))
 }
 
-/// A digest as a file's name.
+/// The file name for a digest.
 pub(crate) fn file(digest: &Digest) -> String {
     digest.to_string().replace(':', "-")
 }
 
-/// The digest that a file's name stands for.
+/// Parses a name created by `file`.
 pub(crate) fn digest(file: &str) -> Option<Digest> {
     file.replacen('-', ":", 1).parse().ok()
 }
 
-/// The file that hosts mount; of the archive with this digest.
+/// The squashfs file converted from the tar archive with this digest.
 pub(crate) fn layer(tar: &Digest) -> String {
     LAYERS.replace("{id}", tar.hex())
 }
 
-/// What is known of a layer.
+/// The JSON description of a layer.
 pub(crate) fn layer_description(tar: &Digest) -> String {
     format!("/tarreceive/layers/{}.json", tar.hex())
 }
@@ -93,13 +93,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_lead_back_to_digests() {
-        let digest = Digest::of(b"x");
+    fn file_names_round_trip() {
+        let digest = Digest::sha256(b"x");
         let name = blob(&digest);
         assert_eq!(super::digest(name.rsplit('/').next().unwrap()), Some(digest));
         let app: AppId = "0f0e0d0c-1111-4222-8333-abcdefabcdef".parse().unwrap();
-        let folders = ["", "cache", "a/b"].map(|rest| Folder::new(&app, rest).tags);
+        let dirs = ["", "cache", "a/b"].map(|rest| RepositoryDir::new(&app, rest).tags);
         let want = ["~", "cache", "a~b"].map(|rest| format!("{APPS}/{app}/tags/{rest}"));
-        assert_eq!(folders, want);
+        assert_eq!(dirs, want);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use kit_http::ClientError;
 use kit_oci::{Digest, Document};
 
-use crate::names::{self, Folder};
+use crate::names::{self, RepositoryDir};
 use crate::store::Store;
 
 /// The upload records of all apps. Cheap to clone.
@@ -24,14 +24,18 @@ impl Ownership {
     }
 
     /// Records that the app has uploaded the blob.
-    pub(crate) async fn record(&self, app: &Folder, blob: &Digest) -> Result<(), ClientError> {
+    pub(crate) async fn record(
+        &self,
+        app: &RepositoryDir,
+        blob: &Digest,
+    ) -> Result<(), ClientError> {
         self.store.put(&app.upload(blob), "text/plain", "").await
     }
 
     /// Records that the app's blob unpacks to the archive `tar`.
     pub(crate) async fn record_archive(
         &self,
-        app: &Folder,
+        app: &RepositoryDir,
         blob: &Digest,
         tar: &Digest,
     ) -> Result<(), ClientError> {
@@ -41,7 +45,7 @@ impl Ownership {
     /// Whether the app's blob is known to unpack to the archive `tar`.
     pub(crate) async fn unpacks_to(
         &self,
-        app: &Folder,
+        app: &RepositoryDir,
         blob: &Digest,
         tar: &Digest,
     ) -> Result<bool, ClientError> {
@@ -52,7 +56,7 @@ impl Ownership {
     /// The size of a blob, or `None` if it does not exist or the app has not uploaded it.
     pub(crate) async fn size(
         &self,
-        app: &Folder,
+        app: &RepositoryDir,
         blob: &Digest,
     ) -> Result<Option<u64>, ClientError> {
         let Some(size) = self.store.size(&names::blob(blob)).await? else { return Ok(None) };
@@ -67,7 +71,11 @@ impl Ownership {
     }
 
     /// Earlier versions kept no records. An app owns the blobs that its stored manifests reference.
-    async fn is_in_manifest(&self, app: &Folder, blob: &Digest) -> Result<bool, ClientError> {
+    async fn is_in_manifest(
+        &self,
+        app: &RepositoryDir,
+        blob: &Digest,
+    ) -> Result<bool, ClientError> {
         let files = self.store.list(&app.manifests()).await?;
         for digest in files.iter().filter_map(|file| names::digest(file)) {
             let Some(text) = self.store.read(&app.manifest(&digest)).await? else { continue };
@@ -84,7 +92,7 @@ impl Ownership {
     /// The names of the app's records for blobs that are not in `referenced`.
     pub(crate) async fn unreferenced(
         &self,
-        app: &Folder,
+        app: &RepositoryDir,
         referenced: &BTreeSet<Digest>,
     ) -> Result<Vec<String>, ClientError> {
         let files = self.store.list(&app.uploads()).await?;

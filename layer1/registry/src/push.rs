@@ -1,5 +1,5 @@
-//! The end of a push: the manifest comes, the image becomes an artifact and, in an app's own repository, a deployment.
-//! The tag is set last, so that it always leads to an image that ran.
+//! The last step of a push: receives the manifest, creates the artifact and, in an app's main repository, deploys it.
+//! The tag is set last, so it always points to an image that was deployed successfully.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +16,16 @@ use registry_api::{META_DIGEST, META_IMAGE};
 use tokio::sync::oneshot;
 
 use crate::deploy::{DeployError, deploy};
-use crate::refusal::{Code, Refusal};
+use crate::error::{Code, Error};
 use crate::request::Reference;
 use crate::server::{Registry, Target};
 use crate::store::Text;
-use crate::transfer::with;
+use crate::transfer::{DIGEST, with};
 
-/// The artifact that a pushed image became.
+/// The ID of the artifact created from the image.
 const ARTIFACT: HeaderName = HeaderName::from_static("flynn-artifact");
-const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 
-/// A manifest that was read and is what it was named.
+/// A parsed manifest with a verified digest.
 struct Pushed {
     target: Target,
     reference: Reference,
@@ -37,32 +36,29 @@ struct Pushed {
 }
 
 impl Registry {
-    /// Takes a manifest. Its work goes on when the client goes away: a deployment that began ends, and its tag is set.
+    /// Handles a manifest upload. The deployment continues and the tag is set even if the client disconnects.
     pub(crate) async fn push(
         &self,
         target: Target,
         reference: Reference,
         holder: Holder,
         request: Request<Body>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Error> {
         let announced = request.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
         let announced = announced.unwrap_or_default().to_owned();
         let bytes = to_bytes(request.into_body(), MAX_DOCUMENT).await;
         let bytes = bytes.map_err(|_| {
-            Refusal::new(
-                Code::SizeInvalid,
-                "the manifest is larger than 4 MiB, or did not come whole",
-            )
+            Error::new(Code::SizeInvalid, "the manifest is larger than 4 MiB or incomplete")
         })?;
         let document = Document::parse(&bytes, &announced);
         let document =
-            document.map_err(|error| Refusal::new(Code::ManifestInvalid, with_causes(&error)))?;
+            document.map_err(|error| Error::new(Code::ManifestInvalid, with_causes(&error)))?;
         let digest = match &reference {
-            Reference::Tag(_) => Digest::of(&bytes),
-            Reference::Digest(digest) if digest.names(&bytes) => digest.clone(),
+            Reference::Tag(_) => Digest::sha256(&bytes),
+            Reference::Digest(digest) if digest.matches(&bytes) => digest.clone(),
             Reference::Digest(digest) => {
-                let text = format!("the manifest is not the one that {digest} names");
-                return Err(Refusal::new(Code::DigestInvalid, text));
+                let text = format!("digest mismatch: the manifest does not match {digest}");
+                return Err(Error::new(Code::DigestInvalid, text));
             }
         };
         let text = Text { media_type: document.media_type().to_owned(), bytes };
@@ -71,19 +67,18 @@ impl Registry {
         self.tasks.spawn("push", async move {
             let finished = registry.finish(pushed).await;
             if done.send(finished).is_err() {
-                tracing::info!("a push ended after its client had gone");
+                tracing::info!("a push finished after its client disconnected");
             }
         });
-        let ended =
-            |_| Refusal::new(Code::Unavailable, "the registry is being stopped: push again");
+        let ended = |_| Error::new(Code::Unavailable, "the registry is shutting down: push again");
         outcome.await.map_err(ended)?
     }
 
-    async fn finish(&self, pushed: Pushed) -> Result<Response, Refusal> {
+    async fn finish(&self, pushed: Pushed) -> Result<Response, Error> {
         let Pushed { target, reference, document, digest, text, holder } = pushed;
         let _one_at_a_time = self.pushes.lock(&target.id).await;
         let storing = self.in_use.enter().await;
-        self.manifests.put(&target.folder, &digest, &document, text, &self.ownership).await?;
+        self.manifests.put(&target.dir, &digest, &document, text, &self.ownership).await?;
         drop(storing);
         let mut artifact = None;
         if let Reference::Tag(tag) = &reference {
@@ -92,7 +87,7 @@ impl Registry {
                 (META_DIGEST.to_owned(), digest.to_string()),
             ];
             artifact = self.image(&target, document, &holder, meta.into()).await?;
-            self.manifests.set_tag(&target.folder, tag, &digest).await?;
+            self.manifests.set_tag(&target.dir, tag, &digest).await?;
         }
         let location = format!("/v2/{}/manifests/{digest}", target.name);
         let id = artifact.and_then(|artifact| artifact.id).map(|id| id.to_string());
@@ -107,35 +102,33 @@ impl Registry {
         Ok(response)
     }
 
-    /// Makes an artifact of what was pushed and deploys it where that is asked for.
+    /// Creates the image's artifact, and deploys it if the cluster key pushed it to the app's main repository.
     async fn image(
         &self,
         target: &Target,
         document: Document,
         holder: &Holder,
         meta: BTreeMap<String, String>,
-    ) -> Result<Option<Artifact>, Refusal> {
-        let Some(image) = self.images.runnable(&target.folder, document).await? else {
+    ) -> Result<Option<Artifact>, Error> {
+        let Some(image) = self.images.runnable(&target.dir, document).await? else {
             return Ok(None);
         };
         let build: Option<&ArtifactId> = match holder {
             Holder::Build(scope) => Some(&scope.artifact),
             Holder::Key => None,
         };
-        let artifact = self.images.create(&target.folder, &image, build, meta).await?;
+        let artifact = self.images.create(&target.dir, &image, build, meta).await?;
         if build.is_none() && target.rest.is_empty() {
-            let others = self.config.limits.others;
+            let others = self.config.limits.deploy_wait;
             deploy(&self.controller, &target.app, &artifact, others).await.map_err(not_deployed)?;
         }
         Ok(Some(artifact))
     }
 }
 
-fn not_deployed(error: DeployError) -> Refusal {
+fn not_deployed(error: DeployError) -> Error {
     match error {
         DeployError::Controller(error) => error.into(),
-        DeployError::Failed(_) | DeployError::Others => {
-            Refusal::new(Code::Denied, error.to_string())
-        }
+        DeployError::Failed(_) | DeployError::Others => Error::new(Code::Denied, error.to_string()),
     }
 }

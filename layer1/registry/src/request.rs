@@ -1,5 +1,5 @@
-//! What a request asks for: the paths of the distribution API, and of the one that `flynn docker push` of older clients
-//! uses. Names of repositories hold slashes, so paths are read from their end.
+//! Parses requests of the distribution API and of the older `flynn docker push` API. Repository names contain slashes,
+//! so paths are parsed from the end.
 
 use http::{HeaderMap, Method, Uri};
 use kit_auth::{Credentials, Holder, Keys};
@@ -8,12 +8,12 @@ use kit_oci::{Digest, Repository, Tag};
 use serde::Deserialize;
 use uuid::Uuid;
 
-use crate::refusal::{Code, Refusal};
+use crate::error::{Code, Error};
 
 /// A request below `/v2/`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// Whether this is a registry that takes the credentials.
+    /// The version check, which also verifies credentials.
     Check,
     Tags(Repository),
     Manifest(Repository, Reference),
@@ -22,7 +22,6 @@ pub(crate) enum Operation {
     Upload(Repository, Uuid),
 }
 
-/// How a manifest is named.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reference {
     Tag(Tag),
@@ -38,9 +37,9 @@ pub(crate) enum OldOperation {
 }
 
 impl Operation {
-    /// Reads the part of the path behind `/v2/`.
-    pub(crate) fn parse(path: &str) -> Result<Self, Refusal> {
-        let unknown = || Refusal::new(Code::Unsupported, "this registry has no such address");
+    /// Parses the path after `/v2/`.
+    pub(crate) fn parse(path: &str) -> Result<Self, Error> {
+        let unknown = || Error::new(Code::Unsupported, "unknown endpoint");
         if path.is_empty() {
             return Ok(Self::Check);
         }
@@ -54,7 +53,7 @@ impl Operation {
         let (rest, last) = path.rsplit_once('/').ok_or_else(unknown)?;
         if let Some(name) = rest.strip_suffix("/blobs/uploads") {
             let upload = last.parse().map_err(|_| {
-                Refusal::new(Code::BlobUploadUnknown, "there is no such upload: begin again")
+                Error::new(Code::BlobUploadUnknown, "upload not found: start a new one")
             })?;
             return Ok(Self::Upload(repository(name)?, upload));
         }
@@ -66,8 +65,7 @@ impl Operation {
             Reference::Digest(digest(last)?)
         } else {
             let tag = last.parse::<Tag>();
-            let tag =
-                tag.map_err(|error| Refusal::new(Code::ManifestInvalid, error.to_string()))?;
+            let tag = tag.map_err(|error| Error::new(Code::ManifestInvalid, error.to_string()))?;
             Reference::Tag(tag)
         };
         Ok(Self::Manifest(repository(name)?, reference))
@@ -75,7 +73,7 @@ impl Operation {
 }
 
 impl OldOperation {
-    /// Reads method and path; none for what was never offered.
+    /// Returns `None` for unknown endpoints.
     pub(crate) fn parse(method: &Method, path: &str) -> Option<Self> {
         if path == "/artifact" && method == Method::POST {
             return Some(Self::CreateArtifact);
@@ -89,58 +87,55 @@ impl OldOperation {
     }
 }
 
-fn repository(name: &str) -> Result<Repository, Refusal> {
-    name.parse().map_err(|error: kit_oci::ReferenceError| {
-        Refusal::new(Code::NameInvalid, error.to_string())
-    })
+fn repository(name: &str) -> Result<Repository, Error> {
+    name.parse()
+        .map_err(|error: kit_oci::ReferenceError| Error::new(Code::NameInvalid, error.to_string()))
 }
 
-pub(crate) fn digest(text: &str) -> Result<Digest, Refusal> {
+pub(crate) fn digest(text: &str) -> Result<Digest, Error> {
     text.parse()
-        .map_err(|error: kit_oci::DigestError| Refusal::new(Code::DigestInvalid, error.to_string()))
+        .map_err(|error: kit_oci::DigestError| Error::new(Code::DigestInvalid, error.to_string()))
 }
 
-/// Whose credentials a request shows.
+/// Authenticates a request by its `Authorization` header.
 pub(crate) fn holder(keys: &Keys, headers: &HeaderMap, now: Wall) -> Option<Holder> {
     let header = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?;
     keys.holder(&Credentials::parse(header)?, now)
 }
 
-/// What stands in queries.
+/// The query parameters of all endpoints.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Parameters {
-    /// Of a blob that is whole with this request.
+    /// The digest of the blob that this request completes.
     pub(crate) digest: Option<String>,
-    /// A blob that another repository may have.
+    /// A blob to mount from another repository.
     pub(crate) mount: Option<String>,
-    /// How many tags are wanted.
+    /// The page size of a tag list.
     pub(crate) n: Option<usize>,
-    /// The tag after which they begin.
+    /// The last tag of the previous page.
     pub(crate) last: Option<String>,
 }
 
 impl Parameters {
-    pub(crate) fn of(uri: &Uri) -> Result<Self, Refusal> {
+    pub(crate) fn from_uri(uri: &Uri) -> Result<Self, Error> {
         let read = axum::extract::Query::try_from_uri(uri);
-        let wrong =
-            |_| Refusal::new(Code::Unsupported, "the address has a query that is malformed");
+        let wrong = |_| Error::new(Code::Unsupported, "invalid query string");
         read.map(|axum::extract::Query(parameters)| parameters).map_err(wrong)
     }
 
-    /// The digest, where one is given.
-    pub(crate) fn digest(&self) -> Result<Option<Digest>, Refusal> {
+    pub(crate) fn digest(&self) -> Result<Option<Digest>, Error> {
         self.digest.as_deref().map(digest).transpose()
     }
 }
 
-/// Where a part begins, by `Content-Range: 10-19`.
-pub(crate) fn offset(headers: &HeaderMap) -> Result<Option<u64>, Refusal> {
+/// The offset of a chunk, from `Content-Range: 10-19`.
+pub(crate) fn offset(headers: &HeaderMap) -> Result<Option<u64>, Error> {
     let Some(range) = headers.get(http::header::CONTENT_RANGE) else { return Ok(None) };
     let text = range.to_str().unwrap_or_default();
     let text = text.strip_prefix("bytes ").unwrap_or(text);
     let first = text.split('-').next().and_then(|first| first.trim().parse().ok());
-    let wrong = || Refusal::new(Code::BlobUploadInvalid, "Content-Range must be FIRST-LAST");
+    let wrong = || Error::new(Code::BlobUploadInvalid, "Content-Range must be FIRST-LAST");
     first.map(Some).ok_or_else(wrong)
 }
 
@@ -149,9 +144,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_read_whatever_repositories_are_called() {
+    fn paths_parse_with_any_repository_name() {
         let name = |name: &str| name.parse::<Repository>().unwrap();
-        let digest = Digest::of(b"x");
+        let digest = Digest::sha256(b"x");
         let upload = Uuid::from_u128(7);
         let tag = Reference::Tag("v1".parse().unwrap());
         for (path, want) in [
@@ -189,12 +184,12 @@ mod tests {
 
     #[test]
     fn queries_are_decoded() {
-        let digest = Digest::of(b"x");
+        let digest = Digest::sha256(b"x");
         let escaped = digest.to_string().replace(':', "%3A");
         let uri = format!("/v2/a/blobs/uploads/?digest={escaped}&n=2&other=1").parse().unwrap();
-        let parameters = Parameters::of(&uri).unwrap();
+        let parameters = Parameters::from_uri(&uri).unwrap();
         assert_eq!((parameters.digest().unwrap(), parameters.n), (Some(digest), Some(2)));
-        assert!(Parameters::of(&"/?n=x".parse().unwrap()).is_err());
-        assert_eq!(Parameters::of(&"/".parse().unwrap()).unwrap().mount, None);
+        assert!(Parameters::from_uri(&"/?n=x".parse().unwrap()).is_err());
+        assert_eq!(Parameters::from_uri(&"/".parse().unwrap()).unwrap().mount, None);
     }
 }

@@ -1,4 +1,4 @@
-//! The server: who is let in, and who answers what.
+//! The HTTP server: authorization and routing.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,45 +20,33 @@ use tokio::net::TcpListener;
 use crate::blobs::Blobs;
 use crate::collection::{self, InUse};
 use crate::config::Config;
+use crate::error::{API_VERSION, Code, Error};
 use crate::images::Images;
 use crate::layer::Layers;
 use crate::locks::Locks;
 use crate::manifests::Manifests;
-use crate::names::Folder;
+use crate::names::RepositoryDir;
 use crate::ownership::Ownership;
-use crate::refusal::{API_VERSION, Code, Refusal};
+use crate::quota::Quotas;
 use crate::request::{OldOperation, Operation, holder};
 use crate::store::Store;
 use crate::uploads::Uploads;
 
-/// Why the registry does not start.
+/// An error during startup.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address is not to be had.
     #[error("cannot listen on {address}")]
-    Listen {
-        /// Where it should listen.
-        address: SocketAddr,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The directory cannot be used.
+    Listen { address: SocketAddr, source: std::io::Error },
     #[error("cannot use the directory {directory}")]
-    Directory {
-        /// Which one it is.
-        directory: String,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The controller's or the blob store's address is none.
-    #[error("a client cannot be made")]
+    Directory { directory: String, source: std::io::Error },
+    #[error("invalid controller or blob store URL")]
     Client(#[from] ClientError),
 }
 
-/// Starts the registry. It listens at once, whether or not controller and blob store are there.
+/// Starts the registry. It listens even while the controller or the blob store is unavailable.
 ///
 /// # Errors
-/// When it cannot listen or has no directory to work in.
+/// If it cannot listen or create its working directory.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let node = tasks.child("registry");
     let directory = &config.directory;
@@ -72,15 +60,15 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let version = config.version.clone();
     let registry = Registry(Arc::new(Parts::new(config, &node)?));
     collection::start(registry.clone(), &node);
-    let router = Router::new().fallback(answer).with_state(registry);
-    // Nothing it depends on being away makes this server useless for long, so it is well while it runs.
+    let router = Router::new().fallback(handle).with_state(registry);
+    // The registry recovers when its dependencies do, so it is always healthy.
     let router = status_router(&version, async || Status::healthy()).merge(router);
     let running = kit_http::serve(&node, listener, router);
     let running = running.map_err(|source| StartError::Listen { address, source })?;
     Ok(Running { addrs: running.addrs, tasks: node })
 }
 
-/// What earlier processes left is of no use: uploads are known to their process only.
+/// Empties the working directory: uploads do not survive a restart.
 fn prepare(directory: &std::path::Path) -> std::io::Result<()> {
     if let Err(error) = std::fs::remove_dir_all(directory)
         && error.kind() != std::io::ErrorKind::NotFound
@@ -90,7 +78,7 @@ fn prepare(directory: &std::path::Path) -> std::io::Result<()> {
     std::fs::create_dir_all(directory)
 }
 
-/// The registry as its handlers see it. Cheap to clone.
+/// The state shared by handlers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Registry(Arc<Parts>);
 
@@ -131,6 +119,7 @@ impl Parts {
         let layers = Layers::new(store.clone(), directory, limits);
         let ownership = Ownership::new(store.clone());
         let images = Images {
+            quotas: Quotas::new(limits.build_quota),
             ownership: ownership.clone(),
             store: store.clone(),
             blobs: blobs.clone(),
@@ -158,33 +147,33 @@ impl Parts {
     }
 }
 
-/// A repository as a request names it.
+/// The repository that a request refers to.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) app: App,
     pub(crate) id: AppId,
-    /// Empty for the app's own repository, from which it is deployed.
+    /// Empty for the app's main repository, whose images are deployed.
     pub(crate) rest: String,
-    pub(crate) folder: Folder,
-    /// As it stood in the request, for addresses in answers.
+    pub(crate) dir: RepositoryDir,
+    /// The name in the request, used for URLs in responses.
     pub(crate) name: Repository,
 }
 
-async fn answer(State(registry): State<Registry>, request: Request<Body>) -> Response {
+async fn handle(State(registry): State<Registry>, request: Request<Body>) -> Response {
     let now = SystemClock::start().wall();
     let holder = holder(&registry.config.keys, request.headers(), now);
     let path = request.uri().path().to_owned();
     if let Some(path) =
-        path.strip_prefix("/v2").filter(|rest| matches!(*rest, "" | "/") || rest.starts_with('/'))
+        path.strip_prefix("/v2").filter(|rest| rest.is_empty() || rest.starts_with('/'))
     {
         let operation = path.strip_prefix('/').unwrap_or(path).to_owned();
-        let answered = registry.distribution(&operation, holder, request).await;
-        let mut response = answered.unwrap_or_else(Refusal::into_response);
+        let result = registry.distribution(&operation, holder, request).await;
+        let mut response = result.unwrap_or_else(Error::into_response);
         let (name, version) = API_VERSION;
         response.headers_mut().insert(name, version);
         return response;
     }
-    // Older clients expect an empty answer here, whatever they ask for.
+    // Older clients expect a 401 without a body.
     match (holder, OldOperation::parse(request.method(), &path)) {
         (Some(Holder::Key), Some(operation)) => {
             registry.old_client(operation, request.into_body()).await
@@ -200,16 +189,35 @@ impl Registry {
         path: &str,
         holder: Option<Holder>,
         request: Request<Body>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Error> {
         let Some(holder) = holder else {
-            let text = "docker login needs the cluster's key as password; the user may be anything";
-            return Err(Refusal::new(Code::Unauthorized, text));
+            let text = "docker login needs the cluster key as the password, with any user name";
+            return Err(Error::new(Code::Unauthorized, text));
         };
-        if let Holder::Build(scope) = &holder
-            && self.store.has_build_ended(&scope.artifact).await?
-        {
-            return Err(Refusal::new(Code::Unauthorized, "the build of this token has ended"));
+        let Holder::Build(scope) = &holder else { return self.route(path, holder, request).await };
+        let (build, quotas) = (scope.artifact.clone(), &self.images.quotas);
+        if self.store.has_build_ended(&build).await? {
+            return Err(Error::new(
+                Code::Unauthorized,
+                "the token was revoked because its build has finished",
+            ));
         }
+        if !matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH) {
+            return self.route(path, holder, request).await;
+        }
+        let (parts, body) = request.into_parts();
+        let request = Request::from_parts(parts, quotas.meter(&build, body)?);
+        // To the handlers, a body that exceeds the quota looks like a lost connection.
+        let result = self.route(path, holder, request).await;
+        result.map_err(|error| quotas.charge(&build, 0).err().unwrap_or(error))
+    }
+
+    async fn route(
+        &self,
+        path: &str,
+        holder: Holder,
+        request: Request<Body>,
+    ) -> Result<Response, Error> {
         let method = request.method().clone();
         match (Operation::parse(path)?, method) {
             (Operation::Check, Method::GET | Method::HEAD) => Ok(StatusCode::OK.into_response()),
@@ -222,7 +230,7 @@ impl Registry {
                     Method::GET | Method::HEAD => self.manifest(&target, &reference, &method).await,
                     Method::PUT => self.push(target, reference, holder, request).await,
                     Method::DELETE if holder == Holder::Key => {
-                        self.manifests.delete(&target.folder, &reference).await?;
+                        self.manifests.delete(&target.dir, &reference).await?;
                         Ok(StatusCode::ACCEPTED.into_response())
                     }
                     _ => Err(unsupported()),
@@ -234,8 +242,9 @@ impl Registry {
                     Method::HEAD => self.blob_head(&target, &digest).await,
                     Method::GET => self.blob(&target, &digest, request.headers()).await,
                     Method::DELETE => {
-                        let text = "blobs are deleted when no manifest names them any more";
-                        Err(Refusal::new(Code::Unsupported, text))
+                        let text =
+                            "cannot delete a blob: unreferenced blobs are deleted automatically";
+                        Err(Error::new(Code::Unsupported, text))
                     }
                     _ => Err(unsupported()),
                 }
@@ -252,34 +261,35 @@ impl Registry {
     }
 
     /// Finds the app that a repository belongs to.
-    async fn target(&self, name: Repository, holder: &Holder) -> Result<Target, Refusal> {
+    async fn target(&self, name: Repository, holder: &Holder) -> Result<Target, Error> {
         let (first, rest) = name.as_str().split_once('/').unwrap_or((name.as_str(), ""));
         let app = match self.controller.app(first).await {
             Ok(app) => app,
             Err(error) if error.is_not_found() => {
-                let text = format!("there is no app {first:?}: make it with flynn create {first}");
-                return Err(Refusal::new(Code::NameUnknown, text));
+                let text =
+                    format!("app {first:?} not found: create it with `flynn create {first}`");
+                return Err(Error::new(Code::NameUnknown, text));
             }
             Err(error) => return Err(error.into()),
         };
-        let unknown = || Refusal::new(Code::NameUnknown, "the app has no id");
+        let unknown = || Error::new(Code::NameUnknown, "the app has no id");
         let id = app.id.clone().ok_or_else(unknown)?;
         match holder {
             Holder::Key if app.is_system() => {
-                let text = format!("{first} is part of the platform and runs no other images");
-                return Err(Refusal::new(Code::Denied, text));
+                let text = format!("cannot push to {first}: it is a system app");
+                return Err(Error::new(Code::Denied, text));
             }
             Holder::Build(scope) if scope.app != id => {
-                let text = "this token is only good for the images of its build's app";
-                return Err(Refusal::new(Code::Denied, text));
+                let text = "a build token is valid only for its own app";
+                return Err(Error::new(Code::Denied, text));
             }
             Holder::Key | Holder::Build(_) => {}
         }
-        let (folder, rest) = (Folder::new(&id, rest), rest.to_owned());
-        Ok(Target { app, id, rest, folder, name })
+        let (dir, rest) = (RepositoryDir::new(&id, rest), rest.to_owned());
+        Ok(Target { app, id, rest, dir, name })
     }
 }
 
-fn unsupported() -> Refusal {
-    Refusal::new(Code::Unsupported, "this address does not take this kind of request")
+fn unsupported() -> Error {
+    Error::new(Code::Unsupported, "method not allowed")
 }

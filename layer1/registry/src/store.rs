@@ -1,4 +1,4 @@
-//! The blob store as this crate uses it.
+//! The registry's client of the blob store.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::ReaderStream;
 
 /// How long one file may take.
-const TRANSFER: Duration = Duration::from_secs(1800);
-/// How long the store may be silent.
-const SILENCE: Duration = Duration::from_secs(60);
-const PIECE: usize = 256 << 10;
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1800);
+/// How long the blob store may send no data.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const CHUNK_SIZE: usize = 256 << 10;
 
 /// A client of the blob store. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -50,12 +50,12 @@ impl Store {
         Ok(length.and_then(|length| length.to_str().ok()?.parse().ok()))
     }
 
-    /// How long ago a file was stored; none when it is gone.
+    /// The time since a file was stored, or `None` if it does not exist.
     pub(crate) async fn age(&self, name: &str) -> Result<Option<Duration>, ClientError> {
         let Some(headers) = self.head(name).await? else { return Ok(None) };
         let stored = headers.get(LAST_MODIFIED).and_then(|date| date.to_str().ok());
         let stored = stored.and_then(|date| httpdate::parse_http_date(date).ok());
-        // A date that cannot be read, or of a clock ahead of ours, makes the file new.
+        // A file with an invalid or future date counts as new.
         Ok(Some(stored.and_then(|date| date.elapsed().ok()).unwrap_or_default()))
     }
 
@@ -78,7 +78,7 @@ impl Store {
         Ok(Some(response.checked().await?.headers().clone()))
     }
 
-    /// A file as it comes, or the part of it that the header names.
+    /// Streams a file or a range of it.
     pub(crate) async fn get(
         &self,
         name: &str,
@@ -96,7 +96,7 @@ impl Store {
         }
     }
 
-    /// A small file, whole.
+    /// Reads a small file into memory.
     pub(crate) async fn read(&self, name: &str) -> Result<Option<Text>, ClientError> {
         let Some(response) = self.get(name, None).await? else { return Ok(None) };
         let media_type = response.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
@@ -108,16 +108,16 @@ impl Store {
         Ok(Some(Text { media_type, bytes }))
     }
 
-    /// Writes a file of the store to a new local one.
+    /// Downloads a file. Returns whether it exists.
     pub(crate) async fn fetch(
         &self,
         name: &str,
         to: &mut tokio::fs::File,
     ) -> Result<bool, FetchError> {
         let Some(response) = self.get(name, None).await? else { return Ok(false) };
-        let mut pieces = std::pin::pin!(response.into_stream(Some(SILENCE)));
-        while let Some(piece) = pieces.next().await {
-            to.write_all(&piece?).await?;
+        let mut chunks = std::pin::pin!(response.into_stream(Some(IDLE_TIMEOUT)));
+        while let Some(chunk) = chunks.next().await {
+            to.write_all(&chunk?).await?;
         }
         to.flush().await?;
         Ok(true)
@@ -133,7 +133,7 @@ impl Store {
         self.http.send(request.body(bytes)).await.map(drop)
     }
 
-    /// Stores a local file; false when there is one that it may not replace.
+    /// Uploads a local file. Returns `false` if it exists and may not be replaced.
     pub(crate) async fn put_file(
         &self,
         name: &str,
@@ -141,11 +141,12 @@ impl Store {
         replace: Replace,
     ) -> Result<bool, ClientError> {
         let opened = stream::once(tokio::fs::File::open(file.to_owned()));
-        let pieces = opened.map_ok(|file| ReaderStream::with_capacity(file, PIECE)).try_flatten();
+        let chunks =
+            opened.map_ok(|file| ReaderStream::with_capacity(file, CHUNK_SIZE)).try_flatten();
         let mut request = Request::new(Method::PUT, name)
             .header(CONTENT_TYPE, "application/octet-stream")?
-            .body_stream(pieces)
-            .timeout(TRANSFER);
+            .body_stream(chunks)
+            .timeout(TRANSFER_TIMEOUT);
         if replace == Replace::Nothing {
             request = request.header(IF_NONE_MATCH, "*")?;
         }
@@ -156,32 +157,31 @@ impl Store {
         response.checked().await.map(|_| true)
     }
 
-    /// Deletes a file. One that is not there is no error.
+    /// Deletes a file if it exists.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), ClientError> {
         self.http.delete(name).await
     }
 
-    /// Deletes everything below a folder.
-    pub(crate) async fn delete_folder(&self, name: &str) -> Result<(), ClientError> {
+    /// Deletes everything below a directory.
+    pub(crate) async fn delete_directory(&self, name: &str) -> Result<(), ClientError> {
         self.http.delete(&format!("/?dir={name}")).await
     }
 
-    /// The names in a folder; those of folders end with a slash.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, ClientError> {
-        let names: Vec<String> = self.http.get_json(&format!("/?dir={folder}")).await?;
+    /// Lists a directory. Names of subdirectories end with a slash.
+    pub(crate) async fn list(&self, dir: &str) -> Result<Vec<String>, ClientError> {
+        let names: Vec<String> = self.http.get_json(&format!("/?dir={dir}")).await?;
         let last = |name: &String| {
-            let rest = name.strip_prefix(folder).unwrap_or(name);
+            let rest = name.strip_prefix(dir).unwrap_or(name);
             rest.trim_start_matches('/').to_owned()
         };
         Ok(names.iter().map(last).collect())
     }
 }
 
-/// Why a file did not get here.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
-    #[error("the blob store does not answer")]
+    #[error("the request to the blob store failed")]
     Store(#[from] ClientError),
-    #[error("the local disk does not take the file")]
+    #[error("cannot write the file to local disk")]
     Disk(#[from] std::io::Error),
 }

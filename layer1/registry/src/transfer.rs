@@ -1,4 +1,4 @@
-//! Answers about blobs, manifests and tags: reading them, and sending blobs.
+//! Handlers that read blobs, manifests and tags, and that upload blobs.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use kit_oci::Digest;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::refusal::{Code, Refusal};
+use crate::error::{Code, Error};
 use crate::request::{Parameters, Reference, digest, offset};
 use crate::server::{Registry, Target};
 
-/// How long the blob store may be silent while a blob is read from it.
-const SILENCE: Duration = Duration::from_secs(60);
-/// Tags in one answer.
+/// How long the blob store may send no data during a download.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of tags per page.
 const TAGS: usize = 1000;
 
-const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
+pub(crate) const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 const UPLOAD: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
 impl Registry {
-    pub(crate) async fn tags(&self, target: &Target, uri: &Uri) -> Result<Response, Refusal> {
-        let wanted = Parameters::of(uri)?;
+    pub(crate) async fn tags(&self, target: &Target, uri: &Uri) -> Result<Response, Error> {
+        let wanted = Parameters::from_uri(uri)?;
         let count = wanted.n.unwrap_or(TAGS).min(TAGS);
-        let tags = self.manifests.tags(&target.folder).await?;
+        let tags = self.manifests.tags(&target.dir).await?;
         let is_after = |tag: &&str| wanted.last.as_deref().is_none_or(|last| *tag > last);
         let mut rest = tags.iter().map(|tag| tag.as_str()).filter(is_after).peekable();
         let page: Vec<_> = rest.by_ref().take(count).collect();
@@ -48,8 +48,8 @@ impl Registry {
         target: &Target,
         reference: &Reference,
         method: &Method,
-    ) -> Result<Response, Refusal> {
-        let (digest, text) = self.manifests.get(&target.folder, reference).await?;
+    ) -> Result<Response, Error> {
+        let (digest, text) = self.manifests.get(&target.dir, reference).await?;
         let length = text.bytes.len().to_string();
         let body = if method == Method::HEAD { Body::empty() } else { Body::from(text.bytes) };
         let headers = [
@@ -64,8 +64,8 @@ impl Registry {
         &self,
         target: &Target,
         digest: &Digest,
-    ) -> Result<Response, Refusal> {
-        let size = self.ownership.size(&target.folder, digest).await?.ok_or_else(no_blob)?;
+    ) -> Result<Response, Error> {
+        let size = self.ownership.size(&target.dir, digest).await?.ok_or_else(no_blob)?;
         let headers = [
             (CONTENT_LENGTH, size.to_string()),
             (CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -75,14 +75,14 @@ impl Registry {
         Ok(with(StatusCode::OK, headers, Body::empty()))
     }
 
-    /// A blob or a part of it, as the blob store sends it.
+    /// Streams a blob or a range of it from the blob store.
     pub(crate) async fn blob(
         &self,
         target: &Target,
         digest: &Digest,
         headers: &HeaderMap,
-    ) -> Result<Response, Refusal> {
-        self.ownership.size(&target.folder, digest).await?.ok_or_else(no_blob)?;
+    ) -> Result<Response, Error> {
+        self.ownership.size(&target.dir, digest).await?.ok_or_else(no_blob)?;
         let name = crate::names::blob(digest);
         let found = self.store.get(&name, headers.get(RANGE)).await?.ok_or_else(no_blob)?;
         let mut response = Response::new(Body::empty());
@@ -95,20 +95,20 @@ impl Registry {
         if let Ok(digest) = HeaderValue::from_str(&digest.to_string()) {
             response.headers_mut().insert(DIGEST, digest);
         }
-        *response.body_mut() = Body::from_stream(found.into_stream(Some(SILENCE)));
+        *response.body_mut() = Body::from_stream(found.into_stream(Some(IDLE_TIMEOUT)));
         Ok(response)
     }
 
-    /// Begins an upload; a blob that the app has already, or comes with this request, needs no more.
+    /// Starts an upload. Mounts and single-request uploads complete immediately.
     pub(crate) async fn begin_upload(
         &self,
         target: &Target,
         request: Request<Body>,
-    ) -> Result<Response, Refusal> {
-        let parameters = Parameters::of(request.uri())?;
+    ) -> Result<Response, Error> {
+        let parameters = Parameters::from_uri(request.uri())?;
         if let Some(wanted) = &parameters.mount {
             let wanted = digest(wanted)?;
-            if self.ownership.size(&target.folder, &wanted).await?.is_some() {
+            if self.ownership.size(&target.dir, &wanted).await?.is_some() {
                 return Ok(created(target, &wanted));
             }
         }
@@ -125,7 +125,7 @@ impl Registry {
         id: Uuid,
         method: &Method,
         request: Request<Body>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Error> {
         match *method {
             Method::GET => {
                 let length = self.uploads.length(&target.id, id).await?;
@@ -138,37 +138,40 @@ impl Registry {
                 Ok(accepted(target, id, length, StatusCode::ACCEPTED))
             }
             Method::PUT => {
-                let missing = || Refusal::new(Code::DigestInvalid, "the blob's digest is missing");
-                let digest = Parameters::of(request.uri())?.digest()?.ok_or_else(missing)?;
+                let missing = || Error::new(Code::DigestInvalid, "the blob's digest is missing");
+                let digest = Parameters::from_uri(request.uri())?.digest()?.ok_or_else(missing)?;
                 self.finish_upload(target, id, &digest, request).await
             }
             Method::DELETE => {
                 self.uploads.cancel(&target.id, id).await?;
                 Ok(StatusCode::NO_CONTENT.into_response())
             }
-            _ => Err(Refusal::new(Code::Unsupported, "uploads take GET, PATCH, PUT and DELETE")),
+            _ => Err(Error::new(
+                Code::Unsupported,
+                "method not allowed: uploads support GET, PATCH, PUT and DELETE",
+            )),
         }
     }
 
-    /// Takes the last part, which may be empty, and stores the blob.
+    /// Appends the last chunk, which may be empty, and stores the blob.
     async fn finish_upload(
         &self,
         target: &Target,
         id: Uuid,
         digest: &Digest,
         request: Request<Body>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, Error> {
         let offset = offset(request.headers())?;
         self.uploads.append(&target.id, id, offset, request.into_body()).await?;
         let blob = self.uploads.finish(&target.id, id, digest).await?;
         self.blobs.keep(blob).await?;
-        self.ownership.record(&target.folder, digest).await?;
+        self.ownership.record(&target.dir, digest).await?;
         Ok(created(target, digest))
     }
 }
 
-fn no_blob() -> Refusal {
-    Refusal::new(Code::BlobUnknown, "there is no such blob")
+fn no_blob() -> Error {
+    Error::new(Code::BlobUnknown, "blob not found")
 }
 
 fn created(target: &Target, digest: &Digest) -> Response {
@@ -177,7 +180,7 @@ fn created(target: &Target, digest: &Digest) -> Response {
     with(StatusCode::CREATED, headers, Body::empty())
 }
 
-/// Where the next part goes, and how much is there.
+/// The upload's URL and the range received so far.
 fn accepted(target: &Target, id: Uuid, length: u64, status: StatusCode) -> Response {
     let headers = [
         (LOCATION, format!("/v2/{}/blobs/uploads/{id}", target.name)),
@@ -187,7 +190,7 @@ fn accepted(target: &Target, id: Uuid, length: u64, status: StatusCode) -> Respo
     with(status, headers, Body::empty())
 }
 
-/// An answer with headers, of which those that are no text are left out.
+/// Builds a response. Invalid header values are omitted.
 pub(crate) fn with<const N: usize>(
     status: StatusCode,
     headers: [(HeaderName, String); N],

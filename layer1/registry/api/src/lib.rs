@@ -1,5 +1,4 @@
-//! The release of a container image: what the app had before, with the new image and the port that it listens
-//! on. Storing images and deploying releases is done elsewhere.
+//! Builds the release for a container image: the app's current settings with the new image and its port.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -15,29 +14,29 @@ use kit_oci::{Digest, ImageFacts};
 
 pub use volumes::explain_new_volumes;
 
-/// The process type that images get in an app without any.
+/// The default process type for images.
 pub const WEB: &str = "web";
-/// What `flynn docker push` of older clients calls its one process type.
+/// The process type that older clients create in `flynn docker push`.
 const OLD_CLIENTS: &str = "app";
-/// The process type that holds the limits of builds and never runs for long.
+/// The process type that holds the resource limits of builds.
 const BUILDER: &str = "slugbuilder";
-/// How processes of slugs start; no image has this program.
+/// The entrypoint of slug processes, which images do not have.
 const SLUG_PROGRAM: &str = "/runner/init";
-/// Metadata of artifacts and releases: the image as people know it, such as `nginx:1.27`.
+/// Metadata of artifacts and releases: the image name, such as `nginx:1.27`.
 pub const META_IMAGE: &str = "image";
 /// Metadata of artifacts and releases: the digest of the image's manifest in the registry.
 pub const META_DIGEST: &str = "image.digest";
-/// Metadata that tells how a slug was made.
+/// Metadata keys and prefixes that describe a slug build.
 const SLUG_META: [&str; 3] = ["git", "git.", "slugrunner."];
-/// Checks that come from images. Others were set by people, and stay.
-const OURS: [&str; 2] = [TCP, COMMAND];
+/// Health check types that are derived from the image. Checks of other types were set by users and are kept.
+const IMAGE_CHECKS: [&str; 2] = [TCP, COMMAND];
 const TCP: &str = "tcp";
 const COMMAND: &str = "command";
-/// The port of images that expose none; the process is told by PORT.
+/// The port for images that expose none. The process receives it in PORT.
 const DEFAULT_PORT: u16 = 8080;
 
-/// The release to deploy when `image` replaces what the app runs. Environment, limits, volumes and counts stay; the
-/// app's first image brings the volumes that it declares.
+/// The release that runs `image`. It keeps the environment, limits and volumes of the current release. The app's first
+/// image adds the volumes that it declares.
 pub fn release(app: &App, current: Option<&Release>, image: &Artifact) -> Release {
     let old = current.cloned().unwrap_or_default();
     let manifest = manifest(image);
@@ -45,10 +44,10 @@ pub fn release(app: &App, current: Option<&Release>, image: &Artifact) -> Releas
     if volumes::is_first_image(&old)
         && let Some(process) = processes.get_mut(main_type(&old.processes))
     {
-        volumes::add(process, &ImageFacts::of(&manifest).volumes);
+        volumes::add(process, &ImageFacts::from_manifest(&manifest).volumes);
     }
     let mut meta = old.meta;
-    meta.retain(|name, _| !is_about_slugs(name) && name != META_IMAGE && name != META_DIGEST);
+    meta.retain(|name, _| !is_slug_metadata(name) && name != META_IMAGE && name != META_DIGEST);
     let of_image =
         image.meta.iter().filter(|(name, _)| [META_IMAGE, META_DIGEST].contains(&name.as_str()));
     meta.extend(of_image.map(|(name, value)| (name.clone(), value.clone())));
@@ -62,8 +61,8 @@ pub fn release(app: &App, current: Option<&Release>, image: &Artifact) -> Releas
     }
 }
 
-/// The process types of a release that runs the image, made of those before. One of them serves HTTP: `web`, or
-/// `app` where an old client named it so. Types with a command of their own stay; those of a slug go.
+/// The process types for the image, based on the old ones. `web` serves HTTP, or `app` if an older client created it.
+/// Types with their own command are kept; slug types are removed.
 pub fn processes(
     image: &ImageManifest,
     app: &str,
@@ -72,37 +71,38 @@ pub fn processes(
     let main = main_type(old);
     let mut processes: BTreeMap<_, _> = old
         .iter()
-        .filter(|(name, process)| *name == BUILDER || !is_of_slug(process))
+        .filter(|(name, process)| *name == BUILDER || !is_slug_process(process))
         .map(|(name, process)| (name.clone(), process.clone()))
         .collect();
     let before = old.get(main).cloned().unwrap_or_default();
-    processes.insert(main.to_owned(), serving(&ImageFacts::of(image), app, main, before));
+    processes
+        .insert(main.to_owned(), serving(&ImageFacts::from_manifest(image), app, main, before));
     processes
 }
 
-/// The manifest that a release was made of, by its metadata; it is kept as long as the release.
+/// The digest of a release's image manifest. The registry keeps that manifest while the release exists.
 pub fn digest_of(meta: &BTreeMap<String, String>) -> Option<Digest> {
     meta.get(META_DIGEST)?.parse().ok()
 }
 
 /// The process type that serves HTTP.
 pub fn main_type(processes: &BTreeMap<String, ProcessType>) -> &'static str {
-    let is_of_old_client = processes.contains_key(OLD_CLIENTS) && !processes.contains_key(WEB);
-    if is_of_old_client { OLD_CLIENTS } else { WEB }
+    let is_legacy = processes.contains_key(OLD_CLIENTS) && !processes.contains_key(WEB);
+    if is_legacy { OLD_CLIENTS } else { WEB }
 }
 
-fn is_about_slugs(meta: &str) -> bool {
+fn is_slug_metadata(meta: &str) -> bool {
     SLUG_META.iter().any(|name| meta == *name || (name.ends_with('.') && meta.starts_with(name)))
 }
 
-fn is_of_slug(process: &ProcessType) -> bool {
+fn is_slug_process(process: &ProcessType) -> bool {
     process.args.first().is_some_and(|program| program == SLUG_PROGRAM)
 }
 
-/// The process type with its old settings, on the port that the image listens on.
+/// Updates the HTTP process type to the image's port and health check.
 fn serving(image: &ImageFacts, app: &str, name: &str, mut process: ProcessType) -> ProcessType {
-    // Old clients copied the command of the image; without one that of the new image counts.
-    if is_of_slug(&process) || name == OLD_CLIENTS {
+    // Older clients copied the image's command. Clearing it selects the new image's command.
+    if is_slug_process(&process) || name == OLD_CLIENTS {
         process.args.clear();
     }
     if process.service.is_empty() {
@@ -115,7 +115,11 @@ fn serving(image: &ImageFacts, app: &str, name: &str, mut process: ProcessType) 
         Some(port) => {
             port.port = number;
             let service = port.service.get_or_insert(registered);
-            if service.check.as_ref().is_none_or(|check| OURS.contains(&check.kind.as_str())) {
+            if service
+                .check
+                .as_ref()
+                .is_none_or(|check| IMAGE_CHECKS.contains(&check.kind.as_str()))
+            {
                 service.check = Some(check(image));
             }
         }
@@ -127,7 +131,7 @@ fn serving(image: &ImageFacts, app: &str, name: &str, mut process: ProcessType) 
     process
 }
 
-/// The image's HEALTHCHECK, or whether the port accepts connections.
+/// The image's HEALTHCHECK, or a TCP check.
 fn check(image: &ImageFacts) -> HealthCheck {
     match &image.health {
         None => HealthCheck { kind: TCP.to_owned(), ..HealthCheck::default() },
@@ -142,7 +146,7 @@ fn check(image: &ImageFacts) -> HealthCheck {
     }
 }
 
-/// The port that was set before, unless the image exposes others only.
+/// Keeps the previous port unless the image exposes only other ports.
 fn port(image: &ImageFacts, process: &ProcessType) -> u16 {
     let before = process.ports.first().map(|port| port.port).filter(|number| *number != 0);
     let is_right = |number: &u16| image.ports.is_empty() || image.ports.contains(number);
@@ -150,7 +154,7 @@ fn port(image: &ImageFacts, process: &ProcessType) -> u16 {
     before.filter(is_right).or(exposed).unwrap_or(DEFAULT_PORT)
 }
 
-/// A manifest that cannot be read says nothing.
+/// An invalid manifest is treated as empty.
 fn manifest(image: &Artifact) -> ImageManifest {
     let stated = image.manifest.clone().unwrap_or_default();
     serde_json::from_value(stated).unwrap_or_default()
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_and_commands_of_people_stay() {
+    fn user_settings_and_commands_are_kept() {
         let worker = process(&["/work"]);
         let first = processes(&image("[80]"), "demo", &named([("worker", worker.clone())]));
         let mut web = first["web"].clone();
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_a_slug_goes() {
+    fn slug_settings_are_removed() {
         let start = |name| process(&[SLUG_PROGRAM, "start", name]);
         let limits = process(&[]);
         let processes =
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_image_brings_volumes() {
+    fn only_the_first_image_adds_volumes() {
         let meta = [("image.volumes".to_owned(), r#"["/data"]"#.to_owned())];
         let manifest = ImageManifest { meta: meta.into(), ..ImageManifest::default() };
         let id = Some("0f0e0d0c-1111-4222-8333-abcdefabcdef".parse().unwrap());
@@ -230,7 +234,7 @@ mod tests {
         let app = App { name: "demo".to_owned(), ..App::default() };
         let mut first = release(&app, None, &image);
         assert_eq!(first.processes["web"].volumes[0].path, "/data");
-        assert!(explain_new_volumes(None, &first).unwrap().contains("files in web:/data outlive"));
+        assert!(explain_new_volumes(None, &first).unwrap().contains("files in web:/data persist"));
         let second = release(&app, Some(&first), &image);
         assert_eq!(explain_new_volumes(Some(&first), &second), None);
         first.processes.get_mut("web").unwrap().volumes.clear();
@@ -238,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_type_of_old_clients_stays_the_one_that_serves() {
+    fn legacy_process_type_keeps_serving_http() {
         let old = named([("app", process(&["/old", "command"]))]);
         let made = processes(&image("[]"), "demo", &old);
         assert_eq!(made.keys().collect::<Vec<_>>(), ["app"]);

@@ -1,18 +1,18 @@
-//! VOLUME of an image: a volume of the process type that serves, made with the app's first image. Later images add
-//! none, so that what somebody removed does not come back.
+//! Adds the VOLUMEs of an app's first image to its HTTP process type. Later images add none, so a volume that a user
+//! removed stays removed.
 
 use controller_api::{ProcessType, Release, VolumeReq};
 
-/// Directories that images declare as volumes although nothing in them is meant to last, and those of the kernel.
+/// Temporary and kernel directories, which never become volumes.
 const TEMPORARY: [&str; 8] =
     ["/dev", "/proc", "/run", "/sys", "/tmp", "/var/cache", "/var/run", "/var/tmp"];
 
-/// Whether the app has run no image yet, so that the volumes of its first one are made.
+/// Whether the app has not run an image yet.
 pub(crate) fn is_first_image(old: &Release) -> bool {
-    old.artifacts.is_empty() || old.meta.keys().any(|name| super::is_about_slugs(name))
+    old.artifacts.is_empty() || old.meta.keys().any(|name| super::is_slug_metadata(name))
 }
 
-/// Adds the volumes that an image declares to those of its process type, which have priority.
+/// Adds an image's volumes to a process type. Existing volumes take precedence.
 pub(crate) fn add(process: &mut ProcessType, declared: &[String]) {
     for path in declared.iter().map(|path| path.trim_end_matches('/')) {
         let is_temporary = TEMPORARY.iter().any(|temporary| is_within(path, temporary));
@@ -29,13 +29,13 @@ fn is_within(path: &str, outer: &str) -> bool {
     path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// What to tell somebody whose image brought volumes that the release before did not have.
+/// A notice about the volumes that `new` has and `old` did not.
 pub fn explain_new_volumes(old: Option<&Release>, new: &Release) -> Option<String> {
     let known = old.map(names).unwrap_or_default();
     let made: Vec<String> = names(new).into_iter().filter(|name| !known.contains(name)).collect();
     (!made.is_empty()).then(|| {
         let made = made.join(", ");
-        format!("The image declares a volume: files in {made} outlive jobs, on one host's disk. See `flynn volume`")
+        format!("The image declares a volume: files in {made} persist across jobs, on one host's disk. See `flynn volume`")
     })
 }
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn declared_volumes_are_added_to_those_of_people() {
+    fn declared_volumes_are_added_to_user_volumes() {
         let own = VolumeReq { path: "/data".to_owned(), size: 5, delete_on_stop: false };
         let mut process = ProcessType { volumes: vec![own.clone()], ..ProcessType::default() };
         let declared = ["/data/db", "/var/lib/db/", "/", "/tmp", "/var/cache/nginx", "/tmpfiles"];

@@ -1,4 +1,4 @@
-//! Why an archive does not become a layer. The texts reach whoever pushed it.
+//! Errors of layer conversion. Clients show the messages to the user.
 
 use std::io;
 
@@ -6,39 +6,39 @@ use kit_units::Bytes;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LayerError {
-    #[error("the layer cannot be read: {0}")]
+    #[error("cannot read the layer: {0}")]
     Read(io::Error),
-    #[error("the layer is no tar archive: {0}")]
+    #[error("invalid tar archive: {0}")]
     Archive(&'static str),
-    #[error("the layer holds the absolute path {0:?}; paths in a layer are relative to its root")]
+    #[error("invalid path {0:?}: absolute paths are not allowed")]
     Absolute(String),
-    #[error("the layer holds the path {0:?}, which leads out of the image")]
+    #[error("invalid path {0:?}: it escapes the image root")]
     Outside(String),
-    #[error("the layer's link {name:?} leads out of the image, to {target:?}")]
+    #[error("invalid link {name:?}: its target {target:?} escapes the image root")]
     LinkOutside { name: String, target: String },
-    #[error("the layer's hard link {name:?} is to {target:?}, which is not before it in the layer")]
-    LinkToNothing { name: String, target: String },
-    #[error("the layer holds the device {0:?}; devices are allowed below /dev only")]
-    Device(String),
-    #[error("the layer's member {name:?} is of a kind that images do not have ({kind:?})")]
-    Kind { name: String, kind: char },
-    #[error("the layer has {0:?} both as a directory and as something else")]
-    Twofold(String),
     #[error(
-        "the layer replaces the whole image below it, which is not supported: build it from scratch"
+        "invalid hard link {name:?}: its target {target:?} is not an earlier entry of the layer"
     )]
+    LinkToNothing { name: String, target: String },
+    #[error("invalid device {0:?}: devices are allowed only in /dev")]
+    Device(String),
+    #[error("entry {name:?} has the unsupported type {kind:?}")]
+    Kind { name: String, kind: char },
+    #[error("{0:?} is both a directory and a file")]
+    TypeConflict(String),
+    #[error("an opaque root directory is not supported: build the image from scratch")]
     Root,
     #[error("the layer has more than {0} files")]
     Entries(usize),
-    #[error("the names in the layer are too long: more than {0} in all")]
+    #[error("the total length of the layer's paths exceeds {0}")]
     Names(Bytes),
     #[error("the layer unpacks to more than {0}")]
     Size(Bytes),
     #[error("the layer took longer than {0} s to convert")]
     Time(u64),
-    #[error("the layer's contents are not those that the image's configuration names ({want})")]
+    #[error("digest mismatch: the layer does not match its diff_id {want}")]
     Digest { want: String },
-    /// Whoever reads the layer has ended; its own words say more.
+    /// sqfstar closed its input; its stderr has the cause.
     #[error("cannot write the layer")]
     Write(#[source] io::Error),
     #[error("cannot {doing}")]
@@ -48,8 +48,8 @@ pub(crate) enum LayerError {
 }
 
 impl LayerError {
-    /// Whether another archive would have been accepted.
-    pub(crate) fn is_about_the_archive(&self) -> bool {
+    /// Whether the archive is at fault, not the registry.
+    pub(crate) fn is_client_error(&self) -> bool {
         !matches!(self, Self::Local { .. } | Self::Write(_) | Self::Sqfstar(_))
     }
 
@@ -58,7 +58,7 @@ impl LayerError {
     }
 }
 
-/// A name as people can read it.
+/// Formats a path for messages.
 pub(crate) fn shown(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }

@@ -1,5 +1,5 @@
-//! Reads the members of a tar archive in order, as Go's archive/tar reads them, which clients make layers with.
-//! What stands before a member, such as a long name, is bounded.
+//! Reads tar entries in order, compatibly with Go's archive/tar, which clients use to create layers. Extension headers
+//! such as long names are bounded.
 
 use std::io::{self, Read, Write};
 
@@ -8,9 +8,9 @@ use tar::{EntryType, Header, PaxExtensions};
 use super::error::LayerError;
 
 const BLOCK: u64 = 512;
-/// The most bytes of long names and attributes before one member.
+/// The maximum size of an extension header.
 const MAX_EXTENSION: u64 = 1 << 20;
-/// The longest path of Linux, and room for what is cleaned away.
+/// Twice Linux's `PATH_MAX`, to allow for components that normalization removes.
 const MAX_NAME: usize = 8192;
 
 /// One member. Its data follows in the archive.
@@ -37,7 +37,7 @@ pub(crate) struct Members<R> {
     from: R,
 }
 
-/// What the headers before a member say about it.
+/// The values of a member's extension headers.
 #[derive(Debug, Default)]
 struct Extensions {
     name: Option<Vec<u8>>,
@@ -52,13 +52,13 @@ impl<R: Read> Members<R> {
         Self { from }
     }
 
-    /// The next member, none at the end of the archive. The data of the one before must have been taken.
+    /// The next member, or `None` at the end. The previous member's data must have been copied or skipped.
     pub(crate) fn next(&mut self) -> Result<Option<Member>, LayerError> {
         let mut extensions = Extensions::default();
         let mut is_extended = false;
         loop {
             let Some(header) = self.header()? else {
-                let cut = LayerError::Archive("it ends after the name of a member");
+                let cut = LayerError::Archive("truncated after an extension header");
                 return if is_extended { Err(cut) } else { Ok(None) };
             };
             let size = number(&header.as_old().size, header.entry_size())?;
@@ -79,15 +79,15 @@ impl<R: Read> Members<R> {
         }
     }
 
-    /// Hands a member's data on.
+    /// Copies a member's data.
     pub(crate) fn copy(&mut self, member: &Member, to: &mut impl Write) -> Result<(), LayerError> {
         let mut left = member.size;
         let mut buffer = [0; 64 << 10];
         while left > 0 {
-            let most = usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
-            let count = self.from.read(&mut buffer[..most]).map_err(LayerError::Read)?;
+            let max = usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
+            let count = self.from.read(&mut buffer[..max]).map_err(LayerError::Read)?;
             if count == 0 {
-                return Err(LayerError::Archive("it ends within a file"));
+                return Err(LayerError::Archive("truncated in a file"));
             }
             to.write_all(&buffer[..count]).map_err(LayerError::Write)?;
             left -= count as u64;
@@ -95,7 +95,6 @@ impl<R: Read> Members<R> {
         self.pass(padding(member.size))
     }
 
-    /// Passes a member's data over.
     pub(crate) fn skip(&mut self, member: &Member) -> Result<(), LayerError> {
         self.copy(member, &mut io::sink())
     }
@@ -112,7 +111,7 @@ impl<R: Read> Members<R> {
             let room = &mut header.as_mut_bytes()[have..];
             match self.from.read(room).map_err(LayerError::Read)? {
                 0 if have == 0 => return Ok(None),
-                0 => return Err(LayerError::Archive("it ends within a header")),
+                0 => return Err(LayerError::Archive("truncated in a header")),
                 count => have += count,
             }
         }
@@ -123,7 +122,7 @@ impl<R: Read> Members<R> {
         summed.set_cksum();
         let sums = (summed.cksum().ok(), header.cksum().ok());
         if sums.0.is_none() || sums.0 != sums.1 {
-            return Err(LayerError::Archive("a header's checksum is wrong"));
+            return Err(LayerError::Archive("wrong header checksum"));
         }
         Ok(Some(header))
     }
@@ -141,7 +140,7 @@ impl<R: Read> Members<R> {
         let mut bytes = Vec::new();
         (&mut self.from).take(size).read_to_end(&mut bytes).map_err(LayerError::Read)?;
         if bytes.len() as u64 != size {
-            return Err(LayerError::Archive("it ends within a name"));
+            return Err(LayerError::Archive("truncated in a name"));
         }
         self.pass(padding(size))?;
         Ok(bytes)
@@ -152,16 +151,16 @@ impl<R: Read> Members<R> {
         if passed.map_err(LayerError::Read)? == count {
             return Ok(());
         }
-        Err(LayerError::Archive("it ends within a block"))
+        Err(LayerError::Archive("truncated in a block"))
     }
 }
 
-/// A number of a header. Writers leave fields blank that are zero.
+/// A numeric header field. Some writers leave zero fields blank.
 fn number<T: Default>(field: &[u8], read: io::Result<T>) -> Result<T, LayerError> {
     if field.iter().all(|byte| matches!(byte, 0 | b' ')) {
         return Ok(T::default());
     }
-    read.map_err(|_| LayerError::Archive("a header's number is none"))
+    read.map_err(|_| LayerError::Archive("invalid number in a header"))
 }
 
 fn padding(size: u64) -> u64 {
@@ -174,7 +173,7 @@ impl Extensions {
             let pair = pair.map_err(|_| LayerError::Archive("an extended header is malformed"))?;
             let number = || {
                 let text = pair.value().ok().and_then(|text| text.parse().ok());
-                text.map(Some).ok_or(LayerError::Archive("an extended header's number is none"))
+                text.map(Some).ok_or(LayerError::Archive("invalid number in an extended header"))
             };
             match pair.key_bytes() {
                 b"path" => self.name = Some(pair.value_bytes().to_owned()),
@@ -183,9 +182,7 @@ impl Extensions {
                 b"uid" => self.uid = number()?,
                 b"gid" => self.gid = number()?,
                 key if key.starts_with(b"GNU.sparse") => {
-                    return Err(LayerError::Archive(
-                        "it has a sparse file, which images cannot have",
-                    ));
+                    return Err(LayerError::Archive("sparse files are not supported"));
                 }
                 _ => {}
             }
@@ -198,7 +195,7 @@ impl Extensions {
         let in_header = || header.link_name_bytes().unwrap_or_default().into_owned();
         let link = self.link.unwrap_or_else(in_header);
         if name.len().max(link.len()) > MAX_NAME || name.contains(&0) || link.contains(&0) {
-            return Err(LayerError::Archive("a name is too long or holds a zero byte"));
+            return Err(LayerError::Archive("a name is too long or contains a NUL byte"));
         }
         // Writers put the size of the linked file into the headers of links, which have no data.
         let is_header_only = kind.is_hard_link()
@@ -212,7 +209,7 @@ impl Extensions {
             mode: number(&old.mode, header.mode())? & 0o7777,
             uid: self.uid.map_or_else(|| number(&old.uid, header.uid()), Ok)?,
             gid: self.gid.map_or_else(|| number(&old.gid, header.gid()), Ok)?,
-            // Times before 1970 are written in a form of their own; nobody needs them.
+            // Negative times use another encoding and are read as 0.
             time: header.mtime().unwrap_or(0),
         };
         let size = if is_header_only { 0 } else { self.size.unwrap_or(size) };

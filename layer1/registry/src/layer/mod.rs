@@ -1,5 +1,5 @@
-//! Layers of images: made of pushed archives, kept in the blob store, each made once. A layer's id is the digest of
-//! its uncompressed archive, so that images and apps share what is equal.
+//! Converts pushed archives to layers and stores them in the blob store. A layer's ID is the digest of its uncompressed
+//! archive, so identical layers are converted once and shared between images and apps.
 
 mod error;
 mod members;
@@ -23,36 +23,35 @@ use crate::names;
 use crate::store::{Replace, Store};
 
 pub(crate) use error::LayerError;
-pub(crate) use tree::Bounds;
+pub(crate) use tree::LayerLimits;
 
 use squash::{Squashed, archive_digest, squash};
 
-/// Makes and finds layers. Cheap to clone.
+/// Creates and finds layers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Layers {
     store: Store,
-    folder: PathBuf,
+    dir: PathBuf,
     limits: Limits,
     slots: Arc<Semaphore>,
     locks: Locks<Digest>,
 }
 
-/// Why there is no layer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MakeError {
     #[error(transparent)]
     Archive(#[from] LayerError),
-    #[error("the blob store does not answer")]
+    #[error("the request to the blob store failed")]
     Store(#[from] ClientError),
-    #[error("the conversion ended early")]
+    #[error("the conversion task failed")]
     Task(#[from] tokio::task::JoinError),
 }
 
 impl Layers {
-    /// `folder` is for files in the making.
-    pub(crate) fn new(store: Store, folder: &Path, limits: Limits) -> Self {
+    /// `dir` holds the temporary files.
+    pub(crate) fn new(store: Store, dir: &Path, limits: Limits) -> Self {
         let slots = Arc::new(Semaphore::new(limits.conversions));
-        Self { store, folder: folder.to_owned(), limits, slots, locks: Locks::default() }
+        Self { store, dir: dir.to_owned(), limits, slots, locks: Locks::default() }
     }
 
     /// The layer of an archive, by the digest of its uncompressed form.
@@ -66,12 +65,12 @@ impl Layers {
         Ok(Some(layer).filter(|layer| size == Some(layer.length)))
     }
 
-    /// Makes the layer of an archive and stores it. `tar` is the digest that its uncompressed form must have.
+    /// Converts an archive and stores the layer. `tar` is the expected digest of the uncompressed archive.
     pub(crate) async fn make(&self, mut archive: File, tar: &Digest) -> Result<Layer, MakeError> {
         let _alone = self.locks.lock(tar).await;
         let known = self.find(tar).await?;
         let slot = self.slots.clone().acquire_owned().await;
-        let (folder, limits) = (self.folder.clone(), self.limits);
+        let (dir, limits) = (self.dir.clone(), self.limits);
         if let Some(known) = known {
             let hashing = tokio::task::spawn_blocking(move || {
                 let _slot = slot;
@@ -84,7 +83,7 @@ impl Layers {
         }
         let squashing = tokio::task::spawn_blocking(move || {
             let _slot = slot;
-            squash(&mut archive, &folder, limits.layer(), limits.conversion)
+            squash(&mut archive, &dir, limits.layer(), limits.conversion)
         });
         let made = squashing.await??;
         if made.tar != *tar {
@@ -93,12 +92,12 @@ impl Layers {
         Ok(self.keep(made).await?)
     }
 
-    /// The file first: who finds the description finds the layer.
+    /// Stores the file before its description, so that a description implies the file.
     async fn keep(&self, made: Squashed) -> Result<Layer, ClientError> {
         let Squashed { layer, tar, file } = made;
         let name = names::layer(&tar);
         if !self.store.put_file(&name, &file, Replace::Nothing).await? {
-            // Another registry was faster. Its file is not this one byte for byte, and images may name it already.
+            // Another instance stored it first. Its file may differ from ours and may already be referenced.
             if let Some(known) = self.find(&tar).await? {
                 return Ok(known);
             }
@@ -106,7 +105,7 @@ impl Layers {
         }
         let text = serde_json::to_vec(&layer).map_err(ClientError::Encode)?;
         self.store.put(&names::layer_description(&tar), "application/json", text).await?;
-        tracing::info!(%tar, bytes = layer.length, "layer made");
+        tracing::info!(%tar, bytes = layer.length, "layer created");
         Ok(layer)
     }
 }

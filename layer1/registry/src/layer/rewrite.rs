@@ -1,34 +1,33 @@
-//! From a layer as registries have it to one for overlayfs. Docker marks deleted files by members named `.wh.NAME`,
-//! overlayfs wants character devices 0/0; what a directory replaces is marked by `.wh..wh..opq` or by an attribute.
-//! Nothing is unpacked, so nothing can be written outside.
+//! Rewrites an OCI layer for overlayfs. OCI whiteouts (`.wh.NAME`) become character devices 0/0, and opaque markers
+//! (`.wh..wh..opq`) become an extended attribute. Nothing is extracted, so no path can escape.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 
 use super::error::{LayerError, shown};
 use super::members::{Attributes, Member, Members};
-use super::tree::{Bounds, Tree};
+use super::tree::{LayerLimits, Tree};
 use super::writer::{WHITEOUT, Writer};
 
-/// Names that begin so are gone; the rest of the name says which.
+/// The prefix of a whiteout.
 const DELETED: &[u8] = b".wh.";
-/// The directory that this stands in replaces those of lower layers.
+/// Marks its directory as opaque: it hides the same directory in lower layers.
 const OPAQUE: &[u8] = b".wh..wh..opq";
-/// Other files of AUFS, which mean nothing elsewhere.
+/// The prefix of other AUFS metadata files, which are dropped.
 const AUFS: &[u8] = b".wh..wh.";
-/// Every job gets devices of its own there.
+/// Devices here are dropped: every job gets its own `/dev`.
 const DEVICES: &[u8] = b"dev/";
 
-/// Writes the layer; members with the numbers of `superseded` are left out. Returns those that should have been, too,
-/// because a later member has their name: then the outcome is of no use, and another run with them is.
+/// Writes the layer without the members whose numbers are in `superseded`. Returns further members that a later one
+/// with the same name replaces. If there are any, the output is invalid and the caller must run again.
 pub(crate) fn rewrite(
     from: impl Read,
     to: impl Write,
-    bounds: Bounds,
+    limits: LayerLimits,
     superseded: &BTreeSet<u64>,
 ) -> Result<BTreeSet<u64>, LayerError> {
     let mut members = Members::new(from);
-    let mut layer = Rewriting { tree: Tree::new(bounds), writer: Writer::new(to) };
+    let mut layer = Rewriting { tree: Tree::new(limits), writer: Writer::new(to) };
     let mut number = 0;
     while let Some(member) = members.next()? {
         number += 1;
@@ -55,13 +54,13 @@ impl<W: Write> Rewriting<W> {
         data: &mut Members<R>,
     ) -> Result<(), LayerError> {
         let name = clean(&member.name)?;
-        let (folder, last) = split(&name);
+        let (dir, last) = split(&name);
         if last == OPAQUE {
-            self.tree.make_opaque(folder)?;
+            self.tree.make_opaque(dir)?;
         } else if last.starts_with(AUFS) {
-            tracing::trace!(name = %shown(&name), "a file of AUFS is left out");
+            tracing::trace!(name = %shown(&name), "skipping AUFS metadata");
         } else if let Some(deleted) = last.strip_prefix(DELETED) {
-            self.tree.delete(&joined(folder, deleted))?;
+            self.tree.delete(&joined(dir, deleted))?;
         } else if !name.is_empty() {
             return self.write(member, &name, number, data);
         }
@@ -77,7 +76,7 @@ impl<W: Write> Rewriting<W> {
     ) -> Result<(), LayerError> {
         let kind = member.kind;
         if kind.is_dir() {
-            // It is written at the end, when it is known what it replaces.
+            // Directories are written last, when it is known whether they are opaque.
             return self.tree.directory(name, member.attributes);
         }
         if kind.is_character_special() || kind.is_block_special() {
@@ -105,7 +104,7 @@ impl<W: Write> Rewriting<W> {
     }
 
     fn hard_link(&self, name: &[u8], target: &[u8]) -> Result<Vec<u8>, LayerError> {
-        // Some writers name the target from the root on.
+        // Some writers use an absolute target.
         let relative = target.strip_prefix(b"/").unwrap_or(target);
         let found = clean(relative)
             .map_err(|_| LayerError::LinkOutside { name: shown(name), target: shown(target) })?;
@@ -145,8 +144,7 @@ fn clean(name: &[u8]) -> Result<Vec<u8>, LayerError> {
     Ok(parts.join(&b'/'))
 }
 
-/// The target as it is, unless it climbs above the root from where the link is. Absolute ones begin at the image's own
-/// root.
+/// Rejects a target that escapes the root. Absolute targets are relative to the image's root.
 fn symbolic_link(name: &[u8], target: &[u8]) -> Result<Vec<u8>, LayerError> {
     let mut depth = name.iter().filter(|byte| **byte == b'/').count();
     if target.starts_with(b"/") {
@@ -181,8 +179,8 @@ fn split(name: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-fn joined(folder: &[u8], name: &[u8]) -> Vec<u8> {
-    if folder.is_empty() { name.to_owned() } else { [folder, name].join(&b'/') }
+fn joined(dir: &[u8], name: &[u8]) -> Vec<u8> {
+    if dir.is_empty() { name.to_owned() } else { [dir, name].join(&b'/') }
 }
 
 #[cfg(test)]

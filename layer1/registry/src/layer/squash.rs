@@ -1,4 +1,4 @@
-//! One archive to one squashfs file: unpacked on the way, held against its digest, written by sqfstar. Blocks.
+//! Converts an archive to a squashfs file with sqfstar, decompressing and hashing it as a stream. Blocking.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,13 +14,13 @@ use tempfile::TempPath;
 
 use super::error::LayerError;
 use super::rewrite::rewrite;
-use super::tree::Bounds;
+use super::tree::LayerLimits;
 
 /// Metadata of a layer: the tar that it was made from. The controller deletes a layer's description by it.
 const META_TAR: &str = "tar.layer_id";
-/// The most memory in which sqfstar may queue blocks.
+/// The memory limit of sqfstar's block queues.
 const QUEUE: &str = "128M";
-/// Archives with names that stand in them twice are read once more.
+/// An archive with duplicate names needs a second pass.
 const RUNS: usize = 2;
 
 /// A layer and its file.
@@ -32,19 +32,19 @@ pub(crate) struct Squashed {
     pub(crate) file: TempPath,
 }
 
-/// Makes a squashfs file in `folder` of a tar archive, compressed or not.
+/// Converts a tar archive, which may be compressed, to a squashfs file in `dir`.
 pub(crate) fn squash(
     archive: &mut File,
-    folder: &Path,
-    bounds: Bounds,
-    patience: Duration,
+    dir: &Path,
+    limits: LayerLimits,
+    time_limit: Duration,
 ) -> Result<Squashed, LayerError> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + time_limit;
     let mut superseded = BTreeSet::new();
     for _ in 0..RUNS {
-        let mut source = Source::open(archive, bounds.size.0, deadline, patience)?;
-        let mut made = Sqfstar::start(folder)?;
-        let found = made.feed(|input| rewrite(&mut source, input, bounds, &superseded));
+        let mut source = Source::open(archive, limits.size.0, deadline, time_limit)?;
+        let mut made = Sqfstar::start(dir)?;
+        let found = made.feed(|input| rewrite(&mut source, input, limits, &superseded));
         let (found, file) = made.finish(found.map_err(|error| source.explain(error)))?;
         let tar = source.finish()?;
         if found.is_empty() {
@@ -52,16 +52,16 @@ pub(crate) fn squash(
         }
         superseded.extend(found);
     }
-    Err(LayerError::Archive("too many members have one name"))
+    Err(LayerError::Archive("too many entries with the same name"))
 }
 
 /// The digest of an archive's uncompressed form.
 pub(crate) fn archive_digest(
     archive: &mut File,
-    bounds: Bounds,
+    limits: LayerLimits,
     timeout: Duration,
 ) -> Result<Digest, LayerError> {
-    let mut source = Source::open(archive, bounds.size.0, Instant::now() + timeout, timeout)?;
+    let mut source = Source::open(archive, limits.size.0, Instant::now() + timeout, timeout)?;
     let read = io::copy(&mut source, &mut io::sink());
     read.map_err(|error| source.explain(LayerError::Read(error)))?;
     source.finish()
@@ -79,21 +79,21 @@ fn layer(file: &Path, tar: &Digest) -> Result<Layer, LayerError> {
     }
     let made = digest.finish();
     let id: LayerId =
-        tar.hex().parse().map_err(|_| LayerError::Archive("its digest is no layer's id"))?;
+        tar.hex().parse().map_err(|_| LayerError::Archive("its digest is not a valid layer ID"))?;
     let meta = [(META_TAR.to_owned(), tar.hex().to_owned())].into();
     Ok(Layer { id, meta, ..made })
 }
 
-/// The uncompressed archive, counted, hashed and given up in time.
+/// Reads and hashes the uncompressed archive, with limits on size and time.
 struct Source {
     from: Unpacked,
     hasher: Hasher,
     size: u64,
-    most: u64,
+    max: u64,
     deadline: Instant,
-    patience: Duration,
-    /// Why reading was given up, if it was.
-    refusal: Option<LayerError>,
+    time_limit: Duration,
+    /// The limit that was exceeded, if any.
+    failure: Option<LayerError>,
 }
 
 enum Unpacked {
@@ -102,7 +102,7 @@ enum Unpacked {
     Zstd(Zstd),
 }
 
-/// The program's output; the program ends with it.
+/// A zstd process, which is killed on drop.
 struct Zstd {
     child: Child,
     output: ChildStdout,
@@ -111,9 +111,9 @@ struct Zstd {
 impl Source {
     fn open(
         archive: &mut File,
-        most: u64,
+        max: u64,
         deadline: Instant,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Self, LayerError> {
         let failed = LayerError::local;
         let mut start = Vec::new();
@@ -121,7 +121,7 @@ impl Source {
         archive.by_ref().take(4).read_to_end(&mut start).map_err(failed("read the archive"))?;
         archive.rewind().map_err(failed("read the archive"))?;
         let file = archive.try_clone().map_err(failed("read the archive"))?;
-        let from = match Compression::of_bytes(&start) {
+        let from = match Compression::detect(&start) {
             Compression::None => Unpacked::Plain(BufReader::with_capacity(256 << 10, file)),
             Compression::Gzip => {
                 let file = BufReader::with_capacity(256 << 10, file);
@@ -130,19 +130,19 @@ impl Source {
             Compression::Zstd => Unpacked::Zstd(Zstd::start(file)?),
         };
         let hasher = Hasher::new(Algorithm::Sha256);
-        Ok(Self { from, hasher, size: 0, most, deadline, patience, refusal: None })
+        Ok(Self { from, hasher, size: 0, max, deadline, time_limit, failure: None })
     }
 
-    /// The refusal, where one of ours looks like a failure of reading.
+    /// Replaces a read error with the limit that caused it.
     fn explain(&mut self, error: LayerError) -> LayerError {
-        self.refusal.take().unwrap_or(error)
+        self.failure.take().unwrap_or(error)
     }
 
     fn finish(self) -> Result<Digest, LayerError> {
         if let Unpacked::Zstd(mut zstd) = self.from {
-            let ended = zstd.child.wait().map_err(LayerError::local("wait for zstd"))?;
-            if !ended.success() {
-                return Err(LayerError::Archive("its zstd compression is damaged"));
+            let status = zstd.child.wait().map_err(LayerError::local("wait for zstd"))?;
+            if !status.success() {
+                return Err(LayerError::Archive("corrupt zstd data"));
             }
         }
         Ok(self.hasher.finish())
@@ -158,12 +158,12 @@ impl Read for Source {
         };
         self.hasher.update(&buffer[..count]);
         self.size += count as u64;
-        if self.size > self.most {
-            self.refusal = Some(LayerError::Size(kit_units::Bytes(self.most)));
+        if self.size > self.max {
+            self.failure = Some(LayerError::Size(kit_units::Bytes(self.max)));
         } else if Instant::now() > self.deadline {
-            self.refusal = Some(LayerError::Time(self.patience.as_secs()));
+            self.failure = Some(LayerError::Time(self.time_limit.as_secs()));
         }
-        if self.refusal.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
+        if self.failure.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
     }
 }
 
@@ -181,27 +181,28 @@ impl Zstd {
 
 impl Drop for Zstd {
     fn drop(&mut self) {
-        end(&mut self.child);
+        kill(&mut self.child);
     }
 }
 
-/// sqfstar at work on a new file.
+/// A running sqfstar process and its output file.
 struct Sqfstar {
     child: Child,
     file: TempPath,
-    /// What it says, in a file: a pipe that nobody reads would stop it.
-    words: File,
+    /// A file, because an unread pipe would block the process.
+    stderr: File,
 }
 
 impl Sqfstar {
-    fn start(folder: &Path) -> Result<Self, LayerError> {
-        let file = tempfile::Builder::new().prefix("layer-").tempfile_in(folder);
-        let file = file.map_err(LayerError::local("make a file for the layer"))?.into_temp_path();
-        // sqfstar adds to a file that is there.
-        std::fs::remove_file(&file).map_err(LayerError::local("make a file for the layer"))?;
-        let words = tempfile::tempfile_in(folder);
-        let words = words.map_err(LayerError::local("make a file for the layer"))?;
-        let errors = words.try_clone().map_err(LayerError::local("make a file for the layer"))?;
+    fn start(dir: &Path) -> Result<Self, LayerError> {
+        let file = tempfile::Builder::new().prefix("layer-").tempfile_in(dir);
+        let file = file.map_err(LayerError::local("create a file for the layer"))?.into_temp_path();
+        // sqfstar would append to an existing file.
+        std::fs::remove_file(&file).map_err(LayerError::local("create a file for the layer"))?;
+        let stderr = tempfile::tempfile_in(dir);
+        let stderr = stderr.map_err(LayerError::local("create a file for the layer"))?;
+        let errors =
+            stderr.try_clone().map_err(LayerError::local("create a file for the layer"))?;
         let child = Command::new("sqfstar")
             .args(["-comp", "lz4", "-no-progress", "-quiet", "-mem", QUEUE])
             .args(["-root-mode", "755", "-root-uid", "0", "-root-gid", "0"])
@@ -211,7 +212,7 @@ impl Sqfstar {
             .stdout(Stdio::null())
             .stderr(errors)
             .spawn();
-        Ok(Self { child: child.map_err(LayerError::local("start sqfstar"))?, file, words })
+        Ok(Self { child: child.map_err(LayerError::local("start sqfstar"))?, file, stderr })
     }
 
     fn feed<T>(
@@ -219,35 +220,37 @@ impl Sqfstar {
         write: impl FnOnce(&mut dyn io::Write) -> Result<T, LayerError>,
     ) -> Result<T, LayerError> {
         let Some(input) = self.child.stdin.take() else {
-            return Err(LayerError::Sqfstar("it takes no input".to_owned()));
+            return Err(LayerError::Sqfstar("its stdin is closed".to_owned()));
         };
         write(&mut BufWriter::with_capacity(256 << 10, input))
     }
 
-    /// The file, or why there is none: sqfstar's own words where it ended first.
+    /// Waits for sqfstar. If it failed, the error contains its stderr.
     fn finish<T>(mut self, fed: Result<T, LayerError>) -> Result<(T, TempPath), LayerError> {
         let fed = match fed {
             Ok(_) | Err(LayerError::Write(_)) => fed,
             Err(error) => {
-                end(&mut self.child);
+                kill(&mut self.child);
                 return Err(error);
             }
         };
-        let ended = self.child.wait().map_err(LayerError::local("wait for sqfstar"))?;
-        if !ended.success() {
-            let mut words = String::new();
-            // Without its words the status says that it failed.
+        let status = self.child.wait().map_err(LayerError::local("wait for sqfstar"))?;
+        if !status.success() {
+            let mut stderr = String::new();
+            // The exit status is reported even if stderr cannot be read.
             drop(
-                self.words.rewind().and_then(|()| self.words.take(4096).read_to_string(&mut words)),
+                self.stderr
+                    .rewind()
+                    .and_then(|()| self.stderr.take(4096).read_to_string(&mut stderr)),
             );
-            return Err(LayerError::Sqfstar(format!("{ended} {}", words.trim())));
+            return Err(LayerError::Sqfstar(format!("{status} {}", stderr.trim())));
         }
         Ok((fed?, self.file))
     }
 }
 
-/// Ends a program that may have ended already.
-fn end(child: &mut Child) {
+/// Kills and reaps a process that may have exited already.
+fn kill(child: &mut Child) {
     drop(child.kill());
     drop(child.wait());
 }

@@ -1,5 +1,4 @@
-//! What a layer holds by name, as far as that decides how it is written: directories, deleted names, names that
-//! stand in the archive twice. Bounded.
+//! Tracks a layer's directories, whiteouts and duplicate names, with limits on their number and length.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +7,12 @@ use kit_units::Bytes;
 use super::error::{LayerError, shown};
 use super::members::Attributes;
 
-/// Directories that the archive has no member for.
+/// The attributes of directories that have no entry of their own.
 const PLAIN: Attributes = Attributes { mode: 0o755, uid: 0, gid: 0, time: 0 };
 
 /// How much one layer may hold.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct LayerLimits {
     pub(crate) entries: usize,
     pub(crate) names: Bytes,
     pub(crate) size: Bytes,
@@ -21,18 +20,18 @@ pub(crate) struct Bounds {
 
 #[derive(Debug)]
 pub(crate) struct Tree {
-    bounds: Bounds,
+    limits: LayerLimits,
     nodes: BTreeMap<Vec<u8>, Node>,
-    /// Names that lower layers have and this one has not.
+    /// The paths of all whiteouts.
     deleted: BTreeSet<Vec<u8>>,
     names: u64,
-    /// Members whose name a later one has, too.
+    /// Members replaced by a later one with the same name.
     superseded: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Node {
-    /// A file, link or pipe: the member that it is.
+    /// A file, link or pipe, with its member number.
     Leaf(u64),
     Directory {
         attributes: Attributes,
@@ -40,7 +39,7 @@ enum Node {
     },
 }
 
-/// What is written when all files are.
+/// The entries that are written after all files.
 #[derive(Debug)]
 pub(crate) struct Rest {
     pub(crate) directories: Vec<(Vec<u8>, Attributes, bool)>,
@@ -49,12 +48,12 @@ pub(crate) struct Rest {
 }
 
 impl Tree {
-    pub(crate) fn new(bounds: Bounds) -> Self {
+    pub(crate) fn new(limits: LayerLimits) -> Self {
         let (nodes, deleted, superseded) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { bounds, nodes, deleted, names: 0, superseded }
+        Self { limits, nodes, deleted, names: 0, superseded }
     }
 
-    /// A member without others below it. Returns whether it is the first with this name.
+    /// Records a member that is not a directory. Returns whether it is the first with this name.
     pub(crate) fn leaf(&mut self, name: &[u8], member: u64) -> Result<bool, LayerError> {
         self.parents(name)?;
         match self.insert(name, Node::Leaf(member))? {
@@ -63,7 +62,7 @@ impl Tree {
                 self.superseded.insert(before);
                 Ok(false)
             }
-            Some(Node::Directory { .. }) => Err(LayerError::Twofold(shown(name))),
+            Some(Node::Directory { .. }) => Err(LayerError::TypeConflict(shown(name))),
         }
     }
 
@@ -75,7 +74,7 @@ impl Tree {
         self.parents(name)?;
         match self.nodes.get_mut(name) {
             Some(Node::Directory { attributes: known, .. }) => *known = attributes,
-            Some(Node::Leaf(_)) => return Err(LayerError::Twofold(shown(name))),
+            Some(Node::Leaf(_)) => return Err(LayerError::TypeConflict(shown(name))),
             None => {
                 self.insert(name, Node::Directory { attributes, is_opaque: false })?;
             }
@@ -83,7 +82,7 @@ impl Tree {
         Ok(())
     }
 
-    /// A name that is gone.
+    /// Records a whiteout entry.
     pub(crate) fn delete(&mut self, name: &[u8]) -> Result<(), LayerError> {
         self.parents(name)?;
         self.count(name)?;
@@ -96,7 +95,7 @@ impl Tree {
         if name.is_empty() {
             return Err(LayerError::Root);
         }
-        // As if something were in it.
+        // The trailing slash also creates the directory itself.
         self.parents(&[name, b"/"].concat())?;
         if let Some(Node::Directory { is_opaque, .. }) = self.nodes.get_mut(name) {
             *is_opaque = true;
@@ -108,8 +107,8 @@ impl Tree {
         matches!(self.nodes.get(name), Some(Node::Leaf(_)))
     }
 
-    /// What is left to write. A deleted name that the layer has again hides the old one by itself, if the new one
-    /// is an opaque directory or no directory.
+    /// The remaining entries. A path that is deleted and recreated needs no whiteout: a file or an opaque directory
+    /// hides the old one.
     pub(crate) fn finish(mut self) -> Rest {
         let mut deleted = Vec::new();
         for name in std::mem::take(&mut self.deleted) {
@@ -126,12 +125,12 @@ impl Tree {
         Rest { directories: directories.collect(), deleted, superseded: self.superseded }
     }
 
-    /// Every directory above a name, whether or not the archive has a member for it.
+    /// Records all parent directories, including those without an entry.
     fn parents(&mut self, name: &[u8]) -> Result<(), LayerError> {
         for (at, _) in name.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
             match self.nodes.get(&name[..at]) {
                 Some(Node::Directory { .. }) => {}
-                Some(Node::Leaf(_)) => return Err(LayerError::Twofold(shown(&name[..at]))),
+                Some(Node::Leaf(_)) => return Err(LayerError::TypeConflict(shown(&name[..at]))),
                 None => {
                     let plain = Node::Directory { attributes: PLAIN, is_opaque: false };
                     self.insert(&name[..at], plain)?;
@@ -148,11 +147,11 @@ impl Tree {
 
     fn count(&mut self, name: &[u8]) -> Result<(), LayerError> {
         self.names += name.len() as u64;
-        if self.nodes.len() + self.deleted.len() + self.superseded.len() >= self.bounds.entries {
-            return Err(LayerError::Entries(self.bounds.entries));
+        if self.nodes.len() + self.deleted.len() + self.superseded.len() >= self.limits.entries {
+            return Err(LayerError::Entries(self.limits.entries));
         }
-        if self.names > self.bounds.names.0 {
-            return Err(LayerError::Names(self.bounds.names));
+        if self.names > self.limits.names.0 {
+            return Err(LayerError::Names(self.limits.names));
         }
         Ok(())
     }

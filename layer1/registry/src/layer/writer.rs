@@ -7,7 +7,7 @@ use tar::{EntryType, Header};
 use super::members::Attributes;
 
 const BLOCK: usize = 512;
-/// The longest name that a header has room for.
+/// The longest name that fits in a header.
 const NAME: usize = 100;
 const LONG_NAME: &[u8] = b"././@LongLink";
 /// Marks a directory that hides those of the same name in lower layers: length, name and value. Twice, since
@@ -17,7 +17,7 @@ const OPAQUE: &[u8] =
 /// Squashfs has 32 bits for times.
 const LATEST: u64 = u32::MAX as u64;
 
-/// What overlayfs reads as "there is nothing here": a character device 0/0.
+/// An overlayfs whiteout: a character device 0/0.
 pub(crate) const WHITEOUT: EntryType = EntryType::Char;
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl<W: Write> Writer<W> {
         Self { out }
     }
 
-    /// The head of a member; its data, if it has any, and [`Self::pad`] must follow.
+    /// Writes a member's header. Its data and [`Self::pad`] must follow.
     pub(crate) fn head(
         &mut self,
         kind: EntryType,
@@ -81,7 +81,7 @@ impl<W: Write> Writer<W> {
         self.out.flush()
     }
 
-    /// The extension of GNU tar for a name that a header has no room for.
+    /// Writes a GNU long name extension.
     fn long(&mut self, kind: EntryType, name: &[u8]) -> io::Result<()> {
         self.with_data(kind, LONG_NAME, &[name, b"\0"].concat())
     }
@@ -107,7 +107,7 @@ fn header(kind: EntryType, name: &[u8], size: u64) -> Header {
     header.set_uid(0);
     header.set_gid(0);
     if kind == WHITEOUT {
-        // Only headers of other forms have no such fields.
+        // This cannot fail for GNU headers.
         drop(header.set_device_major(0).and_then(|()| header.set_device_minor(0)));
     }
     header

@@ -1,4 +1,4 @@
-//! What no tag leads to goes away after its time; what one does lead to stays.
+//! Garbage collection deletes unreferenced data after the grace period.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::image::Image;
 use crate::world::World;
 
 #[tokio::test]
-async fn blobs_go_with_their_last_manifest_and_repositories_with_their_app() {
+async fn unreferenced_blobs_and_deleted_apps_are_collected() {
     let limits = Limits { collection: Duration::from_millis(20), ..Limits::default() };
     let world = World::start_with(limits).await;
     let kept = Image::new(&[&["kept"]], &json!({"Cmd": ["/a"]}));
@@ -29,14 +29,14 @@ async fn blobs_go_with_their_last_manifest_and_repositories_with_their_app() {
     until(|| blobs() == 2).await;
     let records = format!("/repos/images/apps/{}/uploads/", crate::controller::APP);
     until(|| world.files.below(&records).len() == 2).await;
-    let layer = format!("/v2/{NAME}/blobs/{}", Digest::of(&kept.layers[0]));
+    let layer = format!("/v2/{NAME}/blobs/{}", Digest::sha256(&kept.layers[0]));
     assert_eq!(world.send(Method::GET, &layer, "").await.status, StatusCode::OK);
     world.controller.state().is_app_deleted = true;
     until(|| world.files.below("/repos/images/").is_empty()).await;
     assert_eq!(
         world.files.below("/tarreceive/layers/").len(),
         4,
-        "what apps run is the controller's"
+        "only the controller deletes layers"
     );
     world.stop().await;
 }
@@ -47,5 +47,7 @@ async fn until(mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("it goes in time");
+    tokio::time::timeout(Duration::from_secs(60), waiting)
+        .await
+        .expect("timed out waiting for garbage collection");
 }

@@ -1,4 +1,4 @@
-//! A controller as the registry sees it: two apps, what was made of pushed images, deployments that end at once.
+//! A fake controller with two apps, whose deployments finish immediately.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use kit_http::ApiError;
 use serde_json::{Value, json};
 
 pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
-/// What [`APP`] is called.
+/// The name of [`APP`].
 pub(crate) const NAME: &str = "demo";
 
 #[derive(Clone, Debug, Default)]
@@ -22,14 +22,14 @@ pub(crate) struct Controller(Arc<Mutex<Inner>>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inner {
     pub(crate) artifacts: Vec<Value>,
-    /// All that were made; the app runs the one whose place is in `current`.
+    /// All created releases; `current` is an index into them.
     pub(crate) releases: Vec<Value>,
     pub(crate) current: Option<usize>,
-    /// What deployments were asked for.
+    /// The bodies of deploy requests.
     pub(crate) orders: Vec<Value>,
     /// Why deployments fail, if they do.
     pub(crate) error: Option<&'static str>,
-    /// Conflicts to answer before a deployment begins.
+    /// The number of deploy requests to reject with a conflict.
     pub(crate) conflicts: usize,
     /// A service that another app has.
     pub(crate) taken_service: &'static str,

@@ -1,4 +1,4 @@
-//! Images as clients push them, made of small archives.
+//! Builds small images for tests.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -16,28 +16,29 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// One layer for each list of files; `run` is what a Dockerfile says about running.
+    /// One layer for each list of files; `run` is the image's run configuration.
     pub(crate) fn new(layers: &[&[&str]], run: &Value) -> Self {
         let archives: Vec<_> = layers.iter().map(|names| archive(names)).collect();
-        Self::of_archives(&archives, run, "amd64")
+        Self::from_archives(&archives, run, "amd64")
     }
 
-    pub(crate) fn of_archives(archives: &[Vec<u8>], run: &Value, architecture: &str) -> Self {
-        let tars: Vec<_> = archives.iter().map(|tar| Digest::of(tar)).collect();
+    pub(crate) fn from_archives(archives: &[Vec<u8>], run: &Value, architecture: &str) -> Self {
+        let tars: Vec<_> = archives.iter().map(|tar| Digest::sha256(tar)).collect();
         let layers: Vec<_> = archives.iter().map(|tar| gzip(tar)).collect();
         let config = json!({
             "architecture": architecture, "os": "linux", "config": run,
             "rootfs": {"type": "layers", "diff_ids": tars},
         });
         let config = config.to_string().into_bytes();
-        let parts = layers.iter().map(|layer| Descriptor::of(OCI_LAYER_GZIP, layer)).collect();
-        let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &config), parts);
+        let parts =
+            layers.iter().map(|layer| Descriptor::from_bytes(OCI_LAYER_GZIP, layer)).collect();
+        let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &config), parts);
         let manifest = serde_json::to_vec(&manifest).unwrap();
         Self { config, layers, manifest, tars }
     }
 
     pub(crate) fn digest(&self) -> Digest {
-        Digest::of(&self.manifest)
+        Digest::sha256(&self.manifest)
     }
 
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Vec<u8>> {
@@ -45,12 +46,12 @@ impl Image {
     }
 }
 
-/// Files that hold their own names.
+/// A tar archive in which each file contains its own name.
 pub(crate) fn archive(names: &[&str]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     for name in names {
         let mut header = tar::Header::new_gnu();
-        // Written as it is, wherever it leads.
+        // Bypasses the tar crate's path validation.
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_size(name.len() as u64);
         header.set_mode(0o644);

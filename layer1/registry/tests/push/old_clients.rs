@@ -8,10 +8,10 @@ use crate::image::archive;
 use crate::world::World;
 
 #[tokio::test]
-async fn layers_and_manifests_are_taken_as_the_original_takes_them() {
+async fn legacy_api_matches_the_original() {
     let world = World::start().await;
     let tar = archive(&["a"]);
-    let digest = Digest::of(&tar);
+    let digest = Digest::sha256(&tar);
     let path = format!("/layer/{}", digest.hex());
     let missing = world.send(Method::GET, &path, "").await;
     assert_eq!(
@@ -24,7 +24,7 @@ async fn layers_and_manifests_are_taken_as_the_original_takes_them() {
     assert_eq!(made["meta"], json!({"tar.layer_id": digest.hex()}));
     assert_eq!(world.send(Method::GET, &path, "").await.json(), made);
 
-    let altered = format!("/layer/{}", Digest::of(b"other").hex());
+    let altered = format!("/layer/{}", Digest::sha256(b"other").hex());
     let refused = world.send(Method::POST, &altered, tar).await;
     assert_eq!(refused.status, StatusCode::INTERNAL_SERVER_ERROR);
 

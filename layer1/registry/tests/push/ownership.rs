@@ -13,7 +13,7 @@ async fn a_digest_gives_no_access_to_the_blob_of_another_app() {
     let world = World::start().await;
     let image = Image::new(&[&["private"]], &json!({"Cmd": ["/a"]}));
     assert_eq!(world.push(NAME, "latest", &image).await.status, StatusCode::CREATED);
-    let digest = Digest::of(&image.layers[0]);
+    let digest = Digest::sha256(&image.layers[0]);
     for method in [Method::GET, Method::HEAD] {
         let read = world.send(method, &format!("/v2/second/blobs/{digest}"), "").await;
         assert_eq!(read.status, StatusCode::NOT_FOUND);
@@ -35,8 +35,8 @@ async fn a_layer_is_not_reused_for_a_wrong_diff_id() {
     let first = Image::new(&[&["private"]], &run);
     assert_eq!(world.push(NAME, "latest", &first).await.status, StatusCode::CREATED);
     let mut wrong = Image { config: first.config.clone(), ..Image::new(&[&["other"]], &run) };
-    let layers = vec![Descriptor::of(OCI_LAYER_GZIP, &wrong.layers[0])];
-    let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &wrong.config), layers);
+    let layers = vec![Descriptor::from_bytes(OCI_LAYER_GZIP, &wrong.layers[0])];
+    let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &wrong.config), layers);
     wrong.manifest = serde_json::to_vec(&manifest).unwrap();
     let refused = world.push("second/x", "a", &wrong).await;
     assert!(refused.error().contains("layer 1"), "{refused:?}");
@@ -54,7 +54,7 @@ async fn images_stored_without_upload_records_can_be_pulled_and_tagged() {
     for name in world.files.below(&records) {
         world.files.remove(&format!("{records}{name}"));
     }
-    let path = format!("/v2/{NAME}/blobs/{}", Digest::of(&image.layers[0]));
+    let path = format!("/v2/{NAME}/blobs/{}", Digest::sha256(&image.layers[0]));
     assert_eq!(world.send(Method::GET, &path, "").await.body, image.layers[0][..]);
     let tagged = world.manifest(NAME, "v2", OCI_MANIFEST, image.manifest.clone()).await;
     assert_eq!(tagged.status, StatusCode::CREATED, "{tagged:?}");

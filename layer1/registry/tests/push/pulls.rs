@@ -1,4 +1,4 @@
-//! What was pushed comes back as it was.
+//! Pulls return exactly what was pushed.
 
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LINK, RANGE};
 use axum::http::{Method, StatusCode};
@@ -27,9 +27,9 @@ async fn images_are_pulled_by_tag_and_digest() {
         assert_eq!((head.header("docker-content-digest"), head.body.len()), (digest.as_str(), 0));
     }
     let layer = &image.layers[0];
-    let path = format!("/v2/{NAME}/blobs/{}", Digest::of(layer));
+    let path = format!("/v2/{NAME}/blobs/{}", Digest::sha256(layer));
     assert_eq!(world.send(Method::GET, &path, "").await.body, layer[..]);
-    let part = world.ask(Request::get(&path).header(RANGE, "bytes=5-").unwrap()).await;
+    let part = world.request(Request::get(&path).header(RANGE, "bytes=5-").unwrap()).await;
     assert_eq!((part.status, &part.body[..]), (StatusCode::PARTIAL_CONTENT, &layer[5..]));
 
     let list = format!("/v2/{NAME}/tags/list");

@@ -1,4 +1,4 @@
-//! Pushes that succeed: what is deployed, what is stored only, what is not done twice.
+//! Successful pushes, deployments and build tokens.
 
 use axum::http::header::{LOCATION, RANGE};
 use axum::http::{Method, StatusCode};
@@ -6,6 +6,8 @@ use kit_auth::{BuildScope, Keys};
 use kit_clock::{Clock as _, SystemClock};
 use kit_http::Request;
 use kit_oci::{Descriptor, Digest, Index, OCI_INDEX, OCI_MANIFEST, Platform};
+use kit_units::Bytes;
+use registry::Limits;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -49,7 +51,7 @@ async fn a_pushed_image_is_deployed_and_the_next_one_replaces_it() {
 }
 
 #[tokio::test]
-async fn a_push_goes_on_where_others_changed_the_app_meanwhile() {
+async fn push_retries_after_conflicts() {
     let world = World::start().await;
     world.controller.state().conflicts = 2;
     world.controller.state().taken_service = "demo-web";
@@ -65,7 +67,7 @@ async fn a_push_goes_on_where_others_changed_the_app_meanwhile() {
 }
 
 #[tokio::test]
-async fn an_interrupted_upload_goes_on() {
+async fn interrupted_upload_resumes() {
     let world = World::start().await;
     let blob = b"first half, second half".to_vec();
     let begun = world.send(Method::POST, "/v2/demo/blobs/uploads/", "").await;
@@ -80,33 +82,33 @@ async fn an_interrupted_upload_goes_on() {
         let request = Request::new(Method::PATCH, path).body(blob[10..].to_vec());
         request.header(axum::http::header::CONTENT_RANGE, &format!("{first}-22")).unwrap()
     };
-    let early = world.ask(part(5)).await;
-    assert_eq!(early.error(), "416 BLOB_UPLOAD_INVALID: the next byte of this upload is 10");
-    let rest = world.ask(part(10)).await;
+    let early = world.request(part(5)).await;
+    assert_eq!(early.error(), "416 BLOB_UPLOAD_INVALID: invalid range: expected offset 10");
+    let rest = world.request(part(10)).await;
     assert_eq!((rest.status, rest.header(&RANGE)), (StatusCode::ACCEPTED, "0-22"));
-    let end = format!("{path}?digest={}", Digest::of(&blob));
+    let end = format!("{path}?digest={}", Digest::sha256(&blob));
     assert_eq!(world.send(Method::PUT, &end, "").await.status, StatusCode::CREATED);
     assert_eq!(world.send(Method::GET, path, "").await.status, StatusCode::NOT_FOUND);
     world.stop().await;
 }
 
-/// The cluster's key as the header of a request has it.
+/// The `Authorization` header with the cluster key.
 const BASIC: &str = "Basic OmNsdXN0ZXIta2V5";
 
-/// Sends the beginning of a request and waits until the server has given it up.
+/// Sends a truncated request and waits until the server closes the connection.
 async fn cut_off(url: &str, beginning: &str) {
     let address = url.strip_prefix("http://").unwrap();
     let mut connection = TcpStream::connect(address).await.unwrap();
     connection.write_all(beginning.as_bytes()).await.unwrap();
     connection.shutdown().await.unwrap();
-    // Whatever it answers, and whether it answers.
+    // The response does not matter.
     drop(connection.read_to_end(&mut Vec::new()).await);
 }
 
 #[tokio::test]
-async fn blobs_come_in_one_request_or_from_another_repository() {
+async fn monolithic_uploads_and_mounts_work() {
     let world = World::start().await;
-    let digest = Digest::of(b"blob");
+    let digest = Digest::sha256(b"blob");
     let mount = format!("/v2/demo/blobs/uploads/?mount={digest}&from=other");
     assert_eq!(world.send(Method::POST, &mount, "").await.status, StatusCode::ACCEPTED);
     let whole = format!("/v2/demo/blobs/uploads/?digest={digest}");
@@ -118,19 +120,19 @@ async fn blobs_come_in_one_request_or_from_another_repository() {
 }
 
 #[tokio::test]
-async fn of_an_index_the_image_for_the_hosts_is_deployed() {
+async fn index_deploys_the_host_platform() {
     let world = World::start().await;
     let run = json!({"Cmd": ["/a"]});
     let mut parts = Vec::new();
     let host = Platform::host();
     for architecture in ["s390x", host.architecture.as_str()] {
         let archive = crate::image::archive(&[architecture]);
-        let image = Image::of_archives(&[archive], &run, architecture);
+        let image = Image::from_archives(&[archive], &run, architecture);
         let name = image.digest().to_string();
         let answer = world.push(NAME, &name, &image).await;
         assert_eq!((answer.status, answer.header("flynn-artifact")), (StatusCode::CREATED, ""));
         let platform = Platform { architecture: architecture.to_owned(), ..host.clone() };
-        let part = Descriptor::of(OCI_MANIFEST, &image.manifest);
+        let part = Descriptor::from_bytes(OCI_MANIFEST, &image.manifest);
         parts.push((image, Descriptor { platform: Some(platform), ..part }));
     }
     assert!(world.controller.state().orders.is_empty(), "parts of an index deploy nothing");
@@ -142,44 +144,100 @@ async fn of_an_index_the_image_for_the_hosts_is_deployed() {
     let layer = &artifact["manifest"]["rootfs"][0]["layers"][0]["id"];
     assert_eq!(layer, parts[1].0.tars[0].hex());
     let other = world.manifest(NAME, "other", OCI_MANIFEST, parts[0].0.manifest.clone()).await;
-    let want = "400 MANIFEST_INVALID: the image is made for linux/s390x, the hosts are linux/";
+    let want = "400 MANIFEST_INVALID: the image is built for linux/s390x, but the hosts run linux/";
     assert!(other.error().starts_with(want), "{other:?}");
     world.stop().await;
 }
 
 #[tokio::test]
-async fn other_repositories_of_an_app_and_builds_store_only() {
+async fn other_repositories_and_builds_do_not_deploy() {
     let world = World::start().await;
     let image = Image::new(&[&["a"]], &json!({"Cmd": ["/a"]}));
     let stored = world.push("demo/cache", "latest", &image).await;
     assert_eq!(stored.status, StatusCode::CREATED, "{stored:?}");
     let first = stored.header("flynn-artifact").to_owned();
 
-    let token = token(&world.keys, APP);
+    let token = token(&world.keys, ARTIFACT);
     let path = format!("/v2/{APP}/manifests/abc");
     let put = |path: &str| {
         let request = Request::new(Method::PUT, path).body(image.manifest.clone());
         request.header(axum::http::header::AUTHORIZATION, &format!("Bearer {token}")).unwrap()
     };
-    let built = world.ask(put(&path)).await;
+    let built = world.request(put(&path)).await;
     assert_eq!(built.header("flynn-artifact"), ARTIFACT, "{built:?}");
     assert_ne!(first, ARTIFACT);
     let state = world.controller.state().clone();
     assert_eq!((state.artifacts.len(), state.orders.len()), (2, 0));
-    let elsewhere = world.ask(put("/v2/router/manifests/abc")).await;
-    assert!(elsewhere.error().starts_with("403 DENIED: this token is only good"), "{elsewhere:?}");
+    let elsewhere = world.request(put("/v2/router/manifests/abc")).await;
+    assert!(
+        elsewhere.error().starts_with("403 DENIED: a build token is valid only"),
+        "{elsewhere:?}"
+    );
     world.files.end_builds();
-    let late = world.ask(put(&path)).await;
-    assert_eq!(late.error(), "401 UNAUTHORIZED: the build of this token has ended");
+    let late = world.request(put(&path)).await;
+    assert_eq!(
+        late.error(),
+        "401 UNAUTHORIZED: the token was revoked because its build has finished"
+    );
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_build_token_has_an_upload_quota() {
+    let world = World::start_with(Limits { build_quota: Bytes::mib(4), ..Limits::default() }).await;
+    let send = async |build: &str, request: Request| {
+        let bearer = format!("Bearer {}", token(&world.keys, build));
+        world.request(request.header(axum::http::header::AUTHORIZATION, &bearer).unwrap()).await
+    };
+    let upload = |blob: &[u8]| {
+        let path = format!("/v2/demo/blobs/uploads/?digest={}", Digest::sha256(blob));
+        Request::new(Method::POST, &path).body(blob.to_vec())
+    };
+    let read = |blob: &[u8]| Request::get(&format!("/v2/demo/blobs/{}", Digest::sha256(blob)));
+    let exceeded = "413 SIZE_INVALID: the build has exceeded its upload quota of 4MB";
+
+    // A request costs 1 MiB plus its body, so the last byte of the second blob exceeds the quota.
+    let (first, second) = (vec![1; 1 << 20], vec![2; (1 << 20) + 1]);
+    assert_eq!(send(ARTIFACT, upload(&first)).await.status, StatusCode::CREATED);
+    assert_eq!(send(ARTIFACT, upload(&second)).await.error(), exceeded);
+    assert_eq!(send(ARTIFACT, upload(b"")).await.error(), exceeded);
+    assert_eq!(send(ARTIFACT, read(&second)).await.status, StatusCode::NOT_FOUND);
+    assert_eq!(send(ARTIFACT, read(&first)).await.status, StatusCode::OK);
+
+    // Another build has its own quota, and the cluster key has none.
+    let other = "0f0e0d0c-3333-4222-8333-abcdefabcdef";
+    for _ in 0..4 {
+        assert_eq!(send(other, upload(b"")).await.status, StatusCode::CREATED);
+    }
+    assert_eq!(send(other, upload(b"")).await.error(), exceeded);
+    assert_eq!(world.request(upload(&vec![3; 5 << 20])).await.status, StatusCode::CREATED);
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn converted_layers_count_against_the_quota() {
+    let image = Image::new(&[&["a"]], &json!({"Cmd": ["/a"]}));
+    // Enough for the manifest's request and no more.
+    let build_quota = Bytes((1 << 20) + image.manifest.len() as u64);
+    let world = World::start_with(Limits { build_quota, ..Limits::default() }).await;
+    assert_eq!(
+        world.push(NAME, &image.digest().to_string(), &image).await.status,
+        StatusCode::CREATED
+    );
+    let bearer = format!("Bearer {}", token(&world.keys, ARTIFACT));
+    let tag = Request::new(Method::PUT, "/v2/demo/manifests/abc").body(image.manifest.clone());
+    let refused =
+        world.request(tag.header(axum::http::header::AUTHORIZATION, &bearer).unwrap()).await;
+    assert!(refused.error().contains("exceeded its upload quota"), "{refused:?}");
+    assert!(world.controller.state().artifacts.is_empty());
     world.stop().await;
 }
 
 const ARTIFACT: &str = "0f0e0d0c-2222-4222-8333-abcdefabcdef";
 
-fn token(keys: &Keys, app: &str) -> String {
+fn token(keys: &Keys, build: &str) -> String {
     let now = SystemClock::start().wall().since_epoch();
     let expires = kit_clock::Wall::from_epoch(now + std::time::Duration::from_secs(60));
-    let scope =
-        BuildScope { app: app.parse().unwrap(), artifact: ARTIFACT.parse().unwrap(), expires };
+    let scope = BuildScope { app: APP.parse().unwrap(), artifact: build.parse().unwrap(), expires };
     keys.mint(&scope).unwrap()
 }

@@ -1,4 +1,4 @@
-//! A blob store in memory: whole files, ranges, lists.
+//! An in-memory fake of the blob store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,10 +29,10 @@ impl Files {
         Router::new().fallback(answer).with_state(self.clone())
     }
 
-    /// Names that begin so, without that beginning.
-    pub(crate) fn below(&self, folder: &str) -> Vec<String> {
+    /// The names with this prefix, without the prefix.
+    pub(crate) fn below(&self, dir: &str) -> Vec<String> {
         let inner = self.lock();
-        let names = inner.files.keys().filter_map(|name| name.strip_prefix(folder));
+        let names = inner.files.keys().filter_map(|name| name.strip_prefix(dir));
         names.map(str::to_owned).collect()
     }
 
@@ -45,7 +45,7 @@ impl Files {
         self.lock().files.get(name).map(|(_, bytes)| bytes.clone())
     }
 
-    /// From now on all files were stored long ago.
+    /// Makes all files appear older than the grace period.
     pub(crate) fn grow_old(&self) {
         self.lock().is_old = true;
     }
@@ -67,25 +67,25 @@ async fn answer(State(files): State<Files>, request: Request<Body>) -> Response 
     let (parts, body) = request.into_parts();
     let name = parts.uri.path().to_owned();
     let query = parts.uri.query().map(|query| query.replace('+', " "));
-    let folder = query.as_deref().and_then(|query| query.strip_prefix("dir="));
+    let dir = query.as_deref().and_then(|query| query.strip_prefix("dir="));
     if name.starts_with("/builds/") && files.lock().have_builds_ended {
         return StatusCode::GONE.into_response();
     }
-    match (parts.method, folder) {
-        (Method::GET, Some(folder)) => {
-            let below = files.below(&format!("{folder}/"));
+    match (parts.method, dir) {
+        (Method::GET, Some(dir)) => {
+            let below = files.below(&format!("{dir}/"));
             let mut names: Vec<_> = below
                 .iter()
                 .map(|rest| match rest.split_once('/') {
-                    Some((first, _)) => format!("{folder}/{first}/"),
-                    None => format!("{folder}/{rest}"),
+                    Some((first, _)) => format!("{dir}/{first}/"),
+                    None => format!("{dir}/{rest}"),
                 })
                 .collect();
             names.dedup();
             axum::Json(names).into_response()
         }
-        (Method::DELETE, Some(folder)) => {
-            files.lock().files.retain(|name, _| !name.starts_with(&format!("{folder}/")));
+        (Method::DELETE, Some(dir)) => {
+            files.lock().files.retain(|name, _| !name.starts_with(&format!("{dir}/")));
             StatusCode::OK.into_response()
         }
         (Method::DELETE, None) => {
@@ -124,7 +124,7 @@ async fn answer(State(files): State<Files>, request: Request<Body>) -> Response 
     }
 }
 
-/// Of `bytes=5-`, the only form that the tests use.
+/// Parses `bytes=5-`, the only form that the tests use.
 fn first_byte(range: &str) -> Option<usize> {
     range.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()
 }

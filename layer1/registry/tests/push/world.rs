@@ -1,4 +1,4 @@
-//! A registry on a port of its own, and somebody with the cluster's key.
+//! The test fixture: a registry on a free port and a client with the cluster key.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -28,12 +28,12 @@ pub(crate) struct World {
     pub(crate) url: String,
     pub(crate) keys: Keys,
     tasks: Tasks,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
-/// An answer that was read to its end.
+/// A response with its complete body.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     pub(crate) headers: axum::http::HeaderMap,
     pub(crate) body: Bytes,
@@ -48,36 +48,36 @@ impl World {
         kit_diagnostics::start_logging();
         let tasks = Tasks::root("test");
         let (controller, files) = (Controller::default(), Files::default());
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let keys = Keys::parse(KEY);
         let config = Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             keys: keys.clone(),
             controller_url: serve(&tasks, controller.router()).await,
             blobstore_url: serve(&tasks, files.router()).await,
-            directory: folder.path().join("registry"),
+            directory: dir.path().join("registry"),
             limits,
             version: "test".to_owned(),
         };
         let url = format!("http://{}", registry::start(config, &tasks).await.unwrap().addr());
         let client = Client::builder(&url).key(KEY).build().unwrap();
-        Self { controller, files, client, url, keys, tasks, _folder: folder }
+        Self { controller, files, client, url, keys, tasks, _dir: dir }
     }
 
     pub(crate) async fn stop(self) {
         self.tasks.shutdown(Duration::from_secs(30)).await;
     }
 
-    pub(crate) async fn send(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Answer {
-        self.ask(Request::new(method, path).body(body)).await
+    pub(crate) async fn send(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Reply {
+        self.request(Request::new(method, path).body(body)).await
     }
 
-    pub(crate) async fn ask(&self, request: Request) -> Answer {
-        Answer::read(self.client.send_raw(request).await.unwrap()).await
+    pub(crate) async fn request(&self, request: Request) -> Reply {
+        Reply::read(self.client.send_raw(request).await.unwrap()).await
     }
 
-    /// Sends a blob as Docker does: an address, the bytes, the digest.
-    pub(crate) async fn blob(&self, repository: &str, bytes: &[u8], digest: &Digest) -> Answer {
+    /// Uploads a blob as Docker does: POST, PATCH, then PUT with the digest.
+    pub(crate) async fn blob(&self, repository: &str, bytes: &[u8], digest: &Digest) -> Reply {
         let begun = self.send(Method::POST, &format!("/v2/{repository}/blobs/uploads/"), "").await;
         assert_eq!(begun.status, StatusCode::ACCEPTED, "{begun:?}");
         let sent = self.send(Method::PATCH, begun.header(&LOCATION), bytes.to_owned()).await;
@@ -86,10 +86,10 @@ impl World {
         self.send(Method::PUT, &end, "").await
     }
 
-    /// Pushes an image; the answer is that to its manifest.
-    pub(crate) async fn push(&self, repository: &str, tag: &str, image: &Image) -> Answer {
+    /// Pushes an image and returns the response to its manifest.
+    pub(crate) async fn push(&self, repository: &str, tag: &str, image: &Image) -> Reply {
         for blob in image.blobs() {
-            let stored = self.blob(repository, blob, &Digest::of(blob)).await;
+            let stored = self.blob(repository, blob, &Digest::sha256(blob)).await;
             assert_eq!(stored.status, StatusCode::CREATED, "{stored:?}");
         }
         self.manifest(repository, tag, OCI_MANIFEST, image.manifest.clone()).await
@@ -101,14 +101,14 @@ impl World {
         name: &str,
         kind: &str,
         bytes: Vec<u8>,
-    ) -> Answer {
+    ) -> Reply {
         let path = format!("/v2/{repository}/manifests/{name}");
         let request = Request::new(Method::PUT, &path).body(bytes);
-        self.ask(request.header(CONTENT_TYPE, kind).unwrap()).await
+        self.request(request.header(CONTENT_TYPE, kind).unwrap()).await
     }
 }
 
-impl Answer {
+impl Reply {
     pub(crate) async fn read(response: Response) -> Self {
         let (status, headers) = (response.status(), response.headers().clone());
         Self { status, headers, body: response.bytes().await.unwrap() }
@@ -122,7 +122,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// `CODE: message` of an answer in the specification's form.
+    /// Formats an error response as `STATUS CODE: message`.
     pub(crate) fn error(&self) -> String {
         let body = self.json();
         let error = &body["errors"][0];

@@ -1,4 +1,4 @@
-//! Layers as clients send them, and what overlayfs gets of them.
+//! Tests of the conversion from OCI layers to overlayfs layers.
 
 use std::io::Write as _;
 use std::process::Command;
@@ -11,7 +11,7 @@ use tar::EntryType;
 use super::*;
 use crate::layer::squash::squash;
 
-const BOUNDS: Bounds = Bounds { entries: 30, names: Bytes(2000), size: Bytes(1 << 20) };
+const BOUNDS: LayerLimits = LayerLimits { entries: 30, names: Bytes(2000), size: Bytes(1 << 20) };
 const PLAIN: Attributes = Attributes { mode: 0o640, uid: 33, gid: 34, time: 1_700_000_000 };
 
 use EntryType::{Char, Directory, Fifo, Link, Regular, Symlink};
@@ -32,11 +32,11 @@ fn archive(members: &[Sample<'_>]) -> Vec<u8> {
     writer.out
 }
 
-fn rewritten(members: &[Sample<'_>], bounds: Bounds) -> Result<Vec<String>, LayerError> {
+fn rewritten(members: &[Sample<'_>], limits: LayerLimits) -> Result<Vec<String>, LayerError> {
     let mut out = Vec::new();
     let mut superseded = BTreeSet::new();
     loop {
-        let found = rewrite(&archive(members)[..], &mut out, bounds, &superseded)?;
+        let found = rewrite(&archive(members)[..], &mut out, limits, &superseded)?;
         if found.is_empty() {
             break;
         }
@@ -55,7 +55,7 @@ fn rewritten(members: &[Sample<'_>], bounds: Bounds) -> Result<Vec<String>, Laye
 }
 
 #[test]
-fn deleted_and_replaced_names_are_as_overlayfs_reads_them() {
+fn whiteouts_are_converted_for_overlayfs() {
     let long = "l".repeat(150);
     let members = [
         (Directory, "./", ""),
@@ -94,7 +94,7 @@ fn deleted_and_replaced_names_are_as_overlayfs_reads_them() {
 }
 
 #[test]
-fn of_several_members_with_one_name_the_last_counts() {
+fn last_duplicate_entry_wins() {
     let members = [(Regular, "a", "old"), (Regular, "b", "b"), (Regular, "./a", "new")];
     assert_eq!(rewritten(&members, BOUNDS).unwrap(), ["0 b b", "0 a new"]);
 }
@@ -110,23 +110,20 @@ fn blank_numbers_are_zero() {
 }
 
 #[test]
-fn what_would_lead_out_or_be_no_file_is_refused() {
+fn unsafe_entries_are_rejected() {
     for (members, want) in [
-        (vec![(Regular, "/etc/passwd", "")], "the layer holds the absolute path \"/etc/passwd\""),
-        (
-            vec![(Regular, "a/../../b", "")],
-            "the layer holds the path \"a/../../b\", which leads out",
-        ),
-        (vec![(Symlink, "a/b", "../../c")], "the layer's link \"a/b\" leads out of the image"),
-        (vec![(Link, "a", "../b")], "the layer's link \"a\" leads out of the image"),
-        (vec![(Link, "a", "b")], "the layer's hard link \"a\" is to \"b\", which is not before it"),
-        (vec![(Char, "disk", "")], "the layer holds the device \"disk\""),
-        (vec![(Symlink, "a", "/etc"), (Regular, "a/b", "")], "the layer has \"a\" both as"),
-        (vec![(Regular, ".wh..wh..opq", "")], "the layer replaces the whole image below it"),
-        (vec![(EntryType::new(b'V'), "label", "")], "the layer's member \"label\" is of a kind"),
+        (vec![(Regular, "/etc/passwd", "")], "invalid path \"/etc/passwd\": absolute"),
+        (vec![(Regular, "a/../../b", "")], "invalid path \"a/../../b\": it escapes"),
+        (vec![(Symlink, "a/b", "../../c")], "invalid link \"a/b\""),
+        (vec![(Link, "a", "../b")], "invalid link \"a\""),
+        (vec![(Link, "a", "b")], "invalid hard link \"a\": its target \"b\""),
+        (vec![(Char, "disk", "")], "invalid device \"disk\""),
+        (vec![(Symlink, "a", "/etc"), (Regular, "a/b", "")], "\"a\" is both a directory"),
+        (vec![(Regular, ".wh..wh..opq", "")], "an opaque root directory"),
+        (vec![(EntryType::new(b'V'), "label", "")], "entry \"label\" has the unsupported type"),
     ] {
         let error = rewritten(&members, BOUNDS).unwrap_err();
-        assert!(error.is_about_the_archive());
+        assert!(error.is_client_error());
         assert!(error.to_string().starts_with(want), "{error}");
     }
 }
@@ -137,7 +134,7 @@ fn a_layer_is_bounded() {
     let many: Vec<_> = names.iter().map(|name| (Regular, name.as_str(), "")).collect();
     assert!(matches!(rewritten(&many, BOUNDS), Err(LayerError::Entries(30))));
     let deep = "d/".repeat(20) + "f";
-    let long = Bounds { names: Bytes(100), ..BOUNDS };
+    let long = LayerLimits { names: Bytes(100), ..BOUNDS };
     assert!(matches!(rewritten(&[(Regular, &deep, "")], long), Err(LayerError::Names(_))));
     let cut = &archive(&[(Regular, "a", "text")])[..600];
     let error = rewrite(cut, Vec::new(), BOUNDS, &BTreeSet::new()).unwrap_err();
@@ -176,7 +173,7 @@ fn rewound(mut file: std::fs::File) -> std::fs::File {
 
 #[test]
 fn an_archive_becomes_a_squashfs_file_whatever_its_compression() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let plain = archive(&[
         (Regular, "opt/run", "#!"),
         (Regular, "opt/.wh.old", ""),
@@ -185,9 +182,9 @@ fn an_archive_becomes_a_squashfs_file_whatever_its_compression() {
     let gzip = filtered("gzip", &["-c"], &plain);
     let zstd = filtered("zstd", &["-c", "-q"], &plain);
     for bytes in [&plain, &gzip, &zstd] {
-        let patience = Duration::from_secs(60);
-        let made = squash(&mut stored(bytes), folder.path(), BOUNDS, patience).unwrap();
-        assert_eq!(made.tar, Digest::of(&plain));
+        let time_limit = Duration::from_secs(60);
+        let made = squash(&mut stored(bytes), dir.path(), BOUNDS, time_limit).unwrap();
+        assert_eq!(made.tar, Digest::sha256(&plain));
         assert_eq!(made.layer.id.as_str(), made.tar.hex());
         let listed = Command::new("unsquashfs").arg("-lln").arg(&made.file).output().unwrap();
         let listed = String::from_utf8(listed.stdout).unwrap();
@@ -203,16 +200,16 @@ fn an_archive_becomes_a_squashfs_file_whatever_its_compression() {
         ];
         assert_eq!(lines.collect::<Vec<_>>(), want);
     }
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is left");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left");
 }
 
 #[test]
-fn what_unpacks_to_too_much_is_given_up() {
-    let folder = tempfile::tempdir().unwrap();
-    let small = Bounds { size: Bytes(10_000), ..BOUNDS };
+fn size_and_time_limits_abort_conversion() {
+    let dir = tempfile::tempdir().unwrap();
+    let small = LayerLimits { size: Bytes(10_000), ..BOUNDS };
     let gzip = filtered("gzip", &["-c"], &archive(&[(Regular, "a", &"0".repeat(20_000))]));
-    let squash = |bytes: &[u8], patience| {
-        squash(&mut stored(bytes), folder.path(), small, patience).unwrap_err()
+    let squash = |bytes: &[u8], time_limit| {
+        squash(&mut stored(bytes), dir.path(), small, time_limit).unwrap_err()
     };
     let error = squash(&gzip, Duration::from_secs(60));
     assert!(matches!(error, LayerError::Size(_)), "{error}");
@@ -221,5 +218,5 @@ fn what_unpacks_to_too_much_is_given_up() {
     let short = filtered("gzip", &["-c"], &archive(&[(Regular, "a", "text")]));
     let error = squash(&short[..short.len() / 2], Duration::from_secs(60));
     assert!(matches!(error, LayerError::Read(_)), "{error}");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is left");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left");
 }

@@ -1,4 +1,4 @@
-//! What a request is refused with, in the form of the distribution specification: clients print the message.
+//! Error responses in the format of the OCI distribution specification. Clients print the message.
 
 use axum::response::{IntoResponse, Response};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
@@ -11,13 +11,13 @@ use crate::layer::MakeError;
 use crate::store::FetchError;
 use crate::uploads::UploadError;
 
-/// What old clients look for in every answer.
+/// Older Docker clients expect this header in every response.
 pub(crate) const API_VERSION: (HeaderName, HeaderValue) = (
     HeaderName::from_static("docker-distribution-api-version"),
     HeaderValue::from_static("registry/2.0"),
 );
 
-/// The specification's codes, as far as they are used here.
+/// The error codes that this registry uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     BlobUnknown,
@@ -40,7 +40,7 @@ pub(crate) enum Code {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct Error {
     pub(crate) code: Code,
     pub(crate) message: String,
 }
@@ -67,7 +67,7 @@ impl Code {
         }
     }
 
-    /// Clients show messages of 4xx answers only.
+    /// Clients show the message only for 4xx responses.
     fn status(self) -> StatusCode {
         match self {
             Self::BlobUnknown
@@ -91,12 +91,12 @@ impl Code {
     }
 }
 
-impl Refusal {
+impl Error {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 
-    /// The same, about a part of what was sent, if it is the client's to mend.
+    /// Prefixes the message of a validation error with the part of the image that it concerns.
     pub(crate) fn about(mut self, part: &str) -> Self {
         if self.code == Code::ManifestInvalid {
             self.message = format!("{part}: {}", self.message);
@@ -104,14 +104,14 @@ impl Refusal {
         self
     }
 
-    /// For what the client can do nothing about; the log has the reason.
-    pub(crate) fn internal(doing: &str, error: &dyn std::error::Error) -> Self {
-        tracing::error!(error = %with_causes(error), "failed when {doing}");
-        Self::new(Code::Unknown, "something went wrong: see flynn -a registry log")
+    /// Logs an internal error and hides its details from the client.
+    pub(crate) fn internal(action: &str, error: &dyn std::error::Error) -> Self {
+        tracing::error!(error = %with_causes(error), "cannot {action}");
+        Self::new(Code::Unknown, "internal error: see `flynn -a registry log`")
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let error = json!({ "code": self.code.as_str(), "message": self.message });
         let body = axum::Json(json!({ "errors": [error] }));
@@ -124,37 +124,35 @@ impl IntoResponse for Refusal {
     }
 }
 
-impl From<ClientError> for Refusal {
+impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
-        tracing::warn!(error = %with_causes(&error), "the blob store or the controller does not answer as it should");
-        Self::new(Code::Unavailable, "the platform does not answer now: try again in a moment")
+        tracing::warn!(error = %with_causes(&error), "request to the blob store or the controller failed");
+        Self::new(Code::Unavailable, "the platform is temporarily unavailable: try again")
     }
 }
 
-impl From<MakeError> for Refusal {
+impl From<MakeError> for Error {
     fn from(error: MakeError) -> Self {
         match error {
-            MakeError::Archive(error) if error.is_about_the_archive() => {
+            MakeError::Archive(error) if error.is_client_error() => {
                 Self::new(Code::ManifestInvalid, error.to_string())
             }
             MakeError::Store(error) => error.into(),
-            MakeError::Archive(_) | MakeError::Task(_) => {
-                Self::internal("a layer was converted", &error)
-            }
+            MakeError::Archive(_) | MakeError::Task(_) => Self::internal("convert a layer", &error),
         }
     }
 }
 
-impl From<FetchError> for Refusal {
+impl From<FetchError> for Error {
     fn from(error: FetchError) -> Self {
         match error {
             FetchError::Store(error) => error.into(),
-            FetchError::Disk(_) => Self::internal("a blob was fetched", &error),
+            FetchError::Disk(_) => Self::internal("download a blob", &error),
         }
     }
 }
 
-impl From<UploadError> for Refusal {
+impl From<UploadError> for Error {
     fn from(error: UploadError) -> Self {
         let code = match &error {
             UploadError::Unknown => Code::BlobUploadUnknown,
@@ -162,8 +160,8 @@ impl From<UploadError> for Refusal {
             UploadError::Offset(_) => Code::RangeInvalid,
             UploadError::TooLarge(_) => Code::SizeInvalid,
             UploadError::Broken(_) => Code::BlobUploadInvalid,
-            UploadError::Digest(_) => Code::DigestInvalid,
-            UploadError::Disk(_) => return Self::internal("a blob was written", &error),
+            UploadError::Digest { .. } => Code::DigestInvalid,
+            UploadError::Disk(_) => return Self::internal("write a blob", &error),
         };
         Self::new(code, error.to_string())
     }
