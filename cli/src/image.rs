@@ -1,5 +1,4 @@
-//! Container images that people deploy: in a file, in docker or podman on this machine, or in a registry.
-//! What the cluster makes of an image is decided by its own registry.
+//! Reads container images from a file, a local Docker or Podman, or a registry.
 
 mod archive;
 mod engine;
@@ -21,16 +20,16 @@ pub(crate) use registry::Registry;
 use crate::environment::Environment;
 use crate::error::Error;
 
-/// The content of a layer, piece by piece.
+/// The byte stream of a layer.
 pub(crate) type Blob = BoxStream<'static, io::Result<Bytes>>;
 
-/// An image whose layers are still where they were found.
+/// An image's manifest and configuration. Layers are read from the source on demand.
 #[derive(Debug)]
 pub(crate) struct Image {
-    /// The manifest's own bytes: their digest names the image.
+    /// The exact bytes of the manifest, which determine the image's digest.
     pub(crate) document: Vec<u8>,
     pub(crate) manifest: Manifest,
-    /// The configuration's own bytes, which the manifest names by digest.
+    /// The exact bytes of the configuration.
     pub(crate) config_document: Vec<u8>,
     pub(crate) config: ImageConfig,
     source: Source,
@@ -44,8 +43,8 @@ enum Source {
 }
 
 impl Image {
-    /// Finds the image that `reference` names, as `docker run` would: in a file that it names as such, in docker
-    /// or podman on this machine, else in its registry. The second value says where that was.
+    /// Looks up `reference` as `docker run` would: in a file if it has a transport prefix, else in the local Docker or
+    /// Podman, else in its registry. Also returns a description of the source.
     pub(crate) async fn find(
         reference: &str,
         platform: &Platform,
@@ -56,20 +55,20 @@ impl Image {
             return Ok((Archive::open(&path)?.into_image(platform)?, file.to_owned()));
         }
         let parsed: kit_oci::Reference =
-            reference.parse().map_err(Error::about("the image cannot be looked up"))?;
+            reference.parse().map_err(Error::about("invalid image reference"))?;
         let engines = Engine::installed(environment);
         if let Some(engine) = engines.iter().find(|engine| engine.has(reference)) {
             let image = engine.save(reference)?.into_image(platform)?;
             return Ok((image, format!("{} on this machine", engine.name())));
         }
-        let mut registry = Registry::of(&parsed, environment)?;
+        let mut registry = Registry::from_reference(&parsed, environment)?;
         let (document, manifest) = registry.manifest(&parsed.manifest_name(), platform).await?;
         let config = registry.document(&manifest.config.digest).await?;
         let source = Source::Registry(registry);
         Ok((Self::new(document, manifest, config, platform, source)?, parsed.registry))
     }
 
-    /// Refuses an image whose configuration does not fit its manifest or the cluster.
+    /// Validates the configuration against the manifest and the cluster's platform.
     fn new(
         document: Vec<u8>,
         manifest: Manifest,
@@ -78,33 +77,34 @@ impl Image {
         source: Source,
     ) -> Result<Self, Error> {
         let config = ImageConfig::parse(&config_document);
-        let config = config.map_err(Error::about("the image cannot be used"))?;
+        let config = config.map_err(Error::about("cannot use the image"))?;
         if config.rootfs.diff_ids.len() != manifest.layers.len() {
             return Err(Error::msg(
-                "the image is damaged: manifest and configuration name different layers",
+                "invalid image: the manifest and the configuration have different numbers of layers",
             ));
         }
         if !config.platform.runs_on(platform) {
             return Err(Error::msg(format!(
-                "the image is made for {}, the cluster runs {platform}: build it with --platform {platform}",
+                "the image is built for {}, but the cluster runs {platform}",
                 config.platform
-            )));
+            ))
+            .hint(format!("build it with `--platform {platform}`")));
         }
         Ok(Self { document, manifest, config_document, config, source })
     }
 
-    /// The digest that names this very image.
+    /// The digest of the manifest.
     pub(crate) fn digest(&self) -> Digest {
-        Digest::of(&self.document)
+        Digest::sha256(&self.document)
     }
 
-    /// The type under which the manifest is sent.
+    /// The `Content-Type` of the manifest.
     pub(crate) fn media_type(&self) -> &str {
         let stated = self.manifest.media_type.as_str();
         if stated.is_empty() { OCI_MANIFEST } else { stated }
     }
 
-    /// Begins to read a layer.
+    /// Opens a layer for reading.
     pub(crate) async fn open(&mut self, layer: &Descriptor) -> Result<Blob, Error> {
         match &mut self.source {
             Source::Archive(archive) => archive.open_blob(&layer.digest).await,
@@ -113,34 +113,31 @@ impl Image {
     }
 }
 
-/// What a manifest or an index leads to.
 enum Step {
     Image(Box<Manifest>),
     /// Another manifest or index.
     Next(Digest),
 }
 
-/// How many indexes may lead to an image.
+/// The maximum nesting depth of indexes.
 const MAX_INDEXES: usize = 4;
 
-/// Reads a manifest or an index, of which the image for `platform` is chosen.
+/// Parses a manifest, or selects the entry for `platform` from an index.
 fn follow(document: &[u8], media_type: &str, platform: &Platform) -> Result<Step, Error> {
     let read = Document::parse(document, media_type);
-    match read.map_err(Error::about("the image cannot be used"))? {
+    match read.map_err(Error::about("cannot use the image"))? {
         Document::Manifest(manifest) if manifest.is_image() => Ok(Step::Image(Box::new(manifest))),
         Document::Manifest(_) => {
-            Err(Error::msg("this is no container image but another thing that registries keep"))
+            Err(Error::msg("the reference points to an OCI artifact that is not a container image"))
         }
         Document::Index(index) => {
-            let chosen =
-                index.choose(platform).map_err(Error::about("the image cannot be used"))?;
+            let chosen = index.choose(platform).map_err(Error::about("cannot use the image"))?;
             Ok(Step::Next(chosen.digest.clone()))
         }
     }
 }
 
-/// The platform of the cluster's hosts, unless somebody says otherwise: most have the processor that this
-/// machine has, if it runs Linux.
+/// Guesses the cluster's platform: this machine's if it runs Linux, else linux/amd64.
 pub(crate) fn default_platform() -> Platform {
     let here = Platform::host();
     if cfg!(target_os = "linux") {

@@ -1,54 +1,52 @@
-//! A changed release becomes the app's: created, deployed, waited for. Used by every command that
-//! changes what an app runs.
+//! Creates a release, deploys it and waits for the result. Used by every command that changes what an app runs.
 //!
-//! A release is made from the current one. While it is made, somebody else may deploy another: the
-//! controller then refuses, and the change is made again to what is current by then, so that no change is
-//! lost.
+//! The new release is based on the current one. If another deployment changes that first, the controller returns a
+//! conflict and the change is applied again to the new current release, so no change is lost.
 
 mod failed;
 
 use std::time::Duration;
 
 use controller_api::{
-    App, DeployRefusal as _, Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType,
-    Formation, ProcessCounts, Release,
+    DeployRefusal as _, Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType,
+    ProcessCounts, Release,
 };
-use kit_ids::ReleaseId;
+use kit_ids::{DeploymentId, ReleaseId};
 use tokio::time::Instant;
 
-use crate::connection::{Controller, Events, EventsEnd, Path};
+use crate::connection::{Controller, Events, EventsEnd, optional};
 use crate::context::Context;
 use crate::error::Error;
 
-/// How often a deployment is looked at, should its events not tell.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
-/// How long the end of somebody else's deployment is waited for.
-const OTHER_DEPLOYMENTS: Duration = Duration::from_secs(1800);
-/// How often a change is made again because others were faster.
+/// How often to poll a deployment that sends no events.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// How long to wait for another deployment to finish.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The maximum number of attempts after conflicts.
 const ATTEMPTS: u32 = 20;
 
 /// The app's current release, if it has one.
 pub(super) async fn current(controller: &Controller, app: &str) -> Result<Option<Release>, Error> {
-    match controller.get(Path::of(&["apps", app, "release"])).await {
+    match controller.app_release(app).await.map_err(Error::from) {
         Ok(release) => Ok(Some(release)),
-        Err(failure) if failure.is_missing() && !failure.is_about_the_app() => Ok(None),
-        Err(failure) => Err(failure),
+        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
-/// The release of that id, or the app's current one.
+/// The release with this ID, or the app's current one.
 pub(super) async fn chosen(
     controller: &Controller,
     app: &str,
     id: Option<&str>,
 ) -> Result<Option<Release>, Error> {
     match id {
-        Some(id) => controller.get(Path::of(&["releases", id])).await.map(Some),
+        Some(id) => Ok(Some(controller.release_as(id).await?)),
         None => current(controller, app).await,
     }
 }
 
-/// Changes the app's current release (an empty one, where it has none) and deploys the outcome.
+/// Edits the app's current release (or an empty one) and deploys the result.
 pub(super) async fn change(
     controller: &Controller,
     app: &str,
@@ -58,7 +56,7 @@ pub(super) async fn change(
     change_or_start(controller, app, context, |_| ProcessCounts::new(), edit).await
 }
 
-/// The same, and starts `first` processes of an app that was never scaled.
+/// Like [`change`], and starts the `first` processes if the app was never scaled.
 pub(super) async fn change_or_start(
     controller: &Controller,
     app: &str,
@@ -82,22 +80,21 @@ pub(super) async fn change_or_start(
             return Ok(id);
         }
     }
-    Err(Error::msg(format!("others deploy {app} again and again: try again when they have ended")))
+    Err(Error::msg(format!("cannot deploy {app}: it conflicted with {ATTEMPTS} other deployments"))
+        .hint("try again when they have finished"))
 }
 
-/// Whether anybody has said how many processes of the release should run.
+/// Whether the release has a formation.
 async fn is_scaled(
     controller: &Controller,
     app: &str,
     release: Option<&ReleaseId>,
 ) -> Result<bool, Error> {
     let Some(release) = release else { return Ok(false) };
-    let path = Path::of(&["apps", app, "formations", release.as_str()]);
-    let formation: Option<Formation> = controller.find(path).await?;
-    Ok(formation.is_some())
+    Ok(optional(controller.formation(app, release).await)?.is_some())
 }
 
-/// Deploys the first release of an app, and starts so many processes of it.
+/// Deploys an app's first release with these process counts.
 pub(super) async fn first(
     controller: &Controller,
     app: &str,
@@ -105,7 +102,7 @@ pub(super) async fn first(
     processes: &ProcessCounts,
     context: &mut Context<'_>,
 ) -> Result<(), Error> {
-    let deployment = controller.api().deploy_from(app, release, None, processes).await?;
+    let deployment = controller.deploy_from(app, release, None, processes).await?;
     finish(controller, app, &deployment, context).await
 }
 
@@ -115,14 +112,13 @@ pub(super) async fn create(
     app: &str,
     release: Release,
 ) -> Result<ReleaseId, Error> {
-    let owner: App = controller.get(Path::of(&["apps", app])).await?;
+    let owner = controller.app(app).await?;
     let new = Release { id: None, app_id: owner.id, artifact: None, ..release };
-    let created: Release = controller.post(Path::of(&["releases"]), &new).await?;
-    created.id.ok_or_else(|| Error::msg("the controller answered a release without an id"))
+    let created = controller.create_release(&new).await?;
+    created.id.ok_or_else(|| Error::msg("the controller returned a release without an id"))
 }
 
-/// Makes a release that exists the current one in place of `base`, and waits until its jobs have replaced
-/// the old ones.
+/// Deploys an existing release in place of `base`, and waits until its jobs have replaced the old ones.
 pub(super) async fn deploy(
     controller: &Controller,
     app: &str,
@@ -133,13 +129,12 @@ pub(super) async fn deploy(
     OtherDeployments::default().wait(controller, app, context).await?;
     match start(controller, app, release, base, &ProcessCounts::new()).await? {
         Some(deployment) => finish(controller, app, &deployment, context).await,
-        None => Err(Error::msg(format!(
-            "somebody has deployed {app} meanwhile: see flynn release, then decide again"
-        ))),
+        None => Err(Error::msg(format!("another release of {app} was deployed in the meantime"))
+            .hint("check `flynn release`, then try again")),
     }
 }
 
-/// None when another deployment was faster.
+/// Returns `None` on a conflict with another deployment.
 async fn start(
     controller: &Controller,
     app: &str,
@@ -147,8 +142,7 @@ async fn start(
     base: Option<&ReleaseId>,
     processes: &ProcessCounts,
 ) -> Result<Option<Deployment>, Error> {
-    let asked = controller.api().deploy_from(app, release, base, processes).await;
-    match asked {
+    match controller.deploy_from(app, release, base, processes).await {
         Ok(deployment) => Ok(Some(deployment)),
         Err(error) if error.is_conflict() || error.is_deploy_in_progress() => Ok(None),
         Err(error) => Err(error.into()),
@@ -161,30 +155,29 @@ struct OtherDeployments {
 }
 
 impl OtherDeployments {
-    /// Waits until none is under way; says so once.
+    /// Waits until no deployment is in progress. Prints a notice the first time.
     async fn wait(
         &mut self,
         controller: &Controller,
         app: &str,
         context: &mut Context<'_>,
     ) -> Result<(), Error> {
-        let known: Option<Vec<Deployment>> =
-            controller.find(Path::of(&["apps", app, "deployments"])).await?;
+        let known = optional(controller.deployments(app).await)?;
         if known.into_iter().flatten().all(|deployment| deployment.finished_at.is_some()) {
             return Ok(());
         }
         if !self.is_reported {
             self.is_reported = true;
             context.stderr(format!(
-                "Another deployment of {app} is under way, waiting for its end."
+                "Another deployment of {app} is in progress, waiting for it to finish."
             ))?;
         }
-        let deadline = Instant::now() + OTHER_DEPLOYMENTS;
-        Ok(controller.api().wait_for_running_deployment(app, deadline).await?)
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        Ok(controller.wait_for_running_deployment(app, deadline).await?)
     }
 }
 
-/// Waits for the deployment's end. Of a failed one, what its jobs printed last is shown.
+/// Waits for the deployment to finish. On failure, prints the failed job's last log lines.
 async fn finish(
     controller: &Controller,
     app: &str,
@@ -194,42 +187,46 @@ async fn finish(
     if deployment.finished_at.is_some() {
         return Ok(());
     }
-    let Some(id) = deployment.id.as_ref().map(ToString::to_string) else {
-        return Err(Error::msg("the controller answered a deployment without an id"));
+    let Some(id) = &deployment.id else {
+        return Err(Error::msg("the controller returned a deployment without an id"));
     };
-    let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(&id);
-    let mut events = controller.events(&filter, true).await?;
+    let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(id.as_str());
+    let mut events = Events::open(controller, &filter, true).await?;
     loop {
-        match is_over(controller, &mut events, &id).await {
+        match is_finished(controller, &mut events, id).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
-            Err(failure) => {
+            Err(error) => {
                 failed::show(controller, app, deployment.new_release.as_ref(), context).await?;
-                return Err(failure);
+                return Err(error);
             }
         }
     }
 }
 
-/// Waits for one more event, or looks at the deployment itself.
-async fn is_over(controller: &Controller, events: &mut Events, id: &str) -> Result<bool, Error> {
-    match events.next(Some(Instant::now() + LOOK_AGAIN)).await {
+/// Waits for the next event, or polls the deployment after a timeout.
+async fn is_finished(
+    controller: &Controller,
+    events: &mut Events,
+    id: &DeploymentId,
+) -> Result<bool, Error> {
+    match events.next(Some(Instant::now() + POLL_INTERVAL)).await {
         Ok(event) => {
             let reported: DeploymentEvent = event.data_as().unwrap_or_default();
-            verdict(reported.status, &reported.error)
+            check_status(reported.status, &reported.error)
         }
         Err(EventsEnd::TimedOut) => {
-            let deployment: Deployment = controller.get(Path::of(&["deployments", id])).await?;
-            verdict(deployment.status, "deployment failed")
+            let deployment = controller.deployment(id).await?;
+            check_status(deployment.status, "deployment failed")
         }
-        Err(EventsEnd::Failed(failure)) => Err(failure),
+        Err(EventsEnd::Failed(error)) => Err(error),
     }
 }
 
-fn verdict(status: Option<DeploymentStatus>, error: &str) -> Result<bool, Error> {
+fn check_status(status: Option<DeploymentStatus>, error: &str) -> Result<bool, Error> {
     match status {
         Some(DeploymentStatus::Complete) => Ok(true),
-        Some(DeploymentStatus::Failed) => Err(Error::msg(error)),
+        Some(DeploymentStatus::Failed) => Err(Error::verbatim(error)),
         Some(DeploymentStatus::Pending | DeploymentStatus::Running) | None => Ok(false),
     }
 }

@@ -1,22 +1,22 @@
-//! `flynn docker`: images of docker or podman on this machine. `flynn deploy --image` takes them too.
+//! `flynn docker`: deploys images from the local Docker or Podman.
 
 mod upload;
 
-use controller_api::{App, Release};
+use controller_api::Release;
 use registry_api::{META_DIGEST, META_IMAGE};
 
 use super::deploy;
-use crate::connection::{Controller, Path};
+use crate::connection::connect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{Engine, Image, default_platform};
 use crate::rc::Cluster;
 use upload::ImageService;
 
-/// The user name that registries of clusters are sent; the key is what counts.
+/// The user name for the cluster's registry, which checks only the password.
 const USER: &str = "user";
 
-/// Deploy images of docker or podman on this machine
+/// Deploy images from the local Docker or Podman
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn docker push <image>\n\
     flynn docker login\n\
@@ -29,18 +29,18 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Deploy an image; flynn deploy --image does the same and starts it
+    /// Deploy an image (flynn deploy --image also starts it)
     Push {
-        /// The image's name, as docker images lists it
+        /// Image name, as listed by docker images
         image: String,
     },
     /// Deprecated: log docker in to the cluster's registry
     Login,
     /// Deprecated: log docker out of the cluster's registry
     Logout,
-    /// Deprecated: set the registry that flynn docker login is for
+    /// Deprecated: set the registry URL for flynn docker login
     SetPushUrl {
-        /// Its URL; that of the cluster's domain otherwise
+        /// Registry URL; derived from the cluster's domain by default
         url: Option<String>,
     },
 }
@@ -58,9 +58,9 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let (cluster, app) = (target.cluster, target.app?);
     context.stderr(format!("deploying Docker image: {name}"))?;
-    let service = ImageService::of(&cluster)?;
-    let controller = Controller::of(&cluster)?;
-    let owner: App = controller.get(Path::of(&["apps", &app])).await?;
+    let service = ImageService::new(&cluster)?;
+    let controller = connect(&cluster)?;
+    let owner = controller.app(&app).await?;
     let mut image = export(name, context)?;
     let artifact = service.upload(&mut image, context).await?;
     let run = &image.config.config;
@@ -79,7 +79,7 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
             release.env.entry(key).or_insert(value);
         }
         release.meta.insert(META_IMAGE.to_owned(), name.to_owned());
-        // The registry has the layers of such an image, not the image.
+        // The registry stores only the layers of this image, not its manifest.
         release.meta.remove(META_DIGEST);
         Ok(())
     };
@@ -87,7 +87,7 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     context.stderr(format!("Docker image deployed, scale it with 'flynn scale {main}=N'"))
 }
 
-/// Has docker or podman write the image into an archive.
+/// Exports the image from Docker or Podman.
 fn export(name: &str, context: &mut Context<'_>) -> Result<Image> {
     let engines = Engine::installed(context.environment);
     let engine = engines.iter().find(|engine| engine.has(name)).or(engines.first());
@@ -97,24 +97,22 @@ fn export(name: &str, context: &mut Context<'_>) -> Result<Image> {
 }
 
 fn no_engine() -> Error {
-    Error::msg(
-        "neither docker nor podman was found on this machine; flynn deploy --image takes images of \
-         registries and archives without them",
-    )
+    Error::msg("neither docker nor podman was found on this machine")
+        .hint("`flynn deploy --image` deploys images from registries and archives without them")
 }
 
 fn login(context: &mut Context<'_>) -> Result<()> {
     context.stderr(
-        "DEPRECATED: flynn docker push and flynn deploy --image need no login; it serves docker push IMAGES_HOST/APP",
+        "DEPRECATED: flynn docker push and flynn deploy --image need no login; it is only needed for docker push IMAGES_HOST/APP",
     )?;
     let cluster = context.target()?.cluster;
     let host = registry_host(&cluster)?;
     let engines = Engine::installed(context.environment);
     let engine = engines.first().ok_or_else(no_engine)?;
-    engine.login(&host, USER, &cluster.key).map_err(|failure| {
+    engine.login(&host, USER, &cluster.key).map_err(|error| {
         let pem = context.environment.ca_path(&cluster.name).unwrap_or_default();
-        Error::msg(format!(
-            "{failure}. If it does not trust the certificate: copy {} to /etc/docker/certs.d/{host}/ca.crt",
+        error.hint(format!(
+            "if the certificate is not trusted, copy {} to /etc/docker/certs.d/{host}/ca.crt",
             pem.display()
         ))
     })
@@ -127,11 +125,13 @@ fn logout(context: &mut Context<'_>) -> Result<()> {
     engines.first().ok_or_else(no_engine)?.logout(&host)
 }
 
-/// The registry that docker pushes to: the one set by hand, else the cluster's.
+/// The host of the configured push URL, or else of the cluster's image URL.
 fn registry_host(cluster: &Cluster) -> Result<String> {
     let urls = [&cluster.docker_push_url, &cluster.image_url];
     let url = urls.into_iter().find(|url| !url.is_empty()).ok_or_else(|| {
-        Error::msg("ERROR: Docker push URL not configured, set it with flynn docker set-push-url")
+        Error::verbatim(
+            "ERROR: Docker push URL not configured, set it with flynn docker set-push-url",
+        )
     })?;
     let host = url.split_once("://").map_or(url.as_str(), |(_, host)| host);
     Ok(host.trim_end_matches('/').to_owned())
@@ -143,18 +143,18 @@ fn set_push_url(url: Option<String>, context: &mut Context<'_>) -> Result<()> {
     let name = context.target()?.cluster.name;
     let mut rc = context.rc()?;
     let Some(cluster) = rc.clusters.iter_mut().find(|cluster| cluster.name == name) else {
-        return Err(Error::msg(format!("unknown cluster {name:?}")));
+        return Err(Error::verbatim(format!("unknown cluster {name:?}")));
     };
     if url.is_none() && !cluster.docker_push_url.is_empty() {
-        return Err(Error::msg(format!(
-            "ERROR: refusing to overwrite current Docker push URL {:?}: name the new one",
+        return Err(Error::verbatim(format!(
+            "ERROR: refusing to overwrite current Docker push URL {:?}: specify the new URL",
             cluster.docker_push_url
         )));
     }
     let derived = || cluster.controller_url.replacen("controller", "docker", 1);
     let url = url.unwrap_or_else(derived);
     if url == cluster.controller_url {
-        return Err(Error::msg(
+        return Err(Error::verbatim(
             "ERROR: unable to determine default Docker push URL, set one explicitly with flynn docker set-push-url URL",
         ));
     }

@@ -1,5 +1,5 @@
-//! Image archives: what `docker save` writes, and the OCI image layout as a tar or a folder. A tar is not
-//! unpacked: its parts are read where they are.
+//! Reads image archives: the output of `docker save`, and the OCI image layout as a tar or a directory. Entries of a
+//! tar are read in place.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,26 +9,27 @@ use std::path::{Component, Path, PathBuf};
 use flate2::read::MultiGzDecoder;
 use futures_util::StreamExt as _;
 use kit_oci::{
-    Algorithm, Compression, Descriptor, Digest, Hasher, MAX_DOCUMENT, Manifest, OCI_CONFIG,
-    OCI_LAYER, OCI_LAYER_GZIP, OCI_LAYER_ZSTD, Platform,
+    Compression, Descriptor, Digest, MAX_DOCUMENT, Manifest, OCI_CONFIG, OCI_LAYER, OCI_LAYER_GZIP,
+    OCI_LAYER_ZSTD, Platform,
 };
 use serde::Deserialize;
 use tempfile::{NamedTempFile, TempPath};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
 
+use super::layout::blob_name;
 use super::{Blob, Image, MAX_INDEXES, Source, Step, follow};
 use crate::error::Error;
 
-/// The most entries of an archive: an image has a few for each of its layers.
+/// The maximum number of entries. An image has a few per layer.
 const MAX_ENTRIES: usize = 10_000;
 /// Bytes that are read at a time.
-const PIECE: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 /// The list of images that `docker save` writes, and the index of an OCI layout.
 const SAVED_IMAGES: &str = "manifest.json";
 const LAYOUT_INDEX: &str = "index.json";
 
-/// The file that a reference names as such: `oci-archive:FILE`, `docker-archive:FILE` or `oci:FOLDER`.
+/// The path in `oci-archive:FILE`, `docker-archive:FILE` or `oci:DIRECTORY`.
 pub(super) fn file_of(reference: &str) -> Option<&str> {
     let kinds = ["oci-archive:", "docker-archive:", "oci:"];
     kinds.into_iter().find_map(|kind| reference.strip_prefix(kind))
@@ -37,17 +38,17 @@ pub(super) fn file_of(reference: &str) -> Option<&str> {
 /// An archive with one image or several.
 #[derive(Debug)]
 pub(crate) struct Archive {
-    /// What it is called in messages.
+    /// The name used in messages.
     name: String,
     files: Files,
     blobs: BTreeMap<Digest, Part>,
-    /// The tar, where it was written for this command only.
+    /// A temporary tar, which is deleted on drop.
     _temporary: Option<TempPath>,
 }
 
 #[derive(Debug)]
 enum Files {
-    Folder(PathBuf),
+    Directory(PathBuf),
     Tar(BTreeMap<String, Part>),
 }
 
@@ -68,37 +69,41 @@ struct SavedImage {
 }
 
 impl Archive {
-    /// Opens a tar, which may be compressed with gzip, or a folder.
+    /// Opens a tar, which may be compressed with gzip, or a directory.
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let name = path.display().to_string();
         if path.is_dir() {
-            let files = Files::Folder(path.to_owned());
+            let files = Files::Directory(path.to_owned());
             return Ok(Self { name, files, blobs: BTreeMap::new(), _temporary: None });
         }
-        match compression(path).map_err(Error::io(format!("could not read {name}")))? {
+        match compression(path).map_err(Error::io(format!("cannot read {name}")))? {
             Compression::None => {
-                let parts =
-                    parts(path).map_err(Error::io(format!("{name} is no image archive")))?;
-                Ok(Self::of_parts(name, parts, None))
+                let parts = parts(path)
+                    .map_err(Error::io(format!("{name} is not a valid image archive")))?;
+                Ok(Self::from_parts(name, parts, None))
             }
             Compression::Gzip => {
-                let unpacked = gunzip(path).map_err(Error::io(format!("could not read {name}")))?;
-                Self::of_written(name, unpacked)
+                let unpacked = gunzip(path).map_err(Error::io(format!("cannot read {name}")))?;
+                Self::from_temporary(name, unpacked)
             }
-            Compression::Zstd => {
-                Err(Error::msg(format!("{name} is compressed: unpack it with zstd -d first")))
-            }
+            Compression::Zstd => Err(Error::msg(format!("{name} is compressed with zstd"))
+                .hint("decompress it with `zstd -d` first")),
         }
     }
 
-    /// Opens a tar that was written for this command and goes with it.
-    pub(super) fn of_written(name: String, tar: NamedTempFile) -> Result<Self, Error> {
+    /// Opens a temporary tar and takes ownership of it.
+    pub(super) fn from_temporary(name: String, tar: NamedTempFile) -> Result<Self, Error> {
         let path = tar.into_temp_path();
-        let parts = parts(&path).map_err(Error::io(format!("{name} is no image archive")))?;
-        Ok(Self::of_parts(name, parts, Some(path)))
+        let parts =
+            parts(&path).map_err(Error::io(format!("{name} is not a valid image archive")))?;
+        Ok(Self::from_parts(name, parts, Some(path)))
     }
 
-    fn of_parts(name: String, parts: BTreeMap<String, Part>, temporary: Option<TempPath>) -> Self {
+    fn from_parts(
+        name: String,
+        parts: BTreeMap<String, Part>,
+        temporary: Option<TempPath>,
+    ) -> Self {
         Self { name, files: Files::Tar(parts), blobs: BTreeMap::new(), _temporary: temporary }
     }
 
@@ -109,36 +114,34 @@ impl Archive {
         } else if self.files.find(LAYOUT_INDEX).is_some() {
             self.into_layout_image(platform)
         } else {
-            let text = "holds no image: it has neither manifest.json nor index.json";
+            let text = "contains no image: it has neither manifest.json nor index.json";
             Err(Error::msg(format!("{} {text}", self.name)))
         }
     }
 
-    /// `docker save` leaves out the manifest, which is made again of configuration and layers.
+    /// `docker save` omits the manifest, so it is rebuilt from the configuration and the layers.
     fn into_saved_image(mut self, platform: &Platform) -> Result<Image, Error> {
         let images: Vec<SavedImage> = serde_json::from_slice(&self.read(SAVED_IMAGES)?)
-            .map_err(Error::about(format!("{} cannot be used", self.name)))?;
+            .map_err(Error::about(format!("invalid manifest.json in {}", self.name)))?;
         let [saved] = images.as_slice() else {
             let count = images.len();
-            return Err(Error::msg(format!(
-                "{} holds {count} images: save the one to deploy alone",
-                self.name
-            )));
+            return Err(Error::msg(format!("{} contains {count} images", self.name))
+                .hint("save only the image that you want to deploy"));
         };
         let config = self.read(&saved.config)?;
         let layers: Result<Vec<_>, _> = saved.layers.iter().map(|name| self.layer(name)).collect();
-        let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &config), layers?);
+        let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &config), layers?);
         let document = serde_json::to_vec(&manifest);
-        let document = document.map_err(Error::about("the manifest cannot be written"))?;
+        let document = document.map_err(Error::about("cannot encode the manifest"))?;
         Image::new(document, manifest, config, platform, Source::Archive(self))
     }
 
     /// Describes a layer of `docker save` and remembers where it is.
     fn layer(&mut self, name: &str) -> Result<Descriptor, Error> {
         let part = self.find(name)?;
-        let failed = || Error::io(format!("could not read {name} of {}", self.name));
+        let failed = || Error::io(format!("cannot read {name} in {}", self.name));
         let start = part.read(4).map_err(failed())?;
-        let media_type = match Compression::of_bytes(&start) {
+        let media_type = match Compression::detect(&start) {
             Compression::None => OCI_LAYER,
             Compression::Gzip => OCI_LAYER_GZIP,
             Compression::Zstd => OCI_LAYER_ZSTD,
@@ -165,50 +168,46 @@ impl Archive {
                 }
             }
         }
-        Err(Error::msg(format!("{} holds no image: its indexes lead nowhere", self.name)))
+        Err(Error::msg(format!("invalid image {}: its indexes are nested too deeply", self.name)))
     }
 
-    /// Begins to read a layer.
+    /// Opens a layer for reading.
     pub(super) async fn open_blob(&self, digest: &Digest) -> Result<Blob, Error> {
-        let missing = || Error::msg(format!("{} lacks the layer {digest}", self.name));
+        let missing = || Error::msg(format!("layer {digest} not found in {}", self.name));
         let part = self.blobs.get(digest).ok_or_else(missing)?;
         let opened = part.open().await;
-        opened.map_err(Error::io(format!("could not read {}", self.name)))
+        opened.map_err(Error::io(format!("cannot read {}", self.name)))
     }
 
     fn find(&self, name: &str) -> Result<Part, Error> {
-        let missing = || Error::msg(format!("{} is damaged: it lacks {name}", self.name));
+        let missing = || Error::msg(format!("invalid archive {}: {name} is missing", self.name));
         self.files.find(name).ok_or_else(missing)
     }
 
-    /// A document, which is small.
+    /// Reads a small entry into memory.
     fn read(&self, name: &str) -> Result<Vec<u8>, Error> {
         let part = self.find(name)?;
         if part.size > MAX_DOCUMENT as u64 {
-            return Err(Error::msg(format!("{name} of {} is larger than 4 MiB", self.name)));
+            return Err(Error::msg(format!("{name} in {} is larger than 4 MiB", self.name)));
         }
-        part.read(part.size).map_err(Error::io(format!("could not read {name} of {}", self.name)))
+        part.read(part.size).map_err(Error::io(format!("cannot read {name} in {}", self.name)))
     }
 
     fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, Error> {
         let bytes = self.read(&blob_name(digest))?;
-        if digest.names(&bytes) {
+        if digest.matches(&bytes) {
             return Ok(bytes);
         }
-        Err(Error::msg(format!("{} is damaged: {digest} has another content", self.name)))
+        Err(Error::msg(format!("invalid archive {}: digest mismatch for {digest}", self.name)))
     }
-}
-
-fn blob_name(digest: &Digest) -> String {
-    format!("blobs/{}/{}", digest.algorithm().as_str(), digest.hex())
 }
 
 impl Files {
     fn find(&self, name: &str) -> Option<Part> {
         match self {
-            Self::Tar(parts) => parts.get(&plain_name(Path::new(name))?).cloned(),
-            Self::Folder(folder) => {
-                let file = folder.join(plain_name(Path::new(name))?);
+            Self::Tar(parts) => parts.get(&normalize(Path::new(name))?).cloned(),
+            Self::Directory(dir) => {
+                let file = dir.join(normalize(Path::new(name))?);
                 let found = std::fs::metadata(&file).ok().filter(std::fs::Metadata::is_file)?;
                 Some(Part { file, offset: 0, size: found.len() })
             }
@@ -231,24 +230,17 @@ impl Part {
     }
 
     fn digest(&self) -> io::Result<Digest> {
-        let (mut reader, mut piece) = (self.reader()?, vec![0; PIECE]);
-        let mut hasher = Hasher::new(Algorithm::Sha256);
-        loop {
-            match reader.read(&mut piece)? {
-                0 => return Ok(hasher.finish()),
-                count => hasher.update(&piece[..count]),
-            }
-        }
+        Ok(super::layout::hash(self.reader()?)?.0)
     }
 
     async fn open(&self) -> io::Result<Blob> {
         let mut file = tokio::fs::File::open(&self.file).await?;
         file.seek(SeekFrom::Start(self.offset)).await?;
-        Ok(ReaderStream::with_capacity(file.take(self.size), PIECE).boxed())
+        Ok(ReaderStream::with_capacity(file.take(self.size), CHUNK_SIZE).boxed())
     }
 }
 
-/// Where the files of a tar are in it. Older versions of docker save a layer once and link to it.
+/// Indexes the files of a tar. Older Docker versions store a repeated layer once and link to it.
 fn parts(tar: &Path) -> io::Result<BTreeMap<String, Part>> {
     let mut archive = tar::Archive::new(File::open(tar)?);
     let (mut parts, mut links) = (BTreeMap::new(), Vec::new());
@@ -257,18 +249,18 @@ fn parts(tar: &Path) -> io::Result<BTreeMap<String, Part>> {
             return Err(io::Error::other(format!("it has more than {MAX_ENTRIES} entries")));
         }
         let entry = entry?;
-        let Some(name) = plain_name(&entry.path()?) else { continue };
+        let Some(name) = normalize(&entry.path()?) else { continue };
         let kind = entry.header().entry_type();
         if kind.is_file() {
             let (offset, size) = (entry.raw_file_position(), entry.size());
             parts.insert(name, Part { file: tar.to_owned(), offset, size });
         } else if let Some(target) = entry.link_name()? {
-            let folder = Path::new(&name).parent().filter(|_| kind.is_symlink());
-            links.push((name.clone(), folder.unwrap_or(Path::new("")).join(target)));
+            let dir = Path::new(&name).parent().filter(|_| kind.is_symlink());
+            links.push((name.clone(), dir.unwrap_or(Path::new("")).join(target)));
         }
     }
     for (name, target) in links {
-        let linked = plain_name(&target).and_then(|target| parts.get(&target).cloned());
+        let linked = normalize(&target).and_then(|target| parts.get(&target).cloned());
         if let Some(part) = linked {
             parts.insert(name, part);
         }
@@ -276,8 +268,8 @@ fn parts(tar: &Path) -> io::Result<BTreeMap<String, Part>> {
     Ok(parts)
 }
 
-/// A name within the archive without `.` and `..`; none when it leads out of it.
-fn plain_name(path: &Path) -> Option<String> {
+/// Resolves `.` and `..`. Returns `None` if the path escapes the archive.
+fn normalize(path: &Path) -> Option<String> {
     let mut names: Vec<&str> = Vec::new();
     for component in path.components() {
         match component {
@@ -293,7 +285,7 @@ fn plain_name(path: &Path) -> Option<String> {
 fn compression(path: &Path) -> io::Result<Compression> {
     let mut start = Vec::new();
     File::open(path)?.take(4).read_to_end(&mut start)?;
-    Ok(Compression::of_bytes(&start))
+    Ok(Compression::detect(&start))
 }
 
 fn gunzip(path: &Path) -> io::Result<NamedTempFile> {
@@ -308,16 +300,16 @@ mod tests {
 
     #[test]
     fn names_stay_within_the_archive() {
-        let name = |text: &str| plain_name(Path::new(text));
+        let name = |text: &str| normalize(Path::new(text));
         assert_eq!(name("./a/../b/layer.tar").as_deref(), Some("b/layer.tar"));
         assert_eq!(name("../b"), None);
         assert_eq!(name("/etc/passwd"), None);
     }
 
     #[test]
-    fn parts_are_read_where_they_are_and_links_lead_to_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("image.tar");
+    fn entries_and_links_are_read_in_place() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("image.tar");
         let mut tar = tar::Builder::new(File::create(&path).unwrap());
         let mut header = tar::Header::new_gnu();
         header.set_size(5);
@@ -331,18 +323,18 @@ mod tests {
         let parts = parts(&path).unwrap();
         assert_eq!(parts["a/layer.tar"], parts["b/layer.tar"]);
         assert_eq!(parts["b/layer.tar"].read(100).unwrap(), b"bytes");
-        assert_eq!(parts["a/layer.tar"].digest().unwrap(), Digest::of(b"bytes"));
+        assert_eq!(parts["a/layer.tar"].digest().unwrap(), Digest::sha256(b"bytes"));
         let error = Archive::open(&path).unwrap().into_image(&Platform::host()).unwrap_err();
-        assert!(error.to_string().contains("holds no image"), "{error}");
+        assert!(error.to_string().contains("contains no image"), "{error}");
     }
 
     #[test]
-    fn what_is_no_archive_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("x");
+    fn invalid_archives_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x");
         std::fs::write(&path, vec![b'x'; 2000]).unwrap();
         let error = Archive::open(&path).unwrap_err().to_string();
-        assert!(error.contains("is no image archive"), "{error}");
-        assert!(Archive::open(&folder.path().join("none")).is_err());
+        assert!(error.contains("is not a valid image archive"), "{error}");
+        assert!(Archive::open(&dir.path().join("none")).is_err());
     }
 }

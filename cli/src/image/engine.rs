@@ -1,4 +1,4 @@
-//! docker and podman on this machine, which may have the image that is meant.
+//! Runs the local Docker or Podman.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -9,10 +9,10 @@ use super::Archive;
 use crate::environment::Environment;
 use crate::error::Error;
 
-/// Programs with the same commands, the better known one first.
+/// Engines with compatible commands, in order of preference.
 const NAMES: [&str; 2] = ["docker", "podman"];
 
-/// A container engine's program.
+/// An installed container engine.
 #[derive(Debug)]
 pub(crate) struct Engine {
     name: &'static str,
@@ -20,66 +20,61 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// All that are installed.
     pub(crate) fn installed(environment: &Environment) -> Vec<Self> {
         let find = |name| Some(Self { name, program: environment.find_program(name)? });
         NAMES.into_iter().filter_map(find).collect()
     }
 
-    /// The word it is called by.
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Whether it has an image of that name. An engine that does not answer has none.
+    /// Whether the engine has this image. `false` if the engine is not running.
     pub(crate) fn has(&self, image: &str) -> bool {
         let mut command = self.command(&["image", "inspect", image]);
         let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
         !image.starts_with('-') && status.is_ok_and(|status| status.success())
     }
 
-    /// Has it write the image into an archive. What it says meanwhile is for the person.
+    /// Exports the image to a temporary archive. The engine's stderr is passed through.
     pub(crate) fn save(&self, image: &str) -> Result<Archive, Error> {
         if image.starts_with('-') {
-            return Err(Error::msg(format!("{image:?} is no name of an image")));
+            return Err(Error::msg(format!("invalid image name {image:?}")));
         }
-        let failed = || Error::io(format!("could not export the image with {}", self.name));
+        let failed = || Error::io(format!("cannot export the image with {}", self.name));
         let file = NamedTempFile::new().map_err(failed())?;
         let output = file.reopen().map_err(failed())?;
         let status = self.command(&["save", image]).stdout(output).status().map_err(failed())?;
         if !status.success() {
-            return Err(Error::msg(format!(
-                "{name} did not export {image}: see {name} images for those it has",
-                name = self.name
-            )));
+            let error = Error::msg(format!("`{} save {image}` failed", self.name));
+            return Err(error.hint(format!("run `{} images` to list the local images", self.name)));
         }
-        Archive::of_written(image.to_owned(), file)
+        Archive::from_temporary(image.to_owned(), file)
     }
 
-    /// Has it remember a login of a registry. The password is not among the arguments, which others can see.
+    /// Logs in to a registry. The password is sent on stdin, because other users can see arguments.
     pub(crate) fn login(&self, host: &str, user: &str, password: &str) -> Result<(), Error> {
         use std::io::Write as _;
-        let failed = || Error::io(format!("could not run {} login", self.name));
+        let failed = || Error::io(format!("cannot run {} login", self.name));
         let mut command = self.command(&["login", "--username", user, "--password-stdin", host]);
         let mut child = command.stdin(Stdio::piped()).spawn().map_err(failed())?;
         if let Some(mut input) = child.stdin.take() {
-            // An engine that ends early says why itself.
+            // If the engine exits early, it prints its own error.
             let _ = input.write_all(password.as_bytes());
         }
         self.succeeded("login", child.wait().map_err(failed())?)
     }
 
-    /// Has it forget the login of a registry.
     pub(crate) fn logout(&self, host: &str) -> Result<(), Error> {
         let status = self.command(&["logout", host]).status();
-        self.succeeded("logout", status.map_err(Error::io(format!("could not run {}", self.name)))?)
+        self.succeeded("logout", status.map_err(Error::io(format!("cannot run {}", self.name)))?)
     }
 
     fn succeeded(&self, action: &str, status: std::process::ExitStatus) -> Result<(), Error> {
         if status.success() {
             return Ok(());
         }
-        Err(Error::msg(format!("{} {action} failed: its message is above", self.name)))
+        Err(Error::msg(format!("{} {action} failed: see its output above", self.name)))
     }
 
     fn command(&self, args: &[&str]) -> Command {

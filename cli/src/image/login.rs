@@ -1,5 +1,4 @@
-//! Logins of registries, as `docker login` and `podman login` leave them: in a file, or with a helper program
-//! that keeps them.
+//! Reads the registry credentials of `docker login`, from its configuration file or a credential helper.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -12,17 +11,17 @@ use serde::Deserialize;
 use crate::environment::Environment;
 use crate::error::Error;
 
-/// What Docker Hub's login is kept under.
+/// The key of Docker Hub's credentials.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
-/// A helper names this user when the secret is a token to be exchanged.
+/// The user name that marks a helper's secret as an identity token.
 const TOKEN_USER: &str = "<token>";
 
-/// How somebody is known to a registry.
+/// The credentials for a registry.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Login {
     /// Base64 of `USER:PASSWORD`, as HTTP's basic authentication sends it.
     Password(String),
-    /// A token that the registry exchanges for others.
+    /// An identity token, which is exchanged for access tokens.
     Token(String),
 }
 
@@ -52,36 +51,35 @@ struct Entry {
     identitytoken: String,
 }
 
-/// What a helper program answers.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Kept {
+struct HelperResponse {
     username: String,
     secret: String,
 }
 
-/// The login for a registry; none when there is none.
+/// The stored credentials for a registry, if any.
 pub(super) fn find(registry: &str, environment: &Environment) -> Result<Option<Login>, Error> {
-    let Some(file) = environment.docker_folder().map(|folder| folder.join("config.json")) else {
+    let Some(file) = environment.docker_folder().map(|dir| dir.join("config.json")) else {
         return Ok(None);
     };
     let text = match std::fs::read(&file) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Error::io(format!("could not read {}", file.display()))(error)),
+        Err(error) => return Err(Error::io(format!("cannot read {}", file.display()))(error)),
     };
     let config: Config = serde_json::from_slice(&text)
-        .map_err(Error::about(format!("{} cannot be used", file.display())))?;
+        .map_err(Error::about(format!("cannot parse {}", file.display())))?;
     let keys = keys(registry);
     let helper = keys.iter().find_map(|key| config.cred_helpers.get(key));
     let helper = helper.or(Some(&config.creds_store)).filter(|helper| !helper.is_empty());
     if let Some(helper) = helper {
-        return Ok(keys.iter().find_map(|key| ask(helper, key, environment)));
+        return Ok(keys.iter().find_map(|key| run_helper(helper, key, environment)));
     }
     Ok(keys.iter().find_map(|key| config.auths.get(key)).and_then(Entry::login))
 }
 
-/// What a registry's login may be kept under.
+/// The keys under which a registry's credentials may be stored.
 fn keys(registry: &str) -> Vec<String> {
     let host = if registry == "docker.io" { DOCKER_HUB } else { registry };
     let forms = [host.to_owned(), registry.to_owned(), format!("https://{registry}")];
@@ -97,19 +95,19 @@ impl Entry {
     }
 }
 
-/// Asks a helper program, which says by its status that it has no such login.
-fn ask(helper: &str, key: &str, environment: &Environment) -> Option<Login> {
+/// Runs a credential helper. It exits with an error if it has no credentials for `key`.
+fn run_helper(helper: &str, key: &str, environment: &Environment) -> Option<Login> {
     let program = environment.find_program(&format!("docker-credential-{helper}"))?;
     let mut command = Command::new(program);
     command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.spawn().ok()?;
     child.stdin.take()?.write_all(key.as_bytes()).ok()?;
     let output = child.wait_with_output().ok().filter(|output| output.status.success())?;
-    let kept: Kept = serde_json::from_slice(&output.stdout).ok()?;
-    if kept.username == TOKEN_USER {
-        return Some(Login::Token(kept.secret));
+    let stored: HelperResponse = serde_json::from_slice(&output.stdout).ok()?;
+    if stored.username == TOKEN_USER {
+        return Some(Login::Token(stored.secret));
     }
-    Some(Login::Password(STANDARD.encode(format!("{}:{}", kept.username, kept.secret))))
+    Some(Login::Password(STANDARD.encode(format!("{}:{}", stored.username, stored.secret))))
 }
 
 #[cfg(test)]
@@ -117,19 +115,19 @@ mod tests {
     use super::*;
 
     fn home(config: &str) -> (tempfile::TempDir, Environment) {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join(".docker")).unwrap();
-        std::fs::write(folder.path().join(".docker/config.json"), config).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join(".docker")).unwrap();
+        std::fs::write(dir.path().join(".docker/config.json"), config).unwrap();
         let environment =
-            Environment { home: Some(folder.path().to_owned()), ..Environment::default() };
-        (folder, environment)
+            Environment { home: Some(dir.path().to_owned()), ..Environment::default() };
+        (dir, environment)
     }
 
     #[test]
-    fn logins_are_those_of_docker() {
+    fn credentials_come_from_docker_config() {
         let config = r#"{"auths": {"https://index.docker.io/v1/": {"auth": "aHVi"}, "ghcr.io": {"auth": "Z2g="},
             "x.azurecr.io": {"auth": "eA==", "identitytoken": "t"}}}"#;
-        let (_folder, environment) = home(config);
+        let (_dir, environment) = home(config);
         let find = |registry| find(registry, &environment).unwrap();
         assert_eq!(find("docker.io"), Some(Login::Password("aHVi".to_owned())));
         assert_eq!(find("ghcr.io"), Some(Login::Password("Z2g=".to_owned())));
@@ -139,8 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn helpers_are_asked() {
-        let (_folder, environment) = home(r#"{"credsStore": "test", "auths": {"ghcr.io": {}}}"#);
+    fn credential_helpers_are_used() {
+        let (_dir, environment) = home(r#"{"credsStore": "test", "auths": {"ghcr.io": {}}}"#);
         let programs = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/programs");
         let environment = Environment { path: Some(programs.into()), ..environment };
         let known = find("ghcr.io", &environment).unwrap();

@@ -1,18 +1,18 @@
-//! A repository of a registry: images are read from it, or pushed to the cluster's own. Public registries are
-//! asked over HTTPS, those on this machine over HTTP.
+//! A registry client that pulls images, and pushes them to the cluster's registry. Loopback registries use HTTP, all
+//! others HTTPS.
 
 mod challenge;
 
 use std::io::Write as _;
 use std::net::IpAddr;
-use std::path::Path as FilePath;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderName, Method, StatusCode};
-use kit_http::{Client, Request, Response};
+use kit_http::{Client, Request, Response, encode_component};
 use kit_ids::ArtifactId;
 use kit_oci::{
     DOCKER_INDEX, DOCKER_MANIFEST, Digest, Hasher, ImageConfig, MAX_DOCUMENT, Manifest, OCI_INDEX,
@@ -22,44 +22,44 @@ use serde::Deserialize;
 
 use super::login::{self, Login};
 use super::{Blob, Image, LayerFile, MAX_INDEXES, Step, default_platform, follow};
-use crate::connection::{Path, client_of, public_trust};
+use crate::connection::{client_of, public_trust};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
 use challenge::Challenge;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a layer may take: it is stored before the answer comes.
+/// Includes storing the layer, which finishes before the response.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long a registry may send nothing within a layer.
-const SILENCE: Duration = Duration::from_secs(60);
-/// How often a layer is sent: connections over the Internet break.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Attempts per layer upload.
 const ATTEMPTS: u32 = 3;
-/// The tag of images that are pushed here; releases know theirs by digest.
+/// The tag for pushed images. Releases refer to them by digest.
 const TAG: &str = "latest";
-/// The controller's name for a stored image.
+/// The ID of the artifact created from the image.
 const ARTIFACT: HeaderName = HeaderName::from_static("flynn-artifact");
 
 #[derive(Debug)]
 pub(crate) struct Registry {
     http: Client,
-    /// What people call it.
+    /// The name used in messages.
     host: String,
     repository: String,
     login: Option<Login>,
-    /// What the registry wants to see since it asked for a login.
+    /// The `Authorization` header obtained after a challenge.
     authorization: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct TokenAnswer {
+struct TokenResponse {
     token: String,
     access_token: String,
 }
 
 #[derive(Deserialize)]
-struct ErrorAnswer {
+struct ErrorResponse {
     errors: Vec<RegistryError>,
 }
 
@@ -70,11 +70,11 @@ struct RegistryError {
 }
 
 impl Registry {
-    /// The repository of a public registry, with the login that docker has for it.
-    pub(super) fn of(reference: &Reference, environment: &Environment) -> Result<Self> {
+    /// The repository of an image reference, with Docker's credentials for it.
+    pub(super) fn from_reference(reference: &Reference, environment: &Environment) -> Result<Self> {
         let host = reference.api_host();
         let (scheme, trust) =
-            if is_this_machine(host) { ("http", None) } else { ("https", Some(public_trust()?)) };
+            if is_loopback(host) { ("http", None) } else { ("https", Some(public_trust()?)) };
         let builder = Client::builder(&format!("{scheme}://{host}"))
             .connect_timeout(CONNECT_TIMEOUT)
             .max_body(MAX_DOCUMENT);
@@ -91,7 +91,7 @@ impl Registry {
     /// A repository of the cluster's own registry.
     pub(crate) fn of_cluster(cluster: &Cluster, repository: String) -> Result<Self> {
         if cluster.image_url.is_empty() {
-            return Err(Error::msg("cluster: missing ImageURL .flynnrc config"));
+            return Err(Error::verbatim("cluster: missing ImageURL .flynnrc config"));
         }
         Ok(Self {
             http: client_of(cluster, &cluster.image_url)?,
@@ -121,7 +121,7 @@ impl Registry {
                 Step::Next(digest) => name = digest.to_string(),
             }
         }
-        Err(Error::msg(format!("{} holds no image: its indexes lead nowhere", self.name())))
+        Err(Error::msg(format!("invalid image {}: its indexes are nested too deeply", self.name())))
     }
 
     /// A small blob, such as a configuration.
@@ -132,25 +132,25 @@ impl Registry {
         Ok(document)
     }
 
-    /// Begins to read a blob of any size. Whoever takes it compares it with its digest.
+    /// Streams a blob. The caller must verify its digest.
     pub(crate) async fn open_blob(&mut self, digest: &Digest) -> Result<Blob> {
         let response = self.get(&["blobs", &digest.to_string()], "*/*").await?;
-        Ok(response.into_stream(Some(SILENCE)).map_err(std::io::Error::other).boxed())
+        Ok(response.into_stream(Some(IDLE_TIMEOUT)).map_err(std::io::Error::other).boxed())
     }
 
-    /// Writes the layers of an image for the cluster's hosts into `folder`; answers its configuration, too.
+    /// Downloads an image's layers into `dir`, and returns its configuration too.
     pub(crate) async fn download(
         &mut self,
         name: &str,
-        folder: &FilePath,
+        dir: &Path,
     ) -> Result<(ImageConfig, Vec<LayerFile>)> {
         let (_, manifest) = self.manifest(name, &default_platform()).await?;
         let config = self.document(&manifest.config.digest).await?;
         let config = ImageConfig::parse(&config);
-        let config = config.map_err(Error::about("the image cannot be used"))?;
+        let config = config.map_err(Error::about("cannot use the image"))?;
         let mut layers = Vec::new();
         for (descriptor, diff_id) in manifest.layers.into_iter().zip(&config.rootfs.diff_ids) {
-            let file = folder.join(descriptor.digest.hex());
+            let file = dir.join(descriptor.digest.hex());
             let blob = self.open_blob(&descriptor.digest).await?;
             save(blob, &descriptor.digest, &file).await?;
             layers.push(LayerFile { file, descriptor, diff_id: diff_id.clone() });
@@ -158,12 +158,13 @@ impl Registry {
         Ok((config, layers))
     }
 
-    /// What was asked for by digest must have it.
+    /// Verifies a document that was requested by digest.
     fn check(&self, name: &str, document: &[u8]) -> Result<()> {
         match name.parse::<Digest>() {
-            Ok(digest) if !digest.names(document) => {
-                Err(Error::msg(format!("{} sent another content for {name}", self.host)))
-            }
+            Ok(digest) if !digest.matches(document) => Err(Error::msg(format!(
+                "digest mismatch: {} returned wrong contents for {name}",
+                self.host
+            ))),
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -176,24 +177,24 @@ impl Registry {
         format!("/v2/{}/{}", self.repository, rest.join("/"))
     }
 
-    /// GET, again with a login once the registry has asked for one.
+    /// Sends a GET, and retries once with credentials after a challenge.
     async fn get(&mut self, rest: &[&str], accept: &str) -> Result<Response> {
         let path = self.path(rest);
-        let mut response = self.ask(&path, accept).await?;
+        let mut response = self.send_get(&path, accept).await?;
         if response.status() == StatusCode::UNAUTHORIZED
             && let Some(authorization) = self.authorize(&response).await?
         {
             self.authorization = Some(authorization);
-            response = self.ask(&path, accept).await?;
+            response = self.send_get(&path, accept).await?;
         }
         if response.status().is_success() {
             Ok(response)
         } else {
-            Err(self.refusal(response).await)
+            Err(self.error_from(response).await)
         }
     }
 
-    async fn ask(&self, path: &str, accept: &str) -> Result<Response> {
+    async fn send_get(&self, path: &str, accept: &str) -> Result<Response> {
         let mut request = Request::get(path).header(ACCEPT, accept)?;
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization)?;
@@ -201,10 +202,10 @@ impl Registry {
         Ok(self.http.send_raw(request).await?)
     }
 
-    /// The header that the registry asks for. None when there is no login that it would take.
+    /// The `Authorization` header for the response's challenge, or `None` without suitable credentials.
     async fn authorize(&self, response: &Response) -> Result<Option<String>> {
-        let mut asked = response.headers().get_all(WWW_AUTHENTICATE).into_iter();
-        let challenge = asked.find_map(|text| Challenge::parse(text.to_str().ok()?));
+        let mut challenges = response.headers().get_all(WWW_AUTHENTICATE).into_iter();
+        let challenge = challenges.find_map(|text| Challenge::parse(text.to_str().ok()?));
         match (challenge, &self.login) {
             (Some(Challenge::Bearer { realm, service }), _) => {
                 self.token(&realm, &service).await.map(|token| Some(format!("Bearer {token}")))
@@ -216,55 +217,62 @@ impl Registry {
         }
     }
 
-    /// Gets a token to read the repository, for the login if there is one.
+    /// Requests a pull token, with credentials if there are any.
     async fn token(&self, realm: &str, service: &str) -> Result<String> {
         if !realm.starts_with("https://") && self.http.base().scheme_str() == Some("https") {
-            return Err(Error::msg(format!("{} wants a login sent unencrypted", self.host)));
+            return Err(Error::msg(format!(
+                "refusing to authenticate to {}: its token endpoint does not use HTTPS",
+                self.host
+            )));
         }
         let scope = format!("repository:{}:pull", self.repository);
-        let query = |path: Path| path.with("service", service).with("scope", &scope);
+        let query =
+            format!("service={}&scope={}", encode_component(service), encode_component(&scope));
+        let url = append_query(realm, &query);
         let request = match &self.login {
             Some(Login::Token(token)) => {
-                let form = query(Path::named("?"))
-                    .with("grant_type", "refresh_token")
-                    .with("client_id", "flynn")
-                    .with("refresh_token", token);
-                let form = form.as_str().trim_start_matches(['?', '&']).to_owned();
+                let token = encode_component(token);
+                let form = format!(
+                    "{query}&grant_type=refresh_token&client_id=flynn&refresh_token={token}"
+                );
                 Request::new(Method::POST, realm)
                     .header(CONTENT_TYPE, "application/x-www-form-urlencoded")?
                     .body(form)
             }
-            Some(Login::Password(password)) => Request::get(query(Path::named(realm)).as_str())
-                .header(AUTHORIZATION, &format!("Basic {password}"))?,
-            None => Request::get(query(Path::named(realm)).as_str()),
+            Some(Login::Password(password)) => {
+                Request::get(&url).header(AUTHORIZATION, &format!("Basic {password}"))?
+            }
+            None => Request::get(&url),
         };
         let response = self.http.send_raw(request).await?;
         if !response.status().is_success() {
-            return Err(self.refusal(response).await);
+            return Err(self.error_from(response).await);
         }
-        let answer: TokenAnswer = response.json().await?;
-        let token = if answer.token.is_empty() { answer.access_token } else { answer.token };
+        let body: TokenResponse = response.json().await?;
+        let token = if body.token.is_empty() { body.access_token } else { body.token };
         Ok(token)
     }
 
-    /// What an answer other than success means to people.
-    async fn refusal(&self, response: Response) -> Error {
+    /// Converts an error response into a message.
+    async fn error_from(&self, response: Response) -> Error {
         let (name, host, status) = (self.name(), &self.host, response.status());
-        let said = response.bytes().await.unwrap_or_default();
-        let said = serde_json::from_slice::<ErrorAnswer>(&said).ok();
-        let said = said.and_then(|answer| answer.errors.into_iter().next());
-        let said = said.map(|error| error.message).filter(|message| !message.is_empty());
-        let said = said.map(|message| format!(" ({message})")).unwrap_or_default();
-        Error::msg(match status {
-            StatusCode::NOT_FOUND => format!("{name} is not there, or not under this tag{said}"),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => format!(
-                "{name} is not there, or needs a login: docker login {host}, then try again{said}"
-            ),
-            StatusCode::TOO_MANY_REQUESTS => {
-                format!("{host} gives no more images for now: log in to it, or try later{said}")
+        let detail = response.bytes().await.unwrap_or_default();
+        let detail = serde_json::from_slice::<ErrorResponse>(&detail).ok();
+        let detail = detail.and_then(|body| body.errors.into_iter().next());
+        let detail = detail.map(|error| error.message).filter(|message| !message.is_empty());
+        let detail = detail.map(|message| format!(" ({message})")).unwrap_or_default();
+        match status {
+            StatusCode::NOT_FOUND => Error::msg(format!("image or tag not found: {name}{detail}")),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                Error::msg(format!("{name} does not exist or requires a login{detail}"))
+                    .hint(format!("run `docker login {host}`, then try again"))
             }
-            _ => format!("{host} answered {status}{said}"),
-        })
+            StatusCode::TOO_MANY_REQUESTS => {
+                Error::msg(format!("rate limit of {host} exceeded{detail}"))
+                    .hint("log in to the registry, or try again later")
+            }
+            _ => Error::msg(format!("{host} returned {status}{detail}")),
+        }
     }
 
     /// Whether the repository has a blob.
@@ -274,11 +282,11 @@ impl Registry {
         match response.status() {
             StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
-            _ => Err(self.refusal(response).await),
+            _ => Err(self.error_from(response).await),
         }
     }
 
-    /// Sends a layer of an image. A broken connection is no failure yet.
+    /// Uploads a layer, and retries after connection errors.
     pub(crate) async fn push_layer(&self, image: &mut Image, at: usize) -> Result<()> {
         let layer = image.manifest.layers[at].clone();
         let mut attempt = 1;
@@ -286,7 +294,7 @@ impl Registry {
             let blob = image.open(&layer).await?;
             match self.push_blob(&layer.digest, blob).await {
                 Err(Error::Controller(error)) if attempt < ATTEMPTS && error.api().is_none() => {
-                    tracing::debug!(%error, "layer not sent, trying again");
+                    tracing::debug!(%error, "layer upload failed, retrying");
                     attempt += 1;
                 }
                 done => return done,
@@ -294,24 +302,23 @@ impl Registry {
         }
     }
 
-    /// Sends a blob that the repository lacks.
     pub(crate) async fn push_blob(&self, digest: &Digest, blob: Blob) -> Result<()> {
         let begun = self.http.send(Request::new(Method::POST, &self.path(&["blobs", "uploads/"])));
         let begun = begun.await?;
         let location = begun.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-        let location = location.ok_or_else(|| {
-            Error::msg(format!("{} did not say where to send a layer", self.host))
-        })?;
-        let path = Path::named(location).with("digest", &digest.to_string());
-        let put = Request::new(Method::PUT, path.as_str())
+        let location =
+            location.ok_or_else(|| Error::msg(format!("{} returned no upload URL", self.host)))?;
+        let path =
+            append_query(location, &format!("digest={}", encode_component(&digest.to_string())));
+        let put = Request::new(Method::PUT, &path)
             .header(CONTENT_TYPE, "application/octet-stream")?
             .timeout(UPLOAD_TIMEOUT)
             .body_stream(blob);
         let response = self.http.send_raw(put).await?;
-        if response.status().is_success() { Ok(()) } else { Err(self.refusal(response).await) }
+        if response.status().is_success() { Ok(()) } else { Err(self.error_from(response).await) }
     }
 
-    /// Sends the manifest, whose blobs are all there, and answers the artifact that it has become.
+    /// Uploads the manifest, whose blobs must exist, and returns the ID of its artifact.
     pub(crate) async fn push_manifest(&self, image: &Image) -> Result<ArtifactId> {
         let put = Request::new(Method::PUT, &self.path(&["manifests", TAG]))
             .header(CONTENT_TYPE, image.media_type())?
@@ -319,17 +326,21 @@ impl Registry {
             .body(Bytes::from(image.document.clone()));
         let response = self.http.send_raw(put).await?;
         if !response.status().is_success() {
-            return Err(self.refusal(response).await);
+            return Err(self.error_from(response).await);
         }
         let artifact = response.headers().get(ARTIFACT).and_then(|id| id.to_str().ok());
         artifact.and_then(|id| id.parse().ok()).ok_or_else(|| {
-            Error::msg(format!("{} stored the image but did not name it", self.host))
+            Error::msg(format!("{} stored the image but returned no artifact ID", self.host))
         })
     }
 }
 
-async fn save(mut blob: Blob, digest: &Digest, file: &FilePath) -> Result<()> {
-    let failed = || Error::io(format!("could not save the layer {digest}"));
+fn append_query(url: &str, query: &str) -> String {
+    format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' })
+}
+
+async fn save(mut blob: Blob, digest: &Digest, file: &Path) -> Result<()> {
+    let failed = || Error::io(format!("cannot save the layer {digest}"));
     let mut hasher = Hasher::new(digest.algorithm());
     let mut output = std::fs::File::create(file).map_err(failed())?;
     while let Some(piece) = blob.next().await {
@@ -340,11 +351,10 @@ async fn save(mut blob: Blob, digest: &Digest, file: &FilePath) -> Result<()> {
     if hasher.finish() == *digest {
         return Ok(());
     }
-    Err(Error::msg(format!("the registry sent another content for {digest}")))
+    Err(Error::msg(format!("digest mismatch: the registry returned wrong contents for {digest}")))
 }
 
-/// Whether a registry is on this machine, where there is no certificate.
-fn is_this_machine(host: &str) -> bool {
+fn is_loopback(host: &str) -> bool {
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
     let name = name.trim_start_matches('[').trim_end_matches(']');
     name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,4 +1,4 @@
-//! Deploying container images: of docker, of archives, of registries.
+//! Deploying container images from Docker, archives and registries.
 
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ fn artifact() -> String {
     )
 }
 
-/// The body of the change that begins so.
+/// The JSON body of the first request with this prefix.
 fn body(controller: &Controller, call: &str) -> Value {
     let changes = controller.changes();
     let change = changes.iter().find_map(|change| change.strip_prefix(call));
@@ -63,7 +63,7 @@ async fn docker_push_sends_layers_and_makes_a_release() {
     assert_eq!(app["args"], serde_json::json!(["/bin/serve", "--all"]));
     assert_eq!((&app["service"], &app["ports"][0]["port"]), (&"new-web".into(), &3000.into()));
 
-    // What is stored is not sent again, and variables that people set stay.
+    // Existing layers are not uploaded again, and user-set variables are kept.
     controller.answer(&format!("GET /layer/{LAYER}"), &layer_of("aa11"));
     assert_eq!(user.flynn("-a demo docker push img:1").await.status, 0);
     let sent = &controller.changes()[sent.len()..];
@@ -72,11 +72,11 @@ async fn docker_push_sends_layers_and_makes_a_release() {
 }
 
 #[tokio::test]
-async fn what_docker_does_not_have_is_explained() {
+async fn docker_push_errors_are_explained() {
     let controller = demo().await;
     let mut user = TestUser::with_images(&controller);
     let output = user.flynn("-a demo docker push other").await;
-    assert!(output.status == 1 && output.err.contains("docker did not export other"), "{output:?}");
+    assert!(output.status == 1 && output.err.contains("`docker save other` failed"), "{output:?}");
     user.environment.path = None;
     let output = user.flynn("-a demo docker push img:1").await;
     assert!(output.err.contains("neither docker nor podman was found"), "{output:?}");
@@ -100,7 +100,7 @@ async fn logins_go_to_the_clusters_registry() {
     assert!(again.err.contains("refusing to overwrite"), "{again:?}");
 }
 
-/// Answers of an image service that takes everything.
+/// Makes the fake registry accept uploads.
 fn take_pushes(controller: &Controller, app: &str) {
     let uploads = format!("/v2/{app}/deploy/blobs/uploads/");
     let location = [("location", "/upload/1?state=x")];
@@ -129,7 +129,7 @@ async fn an_image_of_a_registry_is_pinned_and_started() {
     user.environment.path = None;
     let image = format!("{}/shop/web:1", registry.host);
     let login = format!(r#"{{"auths": {{"{}": {{"auth": "bWU6cHc="}}}}}}"#, registry.host);
-    std::fs::create_dir(user.home.path().join(".docker")).expect("a folder");
+    std::fs::create_dir(user.home.path().join(".docker")).expect("a dir");
     std::fs::write(user.home.path().join(".docker/config.json"), login).expect("a login");
     let output = user
         .flynn(&format!(
@@ -154,7 +154,7 @@ async fn an_image_of_a_registry_is_pinned_and_started() {
 }
 
 #[tokio::test]
-async fn images_that_cannot_be_had_are_explained() {
+async fn unavailable_images_are_explained() {
     let controller = demo().await;
     let registry = TestRegistry::start().await;
     let user = TestUser::with_images(&controller);
@@ -167,16 +167,16 @@ async fn images_that_cannot_be_had_are_explained() {
     let private = deploy(&format!("{host}/shop/web:1")).await;
     assert!(private.contains(&format!("docker login {host}")), "{private}");
     let open = deploy(&format!("{host}/open/none:1")).await;
-    assert!(open.contains("is not there"), "{open}");
+    assert!(open.contains("image or tag not found"), "{open}");
     for (image, want) in [
         ("oci-archive:none.tar", "none.tar"),
-        ("Shop", "the image cannot be looked up"),
-        ("img:1~--platform~linux/s390x", "cannot be looked up"),
+        ("Shop", "invalid image reference"),
+        ("img:1~--platform~linux/s390x", "invalid image reference"),
     ] {
         let error = deploy(image).await;
         assert!(error.contains(want), "{image}: {error}");
     }
     let other = user.flynn("-a demo deploy --platform linux/s390x --image img:1").await;
-    assert!(other.err.contains("the image is made for linux/amd64"), "{other:?}");
+    assert!(other.err.contains("the image is built for linux/amd64"), "{other:?}");
     assert_eq!(controller.changes(), [""; 0]);
 }

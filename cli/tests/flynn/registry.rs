@@ -1,4 +1,4 @@
-//! A registry with an image for two platforms, which gives out tokens to whoever has a login.
+//! A fake registry with a two-platform image and token authentication.
 
 use std::sync::Arc;
 
@@ -36,11 +36,11 @@ impl TestRegistry {
         let config = format!(
             r#"{{"architecture":"arm64","os":"linux","config":{{"Entrypoint":["/bin/serve"]}},
                 "rootfs":{{"type":"layers","diff_ids":["{}"]}}}}"#,
-            Digest::of(LAYER)
+            Digest::sha256(LAYER)
         )
         .into_bytes();
-        let layers = vec![Descriptor::of(OCI_LAYER, LAYER)];
-        let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &config), layers);
+        let layers = vec![Descriptor::from_bytes(OCI_LAYER, LAYER)];
+        let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &config), layers);
         let manifest = serde_json::to_vec(&manifest).expect("JSON");
         let image = |architecture: &str, document: &[u8]| Descriptor {
             platform: Some(Platform {
@@ -48,14 +48,14 @@ impl TestRegistry {
                 os: "linux".to_owned(),
                 variant: String::new(),
             }),
-            ..Descriptor::of(OCI_MANIFEST, document)
+            ..Descriptor::from_bytes(OCI_MANIFEST, document)
         };
         let index = Index::new(vec![image("s390x", b"other"), image("arm64", &manifest)]);
         let registry = Self {
             host: host.clone(),
-            manifest: Digest::of(&manifest).to_string(),
-            config: Digest::of(&config).to_string(),
-            layer: Digest::of(LAYER).to_string(),
+            manifest: Digest::sha256(&manifest).to_string(),
+            config: Digest::sha256(&config).to_string(),
+            layer: Digest::sha256(LAYER).to_string(),
         };
         let index = serde_json::to_vec(&index).expect("JSON");
         let content = Arc::new(Content { host, index, manifest, config });
@@ -100,7 +100,7 @@ fn find(content: &Content, path: &str) -> (StatusCode, Vec<u8>) {
         return (StatusCode::OK, content.index.clone());
     }
     let all = [content.manifest.as_slice(), &content.config, LAYER];
-    match all.into_iter().find(|bytes| Digest::of(bytes).to_string() == name) {
+    match all.into_iter().find(|bytes| Digest::sha256(bytes).to_string() == name) {
         Some(bytes) => (StatusCode::OK, bytes.to_vec()),
         None => (StatusCode::NOT_FOUND, Vec::new()),
     }

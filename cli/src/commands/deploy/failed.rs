@@ -1,25 +1,24 @@
-//! What a failed deployment leaves to look at: the last lines of the job that did not come up.
+//! Prints the last log lines of the job that made a deployment fail.
 
 use controller_api::Job;
 use kit_ids::ReleaseId;
 
 use crate::commands::log::last_lines;
 use crate::commands::ps::shown_id;
-use crate::connection::{Controller, Path};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 
-/// Lines that are shown.
 const LINES: usize = 10;
 
-/// Shows them on stderr. Where there are none, or they cannot be had, the deployment's error says enough.
+/// Prints them to stderr. Prints nothing if the log is empty or unavailable.
 pub(super) async fn show(
     controller: &Controller,
     app: &str,
     release: Option<&ReleaseId>,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let jobs: Vec<Job> = controller.get(Path::of(&["apps", app, "jobs"])).await.unwrap_or_default();
+    let jobs = controller.jobs(app).await.unwrap_or_default();
     let of_release = jobs.iter().filter(|job| release.is_some() && job.release.as_ref() == release);
     let is_culprit =
         |job: &&Job| job.host_error.is_some() || job.exit_status.is_some_and(|status| status != 0);
@@ -29,6 +28,6 @@ pub(super) async fn show(
     if lines.is_empty() {
         return Ok(());
     }
-    context.stderr(format!("The last lines of {} {id}:", job.process_type))?;
+    context.stderr(format!("Last log lines of {} {id}:", job.process_type))?;
     lines.iter().try_for_each(|line| context.stderr(format!("    {line}")))
 }

@@ -1,5 +1,4 @@
-//! The image service as released clients use it: layers by the digest of their tar, then the manifest that
-//! lists them.
+//! The original's image upload API: each layer by the digest of its tar, then the manifest.
 
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use crate::error::Error;
 use crate::image::Image;
 use crate::rc::Cluster;
 
-/// How long a layer may take: it is stored before the answer comes.
+/// Includes the conversion, which finishes before the response.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(super) struct ImageService {
@@ -24,14 +23,14 @@ pub(super) struct ImageService {
 }
 
 impl ImageService {
-    pub(super) fn of(cluster: &Cluster) -> Result<Self, Error> {
+    pub(super) fn new(cluster: &Cluster) -> Result<Self, Error> {
         if cluster.image_url.is_empty() {
-            return Err(Error::msg("cluster: missing ImageURL .flynnrc config"));
+            return Err(Error::verbatim("cluster: missing ImageURL .flynnrc config"));
         }
         Ok(Self { http: client_of(cluster, &cluster.image_url)? })
     }
 
-    /// Stores the image and answers the artifact that it has become.
+    /// Uploads the image and returns its artifact.
     pub(super) async fn upload(
         &self,
         image: &mut Image,
@@ -44,11 +43,11 @@ impl ImageService {
             layers.push(self.layer(image, at, &id).await?);
         }
         let manifest = kit_oci::image_manifest(&image.config, layers);
-        let manifest = manifest.map_err(Error::about("the image cannot be used"))?;
+        let manifest = manifest.map_err(Error::about("cannot use the image"))?;
         Ok(self.http.post_json("/artifact", &manifest).await?)
     }
 
-    /// The stored layer, which is sent unless it is there.
+    /// Returns the stored layer, uploading it if necessary.
     async fn layer(&self, image: &mut Image, at: usize, id: &str) -> Result<Layer, Error> {
         let path = format!("/layer/{id}");
         match self.http.get_json(&path).await {
@@ -60,7 +59,7 @@ impl ImageService {
         let mut request = Request::new(Method::POST, &path)
             .header(CONTENT_TYPE, "application/x-tar")?
             .timeout(UPLOAD_TIMEOUT);
-        request = match Compression::of_layer(&layer.media_type) {
+        request = match Compression::from_media_type(&layer.media_type) {
             Some(Compression::Gzip) => request.header(CONTENT_ENCODING, "gzip")?,
             Some(Compression::Zstd) => request.header(CONTENT_ENCODING, "zstd")?,
             Some(Compression::None) | None => request,

@@ -1,12 +1,14 @@
-//! What a registry asks for when it wants to know who reads: the header `WWW-Authenticate`.
+//! Parses a registry's `WWW-Authenticate` header.
 
-/// A way to log in.
+/// An authentication scheme and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Challenge {
-    /// With user and password in each request.
     Basic,
-    /// With a token that `realm` gives out.
-    Bearer { realm: String, service: String },
+    /// A token issued by `realm`.
+    Bearer {
+        realm: String,
+        service: String,
+    },
 }
 
 impl Challenge {
