@@ -21,7 +21,6 @@ impl Client {
         self.http.get_json(&path(&["providers", provider])).await
     }
 
-    /// Registers a provider.
     pub async fn create_provider(&self, provider: &Provider) -> Result<Provider, ClientError> {
         self.http.post_json("/providers", provider).await
     }
