@@ -11,6 +11,9 @@ use serde_json::Value;
 
 /// This header contains the message of 404 responses that have no body, as old clients expect.
 pub const NOT_FOUND_HEADER: http::HeaderName = http::HeaderName::from_static("flynn-not-found");
+/// This header contains the kind of the missing object, such as `app`, in the same responses.
+pub const NOT_FOUND_KIND_HEADER: http::HeaderName =
+    http::HeaderName::from_static("flynn-not-found-kind");
 
 /// The code of an error. Unknown codes become [`Unknown`](Self::Unknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -126,6 +129,39 @@ impl ApiError {
     #[must_use]
     pub fn with_detail(self, detail: Value) -> Self {
         Self { detail: Some(detail), ..self }
+    }
+
+    /// Adds a machine-readable reason, as the member `reason` of `detail`.
+    #[must_use]
+    pub fn with_reason(self, reason: &str) -> Self {
+        self.with_member("reason", reason)
+    }
+
+    /// The machine-readable reason, which is more specific than the code.
+    pub fn reason(&self) -> Option<&str> {
+        self.member("reason")
+    }
+
+    /// Adds the kind of the missing object, as the member `kind` of `detail`.
+    #[must_use]
+    pub fn with_missing_kind(self, kind: &str) -> Self {
+        self.with_member("kind", kind)
+    }
+
+    /// The kind of object that was not found, such as `app` or `release`, if the server sent it.
+    pub fn missing_kind(&self) -> Option<&str> {
+        self.member("kind").filter(|_| self.status() == StatusCode::NOT_FOUND)
+    }
+
+    fn with_member(mut self, name: &str, value: &str) -> Self {
+        if let Value::Object(detail) = self.detail.get_or_insert_with(|| serde_json::json!({})) {
+            detail.insert(name.to_owned(), value.into());
+        }
+        self
+    }
+
+    fn member(&self, name: &str) -> Option<&str> {
+        self.detail.as_ref()?.get(name)?.as_str()
     }
 
     /// Sets whether the same request may succeed later.

@@ -20,7 +20,7 @@ pub use client::{
     Response,
 };
 pub use component::encode_component;
-pub use error::{ApiError, ErrorCode, NOT_FOUND_HEADER};
+pub use error::{ApiError, ErrorCode, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
 pub use json::{AnyJson, BodyLimit, DEFAULT_BODY_LIMIT, Json, Query, encode_json, null_as_default};
 pub use router::{RequestId, finish, not_found};
 pub use server::{ServeOptions, serve, serve_connection, serve_unix, serve_with};

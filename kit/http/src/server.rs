@@ -176,7 +176,7 @@ pub async fn serve_connection<T>(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(?peer, error = %kit_diagnostics::with_causes(&error), "connection ended early");
+        tracing::debug!(?peer, error = %kit_diagnostics::with_causes(&error), "connection closed early");
     }
 }
 

@@ -98,6 +98,11 @@ impl ClientError {
         matches!(self, Self::NotFound { .. })
     }
 
+    /// The kind of object that was not found, such as `app`. Older servers do not send it.
+    pub fn missing_kind(&self) -> Option<&str> {
+        self.api()?.missing_kind()
+    }
+
     /// Whether the request conflicts with the server's current state. Read it again before the next
     /// attempt.
     pub fn is_conflict(&self) -> bool {

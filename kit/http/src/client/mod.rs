@@ -150,7 +150,7 @@ impl Client {
     async fn call_once<T: DeserializeOwned>(&self, request: Request) -> Result<T, ClientError> {
         let within = request.timeout.unwrap_or(self.inner.request_timeout);
         let whole = async { self.send_following(request).await?.checked().await?.json().await };
-        self.with_request_timeout("the whole answer", within, whole).await
+        self.with_request_timeout("the complete response", within, whole).await
     }
 
     /// Applies the time limit of a request. After a timeout, the next request uses another server,

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
 use super::error::ClientError;
-use crate::error::{ApiError, NOT_FOUND_HEADER};
+use crate::error::{ApiError, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
 use crate::json::is_json;
 
 /// Length of the excerpt of the body in errors.
@@ -60,10 +60,13 @@ impl Response {
         }
         let url = self.url.to_string();
         let json = is_json(self.headers());
-        let missing = self.headers().get(NOT_FOUND_HEADER).and_then(|text| text.to_str().ok());
-        if let Some(text) = missing.filter(|_| status == StatusCode::NOT_FOUND) {
-            let error = Box::new(ApiError::not_found(text));
-            return Err(ClientError::Api { status, error });
+        let header = |name: http::HeaderName| self.headers().get(name)?.to_str().ok();
+        if let Some(text) = header(NOT_FOUND_HEADER).filter(|_| status == StatusCode::NOT_FOUND) {
+            let mut error = ApiError::not_found(text);
+            if let Some(kind) = header(NOT_FOUND_KIND_HEADER) {
+                error = error.with_missing_kind(kind);
+            }
+            return Err(ClientError::Api { status, error: Box::new(error) });
         }
         let body = Self { max_body: ERROR_BODY, ..self }.bytes().await?;
         match serde_json::from_slice::<ApiError>(&body) {
@@ -115,7 +118,7 @@ impl Response {
                 Some(within) => match tokio::time::timeout(within, pieces.next()).await {
                     Ok(next) => next,
                     Err(_) => {
-                        let what = "the next piece of the answer";
+                        let what = "more of the response";
                         return Some((Err(ClientError::Timeout { what, within }), None));
                     }
                 },

@@ -229,7 +229,7 @@ async fn a_call_without_an_answer_times_out() {
     let client =
         builder_of(listener.local_addr().unwrap()).request_timeout(Duration::from_millis(50));
     let error = client.build().unwrap().get_json::<Ignored>("/").await.unwrap_err();
-    assert_eq!(error.to_string(), "timed out after 50ms waiting for the whole answer");
+    assert_eq!(error.to_string(), "timed out after 50ms waiting for the complete response");
     assert!(!error.is_retryable(), "it may have been executed");
 }
 
