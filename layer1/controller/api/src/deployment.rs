@@ -9,6 +9,9 @@ use crate::formation::{ProcessCounts, ProcessTags};
 use crate::job::JobState;
 use crate::wire::{absent, blank_as_none, lenient};
 
+/// The `reason` of the error for a deployment that is requested while another is in progress.
+pub const REASON_DEPLOY_IN_PROGRESS: &str = "deploy_in_progress";
+
 /// One change from a release to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -141,6 +141,21 @@ impl JobState {
     }
 }
 
+/// Why a starting job is not up, for the causes that programs act on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WaitReason {
+    /// The process listens on a different address or port than its health check uses.
+    WrongAddress,
+}
+
+impl WaitReason {
+    /// Decodes [`Job::host_error`]. Hosts of every version mark these causes with a fixed prefix.
+    pub fn from_host_error(text: &str) -> Option<Self> {
+        text.starts_with(host_api::WRONG_ADDRESS_PREFIX).then_some(Self::WrongAddress)
+    }
+}
+
 /// The header with a scheduler's fencing token, sent with each record of a job.
 pub const SCHEDULER_TURN: &str = "flynn-scheduler-turn";
 

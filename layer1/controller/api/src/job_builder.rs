@@ -45,7 +45,7 @@ pub enum BuildJobError {
     #[error("release is not deployable: it has no artifacts")]
     NoArtifacts,
     /// An artifact's manifest does not have the form of a manifest.
-    #[error("the manifest of artifact {uri} cannot be read")]
+    #[error("cannot read the manifest of artifact {uri}")]
     Manifest {
         /// Where the artifact came from.
         uri: String,
@@ -54,7 +54,7 @@ pub enum BuildJobError {
         source: serde_json::Error,
     },
     /// The artifacts hold no layer.
-    #[error("the artifacts of release {release} hold no root file system")]
+    #[error("the artifacts of release {release} contain no root file system")]
     NoLayers { release: ReleaseId },
     /// The release has no such process type.
     #[error("release {release} has no process type {process_type:?}")]

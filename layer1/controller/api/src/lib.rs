@@ -37,13 +37,15 @@ pub use database::{
     BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
     DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
 };
-pub use deployment::{Deployment, DeploymentEvent, DeploymentStatus};
+pub use deployment::{Deployment, DeploymentEvent, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS};
 pub use event::{Event, EventFilter, EventType};
 pub use formation::{
     DeprecatedScale, ExpandedFormation, Formation, MAX_PROCESS_COUNT, ProcessCounts, ProcessTags,
     ScaleRequest, ScaleState,
 };
-pub use job::{Job, JobState, JobUuid, NewJob, Partition, SCHEDULER_TURN, SchedulerTurn};
+pub use job::{
+    Job, JobState, JobUuid, NewJob, Partition, SCHEDULER_TURN, SchedulerTurn, WaitReason,
+};
 pub use job_builder::{
     BuildJobError, JobBuilder, META_APP, META_APP_NAME, META_FORMATION, META_PREFIX, META_RELEASE,
     META_TYPE, reserved, with_defaults,
@@ -51,10 +53,11 @@ pub use job_builder::{
 pub use limits::{LimitTooLow, limits_too_low};
 pub use names::UnknownName;
 pub use release::{Port, ProcessType, Release, ReleaseDeletion, ReleaseDeletionEvent, VolumeReq};
-pub use resource::{Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
+pub use resource::{Provider, Resource, ResourceReq};
 pub use service::{free_service_name, service_name, taken_service};
 pub use volume::{SavedVolume, Volume, VolumeState, VolumeType};
 
+pub use appliance_api::provider::{RemovedResource, ResourceUsage};
 pub use host_api::{
     Device, HealthCheck, Mount, Nanoseconds, Profile, Resources, Service, Timestamp,
 };

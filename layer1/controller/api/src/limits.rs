@@ -13,7 +13,7 @@ const LEAST: [(ResourceKind, i64); 5] = [
 
 /// A limit under which nothing can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{kind} is limited to {limit}, the least is {least}")]
+#[error("{kind} is limited to {limit}, the minimum is {least}")]
 pub struct LimitTooLow {
     /// The kind of resource.
     pub kind: ResourceKind,
@@ -39,8 +39,10 @@ mod tests {
             r#"{"cpu":{"limit":0},"memory":{"limit":5},"max_fd":{"limit":9},"odd":{"limit":0}}"#;
         let resources: Resources = serde_json::from_str(json).unwrap();
         let found: Vec<_> = limits_too_low(&resources).map(|low| low.to_string()).collect();
-        let want =
-            ["memory is limited to 5, the least is 4194304", "cpu is limited to 0, the least is 1"];
+        let want = [
+            "memory is limited to 5, the minimum is 4194304",
+            "cpu is limited to 0, the minimum is 1",
+        ];
         assert_eq!(found, want);
         assert_eq!(limits_too_low(&crate::with_defaults(Resources::default())).count(), 0);
     }

@@ -50,7 +50,7 @@ pub(crate) use {display_as_str, text_enum};
 
 /// A text that names no value of a closed list.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no {kind}")]
+#[error("{text:?} is not a valid {kind}")]
 pub struct UnknownName {
     pub text: String,
     /// The list it is not part of.

@@ -60,34 +60,3 @@ pub struct Resource {
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
 }
-
-/// A resource that was removed and whose data its provider still has.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RemovedResource {
-    /// The provider's own id of it, by which it is restored.
-    pub id: String,
-    /// When it was removed.
-    #[serde(deserialize_with = "lenient")]
-    pub removed_at: Option<Timestamp>,
-    /// When its data will be destroyed.
-    #[serde(deserialize_with = "lenient")]
-    pub destroyed_at: Option<Timestamp>,
-    /// How much there is.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub bytes: i64,
-    /// Names of the apps that used it to the end.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub apps: Vec<String>,
-}
-
-/// What a resource takes of its provider.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ResourceUsage {
-    /// Its size on disk.
-    pub bytes: i64,
-    /// Why it does not work as usual.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub problem: Option<String>,
-}

@@ -30,7 +30,7 @@ where
     impl<'de, T: for<'a> Deserialize<'a>> serde::de::Visitor<'de> for Text<T> {
         type Value = Option<T>;
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("a text or null")
+            f.write_str("a string or null")
         }
         fn visit_unit<E: serde::de::Error>(self) -> Result<Self::Value, E> {
             Ok(None)
