@@ -16,6 +16,8 @@ const DEFAULT_PORT: u16 = 3000;
 const DEFAULT_HISTORY_DAYS: u32 = 30;
 /// The largest `HISTORY_DAYS`: ten years.
 const MAX_HISTORY_DAYS: u32 = 3650;
+/// The lock timeout of `pg_dump` covers only table locks, so a dump needs this limit too.
+const DUMP_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 pub struct Config {
@@ -33,37 +35,32 @@ pub struct Config {
     pub discoverd: Option<Discoverd>,
     /// The address to register in discoverd as service `controller`; none if the host registers it.
     pub advertise: Option<SocketAddr>,
-    /// How long events, ended jobs and old deployments are kept.
+    /// How long events, exited jobs and old deployments are kept.
     pub history: Duration,
-    /// How certificates are ordered, if they are.
+    /// The ACME settings; `None` disables automatic certificates.
     pub certificates: Option<CertificateSettings>,
+    /// How long a backup's dump job may write nothing before it is killed.
+    pub dump_idle_timeout: Duration,
     /// What `/.well-known/status` shows.
     pub version: String,
 }
 
-/// Why the environment is no valid configuration.
+/// Why the environment is not a valid configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// `AUTH_KEY` is missing or empty.
-    #[error("AUTH_KEY must hold at least one key")]
+    #[error("AUTH_KEY must contain at least one key")]
     NoKey,
-    /// `PORT` is no port.
-    #[error("PORT {0:?} is no port")]
+    #[error("invalid PORT {0:?}: expected a port number")]
     Port(String),
-    /// `HISTORY_DAYS` is no number of days.
-    #[error("HISTORY_DAYS {0:?} is no number of days from 1 to {MAX_HISTORY_DAYS}")]
+    #[error("invalid HISTORY_DAYS {0:?}: expected a number from 1 to {MAX_HISTORY_DAYS}")]
     History(String),
-    /// `LISTEN_IP` or `EXTERNAL_IP` is no address.
-    #[error("{name} {value:?} is no IP address")]
+    #[error("invalid {name} {value:?}: expected an IP address")]
     Address { name: &'static str, value: String },
-    /// The certificate authority's settings are invalid.
     #[error(transparent)]
     Certificates(#[from] CertificateSettingsError),
-    /// The database's settings cannot be used.
-    #[error("the database's settings cannot be used")]
+    #[error("invalid database settings")]
     Database(#[from] kit_pg::SettingsError),
-    /// discoverd's address cannot be used.
-    #[error("DISCOVERD cannot be used")]
+    #[error("invalid DISCOVERD")]
     Discoverd(#[from] discoverd_api::DiscoverdError),
 }
 
@@ -113,6 +110,7 @@ impl Config {
             discoverd,
             advertise: external.filter(|_| registers_itself).map(|ip| SocketAddr::new(ip, port)),
             history: Duration::from_secs(u64::from(days) * 24 * 3600),
+            dump_idle_timeout: DUMP_IDLE_TIMEOUT,
             version: given("FLYNN_VERSION").unwrap_or_else(|| "dev".to_owned()),
         })
     }

@@ -31,6 +31,27 @@ impl Error {
     pub(crate) fn field(field: &str, what: impl std::fmt::Display) -> Self {
         Self::Api(ApiError::validation(field, what))
     }
+
+    /// Replaces `NotFound`, for objects that the request body refers to.
+    pub(crate) fn if_not_found(self, replacement: Self) -> Self {
+        if matches!(self, Self::NotFound) { replacement } else { self }
+    }
+
+    /// The message without its code. The causes are in the log.
+    pub(crate) fn message(&self) -> &str {
+        match self {
+            Self::NotFound => "object not found",
+            Self::Api(error) => &error.message,
+        }
+    }
+}
+
+/// Turns `NotFound` into `None`.
+pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::NotFound) => Ok(None),
+        found => found.map(Some),
+    }
 }
 
 impl IntoResponse for Error {
@@ -64,7 +85,7 @@ impl From<PgError> for Error {
             PgError::Unique { constraint } => ApiError::object_exists(taken(constraint)),
             PgError::ForeignKey { constraint } => ApiError::validation_plain(missing(constraint)),
             PgError::Check { message, .. } | PgError::Data { message } => {
-                ApiError::validation_plain(format!("a value cannot be stored: {message}"))
+                ApiError::validation_plain(format!("cannot store a value: {message}"))
             }
             PgError::Query(_) => ApiError::internal(&error),
         })
@@ -76,9 +97,9 @@ fn taken(constraint: &str) -> &'static str {
     match constraint {
         "providers_name" => "a provider with this name already exists",
         "providers_url" => "a provider with this url already exists",
-        "resources_external" => "the provider's resource is already known",
+        "resources_external" => "a resource with this external id already exists",
         "app_resources_pkey" => "the app already uses the resource",
-        "release_artifacts_pkey" => "the release names an artifact twice",
+        "release_artifacts_pkey" => "the release lists an artifact twice",
         _ => "an object with this id already exists",
     }
 }
@@ -89,6 +110,6 @@ fn missing(constraint: &str) -> &'static str {
         Some("app_id_fkey" | "resources_app_id_fkey") => "the app does not exist",
         Some("release_id_fkey" | "artifacts_release_id_fkey") => "the release does not exist",
         Some("artifacts_artifact_id_fkey") => "an artifact does not exist",
-        _ => "an object that is referred to does not exist",
+        _ => "a referenced object does not exist",
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use controller_api::{Event, EventType};
 use futures_util::{Stream, StreamExt as _, stream};
@@ -12,12 +12,13 @@ use kit_http::{Json, Query, sse};
 use kit_pg::GenericClient;
 use serde::Deserialize;
 
-use crate::apps;
 use crate::error::{Error, Result};
-use crate::hub::{COLUMNS, Subscription, from_row, newest_id};
+use crate::hub::Subscription;
 use crate::state::Controller;
+use crate::store;
+use crate::store::events::{Filter, Range};
 
-/// The most stored events in one answer. Clients get more with a further request after the last id.
+/// The maximum number of stored events in one response. Clients get more with a further request after the last id.
 const MAX_COUNT: i64 = 10_000;
 
 #[derive(Debug, Default, Deserialize)]
@@ -31,25 +32,9 @@ pub(crate) struct Params {
     past: Option<String>,
 }
 
-/// The events that a request selects.
-#[derive(Clone, Debug, Default)]
-struct Filter {
-    app: Option<String>,
-    types: Vec<String>,
-    object_id: Option<String>,
-}
-
-/// A range of stored events: `after` < id < `before`, the newest `count`.
-#[derive(Clone, Copy, Debug)]
-struct Range {
-    after: i64,
-    before: i64,
-    count: i64,
-}
-
 /// `GET /events`: a list for clients that accept exactly JSON, a stream for all others.
 pub(crate) async fn list_or_stream(
-    State(controller): State<Controller>,
+    controller: Controller,
     headers: HeaderMap,
     Query(params): Query<Params>,
 ) -> Result<Response> {
@@ -61,7 +46,7 @@ pub(crate) async fn list_or_stream(
             after: integer("since_id", params.since_id.as_deref())?.unwrap_or(0),
             count: count(&params)?,
         };
-        return Ok(Json(stored(&client, &filter, range).await?).into_response());
+        return Ok(Json(store::events::list(&client, &filter, range).await?).into_response());
     }
     let last = headers.get("last-event-id").map(|id| id.to_str().unwrap_or("x"));
     let last = integer("Last-Event-Id", last)?.unwrap_or(0);
@@ -70,31 +55,27 @@ pub(crate) async fn list_or_stream(
     let subscription = controller.hub().subscribe();
     let (past, last) = if last > 0 || params.past.as_deref() == Some("true") {
         let mut past =
-            stored(&client, &filter, Range { after: last, before: i64::MAX, count }).await?;
+            store::events::list(&client, &filter, Range { after: last, before: i64::MAX, count })
+                .await?;
         past.reverse();
         (past, last)
     } else {
         // Stored events may still be in the subscription's buffer, but are not new.
-        (Vec::new(), newest_id(&client).await?)
+        (Vec::new(), store::events::newest_id(&client).await?)
     };
     Ok(sse::response(events(past, subscription, filter, last)))
 }
 
 /// `GET /events/:id`
-pub(crate) async fn get(
-    State(controller): State<Controller>,
-    Path(id): Path<String>,
-) -> Result<Json<Event>> {
+pub(crate) async fn get(controller: Controller, Path(id): Path<String>) -> Result<Json<Event>> {
     let id = integer("id", Some(&id))?.unwrap_or(0);
-    let query = format!("SELECT {COLUMNS} FROM events WHERE id = $1");
-    let found = controller.client().await?.query_opt(&query, &[&id]).await?;
-    found.as_ref().map_or(Err(Error::NotFound), from_row).map(Json)
+    store::events::find(&controller.client().await?, id).await.map(Json)
 }
 
 impl Filter {
     async fn of(db: &impl GenericClient, params: &Params) -> Result<Self> {
         let app = match params.app_id.as_deref().filter(|app| !app.is_empty()) {
-            Some(app) => Some(apps::find_id(db, app).await?.to_string()),
+            Some(app) => Some(store::apps::find_id(db, app).await?.to_string()),
             None => None,
         };
         let types = params.object_types.as_deref().unwrap_or_default().split(',');
@@ -110,19 +91,6 @@ impl Filter {
             && (self.types.is_empty() || self.types.iter().any(|wanted| kind == Some(wanted)))
             && self.object_id.as_deref().is_none_or(|wanted| event.object_id == wanted)
     }
-}
-
-/// Stored events, the newest first.
-async fn stored(db: &impl GenericClient, filter: &Filter, range: Range) -> Result<Vec<Event>> {
-    let query = format!(
-        "SELECT {COLUMNS} FROM events WHERE id > $1 AND id < $2 \
-         AND ($3::text IS NULL OR app_id = $3::text::uuid) \
-         AND (cardinality($4::text[]) = 0 OR object_type = ANY($4)) \
-         AND ($5::text IS NULL OR object_id = $5) ORDER BY id DESC LIMIT $6"
-    );
-    let values: [&(dyn kit_pg::ToSql + Sync); 6] =
-        [&range.after, &range.before, &filter.app, &filter.types, &filter.object_id, &range.count];
-    db.query(&query, &values).await?.iter().map(from_row).collect()
 }
 
 /// Stored events, then newer live ones, then the reason why the stream ended.

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 /// The service every flynn-host registers itself in.
 const SERVICE: &str = "flynn-host";
 
-/// Hosts that are asked for their status at a time, and the time each may take.
+/// The number of concurrent status requests, and the timeout of each.
 const CONCURRENT_REQUESTS: usize = 64;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,7 +37,7 @@ impl Hosts {
         Self { discoverd }
     }
 
-    /// All hosts that answer, with their capacity. A host that does not report its capacity counts as large:
+    /// All hosts that respond, with their capacity. A host that does not report its capacity counts as large:
     /// it refuses jobs for which it has none.
     pub(crate) async fn candidates(&self) -> Result<BTreeMap<HostId, (Host, Candidate)>> {
         let candidates = futures_util::stream::iter(self.all().await?)
@@ -48,7 +48,7 @@ impl Hosts {
             .buffer_unordered(CONCURRENT_REQUESTS);
         let candidates: BTreeMap<_, _> = candidates.filter_map(std::future::ready).collect().await;
         if candidates.is_empty() {
-            let text = "no host that is registered in discoverd answers";
+            let text = "none of the hosts registered in discoverd is responding";
             return Err(kit_http::ApiError::service_unavailable(text).into());
         }
         Ok(candidates)
@@ -76,14 +76,14 @@ impl Hosts {
     }
 
     async fn instances(&self) -> Result<Vec<discoverd_api::Instance>> {
-        let away = || {
-            let text = "the hosts are not known: discoverd cannot be asked";
+        let unavailable = || {
+            let text = "cannot list the hosts: discoverd is unavailable";
             Error::Api(kit_http::ApiError::service_unavailable(text))
         };
-        let discoverd = self.discoverd.as_ref().ok_or_else(away)?;
+        let discoverd = self.discoverd.as_ref().ok_or_else(unavailable)?;
         discoverd.instances(SERVICE).await.map_err(|error| {
-            tracing::warn!(%error, "hosts could not be listed");
-            away()
+            tracing::warn!(%error, "cannot list hosts");
+            unavailable()
         })
     }
 
@@ -99,12 +99,12 @@ impl Hosts {
 }
 
 async fn candidate(host: &Host, is_leaving: bool) -> Option<Candidate> {
-    let answer = tokio::time::timeout(STATUS_TIMEOUT, host.client.status()).await.ok()?;
-    let resources = match answer {
+    let response = tokio::time::timeout(STATUS_TIMEOUT, host.client.status()).await.ok()?;
+    let resources = match response {
         Ok(status) => status.resources,
         Err(error) if error.api().is_some() || error.is_not_found() => None,
         Err(error) => {
-            tracing::info!(host = %host.id, %error, "host does not answer: no job goes there");
+            tracing::info!(host = %host.id, %error, "skipping a host that is not responding");
             return None;
         }
     };

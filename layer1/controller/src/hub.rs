@@ -1,21 +1,17 @@
 //! Live events: one task reads new rows of the events table after each notification and sends them to all
-//! streams of this process. After an interruption it goes on from the last id, so no event is lost.
+//! streams of this process. After an interruption it resumes from the last id, so no event is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use controller_api::Event;
 use kit_backoff::Backoff;
-use kit_pg::{GenericClient, Listener, Pool, Row};
+use kit_pg::{Listener, Pool};
 use kit_tasks::Tasks;
 use tokio::sync::broadcast;
 
 use crate::error::Result;
-use crate::rows;
-
-/// The columns that [`from_row`] reads.
-pub(crate) const COLUMNS: &str =
-    "id, app_id::text AS app_id, object_type, object_id, data, created_at";
+use crate::store;
 
 /// Events a stream may lag behind before it is closed.
 const BUFFER: usize = 1000;
@@ -63,7 +59,7 @@ impl Hub {
         Subscription { live: self.live.subscribe() }
     }
 
-    /// Follows the table from its present end, which is read before this returns, so that later subscribers
+    /// Follows the table from its current end, which is read before this returns, so that later subscribers
     /// miss nothing. Called once the schema exists.
     pub(crate) async fn start(&self, tasks: &Tasks, pool: &Pool, listener: Listener) {
         let mut pause = pauses();
@@ -84,7 +80,7 @@ fn pauses() -> Backoff {
 }
 
 async fn present_end(pool: &Pool) -> Result<i64> {
-    newest_id(&pool.client().await?).await
+    store::events::newest_id(&pool.client().await?).await
 }
 
 async fn follow(
@@ -113,7 +109,7 @@ async fn follow(
 async fn catch_up(live: &broadcast::Sender<Arc<Event>>, pool: &Pool, last: &mut i64) -> Result<()> {
     let client = pool.client().await?;
     loop {
-        let batch = after(&client, *last, BATCH).await?;
+        let batch = store::events::after(&client, *last, BATCH).await?;
         let is_last = i64::try_from(batch.len()).is_ok_and(|count| count < BATCH);
         for event in batch {
             *last = event.id;
@@ -126,39 +122,17 @@ async fn catch_up(live: &broadcast::Sender<Arc<Event>>, pool: &Pool, last: &mut 
     }
 }
 
-/// The id of the newest event; 0 when there is none.
-pub(crate) async fn newest_id(db: &impl GenericClient) -> Result<i64> {
-    let row = db.query_one("SELECT coalesce(max(id), 0) FROM events", &[]).await?;
-    Ok(row.try_get(0)?)
-}
-
-/// Events after an id, oldest first.
-async fn after(db: &impl GenericClient, id: i64, limit: i64) -> Result<Vec<Event>> {
-    let query = format!("SELECT {COLUMNS} FROM events WHERE id > $1 ORDER BY id LIMIT $2");
-    db.query(&query, &[&id, &limit]).await?.iter().map(from_row).collect()
-}
-
-/// An event of the table, read with [`COLUMNS`].
-pub(crate) fn from_row(row: &Row) -> Result<Event> {
-    Ok(Event {
-        id: row.try_get("id")?,
-        app: rows::maybe(row, "app_id")?,
-        object_type: rows::maybe(row, "object_type")?,
-        object_id: rows::text(row, "object_id")?,
-        data: rows::json(row, "data")?,
-        created_at: rows::maybe_time(row, "created_at")?,
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use controller_api::EventType;
     use kit_pg::test_server::TestDatabase;
 
     use super::*;
-    use crate::state::MIGRATIONS;
+    use crate::store::MIGRATIONS;
+    use crate::store::change::{Change, Op};
 
     #[tokio::test]
-    async fn an_event_of_the_first_moment_is_not_taken_for_an_old_one() {
+    async fn an_event_right_after_start_is_delivered() {
         let database = TestDatabase::create().await;
         kit_pg::migrate(database.settings(), MIGRATIONS).await.unwrap();
         // With one connection in the pool, each query waits for the one before.
@@ -168,8 +142,11 @@ mod tests {
         let listener = kit_pg::listen(&tasks, database.settings(), "events");
         hub.start(&tasks, &pool, listener).await;
         let mut subscription = hub.subscribe();
-        let insert = "INSERT INTO events (object_type, object_id) VALUES ('app', 'first')";
-        pool.client().await.unwrap().batch_execute(insert).await.unwrap();
+        let mut client = pool.client().await.unwrap();
+        let mut change = Change::begin(&mut client).await.unwrap();
+        change.announce(None, EventType::App, "first", Op::Other, &serde_json::json!({})).unwrap();
+        change.commit().await.unwrap();
+        drop(client);
         let event = tokio::time::timeout(Duration::from_secs(60), subscription.next_event());
         assert_eq!(event.await.expect("in time").unwrap().object_id, "first");
         tasks.shutdown(Duration::from_secs(60)).await;

@@ -1,11 +1,11 @@
 //! Apps, releases, formations and their events on PostgreSQL.
 //!
 //! [`start`] serves the HTTP API. All state is in the database: every request reads it there, every change is
-//! one transaction that also writes its events. A folder per kind of object (`apps`, `releases`, `formations`,
-//! `jobs`, `resources`, `routes`, …) holds its handlers and queries. They use what lies beside them: `state`
-//! (connections and settings), `change` (the transaction), `failure`, `rows`, `check` (request bodies), `hosts`,
-//! `hub` (live events) and `queue` (work for [`worker`], a process of its own, which carries out deployments).
-//! `server` uses all of them. Jobs of formations are planned by the scheduler, not here.
+//! one transaction that also writes its events. A module per kind of object (`apps`, `releases`, `formations`,
+//! `jobs`, `resources`, `routes`, …) holds its handlers. They use `store` (all SQL, transactions and the task
+//! queue), `state` (connections and settings), `error`, `check` (request bodies), `hosts` and `hub` (live events).
+//! `server` routes requests to them. [`worker`] is a separate process that runs deployments. The scheduler, not
+//! this crate, places the jobs of formations.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -13,7 +13,6 @@ mod apps;
 mod artifacts;
 mod backup;
 mod certificate_orders;
-mod change;
 mod check;
 mod config;
 mod databases;
@@ -25,13 +24,12 @@ mod hosts;
 mod hub;
 mod jobs;
 mod protection;
-mod queue;
 mod releases;
 mod resources;
 mod routes;
-mod rows;
 mod server;
 mod state;
+mod store;
 mod volumes;
 pub mod worker;
 

@@ -1,10 +1,13 @@
 //! The state that all requests share: settings, database connections, hosts, live events. Handlers use this
 //! module; it uses none of them.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use axum::extract::FromRequestParts;
+use http::request::Parts;
 use kit_http::{ApiError, ClientError};
-use kit_pg::{Client, Migrations, PgError, Pool};
+use kit_pg::{Client, PgError, Pool};
 use kit_tasks::Tasks;
 use tokio::sync::{oneshot, watch};
 
@@ -16,29 +19,14 @@ use crate::hub::Hub;
 /// The notification channel for new events.
 pub(crate) const EVENTS: &str = "events";
 
-/// The schema's migrations. The controller and the worker apply them, whichever starts first.
-pub(crate) const MIGRATIONS: Migrations = &[
-    ("V1__objects", include_str!("../migrations/V1__objects.sql")),
-    ("V2__worker", include_str!("../migrations/V2__worker.sql")),
-    ("V3__scheduler_turn", include_str!("../migrations/V3__scheduler_turn.sql")),
-    ("V4__wanted", include_str!("../migrations/V4__wanted.sql")),
-    ("V5__ownership_and_history", include_str!("../migrations/V5__ownership_and_history.sql")),
-    ("V6__domains", include_str!("../migrations/V6__domains.sql")),
-    ("V7__volumes", include_str!("../migrations/V7__volumes.sql")),
-    ("V8__certificate_orders", include_str!("../migrations/V8__certificate_orders.sql")),
-];
-
 /// Why the controller or a worker did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address cannot be listened on.
     #[error("cannot listen on {addr}")]
     Listen { addr: std::net::SocketAddr, source: std::io::Error },
-    /// The pool could not be made.
-    #[error("the database pool cannot be made")]
+    #[error("cannot create the database pool")]
     Pool(#[source] PgError),
-    /// The HTTP client could not be made.
-    #[error("the HTTP client cannot be made")]
+    #[error("cannot create the HTTP client")]
     Http(#[source] ClientError),
 }
 
@@ -55,6 +43,14 @@ struct Inner {
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
+}
+
+impl FromRequestParts<Self> for Controller {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(_: &mut Parts, state: &Self) -> Result<Self, Infallible> {
+        Ok(state.clone())
+    }
 }
 
 impl Controller {
@@ -100,16 +96,16 @@ impl Controller {
         &self.0.tasks
     }
 
-    /// Runs `work` to its end even if the client disconnects.
+    /// Runs `work` to completion even if the client disconnects.
     pub(crate) async fn finish<T: Send + 'static>(
         &self,
         name: &str,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let (asker, answer) = oneshot::channel();
-        // The client may be gone.
-        self.tasks().spawn(name, async move { drop(asker.send(work.await)) });
-        answer.await.map_err(|_| shutting_down())?
+        let (reply, response) = oneshot::channel();
+        // The client may have disconnected.
+        self.tasks().spawn(name, async move { drop(reply.send(work.await)) });
+        response.await.map_err(|_| shutting_down())?
     }
 
     /// Whether the schema is migrated.
@@ -118,7 +114,7 @@ impl Controller {
     }
 }
 
-/// The error when the process ends before the work.
+/// The error when the controller shuts down before the work completes.
 pub(crate) fn shutting_down() -> Error {
     ApiError::service_unavailable("controller: shutting down").into()
 }

@@ -1,30 +1,28 @@
 //! Deletes an app with its jobs and routes, and the resources and releases that no other app uses.
 //!
-//! The request is answered when all is done. Each step can be repeated, so an interrupted deletion is finished by
+//! The response is sent when the deletion is complete. Each step can be repeated, so an interrupted deletion is finished by
 //! a second request; the app's row goes last. The worker deletes its files in the blob store afterwards.
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use controller_api::{
     App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion, Resource, Route,
     ScaleRequest,
 };
 use kit_ids::AppId;
 
-use crate::change::{Change, Op};
 use crate::error::{Error, Result};
-use crate::formations::{self, scaling};
-use crate::queue::{self, Task};
+use crate::formations::scaling;
 use crate::state::Controller;
-use crate::{apps, protection, releases, resources, routes};
+use crate::store::change::{Change, Op};
+use crate::store::queue::{self, Task};
+use crate::store::{self};
+use crate::{protection, releases, resources, routes};
 
 /// `DELETE /apps/A`
-pub(crate) async fn delete(
-    State(controller): State<Controller>,
-    Path(app): Path<String>,
-) -> Result<()> {
-    let app = apps::find(&controller.client().await?, &app).await?;
+pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> Result<()> {
+    let app = store::apps::find(&controller.client().await?, &app).await?;
     protection::check_app_deletion(&app)?;
-    let id = apps::id(&app)?;
+    let id = store::apps::id(&app)?;
     let work = {
         let controller = controller.clone();
         async move {
@@ -59,9 +57,9 @@ async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()
 /// Deletes all formations; the scheduler stops their jobs.
 async fn stop_all(controller: &Controller, app: &AppId) -> Result<()> {
     let mut client = controller.client().await?;
-    for formation in formations::of_app(&client, app).await? {
+    for formation in store::formations::of_app(&client, app).await? {
         let release = formation.release.as_ref().map_or("", |id| id.as_str());
-        let release = releases::find(&client, release).await?;
+        let release = store::releases::find(&client, release).await?;
         let wanted = formation.processes.unwrap_or_default();
         let zero = wanted.into_keys().map(|kind| (kind, 0)).collect();
         let request = ScaleRequest::pending(Some(zero), None);
@@ -74,9 +72,9 @@ async fn stop_all(controller: &Controller, app: &AppId) -> Result<()> {
 async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Result<Vec<Release>> {
     let mut files = Vec::new();
     let mut releases_deleted = Vec::new();
-    for release in releases::of_app(change.tx(), id).await? {
+    for release in store::releases::of_app(change.tx(), id).await? {
         let release_id = release.id.clone().ok_or(Error::NotFound)?;
-        if !releases::deletion::other_apps(change.tx(), id, &release_id).await?.is_empty() {
+        if !store::releases::other_apps(change.tx(), id, &release_id).await?.is_empty() {
             continue;
         }
         let deleted = releases::deletion::delete_with_images(change, &release).await?;
@@ -90,12 +88,7 @@ async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Resu
         files.extend(deleted);
         releases_deleted.push(release);
     }
-    for query in [
-        "UPDATE apps SET release_id = NULL, deleted_at = now() WHERE id = $1::text::uuid",
-        "DELETE FROM app_resources WHERE app_id = $1::text::uuid",
-    ] {
-        change.tx().execute(query, &[&id.as_str()]).await?;
-    }
+    store::apps::delete(change, id).await?;
     releases::deletion::delete_files_later(change, files).await?;
     queue::add(change, &Task::BlobCleanup { files: files_of_builds(id), deletion: None }).await?;
     tracing::info!(app = %app.name, "app deleted");
@@ -116,7 +109,7 @@ fn files_of_builds(id: &AppId) -> Vec<String> {
 /// Announces why the app was not deleted.
 async fn announce_failure(controller: &Controller, id: &AppId, failure: &Error) {
     let error = match failure {
-        Error::NotFound => "an object of the app was deleted meanwhile".to_owned(),
+        Error::NotFound => "an object of the app was deleted concurrently".to_owned(),
         Error::Api(error) => error.to_string(),
     };
     let deletion = AppDeletion { app: Some(id.clone()), ..AppDeletion::default() };
@@ -128,7 +121,7 @@ async fn announce_failure(controller: &Controller, id: &AppId, failure: &Error) 
         Ok::<_, Error>(change.commit().await?)
     };
     if stored.await.is_err() {
-        tracing::warn!(app = %id, "the event of a failed deletion was not stored");
+        tracing::warn!(app = %id, "cannot record the failed deletion");
     }
 }
 

@@ -4,6 +4,7 @@ use kit_pg::GenericClient;
 use rand::seq::IndexedRandom as _;
 
 use crate::error::{Error, Result};
+use crate::store;
 
 /// How many names are tried. With 100,000 of them the second one is hardly ever needed.
 const ATTEMPTS: usize = 20;
@@ -30,16 +31,15 @@ const TOWNS: [&str; 48] = [
     "toledo", "turku", "ulm", "vaasa", "verona", "york", "zadar",
 ];
 
-/// A name that no living app has. If another request takes it first, storing the app fails.
+/// A name that no existing app has. If another request takes it first, storing the app fails.
 pub(crate) async fn unused(db: &impl GenericClient) -> Result<String> {
     for _ in 0..ATTEMPTS {
         let name = random();
-        let query = "SELECT 1 FROM apps WHERE name = $1 AND deleted_at IS NULL";
-        if db.query_opt(query, &[&name]).await?.is_none() {
+        if !store::apps::is_name_taken(db, &name).await? {
             return Ok(name);
         }
     }
-    Err(Error::invalid("no unused name was found, give the app one"))
+    Err(Error::invalid("cannot generate an unused app name: specify a name"))
 }
 
 fn random() -> String {

@@ -12,12 +12,11 @@ use discoverd_api::{Client as Discoverd, DiscoverdResolver};
 use http::{Method, StatusCode};
 use kit_artifact::ImageManifest;
 use kit_http::{ApiError, ClientError, Request};
-use kit_pg::Json as Jsonb;
-use serde_json::json;
 
-use crate::change::Change;
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::store;
+use crate::store::change::Change;
 
 /// The only store whose files are checked and deleted, with the cluster's key. Images elsewhere belong to others.
 pub(crate) const BLOBSTORE: &str = "http://blobstore.discoverd";
@@ -43,7 +42,7 @@ pub(super) fn client_for(config: &Config) -> Result<kit_http::Client> {
     client.map_err(|error| Error::internal(&error))
 }
 
-/// Fails if a layer of an image in the blob store is missing. No layer is deleted until the change ends.
+/// Fails if a layer of an image in the blob store is missing. No layer is deleted until the transaction ends.
 pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifact) -> Result<()> {
     let is_stored = image.meta.get(META_BLOBSTORE).is_some_and(|text| text == "true");
     let template = image.layer_url_template.strip_prefix(BLOBSTORE);
@@ -55,10 +54,7 @@ pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifac
     let manifest: ImageManifest =
         serde_json::from_value(manifest.clone()).map_err(|error| Error::internal(&error))?;
     let blobs = client_for(config)?;
-    change
-        .tx()
-        .execute("SELECT pg_advisory_xact_lock_shared(hashtextextended('layers', 0))", &[])
-        .await?;
+    store::artifacts::lock_layers_shared(change).await?;
     for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers) {
         let id = layer.id.as_str();
         let request = Request::new(Method::HEAD, &template.replace("{id}", id));
@@ -76,18 +72,4 @@ pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifac
         return Err(ApiError::service_unavailable(text).into());
     }
     Ok(())
-}
-
-/// Whether a file is the manifest, a layer or a layer's description of an existing image. No image in the blob
-/// store is created until the change ends.
-pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Result<bool> {
-    change.tx().execute("SELECT pg_advisory_xact_lock(hashtextextended('layers', 0))", &[]).await?;
-    let name = url.rsplit('/').next().unwrap_or(url);
-    let id = name.split('.').next().unwrap_or(name);
-    let with_layer = |layer| json!({ "rootfs": [{ "layers": [layer] }] });
-    let by_id = with_layer(json!({ "id": id }));
-    let by_tar = with_layer(json!({ "meta": { "tar.layer_id": id } }));
-    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND (manifest @> $2 OR manifest @> $3 \
-         OR split_part(uri, '#', 1) = split_part($1, '#', 1)) LIMIT 1";
-    Ok(change.tx().query_opt(query, &[&url, &Jsonb(&by_id), &Jsonb(&by_tar)]).await?.is_some())
 }

@@ -25,9 +25,9 @@ enum FetchError {
     Status(http::StatusCode),
     #[error(transparent)]
     Transport(#[from] ClientError),
-    #[error("no answer within {} s", TIMEOUT.as_secs())]
+    #[error("timed out after {} s", TIMEOUT.as_secs())]
     Timeout,
-    #[error("the data is no JSON")]
+    #[error("the manifest is not valid JSON")]
     NotJson,
 }
 

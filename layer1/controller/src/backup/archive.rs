@@ -1,8 +1,9 @@
-//! Makes the tar: the platform's own apps from the records, the databases from jobs of the database's image.
+//! Builds the tar: the platform's own apps from the records, the databases from jobs of the database's image.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
@@ -17,6 +18,7 @@ use tokio::sync::mpsc;
 use super::dump_job::DumpJob;
 use crate::error::{Error, Result};
 use crate::state::Controller;
+use crate::store;
 
 /// The app whose image has the database's tools, and whose release has its account.
 pub(super) const DATABASE: &str = "postgres";
@@ -24,25 +26,21 @@ pub(super) const DATABASE: &str = "postgres";
 const MAX_LIST: usize = 16 << 20;
 /// The width of the length that precedes the blob store's dump.
 const LENGTH_DIGITS: usize = 20;
-/// The database and the name of each app that uses one.
-const DATABASE_APPS: &str = "SELECT DISTINCT resources.env ->> 'PGDATABASE', apps.name::text FROM resources \
-     JOIN app_resources ON resource_id = resources.id JOIN apps ON apps.id = app_id \
-     WHERE resources.env ->> 'PGDATABASE' IS NOT NULL AND apps.deleted_at IS NULL ORDER BY 2";
 
-/// Why a backup has no end.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ArchiveError {
-    #[error("the client did not wait for the end")]
+    #[error("the client disconnected")]
     ClientLeft,
-    #[error("the job that reads {0} was not started")]
+    #[error("cannot start the job that dumps {0}")]
     Job(&'static str, #[source] ClientError),
-    #[error("the job that reads {0} could not be followed")]
+    #[error("lost the connection to the job that dumps {0}")]
     Attached(&'static str, #[source] AttachError),
-    #[error("the job that reads {what} ended with status {status}: {said}")]
-    Ended { what: &'static str, status: u32, said: String },
-    #[error("the job that reads {0} wrote nothing for {1} s, probably because it waits for a lock")]
+    #[error("the job that dumps {what} exited with status {status}: {stderr}")]
+    Exited { what: &'static str, status: u32, stderr: String },
+    #[error("the job that dumps {0} wrote nothing for {1} s: it is probably waiting for a lock")]
     Stalled(&'static str, u64),
-    #[error("the backup could not be put together")]
+    #[error("cannot write the backup archive")]
     Archive(#[from] io::Error),
 }
 
@@ -58,12 +56,13 @@ struct PlatformApp {
 /// What a backup needs to know before it begins.
 #[derive(Debug)]
 pub(super) struct Archive {
-    /// This controller, asked as any client does.
+    /// A client of this controller.
     client: Client,
     apps: BTreeMap<String, PlatformApp>,
     /// The names of the apps that use each database.
     database_apps: BTreeMap<String, Vec<String>>,
     version: String,
+    idle_timeout: Duration,
 }
 
 impl Archive {
@@ -75,11 +74,9 @@ impl Archive {
         let client = Client::new(&format!("http://{ip}:{port}"), key);
         let client = client.map_err(|error| Error::internal(&error))?;
         let apps = apps(&client).await.map_err(|error| Error::internal(&error))?;
-        let mut database_apps = BTreeMap::<String, Vec<String>>::new();
-        for row in controller.client().await?.query(DATABASE_APPS, &[]).await? {
-            database_apps.entry(row.try_get(0)?).or_default().push(row.try_get(1)?);
-        }
-        let archive = Self { client, apps, database_apps, version: config.version.clone() };
+        let database_apps = store::resources::apps_by_database(&controller.client().await?).await?;
+        let (version, idle_timeout) = (config.version.clone(), config.dump_idle_timeout);
+        let archive = Self { client, apps, database_apps, version, idle_timeout };
         // A platform without these has nothing to save yet.
         archive.release(DATABASE)?;
         archive.database("controller")?;
@@ -95,7 +92,7 @@ impl Archive {
     /// The name of the database that one of the platform's apps uses.
     fn database(&self, app: &str) -> Result<&str> {
         let name = self.release(app)?.env.get("PGDATABASE").map(String::as_str);
-        name.ok_or_else(|| Error::invalid(format!("the release of {app} names no database")))
+        name.ok_or_else(|| Error::invalid(format!("the release of {app} does not set PGDATABASE")))
     }
 
     /// Returns a message for each app database or volume that could not be read.
@@ -128,7 +125,8 @@ impl Archive {
     }
 
     async fn start(&self, what: &'static str, args: &[&str]) -> Result<DumpJob, ArchiveError> {
-        DumpJob::start(&self.client, self.release(DATABASE).ok(), what, args).await
+        let release = self.release(DATABASE).ok();
+        DumpJob::start(&self.client, release, what, args, self.idle_timeout).await
     }
 
     async fn add_blobstore(
@@ -160,7 +158,7 @@ impl Archive {
             database.apps = self.database_apps.get(&database.name).cloned().unwrap_or_default();
             let mut job = self.start("an app's database", &["database", &database.name]).await?;
             match job.copy(&database.entry, usize::MAX, writer, outlet).await {
-                Err(error @ (ArchiveError::Ended { .. } | ArchiveError::Stalled(..))) => {
+                Err(error @ (ArchiveError::Exited { .. } | ArchiveError::Stalled(..))) => {
                     // It may have been removed since it was listed.
                     if !self.list_databases().await?.iter().any(|it| it.name == database.name) {
                         continue;
@@ -217,8 +215,8 @@ impl Outlet {
         (self.size, format!("{:x}", self.sum.clone().finalize()))
     }
 
-    /// Ends the answer so that no client takes it for a whole one.
-    pub(super) async fn break_off(self) {
+    /// Aborts the response, so that no client mistakes it for a complete one.
+    pub(super) async fn abort(self) {
         drop(self.pieces.send(Err(io::Error::other("the backup failed"))).await);
     }
 

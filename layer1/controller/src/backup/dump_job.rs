@@ -14,8 +14,6 @@ use super::archive::{ArchiveError, DATABASE, Outlet};
 const SCRIPT: &str = include_str!("dump.sh");
 /// How many bytes of a job's error output are kept.
 const STDERR_TAIL: usize = 2000;
-/// How long a job may write nothing. The lock timeout of `pg_dump` covers only the locks on tables.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const SIGKILL: u32 = 9;
 
 pub(super) struct DumpJob {
@@ -25,15 +23,17 @@ pub(super) struct DumpJob {
     /// Output that was received and not read yet.
     pending: Bytes,
     stderr: Vec<u8>,
+    idle_timeout: Duration,
 }
 
 impl DumpJob {
-    /// Runs `dump.sh` with `args`. Error messages say that the job reads `what`.
+    /// Runs `dump.sh` with `args`. Error messages say that the job dumps `what`.
     pub(super) async fn start(
         client: &Client,
         release: Option<&Release>,
         what: &'static str,
         args: &[&str],
+        idle_timeout: Duration,
     ) -> Result<Self, ArchiveError> {
         let command = ["bash", "-c", SCRIPT, "backup"];
         let job = NewJob {
@@ -47,7 +47,7 @@ impl DumpJob {
         let job = client.run_job_attached(DATABASE, &job).await;
         let job = job.map_err(|error| ArchiveError::Job(what, error))?;
         let (output, input) = Attachment::over(job).split();
-        Ok(Self { what, output, input, pending: Bytes::new(), stderr: Vec::new() })
+        Ok(Self { what, output, input, pending: Bytes::new(), stderr: Vec::new(), idle_timeout })
     }
 
     /// Reads `limit` bytes, or fewer if the job exits first.
@@ -91,10 +91,10 @@ impl DumpJob {
             return Ok(None);
         }
         while self.pending.is_empty() {
-            let Ok(frame) = tokio::time::timeout(IDLE_TIMEOUT, self.output.next_frame()).await
+            let Ok(frame) = tokio::time::timeout(self.idle_timeout, self.output.next_frame()).await
             else {
                 self.kill().await;
-                return Err(ArchiveError::Stalled(what, IDLE_TIMEOUT.as_secs()));
+                return Err(ArchiveError::Stalled(what, self.idle_timeout.as_secs()));
             };
             match frame.map_err(|error| ArchiveError::Attached(what, error))? {
                 Some(ServerFrame::Data(Stream::Stdout, bytes)) => self.pending = bytes,
@@ -104,11 +104,11 @@ impl DumpJob {
                 }
                 Some(ServerFrame::Exit(0)) => return Ok(None),
                 Some(ServerFrame::Exit(status)) => {
-                    let said = String::from_utf8_lossy(&self.stderr).trim().to_owned();
-                    return Err(ArchiveError::Ended { what, status, said });
+                    let stderr = String::from_utf8_lossy(&self.stderr).trim().to_owned();
+                    return Err(ArchiveError::Exited { what, status, stderr });
                 }
-                Some(ServerFrame::Error(said)) => {
-                    return Err(ArchiveError::Ended { what, status: 1, said });
+                Some(ServerFrame::Error(stderr)) => {
+                    return Err(ArchiveError::Exited { what, status: 1, stderr });
                 }
                 None => {
                     let error = AttachError::Connection(io::ErrorKind::UnexpectedEof.into());

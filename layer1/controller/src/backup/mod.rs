@@ -1,12 +1,11 @@
-//! `GET /backup`: all that a new cluster needs to go on as this one, as a tar that is made while it is sent. Events say
-//! how each backup ended, because a client sees of a failure only that the tar has no end.
+//! `GET /backup`: streams a tar with everything needed to restore this cluster. Events report
+//! the result, because a client sees a failure only as a truncated tar.
 
 mod archive;
 mod dump_job;
 mod volumes;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use chrono::Utc;
 use controller_api::{BackupStatus, ClusterBackup, EventType, Timestamp};
@@ -14,14 +13,14 @@ use http::header::{ACCEPT, CONTENT_DISPOSITION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName};
 use kit_diagnostics::with_causes;
 use kit_http::{Json, Query};
-use kit_pg::Json as Jsonb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::archive::{Archive, Outlet};
-use crate::change::{Change, Op};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::state::Controller;
+use crate::store;
+use crate::store::change::{Change, Op};
 
 /// The id of the events about this backup.
 const ID: HeaderName = HeaderName::from_static("flynn-backup");
@@ -36,13 +35,14 @@ pub(crate) struct Options {
 
 /// The newest backup for clients that accept JSON, a new one for all others.
 pub(crate) async fn get(
-    State(controller): State<Controller>,
+    controller: Controller,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response> {
     let accepts = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     if accepts.contains("json") {
-        return newest(&controller).await.map(|backup| Json(backup).into_response());
+        let newest = store::events::newest_backup(&controller.client().await?).await?;
+        return Ok(Json(newest).into_response());
     }
     let archive = Archive::begin(&controller).await?;
     let now = Utc::now();
@@ -64,11 +64,11 @@ pub(crate) async fn get(
         let with_volumes = options.volumes.unwrap_or(true);
         let done = archive.write(&controller, with_volumes, &name, now, &mut outlet).await;
         let ended = ended(backup, done.as_ref().map_err(|error| with_causes(error)), &outlet);
-        if let Err(failure) = announce(&controller, &ended, Op::Update).await {
-            tracing::warn!(?failure, "the end of a backup was not recorded");
+        if let Err(error) = announce(&controller, &ended, Op::Update).await {
+            tracing::warn!(?error, "cannot record the result of a backup");
         }
         if done.is_err() {
-            outlet.break_off().await;
+            outlet.abort().await;
         }
     });
     let headers = [(CONTENT_TYPE, "application/tar"), (CONTENT_DISPOSITION, &*file), (ID, &*id)];
@@ -104,12 +104,4 @@ async fn announce(controller: &Controller, backup: &ClusterBackup, op: Op) -> Re
     let mut change = Change::begin(&mut client).await?;
     change.announce(None, EventType::ClusterBackup, &backup.id, op, backup)?;
     Ok(change.commit().await?)
-}
-
-async fn newest(controller: &Controller) -> Result<ClusterBackup> {
-    let query = "SELECT data FROM events WHERE object_type = $1 ORDER BY id DESC LIMIT 1";
-    let client = controller.client().await?;
-    let found = client.query_opt(query, &[&EventType::ClusterBackup.as_str()]).await?;
-    let Jsonb(backup) = found.ok_or(Error::NotFound)?.try_get("data")?;
-    Ok(backup)
 }

@@ -1,17 +1,16 @@
 //! Adds the files of apps' volumes to a backup: one archive per volume, and their list.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use controller_api::{SavedVolume, Volume};
 use futures_util::StreamExt as _;
 use kit_backup::{Splitter, Writer};
 use kit_diagnostics::with_causes;
-use kit_pg::Json as Jsonb;
 
 use super::archive::{ArchiveError, Outlet};
 use crate::error::{Error, Result};
 use crate::state::Controller;
+use crate::store;
 use crate::volumes::files;
 
 /// Returns a message for each volume that could not be read. Such a volume does not stop the others. Without
@@ -22,9 +21,11 @@ pub(super) async fn write(
     writer: &mut Writer<Vec<u8>>,
     outlet: &mut Outlet,
 ) -> Result<Vec<String>, ArchiveError> {
-    let unlisted = |failure| io::Error::other(format!("cannot list volumes: {}", message(failure)));
+    let unlisted =
+        |error: Error| io::Error::other(format!("cannot list volumes: {}", error.message()));
     let (mut volumes, mut failures) = (Vec::new(), Vec::new());
-    for mut saved in list(controller).await.map_err(unlisted)? {
+    let listed = async { store::volumes::list_for_backup(&controller.client().await?).await };
+    for mut saved in listed.await.map_err(unlisted)? {
         if !with_files {
             let error = Some("the backup was made without volumes".to_owned());
             volumes.push(SavedVolume { error, ..saved });
@@ -45,26 +46,13 @@ pub(super) async fn write(
     Ok(failures)
 }
 
-async fn list(controller: &Controller) -> Result<Vec<SavedVolume>> {
-    let client = controller.client().await?;
-    let query = "SELECT name::text, coalesce(nullif(tags -> $2::text, 'null'), '{}') FROM apps \
-         WHERE id = $1::text::uuid";
-    let mut list = Vec::new();
-    for volume in files::persistent(&client, None).await? {
-        let app = volume.app.as_ref().map(|app| app.as_str());
-        let row = client.query_one(query, &[&app, &volume.job_type]).await?;
-        let Jsonb::<BTreeMap<String, String>>(tags) = row.try_get(1)?;
-        list.push(SavedVolume { volume, app_name: row.try_get(0)?, tags, error: None });
-    }
-    Ok(list)
-}
-
 async fn is_persistent(controller: &Controller, volume: &Volume) -> Result<bool> {
-    let volumes = files::persistent(&controller.client().await?, volume.app.as_ref()).await?;
+    let volumes =
+        store::volumes::persistent(&controller.client().await?, volume.app.as_ref()).await?;
     Ok(volumes.iter().any(|it| it.id == volume.id))
 }
 
-/// The outer error ends the backup; the inner one says why this volume could not be read.
+/// The outer error aborts the backup; the inner one is why this volume could not be read.
 async fn copy(
     controller: &Controller,
     saved: &SavedVolume,
@@ -73,7 +61,7 @@ async fn copy(
 ) -> Result<Result<(), String>, ArchiveError> {
     let mut archive = match files::read(controller, &saved.volume).await {
         Ok(archive) => archive,
-        Err(failure) => return Ok(Err(message(failure))),
+        Err(error) => return Ok(Err(error.message().to_owned())),
     };
     let mut parts = Splitter::new(&saved.entry());
     while let Some(chunk) = archive.next().await {
@@ -93,11 +81,4 @@ async fn copy(
         writer.add(&name, &content)?;
     }
     outlet.send(std::mem::take(writer.output())).await.map(Ok)
-}
-
-fn message(failure: Error) -> String {
-    match failure {
-        Error::NotFound => "not found".to_owned(),
-        Error::Api(error) => error.message,
-    }
 }

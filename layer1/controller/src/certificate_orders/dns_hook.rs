@@ -1,7 +1,7 @@
-//! DNS records for challenges, set and removed by a program of the operator: there is no common API for zones.
+//! DNS records for challenges, set and removed by the operator's webhook: there is no common API for zones.
 //!
-//! The program gets `POST URL` with `{"action": "set", "name": "_acme-challenge.shop.example", "value": "…"}` and
-//! answers with status 2xx once the domain's name servers have the TXT record. `remove` ends it.
+//! The hook receives `POST URL` with `{"action": "set", "name": "_acme-challenge.shop.example", "value": "…"}` and
+//! returns status 2xx once the domain's name servers have the TXT record. `remove` deletes it.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use http::Method;
 use kit_http::{Client, ClientError, Request};
 use serde_json::json;
 
-/// How long the program may take until the name servers have a record.
+/// How long the hook may take until the name servers have a record.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl DnsHook {
         Ok(())
     }
 
-    /// Removes them. A record that stays does no harm.
+    /// Removes them. A leftover record is harmless.
     pub(super) async fn remove(&self, domain: &str, proofs: &[Proof]) {
         for proof in proofs {
             if let Err(error) = self.send("remove", domain, proof).await {

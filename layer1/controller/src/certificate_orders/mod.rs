@@ -1,14 +1,12 @@
-//! Certificates that are ordered from an authority by ACME, for the domains of routes without a certificate of
-//! their own. The worker orders and renews them; routers get challenges and certificates with their routes.
+//! Certificates that are requested from a CA by ACME, for the domains of routes without a certificate of
+//! their own. The worker requests and renews them; routers get challenges and certificates with their routes.
 //!
 //! Each domain has a row with the time of its next order. A worker claims one domain at a time, like a task of the
 //! queue, so that a domain without DNS records delays no other.
 
 mod dns_hook;
 mod perform;
-mod rows;
 mod settings;
 
 pub(crate) use perform::{Orders, keep_ordering};
-pub(crate) use rows::expect;
 pub use settings::{CertificateSettings, CertificateSettingsError, Routers};

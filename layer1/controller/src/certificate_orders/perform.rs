@@ -1,4 +1,4 @@
-//! Orders certificates that are due.
+//! Requests certificates that are due.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -13,10 +13,10 @@ use kit_tls::Leaf;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::dns_hook::DnsHook;
-use super::rows::{self, Claim};
 use super::{CertificateSettings, Routers};
-use crate::change::Change;
 use crate::error::{Error, Result};
+use crate::store::certificate_orders::{self as stored, Claim};
+use crate::store::change::Change;
 
 /// Orders that one worker has in progress at a time.
 const MAX_CONCURRENT: usize = 4;
@@ -24,11 +24,11 @@ const MAX_CONCURRENT: usize = 4;
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a domain stays claimed, longer than any order takes. A killed worker's domains wait for it.
 const LEASE: Duration = Duration::from_secs(330);
-/// How often due domains are looked for without a notification.
+/// How often to poll for due domains without a notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// How often routes are looked for that are older than the settings.
+/// How often to scan for routes that were created before ACME was enabled.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
-/// How long routers have to receive a challenge. A router that is away does not stop an order.
+/// How long routers have to receive a challenge. A router that is down does not block an order.
 const ROUTERS_TIMEOUT: Duration = Duration::from_secs(15);
 const ROUTER_RETRY: Duration = Duration::from_millis(100);
 /// The service of all routers' HTTP ports.
@@ -60,8 +60,8 @@ impl Orders {
     }
 }
 
-/// Orders certificates until the worker stops.
-pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut news: Listener) {
+/// Requests certificates until the worker stops.
+pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut notifications: Listener) {
     let slots = Arc::new(Semaphore::new(MAX_CONCURRENT));
     let mut next_scan = Instant::now();
     while !tasks.is_stopping() {
@@ -79,12 +79,12 @@ pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut news: Listen
                 continue;
             }
             Ok(None) => {}
-            Err(failure) => tracing::debug!(?failure, "no domain claimed, trying again"),
+            Err(error) => tracing::debug!(?error, "cannot claim a domain, retrying"),
         }
         drop(permit);
         tokio::select! {
             () = tasks.stopping() => {}
-            () = news.woken() => {}
+            () = notifications.woken() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
@@ -92,35 +92,39 @@ pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut news: Listen
 
 impl Orders {
     async fn add_missing(&self) -> Result<()> {
-        rows::add_missing(&self.pool.client().await?, &self.settings).await
+        stored::add_missing(&self.pool.client().await?, |domain| self.settings.covers(domain)).await
     }
 
     async fn claim(&self) -> Result<Option<Claim>> {
-        rows::claim(&self.pool.client().await?, LEASE).await
+        stored::claim(&self.pool.client().await?, LEASE).await
     }
 
-    /// Orders a domain's certificate and stores the result.
+    /// Requests a domain's certificate and stores the result.
     async fn work(&self, claim: &Claim, tasks: &Tasks) {
         let domain = claim.domain.as_str();
         let result = tokio::select! {
             result = tokio::time::timeout(ORDER_TIMEOUT, self.order(claim)) => result,
             () = tasks.stopping() => {
-                self.give_back(claim).await;
+                self.release(claim).await;
                 return;
             }
         };
         let stored = match result.unwrap_or_else(|_| Ok(Err(OrderError::late()))) {
             Ok(Ok(issued)) => self.succeed(claim, &issued).await,
             Ok(Err(error)) => self.fail(claim, &error).await,
-            Err(failure) => Err(failure),
+            Err(error) => Err(error),
         };
-        if let Err(failure) = stored {
-            // The claim stays until it expires: authorities count every order.
-            tracing::warn!(domain, ?failure, "certificate order not completed, trying again later");
+        if let Err(error) = stored {
+            // The claim stays until it expires: CAs count every order.
+            tracing::warn!(
+                domain,
+                ?error,
+                "cannot complete the certificate request, retrying later"
+            );
         }
     }
 
-    /// The outer error is the database's, the inner one the authority's.
+    /// The outer error is the database's, the inner one the CA's.
     async fn order(&self, claim: &Claim) -> Result<Result<Issued, OrderError>> {
         let domain = claim.domain.as_str();
         if self.settings.is_public() && self.dns_hook.is_none() && !has_address(domain).await {
@@ -157,14 +161,14 @@ impl Orders {
     async fn session(&self) -> Result<Result<Session, OrderError>> {
         let _guard = self.account.lock().await;
         let directory = &self.settings.directory;
-        let stored = rows::account(&self.pool.client().await?, directory).await?;
-        let (session, created) = match self.authority.session(stored.as_deref()).await {
+        let account = stored::account(&self.pool.client().await?, directory).await?;
+        let (session, created) = match self.authority.session(account.as_deref()).await {
             Ok(opened) => opened,
             Err(error) => return Ok(Err(error)),
         };
         if let Some(created) = created {
-            tracing::info!(directory, "account with the certificate authority created");
-            rows::set_account(&self.pool.client().await?, directory, Some(&created)).await?;
+            tracing::info!(directory, "created an ACME account");
+            stored::set_account(&self.pool.client().await?, directory, Some(&created)).await?;
         }
         Ok(Ok(session))
     }
@@ -188,19 +192,19 @@ impl Orders {
         tracing::warn!(domain = %claim.domain, %error, ?pause, "certificate not issued");
         let mut client = self.pool.client().await?;
         if error.is_account_unknown {
-            rows::set_account(&client, &self.settings.directory, None).await?;
+            stored::set_account(&client, &self.settings.directory, None).await?;
         }
         claim.fail(Change::begin(&mut client).await?, failures, error, pause).await
     }
 
-    async fn give_back(&self, claim: &Claim) {
-        let given = async { claim.give_back(&self.pool.client().await?).await };
-        if let Err(failure) = given.await {
-            tracing::debug!(domain = %claim.domain, ?failure, "claim not given back: it expires");
+    async fn release(&self, claim: &Claim) {
+        let given = async { claim.release(&self.pool.client().await?).await };
+        if let Err(error) = given.await {
+            tracing::debug!(domain = %claim.domain, ?error, "cannot release the claim: it will expire");
         }
     }
 
-    /// Returns when all routers answer with the proof, or when the others are not waited for any more.
+    /// Returns when all routers serve the challenge response, or after a timeout.
     async fn wait_for_routers(&self, domain: &str, proof: &Proof) {
         let addrs: Vec<String> = match (&self.settings.routers, &self.discoverd) {
             (Routers::At(addrs), _) => addrs.iter().map(ToString::to_string).collect(),
@@ -210,22 +214,22 @@ impl Orders {
             }
             (Routers::Registered, None) => Vec::new(),
         };
-        let answers = addrs.iter().map(|addr| answers_with(addr, domain, proof));
-        let all = futures_util::future::join_all(answers);
+        let responses = addrs.iter().map(|addr| serves_challenge(addr, domain, proof));
+        let all = futures_util::future::join_all(responses);
         if tokio::time::timeout(ROUTERS_TIMEOUT, all).await.is_err() {
-            tracing::warn!(domain, ?addrs, "not all routers answer the challenge, going on");
+            tracing::warn!(domain, ?addrs, "not all routers serve the challenge, continuing");
         }
     }
 }
 
-/// Waits until a router answers with the proof.
-async fn answers_with(addr: &str, domain: &str, proof: &Proof) {
+/// Waits until a router serves the challenge response.
+async fn serves_challenge(addr: &str, domain: &str, proof: &Proof) {
     let path = format!("/.well-known/acme-challenge/{}", proof.token);
     let ask = || async {
         let router = HttpClient::new(&format!("http://{addr}"))?;
         router.send(Request::get(&path).header(HOST, domain)?).await?.bytes().await
     };
-    while !ask().await.is_ok_and(|answer| answer == proof.key_authorization.as_bytes()) {
+    while !ask().await.is_ok_and(|response| response == proof.key_authorization.as_bytes()) {
         tokio::time::sleep(ROUTER_RETRY).await;
     }
 }

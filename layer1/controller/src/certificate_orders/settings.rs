@@ -1,24 +1,24 @@
-//! Whether certificates are ordered, where, and for which domains.
+//! Whether certificates are requested, from which CA, and for which domains.
 
 use std::net::SocketAddr;
 
 use acme::{is_public, is_valid_for_order};
 
-/// The value of `ACME_DIRECTORY` that turns orders off.
+/// The value of `ACME_DIRECTORY` that disables automatic certificates.
 const OFF: &str = "off";
 
-/// How certificates are ordered.
+/// The settings for automatic certificates.
 #[derive(Clone, Debug)]
 pub struct CertificateSettings {
-    /// The URL of the authority's directory.
+    /// The URL of the CA's directory.
     pub directory: String,
-    /// E-mail addresses for warnings of the authority.
+    /// Contact email addresses for the CA.
     pub contact: Vec<String>,
-    /// The certificate that signed the authority's own, as PEM; none for an authority that browsers trust.
+    /// The certificate that signed the CA's own, as PEM; none for a CA that browsers trust.
     pub ca_cert: Option<String>,
-    /// The program that sets DNS records for challenges. With one, all domains are proved by DNS.
+    /// The webhook that sets DNS records. With one, all domains use DNS challenges.
     pub dns_hook: Option<String>,
-    /// The routers that answer challenges.
+    /// The routers that serve challenge responses.
     pub routers: Routers,
 }
 
@@ -34,14 +34,13 @@ pub enum Routers {
 /// Why the settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateSettingsError {
-    /// `ACME_DIRECTORY` is no URL.
-    #[error("ACME_DIRECTORY {0:?} is neither the URL of an authority's directory nor {OFF:?}")]
+    #[error("invalid ACME_DIRECTORY {0:?}: expected the URL of an ACME directory, or {OFF:?}")]
     Directory(String),
 }
 
 impl CertificateSettings {
     /// Reads `ACME_DIRECTORY`, `ACME_CONTACT`, `ACME_CA_CERT` and `ACME_DNS_HOOK`. Without the first one, certificates come from
-    /// Let's Encrypt if the cluster's domain is public, and are not ordered otherwise.
+    /// Let's Encrypt if the cluster's domain is public, and are disabled otherwise.
     pub(crate) fn from_env(
         get: impl Fn(&str) -> Option<String>,
         cluster_domain: Option<&str>,
@@ -64,12 +63,12 @@ impl CertificateSettings {
         }))
     }
 
-    /// Whether the authority is one for the public DNS. Others are a company's own, or a test's.
+    /// Whether the CA is public, as opposed to a private or test CA.
     pub(crate) fn is_public(&self) -> bool {
         self.directory.starts_with("https:") && self.ca_cert.is_none()
     }
 
-    /// Whether a certificate can be ordered for a domain in its normal form.
+    /// Whether a certificate can be requested for a domain in its normal form.
     pub(crate) fn covers(&self, domain: &str) -> bool {
         let below = domain.strip_prefix("*.").filter(|_| self.dns_hook.is_some());
         let domain = below.unwrap_or(domain);

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::error::{Error, Result};
-use crate::rows;
+use crate::store::rows;
 
 /// A body as a JSON object.
 pub(crate) type Body = Map<String, Value>;
@@ -143,14 +143,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_handed_on_stays_as_it_came() {
+    fn raw_fields_are_unchanged() {
         let config = json!({"size": 3.0, "made_at": ""});
         let read: ResourceReq = read(object(json!({"config": config})).unwrap()).unwrap();
         assert_eq!(read.config, Some(config));
     }
 
     #[test]
-    fn a_value_that_cannot_be_is_refused_with_its_field() {
+    fn invalid_values_name_their_field() {
         for (body, want) in [
             (json!({"name": 1}), "syntax_error: The provided JSON input is invalid"),
             (json!({"deploy_timeout": 1.5}), "syntax_error: The provided JSON input is invalid"),

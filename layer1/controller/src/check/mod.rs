@@ -220,7 +220,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn names_and_uris_are_told_from_other_texts() {
+    fn names_and_uris_are_validated() {
         for (name, good) in
             [("demo", true), ("a-1-b", true), ("A", false), ("a--b", false), ("-a", false)]
         {

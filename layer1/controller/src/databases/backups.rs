@@ -1,6 +1,6 @@
-//! Passes requests about a database's continuous backup on to the service that makes it.
+//! Forwards requests about a database's continuous backup to its backup service.
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use controller_api::{DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest};
 use kit_http::{ApiError, ClientError, Json, encode_component};
 
@@ -9,28 +9,28 @@ use crate::state::Controller;
 
 /// `GET /databases/S/backups`
 pub(crate) async fn get(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(service): Path<String>,
 ) -> Result<Json<DatabaseBackups>> {
-    pass_on(controller.http().get_json(&url(&service, "backups")?).await)
+    forward(controller.http().get_json(&url(&service, "backups")?).await)
 }
 
 /// `POST /databases/S/restores`
 pub(crate) async fn begin_restore(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(service): Path<String>,
     Json(request): Json<DatabaseRestoreRequest>,
 ) -> Result<Json<DatabaseRestore>> {
-    pass_on(controller.http().post_json(&url(&service, "restores")?, &request).await)
+    forward(controller.http().post_json(&url(&service, "restores")?, &request).await)
 }
 
 /// `GET /databases/S/restores/:id`
 pub(crate) async fn get_restore(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path((service, id)): Path<(String, String)>,
 ) -> Result<Json<DatabaseRestore>> {
     let path = format!("restores/{}", encode_component(&id));
-    pass_on(controller.http().get_json(&url(&service, &path)?).await)
+    forward(controller.http().get_json(&url(&service, &path)?).await)
 }
 
 fn url(service: &str, path: &str) -> Result<String> {
@@ -40,10 +40,10 @@ fn url(service: &str, path: &str) -> Result<String> {
     Ok(format!("http://{service}-backup.discoverd/{path}"))
 }
 
-fn pass_on<T>(answer: Result<T, ClientError>) -> Result<Json<T>> {
-    answer.map(Json).map_err(|error| {
+fn forward<T>(response: Result<T, ClientError>) -> Result<Json<T>> {
+    response.map(Json).map_err(|error| {
         let silent = || {
-            format!("the backup service does not answer: {}", kit_diagnostics::with_causes(&error))
+            format!("the backup service is unavailable: {}", kit_diagnostics::with_causes(&error))
         };
         error.api().cloned().unwrap_or_else(|| ApiError::service_unavailable(silent())).into()
     })

@@ -5,11 +5,11 @@ pub(crate) mod backups;
 mod servers;
 pub(crate) mod spread;
 
-use axum::extract::{Path, State};
+use appliance_api::driver::{AloneRequest, FailoverRequest};
+use axum::extract::Path;
 use controller_api::DatabaseCluster;
 use kit_http::{ApiError, ClientError, Json};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use self::servers::{Chain, Server};
 use crate::error::{Error, Result};
@@ -22,73 +22,71 @@ pub(crate) const PATHS: &str = "/databases/";
 
 /// `GET /databases/S`
 pub(crate) async fn get(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(service): Path<String>,
 ) -> Result<Json<DatabaseCluster>> {
     Ok(Json(chain(&controller, &service).await?.describe().await))
 }
 
-#[derive(Debug, Deserialize)]
-pub(crate) struct Failover {
-    /// The id of the next primary; by default it is the sync.
-    to: Option<String>,
-}
-
 /// `POST /databases/S/failover`: another server becomes the primary.
 pub(crate) async fn fail_over(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(service): Path<String>,
-    Json(Failover { to }): Json<Failover>,
+    Json(request): Json<FailoverRequest>,
 ) -> Result<()> {
     let chain = chain(&controller, &service).await?;
     let primary = chain.servers.iter().find(|server| server.role == "primary");
     let primary = primary.filter(|server| server.is_registered).ok_or_else(|| {
-        let message = "the database has no primary now: its sync takes over by itself, or the status says why not";
+        let message = "the database has no primary: the sync takes over automatically; if it does not, check `flynn pg status`";
         Error::Api(ApiError::conflict(message))
     })?;
-    ask(primary, "/failover", &json!({ "to": to })).await
+    forward(primary, "/failover", &request).await
 }
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Alone {
-    /// The id of the server that goes on; by default the first in the chain that answers.
+    /// The id of the server that continues; by default the first reachable one in the chain.
     server: Option<String>,
     /// Also if it may lack acknowledged writes.
     #[serde(default)]
     accept_loss: bool,
 }
 
-/// `POST /databases/S/alone`: one server goes on without the others.
-pub(crate) async fn go_on_alone(
-    State(controller): State<Controller>,
+/// `POST /databases/S/alone`: one server continues without the others.
+pub(crate) async fn continue_alone(
+    controller: Controller,
     Path(service): Path<String>,
     Json(Alone { server, accept_loss }): Json<Alone>,
 ) -> Result<()> {
     let chain = chain(&controller, &service).await?;
-    let chosen = chain.answering().await;
+    let chosen = chain.reachable().await;
     let chosen = chosen.into_iter().find(|one| server.as_ref().is_none_or(|id| *id == one.id));
-    let chosen = chosen
-        .ok_or_else(|| Error::Api(ApiError::conflict("no such server of the database answers")))?;
-    ask(chosen, "/alone", &json!({ "accept_loss": accept_loss })).await
+    let chosen = chosen.ok_or_else(|| {
+        Error::Api(ApiError::conflict("no matching database server is reachable"))
+    })?;
+    forward(chosen, "/alone", &AloneRequest { accept_loss }).await
 }
 
 async fn chain(controller: &Controller, service: &str) -> Result<Chain> {
-    let unknown = || ApiError::not_found(format!("replicated database {service:?} not found"));
+    let unknown = || {
+        ApiError::not_found(format!("replicated database {service:?} not found"))
+            .with_missing_kind("database")
+    };
     let discoverd = controller.config().discoverd.as_ref().ok_or_else(unknown)?;
     let chain = Chain::read(discoverd, service).await.map_err(|error| {
-        tracing::warn!(error = %kit_diagnostics::with_causes(&error), "discoverd did not answer");
-        ApiError::service_unavailable("discoverd does not answer, try again")
+        tracing::warn!(error = %kit_diagnostics::with_causes(&error), "cannot query discoverd");
+        ApiError::service_unavailable("discoverd is unavailable, try again")
     })?;
     Ok(chain.ok_or_else(unknown)?)
 }
 
-/// Passes a request on. What the server says is the answer.
-async fn ask(server: &Server, path: &str, body: &Value) -> Result<()> {
+/// Forwards a request and returns the server's result.
+async fn forward(server: &Server, path: &str, body: &impl Serialize) -> Result<()> {
     let failed = |error: ClientError| match error.api() {
         Some(refusal) => Error::Api(ApiError::conflict(refusal.message.clone())),
         None => {
             let text = format!(
-                "the server {} does not answer: {}",
+                "cannot reach the database server {}: {}",
                 server.instance.addr,
                 kit_diagnostics::with_causes(&error)
             );

@@ -1,74 +1,25 @@
-//! Reads the chain from discoverd, and asks each server about itself.
+//! Reads the chain from discoverd, and queries each server's status.
 
 use std::time::Duration;
 
-use controller_api::{DatabaseChange, DatabaseCluster, DatabaseServer, Timestamp};
+use appliance_api::driver::{Change, ClusterState, Status, api_url};
+use controller_api::{DatabaseChange, DatabaseCluster, DatabaseServer};
 use discoverd_api::{Client as Discoverd, DiscoverdError, Instance};
 use futures_util::future::join_all;
 use http::Method;
 use kit_http::{ClientError, Request};
 use kit_ids::JobId;
-use serde::Deserialize;
-use serde_json::Value;
+use serde::Serialize;
 
-/// A server on a host that is off must not hold up the answer for long.
+/// A server on a host that is down must not delay the response for long.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The metadata of a server's instance that names its job.
 const META_JOB: &str = "FLYNN_JOB_ID";
 
-/// The cluster's state in discoverd.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct State {
-    generation: u64,
-    singleton: bool,
-    freeze: Option<Freeze>,
-    primary: Option<Instance>,
-    sync: Option<Instance>,
-    r#async: Option<Vec<Instance>>,
-    deposed: Option<Vec<Instance>>,
-    change: Option<Change>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Freeze {
-    reason: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Change {
-    at: Option<Timestamp>,
-    reason: String,
-    #[serde(default)]
-    failover: bool,
-}
-
-/// A server's answer to `GET /status`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    peer: PeerStatus,
-    database: DatabaseStatus,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct PeerStatus {
-    problem: Option<String>,
-    waiting: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct DatabaseStatus {
-    read_write: bool,
-    xlog: String,
-}
-
 /// The servers of a database, in the order of replication.
 #[derive(Debug)]
 pub(super) struct Chain {
-    state: State,
+    state: ClusterState,
     pub(super) servers: Vec<Server>,
 }
 
@@ -90,7 +41,7 @@ impl Chain {
     ) -> Result<Option<Self>, DiscoverdError> {
         let Some(meta) = discoverd.meta(service).await? else { return Ok(None) };
         // Other services have other metadata.
-        let Ok(state) = meta.parse::<State>() else { return Ok(None) };
+        let Ok(state) = meta.parse::<ClusterState>() else { return Ok(None) };
         if state.generation == 0 {
             return Ok(None);
         }
@@ -99,13 +50,13 @@ impl Chain {
     }
 
     /// The servers that can take a request.
-    pub(super) async fn answering(&self) -> Vec<&Server> {
+    pub(super) async fn reachable(&self) -> Vec<&Server> {
         let statuses = join_all(self.servers.iter().map(Server::status)).await;
-        let answering = self.servers.iter().zip(statuses).filter(|(_, status)| status.is_some());
-        answering.map(|(server, _)| server).collect()
+        let reachable = self.servers.iter().zip(statuses).filter(|(_, status)| status.is_some());
+        reachable.map(|(server, _)| server).collect()
     }
 
-    /// Asks all servers at the same time.
+    /// Queries all servers concurrently.
     pub(super) async fn describe(self) -> DatabaseCluster {
         let statuses = join_all(self.servers.iter().map(Server::status)).await;
         let position = |status: Option<&Status>| position(&status?.database.xlog);
@@ -121,7 +72,7 @@ impl Chain {
             singleton: self.state.singleton,
             frozen: self.state.freeze.map(|freeze| freeze.reason),
             change: change.map(|Change { at, reason, failover }| DatabaseChange {
-                at,
+                at: at.parse().ok(),
                 reason,
                 failover,
             }),
@@ -130,9 +81,9 @@ impl Chain {
     }
 }
 
-fn servers(state: &State, mut registered: Vec<Instance>) -> Vec<Server> {
+fn servers(state: &ClusterState, mut registered: Vec<Instance>) -> Vec<Server> {
     let asyncs = state.r#async.iter().flatten().map(|instance| ("async", instance));
-    let deposed = state.deposed.iter().flatten().map(|instance| ("deposed", instance));
+    let deposed = state.deposed.iter().map(|instance| ("deposed", instance));
     let primary = state.primary.iter().map(|instance| ("primary", instance));
     let sync = state.sync.iter().map(|instance| ("sync", instance));
     let mut servers = Vec::new();
@@ -142,9 +93,9 @@ fn servers(state: &State, mut registered: Vec<Instance>) -> Vec<Server> {
         let newest = registered.iter().rposition(|one| persistent_id(one) == id);
         let newest = newest.map(|at| registered.remove(at));
         registered.retain(|one| persistent_id(one) != id);
-        servers.push(Server::of(newest.as_ref().unwrap_or(stored), role, newest.is_some()));
+        servers.push(Server::new(newest.as_ref().unwrap_or(stored), role, newest.is_some()));
     }
-    servers.extend(registered.iter().map(|instance| Server::of(instance, "unassigned", true)));
+    servers.extend(registered.iter().map(|instance| Server::new(instance, "unassigned", true)));
     servers
 }
 
@@ -160,13 +111,13 @@ pub(crate) fn api_of(
     instance: &Instance,
     timeout: Duration,
 ) -> Result<kit_http::Client, ClientError> {
-    let (host, port) = (instance.host().unwrap_or_default(), instance.port().unwrap_or_default());
-    let url = format!("http://{host}:{}", port.saturating_add(1));
+    let url =
+        api_url(instance).ok_or_else(|| ClientError::BadUrl { url: instance.addr.clone() })?;
     kit_http::Client::builder(&url).request_timeout(timeout).build()
 }
 
 impl Server {
-    fn of(instance: &Instance, role: &'static str, is_registered: bool) -> Self {
+    fn new(instance: &Instance, role: &'static str, is_registered: bool) -> Self {
         let id = persistent_id(instance).to_owned();
         Self { id, instance: instance.clone(), role, is_registered }
     }
@@ -185,7 +136,7 @@ impl Server {
     }
 
     /// Sends a request of an operator.
-    pub(super) async fn post(&self, path: &str, body: &Value) -> Result<(), ClientError> {
+    pub(super) async fn post(&self, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
         let request = Request::new(Method::POST, path).json(body)?;
         api_of(&self.instance, TIMEOUT)?.send(request).await.map(drop)
     }
@@ -193,7 +144,7 @@ impl Server {
     fn describe(self, status: Option<&Status>, behind: Option<u64>) -> DatabaseServer {
         let problem = match status {
             Some(status) => status.peer.problem.clone().or_else(|| status.peer.waiting.clone()),
-            None if self.is_registered => Some("does not answer".to_owned()),
+            None if self.is_registered => Some("is not responding".to_owned()),
             None => Some("is not running".to_owned()),
         };
         DatabaseServer {
@@ -223,12 +174,12 @@ mod tests {
     #[test]
     fn servers_come_in_the_order_of_replication() {
         let server = |addr: &str, id: &str| Instance::new("tcp", addr).with_meta("POSTGRES_ID", id);
-        let state = State {
+        let state = ClusterState {
             primary: Some(server("10.0.0.1:5432", "p")),
             sync: Some(server("10.0.0.2:5432", "s")),
             r#async: Some(vec![server("10.0.0.3:5432", "a")]),
-            deposed: Some(vec![server("10.0.0.4:5432", "d")]),
-            ..State::default()
+            deposed: vec![server("10.0.0.4:5432", "d")],
+            ..ClusterState::default()
         };
         // The sync's job was restarted at another address, the async's host is off, and one server is new.
         let registered = vec![

@@ -7,16 +7,16 @@ use futures_util::StreamExt as _;
 use kit_http::sse;
 use tokio::sync::mpsc;
 
-use crate::error::{Error, Result};
-use crate::formations;
+use crate::error::{Error, Result, optional};
 use crate::hub::Subscription;
 use crate::state::Controller;
+use crate::store;
 
 /// Items queued for one client. A slow client delays its own task only; when it falls behind the hub's buffer, its
 /// stream ends with an error.
 const BUFFER: usize = 16;
 
-/// The stream as an answer.
+/// The stream as a response.
 pub(crate) fn respond(controller: &Controller, since: &str) -> Response {
     let since = match since.parse::<Timestamp>() {
         Ok(since) => since,
@@ -43,14 +43,14 @@ fn bad_since(since: &str) -> sse::Event {
     ))
 }
 
-/// Feeds one client until it is gone; the error is the stream's last item.
+/// Feeds one client until it disconnects; the error is the stream's last item.
 async fn feed(
     controller: &Controller,
     mut subscription: Subscription,
     since: Timestamp,
     to_client: &mpsc::Sender<sse::Event>,
 ) -> Result<(), sse::Event> {
-    let existing = existing(controller, since).await.map_err(|failure| unavailable(&failure))?;
+    let existing = existing(controller, since).await.map_err(|error| unavailable(&error))?;
     let sentinel = ExpandedFormation::default();
     for formation in existing.iter().chain([&sentinel]) {
         if to_client.send(sse::Event::json(formation)).await.is_err() {
@@ -60,7 +60,7 @@ async fn feed(
     loop {
         let event =
             subscription.next_event().await.map_err(|lost| sse::Event::error(lost.to_string()))?;
-        let changed = changed(controller, &event).await.map_err(|failure| unavailable(&failure))?;
+        let changed = changed(controller, &event).await.map_err(|error| unavailable(&error))?;
         // With a time in the future, older changes are left out.
         let Some(formation) = changed.filter(|formation| formation.updated_at >= since) else {
             continue;
@@ -73,7 +73,7 @@ async fn feed(
 
 async fn existing(controller: &Controller, since: Timestamp) -> Result<Vec<ExpandedFormation>> {
     let mut client = controller.client().await?;
-    formations::changed_since(&kit_pg::snapshot(&mut client).await?, since).await
+    store::formations::changed_since(&kit_pg::snapshot(&mut client).await?, since).await
 }
 
 /// The formation an event is about, if it is about one.
@@ -85,18 +85,11 @@ async fn changed(controller: &Controller, event: &Event) -> Result<Option<Expand
     let (Some(app), Some(release)) = (request.app, request.release) else { return Ok(None) };
     let mut client = controller.client().await?;
     let client = kit_pg::snapshot(&mut client).await?;
-    formations::expanded(&client, app.as_str(), release.as_str()).await.or_else(|failure| {
-        match failure {
-            // Its release was deleted after the event.
-            Error::NotFound => Ok(None),
-            failure @ Error::Api(_) => Err(failure),
-        }
-    })
+    let found = store::formations::expanded(&client, app.as_str(), release.as_str()).await;
+    // The release may have been deleted after the event.
+    Ok(optional(found)?.flatten())
 }
 
-fn unavailable(failure: &Error) -> sse::Event {
-    sse::Event::error(match failure {
-        Error::NotFound => "the object is gone".to_owned(),
-        Error::Api(error) => error.message.clone(),
-    })
+fn unavailable(error: &Error) -> sse::Event {
+    sse::Event::error(error.message())
 }

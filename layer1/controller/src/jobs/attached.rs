@@ -1,5 +1,5 @@
 //! Jobs with an attached client. The controller attaches before the job starts, so that no output is missed,
-//! then forwards frames both ways until either side ends. When the host's daemon restarts, it attaches again
+//! then forwards frames both ways until either side closes. When the host's daemon restarts, it attaches again
 //! after the last byte received; the client does not notice.
 
 use std::io;
@@ -9,9 +9,9 @@ use bytes::{Bytes, BytesMut};
 use controller_api::NewJob;
 use host_api::frame::{ClientFrame, Greeting, ServerFrame, Stream};
 use host_api::{
-    AttachError, AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, HostClient,
+    AttachError, AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, HostClient, Job,
+    Offsets,
 };
-use host_api::{Job, Offsets};
 use kit_http::{ApiError, Upgraded, Upgrading};
 use kit_tasks::Tasks;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
@@ -22,13 +22,13 @@ use crate::jobs::host_call::{NotStarted, add, from_host};
 
 /// How long an attached job may take to start; its images may have to be fetched first.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a host may take to answer an attach request.
+/// How long a host may take to respond to an attach request.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a host may be unreachable before the job's client gets an error.
 const REATTACH_FOR: Duration = Duration::from_secs(60);
 const REATTACH_PAUSE: Duration = Duration::from_millis(200);
-/// The error for a terminal's client when the host's daemon ended: its job is being stopped.
-const TERMINAL_LOST: &str = "the terminal's connection is lost and the job is being stopped";
+/// The error for a terminal's client when the host's daemon exited: its job is being stopped.
+const TERMINAL_LOST: &str = "the terminal connection was lost and the job is being stopped";
 
 /// A running job with an attached client.
 pub(crate) struct Attached {
@@ -55,9 +55,9 @@ impl Attached {
         let attaching = host.attach(&request).await;
         let mut attachment =
             attaching.map_err(|error| NotStarted::Refused(from_host(&error, "attach failed")))?;
-        // Once the host has answered, the job waits for this attachment.
+        // Once the host has responded, the job waits for this attachment.
         let greeting = timeout(GREETING_TIMEOUT, attachment.greeting()).await;
-        let late = |_| ApiError::service_unavailable("attach failed: the host did not answer");
+        let late = |_| ApiError::service_unavailable("attach failed: the host did not respond");
         let greeting = greeting.map_err(|elapsed| NotStarted::Refused(late(elapsed).into()))?;
         let greeting = greeting.map_err(|error| NotStarted::Refused(refused(error)))?;
         add(host, job).await?;
@@ -73,7 +73,7 @@ impl Attached {
         tasks.spawn_until_stop("attached-job", async move {
             match upgrading.connection().await {
                 Ok(client) => self.pass(client).await,
-                Err(error) => tracing::info!(%error, "client of an attached job went away"),
+                Err(error) => tracing::info!(%error, "the client of an attached job disconnected"),
             }
         });
     }
@@ -98,10 +98,10 @@ impl Attached {
                         attachment = anew;
                         continue;
                     }
-                    Err(error) => format!("the host of the job cannot be reached: {error}"),
+                    Err(error) => format!("cannot reach the job's host: {error}"),
                 },
             };
-            // The client may be gone.
+            // The client may have disconnected.
             drop(output.send(&ServerFrame::Error(reason)).await);
             break;
         }
@@ -114,7 +114,7 @@ async fn established(host: &HostClient, job: &Job, attachment: Attachment) -> Re
         Ok(attached) => attached.map_err(refused),
         Err(_) => {
             if let Err(error) = host.stop_job(&job.id).await {
-                tracing::info!(%error, job = %job.id, "a job that did not start was not stopped");
+                tracing::info!(%error, job = %job.id, "cannot stop a job that did not start");
             }
             Err(ApiError::service_unavailable("the job did not start in time").into())
         }
@@ -126,7 +126,7 @@ fn refused(error: AttachError) -> Error {
         AttachError::Refused(text) => ApiError::conflict(format!("attach failed: {text}")).into(),
         error @ (AttachError::Greeting(_) | AttachError::Frame(_) | AttachError::Connection(_)) => {
             tracing::warn!(%error, "attach failed");
-            ApiError::service_unavailable("attach failed: the host's connection broke").into()
+            ApiError::service_unavailable("attach failed: lost the connection to the host").into()
         }
     }
 }
@@ -152,7 +152,7 @@ async fn reattach(
         let error = match timeout_at(give_up, once).await {
             Ok(Ok(attachment)) => return Ok(attachment),
             Ok(Err(error)) => error,
-            Err(_) => return Err("it did not answer in time".to_owned()),
+            Err(_) => return Err("timed out".to_owned()),
         };
         if Instant::now() + REATTACH_PAUSE >= give_up {
             return Err(error);
@@ -162,9 +162,9 @@ async fn reattach(
 }
 
 enum End {
-    /// The job ended or the client left.
+    /// The job exited or the client disconnected.
     Finished,
-    /// The host closed the connection before the job ended.
+    /// The host closed the connection before the job exited.
     Broken,
 }
 
@@ -231,7 +231,7 @@ impl Input {
             }
             if let Some(frame) = &self.pending {
                 if to.send(frame).await.is_err() {
-                    // `Output::follow` notices that the host is gone.
+                    // `Output::follow` notices that the host has disconnected.
                     return std::future::pending().await;
                 }
                 self.pending = None;
@@ -244,7 +244,7 @@ impl Input {
         matches!(self.reader.read_buf(&mut self.buffer).await, Ok(count) if count > 0)
     }
 
-    /// After a malformed frame the job's input ends, and the rest is discarded. Its output goes on.
+    /// After a malformed frame stdin is closed, and the rest is discarded. Output continues.
     async fn discard_input(&mut self, to: &mut FrameWriter) {
         drop(to.send(&ClientFrame::Stdin(Bytes::new())).await);
         let mut waste = BytesMut::new();

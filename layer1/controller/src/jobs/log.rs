@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use discoverd_api::Instance;
@@ -12,31 +12,31 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use kit_http::{ApiError, ClientError, Query, Request, encode_component, sse};
 
-use crate::apps;
 use crate::error::{Error, Result};
 use crate::state::Controller;
+use crate::store;
 
 /// The service of the log aggregators; its leader has the lines of every host.
 const SERVICE: &str = "logaggregator";
 /// Instance metadata: an aggregator's HTTP port, when it is not 80.
 const HTTP_PORT: &str = "http_port";
-/// The streams without the parameter `stream_types`: the program's output.
+/// The streams without the parameter `stream_types`: the process's output.
 const STREAMS: &str = "stdout,stderr";
-/// How long the aggregator may take to begin its answer.
+/// How long the aggregator may take to start responding.
 const HEAD: Duration = Duration::from_secs(10);
-/// How long an answer that does not follow may be silent.
+/// The idle timeout of a response without `follow`.
 const SILENCE: Duration = Duration::from_secs(30);
 /// The longest line that is buffered; aggregators send shorter ones.
 const MAX_LINE: usize = 1 << 20;
 
 /// `GET /apps/A/log`
 pub(crate) async fn get(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(app): Path<String>,
     headers: HeaderMap,
     Query(pairs): Query<Vec<(String, String)>>,
 ) -> Result<Response> {
-    let app = apps::find_id(&controller.client().await?, &app).await?;
+    let app = store::apps::find_id(&controller.client().await?, &app).await?;
     let is_following = last(&pairs, "follow") == Some("true");
     let url = format!("{}/log/{app}?{}", leader(&controller).await?, query(&pairs)?);
     let answer = controller.http().send(Request::get(&url).timeout(HEAD)).await;
@@ -51,13 +51,13 @@ pub(crate) async fn get(
 
 /// The base URL of the leading aggregator.
 async fn leader(controller: &Controller) -> Result<String> {
-    let away = || Error::Api(ApiError::service_unavailable("no log aggregator is there"));
-    let discoverd = controller.config().discoverd.as_ref().ok_or_else(away)?;
+    let unavailable = || Error::Api(ApiError::service_unavailable("no log aggregator is running"));
+    let discoverd = controller.config().discoverd.as_ref().ok_or_else(unavailable)?;
     let leader = discoverd.leader(SERVICE).await.map_err(|error| {
-        tracing::warn!(%error, "log aggregators could not be listed");
-        away()
+        tracing::warn!(%error, "cannot list log aggregators");
+        unavailable()
     })?;
-    leader.as_ref().and_then(base).ok_or_else(away)
+    leader.as_ref().and_then(base).ok_or_else(unavailable)
 }
 
 fn base(leader: &Instance) -> Option<String> {
@@ -100,7 +100,7 @@ fn refused(error: &ClientError) -> Error {
     match error.api() {
         Some(refusal) => refusal.clone().into(),
         None => {
-            tracing::warn!(%error, "log aggregator did not answer");
+            tracing::warn!(%error, "log aggregator request failed");
             ApiError::service_unavailable("the log aggregator cannot be reached").into()
         }
     }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_becomes_the_aggregators() {
+    fn query_is_translated_for_the_aggregator() {
         let all = "stream_types=stdout%2Cstderr";
         for (given, want) in [
             (&[][..], all.to_owned()),

@@ -1,7 +1,7 @@
 //! Starts one-off jobs, by the scheduler's placement rules, on the next host when one refuses, attached if
 //! requested; and stops any job by its id. The scheduler records a job once it learns of it from the host.
 
-use axum::extract::{FromRequest as _, Path, Request, State};
+use axum::extract::{FromRequest as _, Path, Request};
 use axum::response::{IntoResponse, Response};
 use controller_api::{
     App, Artifact, Job, JobBuilder, JobUuid, META_APP, META_RELEASE, NewJob, Partition, Release,
@@ -19,23 +19,18 @@ use crate::hosts::Host;
 use crate::jobs::attached::Attached;
 use crate::jobs::host_call::{NotStarted, add, from_host};
 use crate::state::Controller;
-use crate::{apps, artifacts, check, jobs, releases};
+use crate::{check, store};
 
 /// `POST /apps/A/jobs`
 pub(crate) async fn run(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(app): Path<String>,
     mut request: Request,
 ) -> Result<Response> {
     let upgrade = request.headers().get(UPGRADE).is_some_and(|value| {
         value.as_bytes().eq_ignore_ascii_case(host_api::UPGRADE_PROTOCOL.as_bytes())
     });
-    let (switching, request) = if upgrade {
-        let accepted = accept_upgrade(&mut request, host_api::UPGRADE_PROTOCOL);
-        (Some(accepted), request)
-    } else {
-        (None, request)
-    };
+    let switching = upgrade.then(|| accept_upgrade(&mut request, host_api::UPGRADE_PROTOCOL));
     let Json(body) = Json::<Value>::from_request(request, &()).await?;
     let new_job = read(body)?;
     let spec = JobSpec::find(&controller, &app, new_job).await?;
@@ -78,11 +73,11 @@ async fn place(
         let job = spec.build(JobId::random(id), attach)?;
         match start(host, job, spec, attach).await {
             Ok(started) => return Ok(started),
-            Err(NotStarted::Failed(failure)) => return Err(failure),
-            Err(NotStarted::Refused(failure)) => {
-                tracing::info!(app = %spec.app.name, host = %id, ?failure, "host refused a job");
+            Err(NotStarted::Failed(error)) => return Err(error),
+            Err(NotStarted::Refused(error)) => {
+                tracing::info!(app = %spec.app.name, host = %id, ?error, "host refused a job");
                 candidates.remove(id);
-                refusal = Some(failure);
+                refusal = Some(error);
             }
         }
     }
@@ -96,9 +91,9 @@ async fn start(
 ) -> Result<(host_api::Job, Started), NotStarted> {
     let mut volume = None;
     if spec.request.data {
-        let made = data_volume(&host.client, spec, &job).await.map_err(NotStarted::Refused)?;
-        volume = Some(made.volume.clone());
-        job.config.volumes.push(made);
+        let created = data_volume(&host.client, spec, &job).await.map_err(NotStarted::Refused)?;
+        volume = Some(created.volume.clone());
+        job.config.volumes.push(created);
     }
     let started = if attach {
         let attached = Attached::start(&host.client, &job, &spec.request).await;
@@ -110,17 +105,17 @@ async fn start(
     if let Some(volume) = unused
         && let Err(error) = host.client.destroy_volume(&volume).await
     {
-        tracing::warn!(host = %host.id, volume, %error, "volume of a refused job is left over");
+        tracing::warn!(host = %host.id, volume, %error, "cannot destroy the volume of a refused job");
     }
     Ok((job, started?))
 }
 
 /// `DELETE /apps/X/jobs/:id`
 pub(crate) async fn kill(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path((_, id)): Path<(String, String)>,
 ) -> Result<()> {
-    let job = jobs::find(&controller.client().await?, &id).await?;
+    let job = store::jobs::find(&controller.client().await?, &id).await?;
     crate::protection::scaling::check_kill(&controller.client().await?, &job).await?;
     let (Some(id), Some(host)) = (job.id, job.host_id) else {
         return Err(Error::invalid("cannot kill a job which has not been placed on a host"));
@@ -128,10 +123,7 @@ pub(crate) async fn kill(
     let Some(host) = controller.hosts().find(&host).await? else {
         return Err(ApiError::conflict(format!("host {host} is not in the cluster")).into());
     };
-    host.client
-        .stop_job(&id)
-        .await
-        .map_err(|error| from_host(&error, "the job could not be stopped"))
+    host.client.stop_job(&id).await.map_err(|error| from_host(&error, "cannot stop the job"))
 }
 
 /// Everything a job is built from.
@@ -145,12 +137,11 @@ struct JobSpec {
 impl JobSpec {
     async fn find(controller: &Controller, app: &str, request: NewJob) -> Result<Self> {
         let client = controller.client().await?;
-        let app = apps::find(&client, app).await?;
+        let app = store::apps::find(&client, app).await?;
         let release = request.release.as_ref().map_or("", |id| id.as_str());
-        let release = releases::find(&client, release).await?;
-        let artifacts =
-            Self::artifacts(&client, &request, release.id.as_ref().map_or("", |id| id.as_str()))
-                .await?;
+        let release = store::releases::find(&client, release).await?;
+        let id = release.id.as_ref().map_or("", |id| id.as_str());
+        let artifacts = Self::artifacts(&client, &request, id).await?;
         if artifacts.is_empty() {
             return Err(Error::field("release.ArtifactIDs", "cannot be empty"));
         }
@@ -163,13 +154,12 @@ impl JobSpec {
         release: &str,
     ) -> Result<Vec<Artifact>> {
         if request.artifacts.is_empty() {
-            return artifacts::of_release(db, release).await;
+            return store::artifacts::of_release(db, release).await;
         }
         let mut found = Vec::with_capacity(request.artifacts.len());
         for id in &request.artifacts {
-            found.push(artifacts::find(db, id).await.map_err(|failure| match failure {
-                Error::NotFound => Error::field("artifacts", format!("{id} does not exist")),
-                failure @ Error::Api(_) => failure,
+            found.push(store::artifacts::find(db, id).await.map_err(|error| {
+                error.if_not_found(Error::field("artifacts", format!("{id} does not exist")))
             })?);
         }
         Ok(found)
@@ -223,12 +213,12 @@ async fn data_volume(
         .filter_map(|key| Some((key.to_owned(), job.meta(key)?.to_owned())));
     let info =
         VolumeInfo { kind: "data".to_owned(), meta: meta.collect(), ..VolumeInfo::default() };
-    let made = host.create_volume("default", &info).await;
-    let made = made.map_err(|error| from_host(&error, "the volume could not be made"))?;
-    tracing::debug!(app = %spec.app.name, volume = %made.id, "volume for a one-off job");
+    let created = host.create_volume("default", &info).await;
+    let created = created.map_err(|error| from_host(&error, "cannot create the volume"))?;
+    tracing::debug!(app = %spec.app.name, volume = %created.id, "volume for a one-off job");
     Ok(VolumeBinding {
         target: "/data".to_owned(),
-        volume: made.id,
+        volume: created.id,
         writeable: true,
         delete_on_stop: true,
     })

@@ -4,7 +4,7 @@ use controller_api::{Route, RouteKind};
 
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::routes::normal;
+use crate::store::routes::normal;
 
 /// The platform's names below the cluster's domain, with their services.
 const SITES: [(&str, &str); 3] =

@@ -4,9 +4,9 @@ use controller_api::{App, Job, JobState, ProcessCounts, ProcessType, Release, Sc
 use kit_pg::GenericClient;
 
 use super::required_types;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::hosts::Hosts;
-use crate::{apps, formations, releases};
+use crate::store;
 
 /// Checks a request that changes the counts or tags of the release that `app` runs. `before` are its counts.
 pub(crate) async fn check_scale(
@@ -29,7 +29,10 @@ pub(crate) async fn check_scale(
             if kind == "postgres" {
                 // A job on a lost host may still be recorded as up beside its replacement.
                 let scaled_to = before.get(kind).copied().unwrap_or_default();
-                check_servers(count, running(db, app, kind).await?.min(scaled_to))?;
+                check_servers(
+                    count,
+                    store::jobs::count_running(db, app, kind).await?.min(scaled_to),
+                )?;
             }
         }
         let tags = request.wanted_tags().and_then(|tags| tags.get(kind));
@@ -40,7 +43,9 @@ pub(crate) async fn check_scale(
             let tagged = hosts.with_tags(tags).await?;
             if tagged.is_empty() {
                 "no host has these tags. Set them first with `flynn-host tags set`"
-            } else if kind == "postgres" && runs_elsewhere(db, app, kind, &tagged).await? {
+            } else if kind == "postgres"
+                && store::jobs::runs_elsewhere(db, app, kind, &tagged).await?
+            {
                 "a server could not restart on the host that has its data. First set the tags on every host \
                  that runs a server, with `flynn-host tags set`"
             } else {
@@ -68,25 +73,6 @@ fn check_servers(wanted: u32, running: u32) -> Result<()> {
     )))
 }
 
-/// Whether a job of the process type runs on a host that is not in `hosts`.
-async fn runs_elsewhere(
-    db: &impl GenericClient,
-    app: &App,
-    kind: &str,
-    hosts: &[String],
-) -> Result<bool> {
-    let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
-         AND state IN ('starting', 'up') AND host_id <> ALL($3::text[]) LIMIT 1";
-    Ok(db.query_opt(query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await?.is_some())
-}
-
-async fn running(db: &impl GenericClient, app: &App, kind: &str) -> Result<u32> {
-    let query = "SELECT count(*) FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
-         AND state IN ('starting', 'up')";
-    let count: i64 = db.query_one(query, &[&apps::id(app)?.as_str(), &kind]).await?.try_get(0)?;
-    Ok(u32::try_from(count).unwrap_or(u32::MAX))
-}
-
 /// Refuses to deploy a release to a platform app if it lacks a required process type or loses the app's data. A
 /// deployment would not detect either, because all jobs that it starts come up.
 pub(crate) async fn check_release(
@@ -97,7 +83,7 @@ pub(crate) async fn check_release(
     let (Some(required), Some(current)) = (required_types(app), &app.release) else {
         return Ok(());
     };
-    let current = releases::find_any(db, current.as_str()).await?;
+    let current = store::releases::find_any(db, current.as_str()).await?;
     let name = &app.name;
     let refuse = |reason: String| {
         Err(Error::invalid(format!(
@@ -160,7 +146,7 @@ pub(crate) async fn counts(
     app: &App,
     release: &str,
 ) -> Result<ProcessCounts> {
-    let formation = formations::living(db, &apps::id(app)?, release).await?;
+    let formation = store::formations::find(db, &store::apps::id(app)?, release).await?;
     Ok(formation.and_then(|formation| formation.processes).unwrap_or_default())
 }
 
@@ -176,13 +162,10 @@ pub(super) fn data_paths(process: &ProcessType) -> impl Iterator<Item = &str> {
 /// Refuses to kill the last job of a process type that is needed to start its replacement.
 pub(crate) async fn check_kill(db: &impl GenericClient, job: &Job) -> Result<()> {
     let (Some(app), Some(JobState::Up)) = (&job.app, job.state) else { return Ok(()) };
-    let app = match apps::find(db, app.as_str()).await {
-        Err(Error::NotFound) => return Ok(()),
-        app => app?,
-    };
+    let Some(app) = optional(store::apps::find(db, app.as_str()).await)? else { return Ok(()) };
     let (name, kind) = (app.name.as_str(), job.process_type.as_str());
     let is_needed = matches!((name, kind), ("scheduler", "scheduler") | ("discoverd", "app"));
-    if !is_needed || !app.is_system() || running(db, &app, kind).await? > 1 {
+    if !is_needed || !app.is_system() || store::jobs::count_running(db, &app, kind).await? > 1 {
         return Ok(());
     }
     Err(Error::invalid(format!(

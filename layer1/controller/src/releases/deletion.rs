@@ -1,25 +1,27 @@
 //! Deletes releases with the images that no other release uses and their files in the blob store, and images that
 //! never got a release.
 //!
-//! One transaction deletes the rows. The worker deletes the files afterwards; deleting one twice is no error.
+//! One transaction deletes the rows. The worker deletes the files afterwards; deleting one twice is not an error.
 
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use controller_api::{
     App, Artifact, EventType, META_BLOBSTORE, META_SYSTEM_IMAGE, Release, ReleaseDeletion,
     ReleaseDeletionEvent, ScaleRequest,
 };
 use kit_artifact::{ImageManifest, LayerId};
-use kit_ids::{AppId, ReleaseId};
-use kit_pg::{Client, GenericClient, Json as Jsonb};
+use kit_ids::AppId;
+use kit_pg::{Client, GenericClient};
 
-use crate::change::{Change, Op};
+use crate::artifacts;
 use crate::error::{Error, Result};
-use crate::formations::{self, scaling};
-use crate::queue::{self, Task};
+use crate::formations::scaling;
 use crate::state::Controller;
-use crate::{apps, artifacts, releases, rows};
+use crate::store::change::{Change, Op};
+use crate::store::queue::{self, Task};
+use crate::store::scale_requests::ScaleOrigin;
+use crate::store::{self, rows};
 
 /// A layer that was pushed as a tar has a description beside it.
 const META_TAR_LAYER: &str = "tar.layer_id";
@@ -27,35 +29,32 @@ const TAR_LAYERS: &str = "http://blobstore.discoverd/tarreceive/layers";
 
 /// `DELETE /apps/A/releases/:id`
 pub(crate) async fn delete(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path((app, release)): Path<(String, String)>,
 ) -> Result<()> {
     let mut client = controller.client().await?;
-    let app = apps::find(&client, &app).await?;
-    let release = releases::find(&client, &release).await?;
+    let app = store::apps::find(&client, &app).await?;
+    let release = store::releases::find(&client, &release).await?;
     delete_from(&mut client, &app, &release).await
 }
 
 /// `POST /apps/A/gc`
-pub(crate) async fn collect(
-    State(controller): State<Controller>,
-    Path(app): Path<String>,
-) -> Result<()> {
+pub(crate) async fn collect(controller: Controller, Path(app): Path<String>) -> Result<()> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
-    let app = apps::find_id(change.tx(), &app).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
     queue::add(&change, &Task::AppGarbageCollection { app }).await?;
     Ok(change.commit().await?)
 }
 
 /// Deletes an app's formation of a release, and the release itself if no other app has a formation of it.
 pub(crate) async fn delete_from(client: &mut Client, app: &App, release: &Release) -> Result<()> {
-    let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
+    let (app_id, id) = (store::apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
     let mut change = Change::begin(client).await?;
-    lock(&change, &id).await?;
-    refuse_used(&change, &id).await?;
+    store::releases::lock(&change, &id).await?;
+    store::releases::refuse_used(&change, &id).await?;
     delete_formation(&mut change, &app_id, release).await?;
-    let others = other_apps(change.tx(), &app_id, &id).await?;
+    let others = store::releases::other_apps(change.tx(), &app_id, &id).await?;
     let files =
         if others.is_empty() { delete_with_images(&change, release).await? } else { Vec::new() };
     let mut deletion = ReleaseDeletion {
@@ -102,17 +101,12 @@ pub(crate) async fn delete_with_images(
     release: &Release,
 ) -> Result<Vec<String>> {
     let id = rows::text_of(release.id.as_ref()).ok_or(Error::NotFound)?;
-    let images = artifacts::of_release(change.tx(), &id).await?;
-    for query in [
-        "UPDATE releases SET deleted_at = now() WHERE id = $1::text::uuid",
-        "UPDATE release_artifacts SET deleted_at = now() WHERE release_id = $1::text::uuid",
-    ] {
-        change.tx().execute(query, &[&id]).await?;
-    }
+    let images = store::artifacts::of_release(change.tx(), &id).await?;
+    store::releases::delete(change, &id).await?;
     let mut files = Vec::new();
     for image in images {
         let is_system = image.meta.get(META_SYSTEM_IMAGE).is_some_and(|text| text == "true");
-        if is_system || is_used(change.tx(), &image).await? {
+        if is_system || store::artifacts::is_used(change.tx(), &image).await? {
             continue;
         }
         files.extend(delete_image(change, &image).await?);
@@ -122,8 +116,7 @@ pub(crate) async fn delete_with_images(
 
 /// Deletes an unused image. Returns its files, if they are in the blob store.
 async fn delete_image(change: &Change<'_>, image: &Artifact) -> Result<Vec<String>> {
-    let query = "UPDATE artifacts SET deleted_at = now() WHERE id = $1::text::uuid";
-    change.tx().execute(query, &[&rows::text_of(image.id.as_ref())]).await?;
+    store::artifacts::delete(change, image).await?;
     if image.meta.get(META_BLOBSTORE).is_none_or(|text| text != "true") {
         return Ok(Vec::new());
     }
@@ -134,11 +127,11 @@ async fn delete_image(change: &Change<'_>, image: &Artifact) -> Result<Vec<Strin
 /// them. Returns how many.
 pub(crate) async fn delete_unreleased(client: &mut Client, age: Duration) -> Result<usize> {
     let change = Change::begin(client).await?;
-    let images = artifacts::unreleased(change.tx(), age).await?;
+    let images = store::artifacts::unreleased(change.tx(), age).await?;
     let mut files = Vec::new();
     for image in &images {
-        // A release may have been made since they were looked up.
-        if !is_used(change.tx(), image).await? {
+        // A release may have been created since they were looked up.
+        if !store::artifacts::is_used(change.tx(), image).await? {
             files.extend(delete_image(&change, image).await?);
         }
     }
@@ -147,66 +140,17 @@ pub(crate) async fn delete_unreleased(client: &mut Client, age: Duration) -> Res
     Ok(images.len())
 }
 
-/// Locks the release. Changes that want to run it wait and find it deleted; those that came first are seen by the
-/// checks that follow (`releases::lock_shared`).
-async fn lock(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
-    let query =
-        "SELECT 1 FROM releases WHERE id = $1::text::uuid AND deleted_at IS NULL FOR UPDATE";
-    let found = change.tx().query_opt(query, &[&release.as_str()]).await?;
-    found.map(drop).ok_or(Error::NotFound)
-}
-
-async fn refuse_used(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
-    let current =
-        "SELECT 1 FROM apps WHERE release_id = $1::text::uuid AND deleted_at IS NULL LIMIT 1";
-    if change.tx().query_opt(current, &[&release.as_str()]).await?.is_some() {
-        return Err(Error::invalid("cannot delete current app release"));
-    }
-    let deployed = "SELECT 1 FROM deployments WHERE finished_at IS NULL \
-         AND $1::text::uuid IN (old_release_id, new_release_id) LIMIT 1";
-    if change.tx().query_opt(deployed, &[&release.as_str()]).await?.is_some() {
-        return Err(Error::invalid("cannot delete a release that is being deployed"));
-    }
-    Ok(())
-}
-
 /// Scales the release to zero and deletes its formation.
 async fn delete_formation(change: &mut Change<'_>, app: &AppId, release: &Release) -> Result<()> {
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
-    let Some(row) = formations::find_row(change.tx(), app.as_str(), &id).await? else {
+    let Some(formation) = store::formations::find(change.tx(), app, &id).await? else {
         return Ok(());
     };
-    if rows::maybe_time(&row, "deleted_at")?.is_some() {
-        return Ok(());
-    }
-    let wanted = formations::from_row(&row)?.processes.unwrap_or_default();
+    let wanted = formation.processes.unwrap_or_default();
     let zero = wanted.into_keys().map(|kind| (kind, 0)).collect();
     let request = ScaleRequest::pending(Some(zero), None);
-    scaling::add_in(change, app, release, request, scaling::Kind::Delete).await.map(drop)
-}
-
-/// Apps besides this one that have a formation of the release.
-pub(crate) async fn other_apps(
-    db: &impl GenericClient,
-    app: &AppId,
-    release: &ReleaseId,
-) -> Result<Vec<AppId>> {
-    let query = "SELECT app_id::text AS app_id FROM formations JOIN apps ON apps.id = app_id \
-         WHERE formations.release_id = $1::text::uuid AND formations.deleted_at IS NULL \
-         AND apps.deleted_at IS NULL AND app_id <> $2::text::uuid ORDER BY app_id";
-    let found = db.query(query, &[&release.as_str(), &app.as_str()]).await?;
-    found.iter().map(|row| rows::parsed(row, "app_id")).collect()
-}
-
-/// Whether a living release uses the image. The lock makes new releases with this image wait, and refuse it once it
-/// is deleted.
-async fn is_used(db: &impl GenericClient, image: &Artifact) -> Result<bool> {
-    let lock = "SELECT 1 FROM artifacts WHERE id = $1::text::uuid FOR UPDATE";
-    db.execute(lock, &[&rows::text_of(image.id.as_ref())]).await?;
-    let query = "SELECT 1 FROM release_artifacts JOIN releases ON releases.id = release_id \
-         WHERE artifact_id = $1::text::uuid AND release_artifacts.deleted_at IS NULL \
-         AND releases.deleted_at IS NULL LIMIT 1";
-    Ok(db.query_opt(query, &[&rows::text_of(image.id.as_ref())]).await?.is_some())
+    let kind = scaling::Kind::Delete;
+    scaling::add_in(change, app, release, request, kind, ScaleOrigin::User).await.map(drop)
 }
 
 /// The image's manifest and the layers that no other image uses.
@@ -216,9 +160,7 @@ async fn files_of(db: &impl GenericClient, image: &Artifact) -> Result<Vec<Strin
     let manifest = image.manifest.clone().unwrap_or_default();
     let manifest: ImageManifest = serde_json::from_value(manifest).unwrap_or_default();
     for layer in manifest.rootfs.into_iter().flat_map(|rootfs| rootfs.layers) {
-        let with_layer = serde_json::json!({ "rootfs": [{ "layers": [{ "id": layer.id }] }] });
-        let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND manifest @> $1 LIMIT 1";
-        if db.query_opt(query, &[&Jsonb(&with_layer)]).await?.is_some() {
+        if store::artifacts::uses_layer(db, layer.id.as_str()).await? {
             continue;
         }
         files.push(image.layer_url_template.replace("{id}", layer.id.as_str()));

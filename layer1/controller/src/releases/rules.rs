@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use controller_api::{ProcessType, Release, limits_too_low};
 use kit_ids::AppId;
 
-use crate::apps;
-use crate::change::Change;
 use crate::error::{Error, Result};
-use crate::releases::{self, services};
+use crate::releases::services;
+use crate::store;
+use crate::store::change::Change;
 
 /// Refuses a release with a limit of zero, with another app's service, or with a new limit so low that no job could
 /// start. A limit that the current release has already is accepted, so that a change of one process type is not
 /// refused because of another.
 pub(crate) async fn check(change: &Change<'_>, app: &AppId, release: &Release) -> Result<()> {
-    let current = apps::find(change.tx(), app.as_str()).await?.release;
+    let current = store::apps::find(change.tx(), app.as_str()).await?.release;
     let current = match &current {
-        Some(id) => Some(releases::find_any(change.tx(), id.as_str()).await?.processes),
+        Some(id) => Some(store::releases::find_any(change.tx(), id.as_str()).await?.processes),
         None => None,
     };
     for (process_type, process) in &release.processes {

@@ -1,12 +1,11 @@
 //! Calls to a provider's own API: create and remove resources, and what only some providers offer.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use appliance_api::provider::{IDEMPOTENCY_KEY, Provisioned};
 use controller_api::{Provider, RemovedResource, ResourceUsage};
 use http::{HeaderName, Method, StatusCode};
 use kit_http::{ApiError, Client, ClientError, Request, encode_component};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -15,21 +14,13 @@ use crate::error::Result;
 /// A provider may have to start a database cluster first.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(320);
 
-/// The resource that a provider created.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Provisioned {
-    pub(crate) id: String,
-    #[serde(default)]
-    pub(crate) env: BTreeMap<String, String>,
-}
-
 /// Why a call to a provider failed.
 #[derive(Debug, thiserror::Error)]
 enum ProviderError {
     #[error("provider {name}: resource: unexpected status code {status}")]
     Status { name: String, status: StatusCode },
-    #[error("provider {name}: no usable answer")]
-    Answer { name: String },
+    #[error("provider {name}: invalid or missing response")]
+    InvalidResponse { name: String },
     #[error("provider {name} cannot be reached")]
     Unreachable {
         name: String,
@@ -39,27 +30,23 @@ enum ProviderError {
 }
 
 impl ProviderError {
-    /// Whether the provider answered that it did nothing.
+    /// Whether the provider responded that it did nothing.
     fn is_refusal(&self) -> bool {
         matches!(self, Self::Status { .. })
     }
 }
 
-/// Identifies a request. A provider that knows this header answers a repeated request with the resource it
-/// created for the first one; others create another resource.
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-
 /// The result of a request for a resource.
 pub(crate) enum Outcome {
     /// The provider created it.
-    Made(Provisioned),
-    /// The provider answered that it created nothing.
+    Created(Provisioned),
+    /// The provider responded that it created nothing.
     Refused(ApiError),
-    /// There was no usable answer: the provider may have created something.
+    /// There was no valid response: the provider may have created something.
     Unknown(ApiError),
 }
 
-/// Has the provider create a resource. `request_id` identifies the request.
+/// Calls the provider to create a resource. `request_id` identifies the request.
 pub(crate) async fn provision(
     http: &Client,
     provider: &Provider,
@@ -67,20 +54,24 @@ pub(crate) async fn provision(
     request_id: &str,
 ) -> Outcome {
     let request = Request::new(Method::POST, &provider.url).json(config);
-    let request = request.and_then(|request| request.header(IDEMPOTENCY_KEY, request_id));
+    let key = HeaderName::from_static(IDEMPOTENCY_KEY);
+    let request = request.and_then(|request| request.header(key, request_id));
     let body = match call(http, provider, request).await {
         Ok(body) => body,
         Err(error) if error.is_refusal() => return Outcome::Refused(failed(&error)),
         Err(error) => return Outcome::Unknown(failed(&error)),
     };
-    let made = serde_json::from_slice::<Provisioned>(&body).ok().filter(|made| !made.id.is_empty());
-    match made {
-        Some(made) => Outcome::Made(made),
-        None => Outcome::Unknown(failed(&ProviderError::Answer { name: provider.name.clone() })),
+    let created =
+        serde_json::from_slice::<Provisioned>(&body).ok().filter(|created| !created.id.is_empty());
+    match created {
+        Some(created) => Outcome::Created(created),
+        None => Outcome::Unknown(failed(&ProviderError::InvalidResponse {
+            name: provider.name.clone(),
+        })),
     }
 }
 
-/// What becomes of a removed resource's data.
+/// What happens to a removed resource's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Data {
     /// The provider keeps it for some time, if it supports that.
@@ -88,7 +79,7 @@ pub(crate) enum Data {
     Destroy,
 }
 
-/// Has the provider remove a resource.
+/// Calls the provider to remove a resource.
 pub(crate) async fn deprovision(
     http: &Client,
     provider: &Provider,
@@ -107,7 +98,7 @@ pub(crate) async fn removed(http: &Client, provider: &Provider) -> Result<Vec<Re
     Ok(optional(http, provider, (Method::GET, "removed"), None).await?.unwrap_or_default())
 }
 
-/// The size of a resource, if the provider tells it.
+/// The size of a resource, if the provider reports it.
 pub(crate) async fn usage(
     http: &Client,
     provider: &Provider,
@@ -116,7 +107,7 @@ pub(crate) async fn usage(
     optional(http, provider, (Method::GET, "usage"), Some(external_id)).await
 }
 
-/// Has the provider replace a resource's credentials, if it can.
+/// Calls the provider to replace a resource's credentials, if it can.
 pub(crate) async fn rotate(
     http: &Client,
     provider: &Provider,
@@ -140,7 +131,7 @@ async fn optional<T: DeserializeOwned>(
         Err(error) if error.is_refusal() => return Ok(None),
         Err(error) => return Err(failed(&error).into()),
     };
-    let unusable = |_| failed(&ProviderError::Answer { name: provider.name.clone() });
+    let unusable = |_| failed(&ProviderError::InvalidResponse { name: provider.name.clone() });
     Ok(serde_json::from_slice(&body).map_err(unusable)?)
 }
 
@@ -161,7 +152,7 @@ async fn call(
         response.bytes().await.map_err(unreachable)
     };
     let answer = tokio::time::timeout(TIMEOUT, whole).await;
-    answer.unwrap_or_else(|_| Err(ProviderError::Answer { name: name() }))
+    answer.unwrap_or_else(|_| Err(ProviderError::InvalidResponse { name: name() }))
 }
 
 /// A provider's failure as an error for the client, which may try again.

@@ -17,7 +17,7 @@ const CA_CERT: &str = "/ca-cert";
 const PING: &str = "/ping";
 const ARTIFACTS: &str = "/artifacts";
 
-/// Preflight requests and `/ping` are answered without a key; all other requests are authenticated before
+/// Preflight requests and `/ping` need no key; all other requests are authenticated before
 /// anything else about them is checked.
 pub(crate) async fn admit(
     State(controller): State<Controller>,
@@ -42,7 +42,7 @@ async fn decide(controller: &Controller, mut request: Request, next: Next) -> Re
         return StatusCode::OK.into_response();
     }
     let credentials = credentials(request.headers());
-    let is_public = path == CA_CERT && shows_nothing(request.headers(), credentials.as_ref());
+    let is_public = path == CA_CERT && is_anonymous(request.headers(), credentials.as_ref());
     let now = SystemClock::start().wall();
     match credentials.and_then(|given| controller.config().keys.holder(&given, now)) {
         Some(Holder::Key) => {}
@@ -70,7 +70,7 @@ fn credentials(headers: &HeaderMap) -> Option<Credentials> {
 }
 
 /// Whether the request has no key at all, as opposed to a wrong one.
-fn shows_nothing(headers: &HeaderMap, credentials: Option<&Credentials>) -> bool {
+fn is_anonymous(headers: &HeaderMap, credentials: Option<&Credentials>) -> bool {
     match credentials {
         None => !headers.contains_key(AUTHORIZATION),
         Some(Credentials::Basic { password, .. }) => password.is_empty(),

@@ -1,4 +1,4 @@
-//! The server and its routes. It listens at once, migrates the database in the background, and answers
+//! The server and its routes. It listens at once, migrates the database in the background, and returns
 //! `service_unavailable` until that is done.
 
 mod auth;
@@ -6,17 +6,13 @@ mod not_found;
 mod request_limit;
 mod retention;
 
-use std::time::Duration;
-
 use axum::Router;
-use axum::extract::State;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use discoverd_api::{Instance, ServiceConfig};
 use http::header::CONTENT_TYPE;
-use kit_backoff::Backoff;
-use kit_http::Status;
+
 use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -24,9 +20,9 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::formations::{self, scaling};
 use crate::resources::{self, providers};
-use crate::state::{Controller, EVENTS, MIGRATIONS, StartError};
+use crate::state::{Controller, EVENTS, StartError};
 use crate::{
-    apps, artifacts, backup, databases, deployments, events, jobs, releases, routes, volumes,
+    apps, artifacts, backup, databases, deployments, events, jobs, releases, routes, store, volumes,
 };
 
 /// The service the controller registers itself in.
@@ -37,11 +33,13 @@ const SERVICE: &str = "controller";
 ///
 /// # Errors
 /// When it cannot listen.
-pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
+pub async fn start(mut config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let tasks = tasks.child("controller");
     let addr = config.listen;
     let listener = TcpListener::bind(addr).await;
     let listener = listener.map_err(|source| StartError::Listen { addr, source })?;
+    // Backups call this server, so they need the port that was chosen for port 0.
+    config.listen = listener.local_addr().unwrap_or(addr);
     let (ready, is_ready) = watch::channel(false);
     let controller = Controller::new(config, &tasks, is_ready)?;
     tasks.spawn_until_stop("prepare", prepare(controller.clone(), ready));
@@ -54,12 +52,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
 /// Migrates the database, trying until that succeeds, then starts the live events.
 async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     let database = &controller.config().database;
-    let mut pause =
-        Backoff::new(Duration::from_millis(200), Duration::from_secs(5), rand::random());
-    while let Err(error) = kit_pg::migrate(database, MIGRATIONS).await {
-        tracing::warn!(error = %kit_diagnostics::with_causes(&error), "the database is not ready, trying again");
-        tokio::time::sleep(pause.next_delay()).await;
-    }
+    store::migrate(database).await;
     let listener = kit_pg::listen(controller.tasks(), database, EVENTS);
     controller.hub().start(controller.tasks(), controller.pool(), listener).await;
     ready.send_replace(true);
@@ -81,7 +74,10 @@ fn register(controller: &Controller, tasks: &Tasks) {
 
 fn router(controller: Controller) -> Router {
     let state = controller.clone();
-    let health = move || health(controller.clone());
+    let health = move || {
+        let controller = controller.clone();
+        async move { store::health(controller.pool(), controller.is_ready()).await }
+    };
     let routes = Router::new()
         .merge(app_routes())
         .merge(object_routes())
@@ -166,7 +162,7 @@ fn object_routes() -> Router<Controller> {
         .route("/volumes/{id}", put(volumes::put))
         .route("/databases/{service}", get(databases::get))
         .route("/databases/{service}/failover", post(databases::fail_over))
-        .route("/databases/{service}/alone", post(databases::go_on_alone))
+        .route("/databases/{service}/alone", post(databases::continue_alone))
         .route("/databases/{service}/backups", get(databases::backups::get))
         .route("/databases/{service}/restores", post(databases::backups::begin_restore))
         .route("/databases/{service}/restores/{id}", get(databases::backups::get_restore))
@@ -174,17 +170,7 @@ fn object_routes() -> Router<Controller> {
         .route("/backup", get(backup::get))
 }
 
-async fn ca_cert(State(controller): State<Controller>) -> Response {
+async fn ca_cert(controller: Controller) -> Response {
     let pem = controller.config().ca_cert.clone();
     ([(CONTENT_TYPE, "application/x-x509-ca-cert")], pem).into_response()
-}
-
-async fn health(controller: Controller) -> Status {
-    if !controller.is_ready() {
-        return Status::unhealthy("the database is not available yet");
-    }
-    match controller.pool().check().await {
-        Ok(()) => Status::healthy(),
-        Err(error) => Status::unhealthy(error.to_string()),
-    }
 }

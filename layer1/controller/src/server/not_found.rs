@@ -1,4 +1,4 @@
-//! Names the missing object in a header of 404 answers. Their body stays empty, by which older clients
+//! Names the missing object in a header of 404 responses. Their body stays empty, which is how older clients
 //! recognize them.
 
 use std::collections::BTreeMap;
@@ -8,19 +8,18 @@ use axum::extract::{MatchedPath, Query, RawPathParams, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode, Uri};
-use kit_http::NOT_FOUND_HEADER;
+use http::{StatusCode, Uri};
+use kit_http::{NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
 use kit_pg::GenericClient;
 
-use crate::apps;
-use crate::error::{Error, Result};
-use crate::resources::providers;
+use crate::error::{Result, optional};
 use crate::state::Controller;
+use crate::store;
 
 /// Characters of a name that the header shows.
 const MAX_NAME: usize = 100;
 
-/// Adds the header to 404 answers without a body.
+/// Adds the header to 404 responses without a body.
 pub(crate) async fn describe(
     State(controller): State<Controller>,
     route: MatchedPath,
@@ -35,17 +34,25 @@ pub(crate) async fn describe(
     }
     let params = params.as_ref().map(|params| params.iter().collect()).unwrap_or_default();
     let target = MissingTarget { route: route.as_str(), params, uri: &uri };
-    let text = match controller.client().await {
+    let missing = match controller.client().await {
         Ok(client) => target.missing(&client).await.ok().flatten(),
         Err(_) => None,
     };
-    if let Some(value) = text.and_then(|text| HeaderValue::from_str(&text).ok()) {
-        response.headers_mut().insert(NOT_FOUND_HEADER, value);
+    if let Some(Missing { kind, message }) = missing
+        && let (Ok(kind), Ok(message)) = (kind.parse(), message.parse())
+    {
+        response.headers_mut().insert(NOT_FOUND_HEADER, message);
+        response.headers_mut().insert(NOT_FOUND_KIND_HEADER, kind);
     }
     response
 }
 
-/// The objects that a request names.
+struct Missing {
+    kind: String,
+    message: String,
+}
+
+/// The objects that a request refers to.
 struct MissingTarget<'a> {
     /// The route's pattern, such as `/apps/{app}/jobs/{id}`.
     route: &'a str,
@@ -55,15 +62,15 @@ struct MissingTarget<'a> {
 
 impl MissingTarget<'_> {
     /// The first of them that does not exist.
-    async fn missing(&self, db: &impl GenericClient) -> Result<Option<String>> {
+    async fn missing(&self, db: &impl GenericClient) -> Result<Option<Missing>> {
         if let Some(provider) = self.params.get("provider")
-            && is_missing(providers::find(db, provider).await)?
+            && optional(store::providers::find(db, provider).await)?.is_none()
         {
             return Ok(Some(not_found("provider", provider)));
         }
         let app = self.params.get("app").map(|app| (*app).to_owned()).or_else(|| self.filter());
         if let Some(app) = app
-            && is_missing(apps::find(db, &app).await)?
+            && optional(store::apps::find(db, &app).await)?.is_none()
         {
             return Ok(Some(not_found("app", &app)));
         }
@@ -71,17 +78,18 @@ impl MissingTarget<'_> {
     }
 
     /// The missing object, when its app or provider exists.
-    fn of_existing_owner(&self) -> Option<String> {
+    fn of_existing_owner(&self) -> Option<Missing> {
         if let Some(release) = self.params.get("release") {
             return Some(not_found("release", release));
         }
         let Some(id) = self.params.get("id") else {
             let app = shown(self.params.get("app")?);
-            return match self.route {
-                "/apps/{app}/release" => Some(format!("app {app} has no release yet")),
-                "/apps/{app}/jobs" => Some(format!("the release to run in app {app} not found")),
-                _ => None,
+            let message = match self.route {
+                "/apps/{app}/release" => format!("app {app} has no release yet"),
+                "/apps/{app}/jobs" => format!("the release to run in app {app} not found"),
+                _ => return None,
             };
+            return Some(Missing { kind: "release".to_owned(), message });
         };
         if let Some(kind) = self.params.get("kind") {
             return Some(not_found("route", &format!("{kind}/{id}")));
@@ -98,16 +106,8 @@ impl MissingTarget<'_> {
     }
 }
 
-fn is_missing<T>(found: Result<T>) -> Result<bool> {
-    match found {
-        Ok(_) => Ok(false),
-        Err(Error::NotFound) => Ok(true),
-        Err(failure) => Err(failure),
-    }
-}
-
-fn not_found(kind: &str, name: &str) -> String {
-    format!("{kind} {} not found", shown(name))
+fn not_found(kind: &str, name: &str) -> Missing {
+    Missing { kind: kind.to_owned(), message: format!("{kind} {} not found", shown(name)) }
 }
 
 /// A name in quotes, escaped for a header.

@@ -11,7 +11,7 @@ use kit_http::ApiError;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// A stream counts until its response begins.
-const AT_A_TIME: usize = 256;
+const MAX_CONCURRENT: usize = 256;
 /// The router sets this header in every request.
 const FROM_ROUTER: &str = "x-forwarded-for";
 
@@ -20,13 +20,15 @@ pub(super) struct RequestLimit(Arc<Semaphore>);
 
 impl RequestLimit {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(AT_A_TIME)))
+        Self(Arc::new(Semaphore::new(MAX_CONCURRENT)))
     }
 
     fn acquire(&self, headers: &HeaderMap) -> Result<Option<SemaphorePermit<'_>>, ApiError> {
         let permit = headers.contains_key(FROM_ROUTER).then(|| self.0.try_acquire());
         permit.transpose().map_err(|_full| {
-            ApiError::rate_limited(format!("more than {AT_A_TIME} requests at a time: try again"))
+            ApiError::rate_limited(format!(
+                "more than {MAX_CONCURRENT} concurrent requests: try again"
+            ))
         })
     }
 }
@@ -50,7 +52,8 @@ mod tests {
     fn clients_beyond_the_limit_are_refused_and_components_are_not() {
         let (limit, mut client) = (RequestLimit::new(), HeaderMap::new());
         client.insert(FROM_ROUTER, "192.0.2.1".parse().unwrap());
-        let mut permits: Vec<_> = (0..AT_A_TIME).map(|_| limit.acquire(&client).unwrap()).collect();
+        let mut permits: Vec<_> =
+            (0..MAX_CONCURRENT).map(|_| limit.acquire(&client).unwrap()).collect();
         assert_eq!(limit.acquire(&client).unwrap_err().into_response().status(), 429);
         assert!(limit.acquire(&HeaderMap::new()).unwrap().is_none());
         permits.pop();

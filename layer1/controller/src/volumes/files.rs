@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use controller_api::{EventType, Volume, VolumeState, VolumeType};
@@ -17,51 +17,31 @@ use kit_pg::GenericClient;
 use placement::HostState;
 use serde::Deserialize;
 
-use super::{COLUMNS, find_of, from_row, upsert};
-use crate::change::{Change, Op};
 use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::state::Controller;
-use crate::{apps, releases};
-
-/// The volumes whose files belong in a backup or export: those of one app, or of all apps that are not the platform's.
-/// They are ordered by last use, those in use last, so that recreating them in order gives the next job the same one.
-pub(crate) async fn persistent(
-    db: &impl GenericClient,
-    app: Option<&AppId>,
-) -> Result<Vec<Volume>> {
-    let query = format!(
-        "SELECT {COLUMNS} FROM volumes \
-         WHERE type = 'data' AND state = 'created' AND NOT delete_on_stop AND decommissioned_at IS NULL \
-           AND app_id IN (SELECT id FROM apps WHERE deleted_at IS NULL \
-             AND meta ->> 'flynn-system-app' IS DISTINCT FROM 'true' \
-             AND ($1::text IS NULL OR id = $1::text::uuid)) \
-         ORDER BY EXISTS (SELECT 1 FROM jobs WHERE uuid = volumes.job_id AND state IN ('starting', 'up')), \
-           greatest(updated_at, (SELECT updated_at FROM jobs WHERE uuid = volumes.job_id)), \
-           volumes.job_id, updated_at"
-    );
-    db.query(&query, &[&app.map(AppId::as_str)]).await?.iter().map(from_row).collect()
-}
+use crate::store;
+use crate::store::change::{Change, Op};
 
 /// `GET /apps/A/volumes/persistent`
 pub(crate) async fn list(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<Volume>>> {
     let client = controller.client().await?;
-    let app = apps::find_id(&client, &app).await?;
-    persistent(&client, Some(&app)).await.map(Json)
+    let app = store::apps::find_id(&client, &app).await?;
+    store::volumes::persistent(&client, Some(&app)).await.map(Json)
 }
 
 /// `GET /apps/A/volumes/:id/files`
 pub(crate) async fn export(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path((app, id)): Path<(String, String)>,
 ) -> Result<Response> {
     let client = controller.client().await?;
     let app = user_app(&client, &app).await?;
     let id: VolumeId = id.parse().map_err(|_| Error::NotFound)?;
-    let volume = find_of(&client, app.as_str(), &id).await?;
+    let volume = store::volumes::find_of(&client, app.as_str(), &id).await?;
     drop(client);
     let archive = Body::from_stream(read(&controller, &volume).await?);
     Ok(([(CONTENT_TYPE, "application/gzip")], archive).into_response())
@@ -94,7 +74,7 @@ pub(crate) struct NewVolume {
 /// `POST /apps/A/volumes?release=R&type=T&path=P[&size=BYTES][&host=H]`: creates a volume from the archive in the
 /// body. The next job of the type that needs a volume at the path gets it.
 pub(crate) async fn import(
-    State(controller): State<Controller>,
+    controller: Controller,
     Path(app): Path<String>,
     Query(new): Query<NewVolume>,
     archive: Body,
@@ -108,11 +88,11 @@ pub(crate) async fn import(
     }
     let client = controller.client().await?;
     let app = user_app(&client, &app).await?;
-    let release = releases::find(&client, &new.release).await?;
+    let release = store::releases::find(&client, &new.release).await?;
     if release.app_id.as_ref() != Some(&app) {
         return Err(Error::field("release", "must be a release of this app"));
     }
-    let others = persistent(&client, Some(&app)).await?;
+    let others = store::volumes::persistent(&client, Some(&app)).await?;
     drop(client);
     let host = match &new.host {
         Some(id) => find_host(&controller, id).await?,
@@ -150,7 +130,7 @@ pub(crate) async fn import(
 async fn record(controller: &Controller, volume: Volume, id: &VolumeId) -> Result<Volume> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let volume = upsert(&change, volume, id).await?;
+    let volume = store::volumes::upsert(&change, volume, id).await?;
     change.announce(volume.app.as_ref(), EventType::Volume, id, Op::Other, &volume)?;
     change.commit().await?;
     Ok(volume)
@@ -158,7 +138,7 @@ async fn record(controller: &Controller, volume: Volume, id: &VolumeId) -> Resul
 
 /// Database servers have backups of their own, and their files hold the data of all apps.
 async fn user_app(db: &impl GenericClient, name: &str) -> Result<AppId> {
-    let app = apps::find(db, name).await?;
+    let app = store::apps::find(db, name).await?;
     if app.is_system() {
         return Err(Error::invalid(
             "the volumes of system apps cannot be exported or imported: use `flynn cluster backup`",

@@ -1,19 +1,19 @@
 //! Process types that return. A push without a type drops the type's settings with it; a later push may bring it
-//! back. Its volumes still exist then, so the new release asks for them.
+//! back. Its volumes still exist then, so the new release requests them.
 
 use controller_api::{Release, VolumeReq};
 use kit_ids::AppId;
 
-use crate::change::Change;
 use crate::error::Result;
-use crate::{apps, releases, rows};
+use crate::store;
+use crate::store::change::Change;
 
 /// Adds the volumes that the app has for types which its current release lacks.
 pub(crate) async fn request(change: &Change<'_>, app: &AppId, release: &mut Release) -> Result<()> {
-    let Some(current) = apps::find(change.tx(), app.as_str()).await?.release else {
+    let Some(current) = store::apps::find(change.tx(), app.as_str()).await?.release else {
         return Ok(());
     };
-    let current = releases::find_any(change.tx(), current.as_str()).await?.processes;
+    let current = store::releases::find_any(change.tx(), current.as_str()).await?.processes;
     let returning = release
         .processes
         .iter()
@@ -22,18 +22,10 @@ pub(crate) async fn request(change: &Change<'_>, app: &AppId, release: &mut Rele
     if returning.is_empty() {
         return Ok(());
     }
-    let query = "SELECT job_type, path, max(size) AS size FROM volumes \
-         WHERE app_id = $1::text::uuid AND job_type = ANY($2) AND NOT delete_on_stop \
-           AND decommissioned_at IS NULL AND state <> 'destroyed' \
-         GROUP BY job_type, path ORDER BY job_type, path";
-    for row in change.tx().query(query, &[&app.as_str(), &returning]).await? {
-        let volume = VolumeReq {
-            path: rows::text(&row, "path")?,
-            size: row.try_get("size")?,
-            delete_on_stop: false,
-        };
-        if let Some(process) = release.processes.get_mut(&rows::text(&row, "job_type")?) {
-            process.volumes.push(volume);
+    let volumes = store::volumes::of_types(change.tx(), app, &returning).await?;
+    for (name, path, size) in volumes {
+        if let Some(process) = release.processes.get_mut(&name) {
+            process.volumes.push(VolumeReq { path, size, delete_on_stop: false });
         }
     }
     Ok(())

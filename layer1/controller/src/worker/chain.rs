@@ -2,19 +2,18 @@
 //!
 //! Each server has a data volume, which the job of the new release takes over from the old one on the same host:
 //! it only has to receive what was written in the meantime. Before a formation gets one job less, the server at the
-//! end of the chain is stopped, and the scheduler ends the job whose server does not run. The primary comes last:
+//! end of the chain is stopped, and the scheduler stops the job whose server does not run. The primary comes last:
 //! another server takes over from it first. The controller's own database is replaced in this way too: while it fails over,
 //! the worker's task fails and is repeated.
 
 use std::time::Duration;
 
+use appliance_api::driver::{ClusterState, FailoverRequest, Status};
 use controller_api::{ProcessCounts, Release, Strategy};
 use discoverd_api::{Client as Discoverd, Instance};
 use http::Method;
 use kit_http::{ClientError, Request};
 use rollout::{ChainPeer, ChainStep, chain_step};
-use serde::Deserialize;
-use serde_json::json;
 
 use super::Worker;
 use super::view::DeploymentView;
@@ -22,8 +21,8 @@ use crate::databases::{api_of, persistent_id, spread};
 
 /// Names the process type whose jobs are the servers.
 const PROCESS_VARIABLE: &str = "SIRENIA_PROCESS";
-/// The fewest servers of which one can be away: a primary and one that confirms its writes have to be left.
-const FEWEST: u32 = 3;
+/// The minimum for replacing a server without downtime: a primary and a sync must remain.
+const MIN_SERVERS: u32 = 3;
 /// The metadata of a server's instance that names its job's release.
 const META_RELEASE: &str = "FLYNN_RELEASE_ID";
 /// How long a server may take to stop: it writes to its disk what is only in memory.
@@ -31,33 +30,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a database with one server keeps its release. Clients know the first words.
-const SINGLETON: &str = "sirenia cluster in singleton mode: a database that is one server has no other to \
-     go on while it is replaced, and this cluster's own state is in it; its release stays as it is";
+const SINGLETON: &str = "sirenia cluster in singleton mode: a single-server database cannot be replaced without \
+     downtime, and it holds the cluster's own state; its release is unchanged";
 const TOO_FEW: &str = "sirenia cluster in unhealthy state (has no asyncs): with two servers the database accepts no \
      writes while one is replaced. Scale it to 3 first";
-
-/// The part of the cluster's state in discoverd that is needed here.
-#[derive(Debug, Default, Deserialize)]
-struct ClusterState {
-    #[serde(default)]
-    singleton: bool,
-    primary: Option<Instance>,
-    sync: Option<Instance>,
-    r#async: Option<Vec<Instance>>,
-}
-
-/// The answer of a server's own API to `GET /status`.
-#[derive(Debug, Default, Deserialize)]
-struct ServerStatus {
-    database: DatabaseStatus,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct DatabaseStatus {
-    read_write: bool,
-    synced_downstream: Option<Instance>,
-}
 
 /// Whether a formation may get one job less.
 #[derive(Debug)]
@@ -80,7 +56,7 @@ impl DeploymentView {
         }
         match self.desired.new.get(process).copied().unwrap_or(0) {
             1 => Err(SINGLETON.to_owned()),
-            count if count > 0 && count < FEWEST => Err(TOO_FEW.to_owned()),
+            count if count > 0 && count < MIN_SERVERS => Err(TOO_FEW.to_owned()),
             _ => Ok(rollout::Strategy::OneByOne),
         }
     }
@@ -151,7 +127,7 @@ impl Chain {
         }
         let instances = in_order(&state, discoverd.instances(service).await?);
         let mut peers = Vec::with_capacity(instances.len());
-        let mut before: Option<ServerStatus> = None;
+        let mut before: Option<Status> = None;
         for instance in &instances {
             let status = status_of(instance).await.unwrap_or_default();
             let is_synced = match &before {
@@ -175,17 +151,16 @@ impl Chain {
         let wait = |reason: String| ChainReadiness::Waiting(reason);
         match chain_step(&self.peers, leaving, staying) {
             ChainStep::ScaleDown => ChainReadiness::Ready,
-            ChainStep::AwaitStart => wait("a server of the database has not started".to_owned()),
+            ChainStep::AwaitStart => wait("a database server has not started".to_owned()),
             ChainStep::AwaitSync(0) => wait("the database accepts no writes".to_owned()),
             ChainStep::AwaitSync(at) => {
                 wait(format!("the server {} is still receiving data", self.instances[at].addr))
             }
             ChainStep::HandOver => match hand_over(&self.instances[0]).await {
-                Ok(()) => wait("another server takes over as the primary".to_owned()),
-                Err(error) => wait(format!(
-                    "no server takes over as the primary: {}",
-                    kit_diagnostics::with_causes(&error)
-                )),
+                Ok(()) => wait("another server is taking over as the primary".to_owned()),
+                Err(error) => {
+                    wait(format!("failover failed: {}", kit_diagnostics::with_causes(&error)))
+                }
             },
             ChainStep::Stop(at) => {
                 let instance = &self.instances[at];
@@ -193,7 +168,7 @@ impl Chain {
                 match stop(instance).await {
                     Ok(()) => ChainReadiness::Ready,
                     Err(error) => wait(format!(
-                        "the server {} does not stop: {}",
+                        "cannot stop the server {}: {}",
                         instance.addr,
                         kit_diagnostics::with_causes(&error)
                     )),
@@ -217,7 +192,7 @@ fn in_order(state: &ClusterState, registered: Vec<Instance>) -> Vec<Instance> {
     sorted
 }
 
-async fn status_of(instance: &Instance) -> Result<ServerStatus, ClientError> {
+async fn status_of(instance: &Instance) -> Result<Status, ClientError> {
     api_of(instance, STATUS_TIMEOUT)?.get_json("/status").await
 }
 
@@ -227,7 +202,7 @@ async fn stop(instance: &Instance) -> Result<(), ClientError> {
 
 /// Has the primary's successor take over. The old primary then is at the end of the chain.
 async fn hand_over(primary: &Instance) -> Result<(), ClientError> {
-    let request = Request::new(Method::POST, "/failover").json(&json!({ "to": null }))?;
+    let request = Request::new(Method::POST, "/failover").json(&FailoverRequest::default())?;
     api_of(primary, STATUS_TIMEOUT)?.send(request).await.map(drop)
 }
 

@@ -4,11 +4,11 @@ use controller_api::ReleaseDeletion;
 use kit_http::{ApiError, Request};
 
 use super::Worker;
-use crate::artifacts::layers::{self, BLOBSTORE};
-use crate::change::Change;
+use crate::artifacts::layers::BLOBSTORE;
 use crate::error::{Error, Result};
-use crate::queue::Claim;
-use crate::releases;
+use crate::store::change::Change;
+use crate::store::queue::Claim;
+use crate::{releases, store};
 
 /// Deletes the files that no image uses, then announces the deletion of the release that they belonged to.
 pub(super) async fn perform(
@@ -21,7 +21,7 @@ pub(super) async fn perform(
     for file in files {
         let Some(path) = file.strip_prefix(BLOBSTORE) else { continue };
         let change = Change::begin(&mut client).await?;
-        if !layers::lock_and_check_use(&change, file).await? {
+        if !store::artifacts::lock_and_check_use(&change, file).await? {
             delete(worker, path).await?;
         }
         change.commit().await?;
@@ -39,14 +39,14 @@ pub(super) async fn perform(
 
 /// A file that does not exist counts as deleted.
 async fn delete(worker: &Worker, path: &str) -> Result<()> {
-    let away = |error: &dyn std::fmt::Display| {
-        let text = format!("{path} could not be deleted from the blob store: {error}");
+    let unavailable = |error: &dyn std::fmt::Display| {
+        let text = format!("cannot delete {path} from the blob store: {error}");
         Error::Api(ApiError::service_unavailable(text))
     };
     let request = Request::new(http::Method::DELETE, path);
-    let answer = worker.0.blobs.send_raw(request).await.map_err(|error| away(&error))?;
-    match answer.status().as_u16() {
+    let response = worker.0.blobs.send_raw(request).await.map_err(|error| unavailable(&error))?;
+    match response.status().as_u16() {
         200 | 202 | 204 | 404 => Ok(()),
-        status => Err(away(&format!("unexpected status code {status}"))),
+        status => Err(unavailable(&format!("unexpected status code {status}"))),
     }
 }

@@ -11,13 +11,13 @@ use crate::config::ConfigError;
 
 /// How long a claim lasts without being renewed, and so how long the tasks of a killed worker wait.
 const LEASE: Duration = Duration::from_secs(10);
-/// How long jobs of a new release have to stay up before old ones go.
+/// How long jobs of a new release have to stay up before old ones are stopped.
 const MIN_UPTIME: Duration = Duration::from_secs(5);
-/// How long a program that listens elsewhere than it should is waited for.
+/// How long to wait for a process that listens on the wrong address.
 const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long an image that was built may wait for its release: much longer than any push takes.
 const UNRELEASED: Duration = Duration::from_secs(24 * 3600);
-/// How often such images are looked for.
+/// How often to check for such images.
 const COLLECTION: Duration = Duration::from_secs(3600);
 
 /// Everything a worker needs to start.
@@ -32,15 +32,15 @@ pub struct Config {
     pub key: String,
     /// How long a claim lasts without being renewed.
     pub lease: Duration,
-    /// How long jobs of a new release have to stay up before old ones go.
+    /// How long jobs of a new release have to stay up before old ones are stopped.
     pub min_uptime: Duration,
-    /// How long a program is waited for that is itself the reason why it is not up.
+    /// How long to wait for a process that listens on the wrong address.
     pub program_error_timeout: Duration,
     /// How long an image in the blob store may be without a release.
     pub unreleased: Duration,
-    /// How often such images are looked for.
+    /// How often to check for such images.
     pub collection: Duration,
-    /// How certificates are ordered, if they are.
+    /// The ACME settings; `None` disables automatic certificates.
     pub certificates: Option<CertificateSettings>,
     /// What the status page calls this build.
     pub version: String,

@@ -1,4 +1,4 @@
-//! Scale requests made while their app was being deployed. The deployment carries them out, and one is complete
+//! Scale requests made while their app was being deployed. The deployment applies them, and one is complete
 //! when the app has the counts, whichever release its jobs are of.
 
 use controller_api::{ProcessCounts, ScaleRequest};
@@ -6,10 +6,11 @@ use kit_pg::Client;
 
 use super::observation;
 use super::view::DeploymentView;
-use crate::change::Change;
 use crate::error::Result;
-use crate::formations::scaling::{self, DeferredOutcome};
-use crate::queue::Claim;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::queue::Claim;
+use crate::store::scale_requests::DeferredOutcome;
 
 /// Completes the request that was deferred to the deployment, if the app has its counts.
 pub(super) async fn complete_fulfilled(
@@ -17,7 +18,9 @@ pub(super) async fn complete_fulfilled(
     claim: &Claim,
     client: &mut Client,
 ) -> Result<()> {
-    let Some(request) = scaling::deferred(client, &view.id).await? else { return Ok(()) };
+    let Some(request) = store::scale_requests::deferred(client, &view.id).await? else {
+        return Ok(());
+    };
     let mut up = observation::up(client, &view.app, &view.new).await?;
     if let Some(old) = &view.old {
         for (name, count) in observation::up(client, &view.app, old).await? {
@@ -29,11 +32,12 @@ pub(super) async fn complete_fulfilled(
     }
     let mut change = Change::begin(client).await?;
     claim.lock(&change).await?;
-    scaling::settle_deferred(&mut change, &view.id, DeferredOutcome::Complete).await?;
+    store::scale_requests::settle_deferred(&mut change, &view.id, DeferredOutcome::Complete)
+        .await?;
     Ok(change.commit().await?)
 }
 
-/// As many jobs are up as requested, neither formation asks for more, and no job is up where zero was requested.
+/// As many jobs are up as requested, neither formation requests more, and no job is up where zero was requested.
 fn is_fulfilled(request: &ScaleRequest, up: &ProcessCounts, view: &DeploymentView) -> bool {
     let of = |counts: &ProcessCounts, name| counts.get(name).copied().unwrap_or(0);
     request.wanted_processes().into_iter().flatten().all(|(name, wanted)| {

@@ -1,4 +1,4 @@
-//! Carries out one deployment, from its present state to its end.
+//! Runs one deployment from its current state to completion.
 //!
 //! Each iteration reads the state from the database: desired counts, both formations, the scale request of the
 //! last step, the jobs. Then it waits, applies the next step of the strategy, or records a failure and rolls
@@ -19,18 +19,19 @@ use super::chain::ChainReadiness;
 use super::observation::{self, DrainingJobs};
 use super::view::DeploymentView;
 use super::{Worker, deferred_scaling, finish, messages, traffic};
-use crate::change::Change;
-use crate::deployments::{self, EventDetail};
 use crate::error::Result;
-use crate::formations::{self, scaling};
-use crate::queue::Claim;
-use crate::rows;
+use crate::formations::scaling;
+use crate::store::change::Change;
+use crate::store::deployments::EventDetail;
+use crate::store::queue::Claim;
+use crate::store::scale_requests::ScaleOrigin;
+use crate::store::{self, rows};
 
-/// Time between two looks when no notification comes.
+/// The poll interval when no notification arrives.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Notifications within this time cause one iteration.
 const DEBOUNCE: Duration = Duration::from_millis(20);
-/// How long old jobs may take to end before the next step is taken all the same, unless it needs their data.
+/// How long old jobs may take to exit before the next step proceeds anyway, unless it needs their data.
 const STOP_WAIT: Duration = Duration::from_secs(45);
 /// How long the servers of a database may take to exchange their data before the next one is replaced.
 const CHAIN_WAIT: Duration = Duration::from_secs(180);
@@ -41,7 +42,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(3);
 /// Reasons to wait that are reported of one deployment.
 const MAX_REPORTED: usize = 20;
 
-/// Carries a deployment out, to its end.
+/// Runs a deployment to completion.
 pub(super) async fn perform(
     worker: &Worker,
     claim: &Claim,
@@ -88,7 +89,7 @@ pub(super) enum StepOutcome {
     Waiting,
     /// The database was changed: iterate at once.
     Changed,
-    /// The deployment has ended.
+    /// The deployment has finished.
     Finished,
 }
 
@@ -124,7 +125,7 @@ impl DeploymentView {
             return self.record_proven(claim, client).await;
         }
         let step = rollout::next_step(strategy, &self.desired, &self.now);
-        // All at once, the old jobs may end by themselves once the new ones serve.
+        // All at once, the old jobs may exit in the background once the new ones serve.
         if strategy != rollout::Strategy::AllAtOnce || matches!(step, Step::ScaleNew(_)) {
             match self.check_old_jobs(client, memory).await? {
                 StepStatus::Succeeded => {}
@@ -207,7 +208,7 @@ impl DeploymentView {
         if !self.has_new_jobs() || self.ran_before() {
             return Ok(None);
         }
-        let request = observation::request(db, &self.new, self.id.as_str()).await?;
+        let request = store::scale_requests::last_step(db, &self.new, self.id.as_str()).await?;
         Ok(if request.is_none() { same_counts() } else { None })
     }
 
@@ -219,7 +220,9 @@ impl DeploymentView {
         client: &mut Client,
         memory: &mut Memory,
     ) -> Result<StepStatus> {
-        let Some(request) = observation::request(client, &self.new, self.id.as_str()).await? else {
+        let Some(request) =
+            store::scale_requests::last_step(client, &self.new, self.id.as_str()).await?
+        else {
             return Ok(StepStatus::Succeeded);
         };
         let seen =
@@ -239,7 +242,7 @@ impl DeploymentView {
         Ok(status)
     }
 
-    /// Announces what the deployment waits for and programs that ended, each reason once.
+    /// Announces what the deployment waits for and jobs that exited, each reason once.
     async fn report_waiting(
         &self,
         claim: &Claim,
@@ -275,13 +278,13 @@ impl DeploymentView {
         }
         let mut change = Change::begin(client).await?;
         claim.lock(&change).await?;
-        deployments::announce_waiting(&mut change, &self.deployment, detail)?;
+        store::deployments::announce_waiting(&mut change, &self.deployment, detail)?;
         change.commit().await?;
         memory.reported.insert(line);
         Ok(())
     }
 
-    /// Whether the jobs that the last step stopped have ended, or have had enough time to.
+    /// Whether the jobs that the last step stopped have exited, or have had enough time to.
     async fn check_old_jobs(
         &self,
         db: &impl GenericClient,
@@ -290,10 +293,10 @@ impl DeploymentView {
         let Some(old) = &self.old else { return Ok(StepStatus::Succeeded) };
         let draining = observation::draining(db, &self.app, old, &self.now.old).await?;
         let waited = memory.ages.of(format!("draining of {:?}", self.now.old));
-        let is_patient = draining == DrainingJobs::Running || !self.desired.with_data.is_empty();
+        let must_wait = draining == DrainingJobs::Running || !self.desired.with_data.is_empty();
         Ok(match draining {
             DrainingJobs::None => StepStatus::Succeeded,
-            DrainingJobs::Stopping if !is_patient && waited >= STOP_WAIT => StepStatus::Succeeded,
+            DrainingJobs::Stopping if !must_wait && waited >= STOP_WAIT => StepStatus::Succeeded,
             DrainingJobs::Stopping | DrainingJobs::Running
                 if waited < self.timeout().max(STOP_WAIT) =>
             {
@@ -328,8 +331,9 @@ impl DeploymentView {
         let mut change = Change::begin(client).await?;
         claim.lock(&change).await?;
         // Fails when the app was deleted.
-        deployments::lock(&change, &self.app).await?;
-        scaling::add_step(&mut change, &self.id, &self.app, release, request, kind).await?;
+        store::apps::lock(&change, &self.app).await?;
+        let origin = ScaleOrigin::Step(&self.id);
+        scaling::add_in(&mut change, &self.app, release, request, kind, origin).await?;
         change.commit().await?;
         Ok(StepOutcome::Changed)
     }
@@ -338,24 +342,22 @@ impl DeploymentView {
         let proven: Vec<String> = self.proven.union(&self.unproven_types()).cloned().collect();
         let change = Change::begin(client).await?;
         claim.lock(&change).await?;
-        let query = "UPDATE deployments SET proven = $2 WHERE id = $1::text::uuid";
-        change.tx().execute(query, &[&self.id.as_str(), &proven]).await?;
+        store::deployments::set_proven(&change, &self.id, &proven).await?;
         change.commit().await?;
         Ok(StepOutcome::Changed)
     }
 
-    /// Recorded before the rollback begins, so that a deployment that rolls back never goes on.
+    /// Recorded before the rollback begins, so that a deployment that rolls back never resumes.
     async fn record_failure(
         &self,
         claim: &Claim,
         client: &mut Client,
         why: &str,
     ) -> Result<StepOutcome> {
-        tracing::info!(deployment = %self.id, why, "deployment fails, rolling back");
+        tracing::info!(deployment = %self.id, why, "deployment failed, rolling back");
         let change = Change::begin(client).await?;
         claim.lock(&change).await?;
-        let query = "UPDATE deployments SET failure = $2 WHERE id = $1::text::uuid";
-        change.tx().execute(query, &[&self.id.as_str(), &why]).await?;
+        store::deployments::set_failure(&change, &self.id, why).await?;
         change.commit().await?;
         Ok(StepOutcome::Changed)
     }
@@ -391,7 +393,7 @@ impl DeploymentView {
         }
         if !self.ran_before() {
             let id = rows::text_of(self.new.id.as_ref()).unwrap_or_default();
-            if formations::living(client, &self.app, &id).await?.is_some() {
+            if store::formations::find(client, &self.app, &id).await?.is_some() {
                 let none = self.now.new.keys().map(|name| (name.clone(), 0)).collect();
                 return self.scale(claim, client, &self.new, none, scaling::Kind::Delete).await;
             }
@@ -429,7 +431,7 @@ impl DeploymentView {
         memory: &mut Memory,
     ) -> Result<bool> {
         let Some(old) = &self.old else { return Ok(false) };
-        let request = observation::request(db, old, self.id.as_str()).await?;
+        let request = store::scale_requests::last_step(db, old, self.id.as_str()).await?;
         let pending = request.filter(|request| request.phase == RequestPhase::Pending);
         Ok(pending.is_some_and(|request| memory.ages.of(request.id) < ROLLBACK_WAIT))
     }

@@ -1,4 +1,4 @@
-//! The end of a deployment: one transaction changes its row, the app's current release, the desired counts and
+//! Finishes a deployment: one transaction changes its row, the app's current release, the desired counts and
 //! the task in the queue.
 
 use controller_api::{DeploymentStatus, Release};
@@ -6,13 +6,12 @@ use kit_pg::Client;
 
 use super::deployment::StepOutcome;
 use super::view::DeploymentView;
-use crate::change::Change;
 use crate::error::Result;
-use crate::formations;
-use crate::formations::desired::{self, DesiredCounts};
-use crate::formations::scaling::{self, DeferredOutcome};
-use crate::queue::{self, Claim, Task};
-use crate::{deployments, releases, rows};
+use crate::store::change::Change;
+use crate::store::desired::{self, DesiredCounts};
+use crate::store::queue::{self, Claim, Task};
+use crate::store::scale_requests::DeferredOutcome;
+use crate::store::{self, rows};
 
 /// Makes the new release the app's current one.
 pub(super) async fn complete(
@@ -22,20 +21,22 @@ pub(super) async fn complete(
 ) -> Result<StepOutcome> {
     let mut change = Change::begin(client).await?;
     claim.finish(&change).await?;
-    let app = deployments::lock(&change, &view.app).await?;
+    let app = store::apps::lock(&change, &view.app).await?;
     let Some(reached) = reached(&change, view).await? else { return Ok(StepOutcome::Changed) };
-    releases::make_current(&mut change, &app, &view.new).await?;
-    formations::record_served(&change, &view.app, &id_of(&view.new)).await?;
+    store::releases::make_current(&mut change, &app, &view.new).await?;
+    store::formations::record_served(&change, &view.app, &id_of(&view.new)).await?;
     desired::store(&change, &view.app, &reached).await?;
-    scaling::settle_deferred(&mut change, &view.id, DeferredOutcome::Complete).await?;
-    deployments::end(&mut change, &view.deployment, DeploymentStatus::Complete, "").await?;
+    store::scale_requests::settle_deferred(&mut change, &view.id, DeferredOutcome::Complete)
+        .await?;
+    store::deployments::finish(&mut change, &view.deployment, DeploymentStatus::Complete, "")
+        .await?;
     queue::add(&change, &Task::AppGarbageCollection { app: view.app.clone() }).await?;
     change.commit().await?;
     tracing::info!(deployment = %view.id, app = %app.name, "deployment complete");
     Ok(StepOutcome::Finished)
 }
 
-/// Ends a deployment that was rolled back: the app keeps its old release, or has none.
+/// Finishes a deployment that was rolled back: the app keeps its old release, or has none.
 pub(super) async fn fail(
     view: &DeploymentView,
     claim: &Claim,
@@ -45,7 +46,7 @@ pub(super) async fn fail(
     let mut change = Change::begin(client).await?;
     claim.finish(&change).await?;
     if !view.app_deleted {
-        deployments::lock(&change, &view.app).await?;
+        store::apps::lock(&change, &view.app).await?;
         let Some(reached) = reached(&change, view).await? else { return Ok(StepOutcome::Changed) };
         if !view.from_nothing {
             desired::store(&change, &view.app, &reached).await?;
@@ -59,14 +60,15 @@ pub(super) async fn fail(
         Some(_) => DeferredOutcome::Complete,
         None => DeferredOutcome::Cancelled,
     };
-    scaling::settle_deferred(&mut change, &view.id, outcome).await?;
-    deployments::end(&mut change, &view.deployment, DeploymentStatus::Failed, why).await?;
+    store::scale_requests::settle_deferred(&mut change, &view.id, outcome).await?;
+    store::deployments::finish(&mut change, &view.deployment, DeploymentStatus::Failed, why)
+        .await?;
     change.commit().await?;
     tracing::info!(deployment = %view.id, app = %view.app, why, "deployment failed");
     Ok(StepOutcome::Finished)
 }
 
-/// Removes the task of a deployment that has ended or never began.
+/// Removes the task of a deployment that has finished or does not exist.
 pub(super) async fn abandon(claim: &Claim, client: &mut Client) -> Result<StepOutcome> {
     let change = Change::begin(client).await?;
     claim.finish(&change).await?;
@@ -76,9 +78,9 @@ pub(super) async fn abandon(claim: &Claim, client: &mut Client) -> Result<StepOu
 
 /// The desired counts; none when they have changed since the view was loaded, so that more steps are needed.
 async fn reached(change: &Change<'_>, view: &DeploymentView) -> Result<Option<DesiredCounts>> {
-    let row = deployments::find_row(change.tx(), &view.id).await?;
-    let wanted = deployments::desired_counts(&deployments::from_row(&row)?);
-    Ok((wanted == deployments::desired_counts(&view.deployment)).then_some(wanted))
+    let (latest, _) = store::deployments::find(change.tx(), &view.id).await?;
+    let wanted = store::deployments::desired_counts(&latest);
+    Ok((wanted == store::deployments::desired_counts(&view.deployment)).then_some(wanted))
 }
 
 fn id_of(release: &Release) -> String {

@@ -1,4 +1,4 @@
-//! Deletes inactive releases made by pushes beyond the number that an app keeps, and images that never got a
+//! Deletes inactive releases created by pushes beyond the number that an app keeps, and images that never got a
 //! release.
 
 use std::collections::BTreeSet;
@@ -10,34 +10,30 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::GenericClient;
 
 use super::Worker;
-use crate::change::{Change, Op};
-use crate::error::{Error, Result};
-use crate::queue::Claim;
-use crate::{apps, artifacts, formations, releases};
+use crate::error::{Result, optional};
+use crate::store::change::{Change, Op};
+use crate::store::queue::Claim;
+use crate::{releases, store};
 
 const META_GIT: &str = "git";
 
-/// Deletes an app's surplus releases. One that cannot be deleted stays.
+/// Deletes an app's surplus releases. Skips any that cannot be deleted.
 pub(super) async fn collect(worker: &Worker, claim: &Claim, app: &AppId) -> Result<()> {
     let mut client = worker.client().await?;
-    let app = match apps::find(&client, app.as_str()).await {
-        Ok(app) => app,
+    let Some(app) = optional(store::apps::find(&client, app.as_str()).await)? else {
         // The app was deleted with all its releases.
-        Err(Error::NotFound) => {
-            let change = Change::begin(&mut client).await?;
-            claim.finish(&change).await?;
-            return Ok(change.commit().await?);
-        }
-        Err(failure) => return Err(failure),
+        let change = Change::begin(&mut client).await?;
+        claim.finish(&change).await?;
+        return Ok(change.commit().await?);
     };
-    let id = apps::id(&app)?;
+    let id = store::apps::id(&app)?;
     let mut deleted = Vec::new();
     if let Some(kept) = app.meta.get(META_GC_MAX_INACTIVE).and_then(|text| text.parse().ok()) {
         for release in surplus(&client, &id, kept).await? {
             match releases::deletion::delete_from(&mut client, &app, &release).await {
                 Ok(()) => deleted.extend(release.id),
-                Err(failure) => {
-                    tracing::info!(app = %app.name, release = ?release.id, ?failure, "surplus release not deleted");
+                Err(error) => {
+                    tracing::info!(app = %app.name, release = ?release.id, ?error, "cannot delete an inactive release");
                 }
             }
         }
@@ -58,8 +54,8 @@ pub(super) async fn keep_collecting_images(worker: Worker) {
         match collected.await {
             Ok(0) => {}
             Ok(count) => tracing::info!(count, "images without a release were deleted"),
-            Err(failure) => {
-                tracing::warn!(?failure, "images without a release not deleted, trying again later")
+            Err(error) => {
+                tracing::warn!(?error, "cannot delete images without a release, retrying later")
             }
         }
         tokio::time::sleep(worker.0.config.collection).await;
@@ -78,21 +74,21 @@ fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> Re
     change.announce(Some(app), EventType::AppGarbageCollection, app, Op::Other, &event)
 }
 
-/// Inactive releases made by a push that are older than the newest `kept` different slugs of such. The one
+/// Inactive releases created by a push that are older than the newest `kept` distinct slugs. The one
 /// that an app would be rolled back to stays, however many failed after it.
 async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Vec<Release>> {
-    let active: BTreeSet<ReleaseId> = formations::of_app(db, app)
+    let active: BTreeSet<ReleaseId> = store::formations::of_app(db, app)
         .await?
         .into_iter()
         .filter(|formation| formation.processes.iter().flatten().any(|(_, count)| *count > 0))
         .filter_map(|formation| formation.release)
         .collect();
-    let current = apps::find(db, app.as_str()).await?.release;
-    let served = releases::that_served(db, app).await?.into_iter().map(|release| release.id);
+    let current = store::apps::find(db, app.as_str()).await?.release;
+    let served = store::releases::that_served(db, app).await?.into_iter().map(|release| release.id);
     let previous = served.into_iter().find(|id| *id != current).flatten();
     let mut slugs = BTreeSet::new();
     let mut surplus = Vec::new();
-    for release in releases::of_app(db, app).await? {
+    for release in store::releases::of_app(db, app).await? {
         let is_active = release.id.as_ref().is_none_or(|id| active.contains(id));
         let is_git = release.meta.get(META_GIT).is_some_and(|text| text == "true");
         if is_active || release.id == current || !is_git {
@@ -100,7 +96,9 @@ async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Ve
         }
         let id = release.id.as_ref().map_or("", |id| id.as_str());
         // The slug is the image above the one that runs it.
-        let Some(slug) = artifacts::of_release(db, id).await?.into_iter().nth(1) else { continue };
+        let Some(slug) = store::artifacts::of_release(db, id).await?.into_iter().nth(1) else {
+            continue;
+        };
         if slugs.len() >= kept && release.id != previous {
             surplus.push(release);
         } else {

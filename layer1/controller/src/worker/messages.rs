@@ -1,14 +1,12 @@
-//! Texts for users: why a job ended, and which readiness check a job does not pass yet.
+//! Messages for users: why a job exited, and which readiness check a job does not pass yet.
 
 use std::collections::BTreeMap;
 
 use controller_api::{ProcessType, Release};
 
-use crate::error::Error;
-
-/// The facts about a job's end.
+/// How a job exited.
 #[derive(Clone, Debug, Default)]
-pub(super) struct JobEnd<'a> {
+pub(super) struct JobExit<'a> {
     /// The error that its host reported.
     pub(super) host_error: Option<&'a str>,
     pub(super) exit_status: Option<i32>,
@@ -18,8 +16,8 @@ pub(super) struct JobEnd<'a> {
     pub(super) process: Option<&'a ProcessType>,
 }
 
-/// Why a job ended. Jobs that ended in the same way get the same text.
-pub(super) fn job_end(end: &JobEnd<'_>) -> String {
+/// Why a job exited. Jobs that exited in the same way get the same text.
+pub(super) fn exit_reason(end: &JobExit<'_>) -> String {
     if let Some(error) = end.host_error.filter(|error| !error.is_empty()) {
         return error.to_owned();
     }
@@ -28,13 +26,13 @@ pub(super) fn job_end(end: &JobEnd<'_>) -> String {
         Some(_) | None => String::new(),
     };
     match end.exit_status {
-        Some(0) => format!("it ended by itself, with exit status 0{after}"),
+        Some(0) => format!("it exited with status 0{after}"),
         Some(status) if (129..=192).contains(&status) => {
             let signal = status - 128;
             let check = end.process.filter(|_| signal == 9).and_then(killing_check);
             match check {
                 Some(check) => format!("it was killed{after}: {check}"),
-                None => format!("it was ended by signal {signal}{after}"),
+                None => format!("it was killed by signal {signal}{after}"),
             }
         }
         Some(status) => format!("it exited with status {status}{after}"),
@@ -42,23 +40,9 @@ pub(super) fn job_end(end: &JobEnd<'_>) -> String {
     }
 }
 
-/// Whether a host reports that a job's program listens on another address or port than its health check uses
-/// (`host_api::ActiveJob::error`).
-pub(super) fn listens_elsewhere(reason: &str) -> bool {
-    reason.starts_with("listens on ")
-}
-
 /// What each process type's jobs have to do before they are up.
 pub(super) fn readiness_checks(release: &Release) -> BTreeMap<String, String> {
     release.processes.iter().map(|(name, process)| (name.clone(), unmet_check(process))).collect()
-}
-
-/// An error's text; the log has its causes.
-pub(super) fn failure(failure: &Error) -> String {
-    match failure {
-        Error::NotFound => "an object is gone".to_owned(),
-        Error::Api(error) => error.message.clone(),
-    }
 }
 
 fn unmet_check(process: &ProcessType) -> String {
@@ -67,7 +51,7 @@ fn unmet_check(process: &ProcessType) -> String {
         return checks.join(", ");
     }
     if process.service.is_empty() {
-        "the program has not started yet".to_owned()
+        "the process has not started yet".to_owned()
     } else {
         format!("it has not been registered in service {}", process.service)
     }
@@ -84,19 +68,19 @@ fn checks(
 ) -> Vec<String> {
     let services = process.ports.iter().filter_map(|port| {
         let check = port.service.as_ref()?.check.as_ref()?;
-        which(check).then(|| unanswered(port.port, check))
+        which(check).then(|| failed_check(port.port, check))
     });
     services.collect()
 }
 
-fn unanswered(port: u16, check: &controller_api::HealthCheck) -> String {
+fn failed_check(port: u16, check: &controller_api::HealthCheck) -> String {
     let port = if port == 0 { "$PORT".to_owned() } else { port.to_string() };
     if check.kind == "tcp" || check.kind.is_empty() {
-        return format!("nothing accepts connections on its port {port}");
+        return format!("nothing accepts connections on port {port}");
     }
     let path = if check.path.is_empty() { "/" } else { &check.path };
     let status = if check.status == 0 { 200 } else { check.status };
-    format!("its health check GET {path} on port {port} is not answered with status {status}")
+    format!("its health check GET {path} on port {port} does not return status {status}")
 }
 
 #[cfg(test)]
@@ -112,31 +96,31 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_put_in_words() {
+    fn exit_reasons_are_described() {
         let killed = process(HealthCheck { kill_down: true, ..HealthCheck::default() });
         let plain = ProcessType::default();
         for (host_error, exit_status, lasted, process, words) in [
             (Some("exec: no such file"), Some(1), None, &plain, "exec: no such file"),
             (Some(""), Some(3), Some(0.4), &plain, "it exited with status 3"),
             (None, Some(3), Some(3.2), &plain, "it exited with status 3 after 3 s"),
-            (None, Some(0), None, &plain, "it ended by itself, with exit status 0"),
-            (None, Some(139), None, &plain, "it was ended by signal 11"),
+            (None, Some(0), None, &plain, "it exited with status 0"),
+            (None, Some(139), None, &plain, "it was killed by signal 11"),
             (
                 None,
                 Some(137),
                 Some(10.0),
                 &killed,
-                "it was killed after 10 s: nothing accepts connections on its port 8080",
+                "it was killed after 10 s: nothing accepts connections on port 8080",
             ),
             (None, None, None, &plain, "got down job event"),
         ] {
-            let end = JobEnd { host_error, exit_status, lasted, process: Some(process) };
-            assert_eq!(job_end(&end), words);
+            let end = JobExit { host_error, exit_status, lasted, process: Some(process) };
+            assert_eq!(exit_reason(&end), words);
         }
     }
 
     #[test]
-    fn what_a_job_owes_is_put_in_words() {
+    fn unmet_checks_are_described() {
         let http = HealthCheck {
             kind: "http".to_owned(),
             path: "/health".to_owned(),
@@ -144,7 +128,7 @@ mod tests {
         };
         assert_eq!(
             unmet_check(&process(http)),
-            "its health check GET /health on port 8080 is not answered with status 200"
+            "its health check GET /health on port 8080 does not return status 200"
         );
         let registered = ProcessType { service: "db".to_owned(), ..ProcessType::default() };
         assert_eq!(unmet_check(&registered), "it has not been registered in service db");

@@ -2,7 +2,7 @@
 //!
 //! Any number of workers may run. Each claims several tasks at a time and renews its claims while it works. A
 //! worker that shuts down gives its tasks back; those of a killed one are claimed by others when the claims
-//! expire. Tasks are level-triggered: a worker that takes one over reads the present state and goes on from there.
+//! expire. Tasks are level-triggered: a worker that takes one over reads the current state and continues from there.
 
 mod ages;
 mod chain;
@@ -20,8 +20,6 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kit_backoff::Backoff;
-use kit_http::Status;
 use kit_pg::{Client, Listener, PgError, Pool};
 use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
@@ -31,8 +29,9 @@ use crate::artifacts::layers;
 use crate::certificate_orders::{Orders, keep_ordering};
 use crate::error::{Error, Result};
 use crate::hosts::Hosts;
-use crate::queue::{self, Claim, Task};
-use crate::state::{EVENTS, MIGRATIONS, StartError};
+use crate::state::{EVENTS, StartError};
+use crate::store::queue::{self, Claim, Task};
+use crate::store::{self};
 
 pub use config::Config;
 
@@ -43,7 +42,7 @@ const CONNECTIONS: usize = MAX_CONCURRENT + 4;
 /// How often the queue is read when no notification comes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Starts a worker below `tasks`. Its status page answers when this returns; it waits for the database in the
+/// Starts a worker below `tasks`. Its status page is available when this returns; it waits for the database in the
 /// background.
 ///
 /// # Errors
@@ -67,7 +66,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let for_health = worker.clone();
     let page = kit_http::status_router(&version, move || {
         let (worker, is_ready) = (for_health.clone(), *is_ready.borrow());
-        async move { worker.health(is_ready).await }
+        async move { store::health(&worker.0.pool, is_ready).await }
     });
     tasks.spawn("work", worker.run(ready));
     let running = kit_http::serve(&tasks, listener, kit_http::finish(page));
@@ -89,16 +88,6 @@ struct Inner {
 }
 
 impl Worker {
-    async fn health(&self, is_ready: bool) -> Status {
-        if !is_ready {
-            return Status::unhealthy("the database is not available yet");
-        }
-        match self.0.pool.check().await {
-            Ok(()) => Status::healthy(),
-            Err(error) => Status::unhealthy(error.to_string()),
-        }
-    }
-
     async fn client(&self) -> Result<Client, PgError> {
         self.0.pool.client().await
     }
@@ -107,13 +96,13 @@ impl Worker {
         let tasks = self.0.tasks.clone();
         tokio::select! {
             () = tasks.stopping() => return,
-            () = self.migrate() => {}
+            () = store::migrate(&self.0.config.database) => {}
         }
         ready.send_replace(true);
         tracing::info!("ready");
-        let mut news = kit_pg::listen(&tasks, &self.0.config.database, EVENTS);
+        let mut notifications = kit_pg::listen(&tasks, &self.0.config.database, EVENTS);
         tasks.spawn_until_stop("images", garbage::keep_collecting_images(self.clone()));
-        self.order_certificates(&tasks, &news);
+        self.order_certificates(&tasks, &notifications);
         let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT));
         while !tasks.is_stopping() {
             let permit = tokio::select! {
@@ -122,45 +111,39 @@ impl Worker {
             };
             match self.claim().await {
                 Ok(Some(claim)) => {
-                    let (worker, news) = (self.clone(), news.clone());
+                    let (worker, notifications) = (self.clone(), notifications.clone());
                     tasks.spawn("job", async move {
-                        worker.work(&claim, news).await;
+                        worker.work(&claim, notifications).await;
                         drop(permit);
                     });
                     continue;
                 }
                 Ok(None) => {}
-                Err(failure) => tracing::debug!(?failure, "no task claimed, trying again"),
+                Err(error) => tracing::debug!(?error, "cannot claim a task, retrying"),
             }
             drop(permit);
             tokio::select! {
                 () = tasks.stopping() => {}
-                () = news.woken() => {}
+                () = notifications.woken() => {}
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    /// Certificates have a queue of their own, since an authority may take minutes.
-    fn order_certificates(&self, tasks: &Tasks, news: &Listener) {
+    /// Certificates have a queue of their own, since the CA may take minutes.
+    fn order_certificates(&self, tasks: &Tasks, notifications: &Listener) {
         let Some(settings) = self.0.config.certificates.clone() else { return };
         match Orders::new(&self.0.pool, self.0.config.discoverd.clone(), settings) {
             Ok(orders) => {
-                tasks.spawn("certificates", keep_ordering(orders, tasks.clone(), news.clone()));
+                tasks.spawn(
+                    "certificates",
+                    keep_ordering(orders, tasks.clone(), notifications.clone()),
+                );
             }
             Err(error) => {
                 let error = kit_diagnostics::with_causes(&error);
-                tracing::error!(%error, "no certificates are ordered");
+                tracing::error!(%error, "automatic certificates are disabled");
             }
-        }
-    }
-
-    async fn migrate(&self) {
-        let mut pause =
-            Backoff::new(Duration::from_millis(200), Duration::from_secs(5), rand::random());
-        while let Err(error) = kit_pg::migrate(&self.0.config.database, MIGRATIONS).await {
-            tracing::warn!(error = %kit_diagnostics::with_causes(&error), "the database is not ready, trying again");
-            tokio::time::sleep(pause.next_delay()).await;
         }
     }
 
@@ -169,29 +152,29 @@ impl Worker {
     }
 
     /// Runs one task, or gives it back to the queue.
-    async fn work(&self, claim: &Claim, news: Listener) {
+    async fn work(&self, claim: &Claim, notifications: Listener) {
         tracing::info!(task = ?claim.task, failures = claim.failures, "working");
         let outcome = tokio::select! {
-            done = self.perform(claim, news) => Some(done),
+            done = self.perform(claim, notifications) => Some(done),
             () = self.keep(claim) => {
                 tracing::warn!(task = ?claim.task, "another worker has claimed the task");
                 return;
             }
             () = self.0.tasks.stopping() => None,
         };
-        let handed_on = match outcome {
+        let released = match outcome {
             Some(Ok(())) => return,
-            Some(Err(failure)) => self.try_later(claim, &failure).await,
-            None => self.give_back(claim).await,
+            Some(Err(error)) => self.retry_later(claim, &error).await,
+            None => self.release(claim).await,
         };
-        if let Err(failure) = handed_on {
-            tracing::warn!(task = ?claim.task, ?failure, "task not given back: others can claim it when the claim expires");
+        if let Err(error) = released {
+            tracing::warn!(task = ?claim.task, ?error, "cannot release the task: its claim will expire");
         }
     }
 
-    async fn perform(&self, claim: &Claim, news: Listener) -> Result<()> {
+    async fn perform(&self, claim: &Claim, notifications: Listener) -> Result<()> {
         match &claim.task {
-            Task::Deployment { id } => deployment::perform(self, claim, id, news).await,
+            Task::Deployment { id } => deployment::perform(self, claim, id, notifications).await,
             Task::AppGarbageCollection { app } => garbage::collect(self, claim, app).await,
             Task::BlobCleanup { files, deletion } => {
                 cleanup::perform(self, claim, files, deletion.as_ref()).await
@@ -208,20 +191,20 @@ impl Worker {
             match renewed.await {
                 Ok(true) => {}
                 Ok(false) => return,
-                // Nobody else can claim it either while the database is away.
-                Err(failure) => tracing::debug!(?failure, "claim not renewed, trying again"),
+                // No other worker can claim it while the database is unavailable.
+                Err(error) => tracing::debug!(?error, "cannot renew the claim, retrying"),
             }
         }
     }
 
-    async fn give_back(&self, claim: &Claim) -> Result<()> {
-        claim.give_back(&self.client().await?).await
+    async fn release(&self, claim: &Claim) -> Result<()> {
+        claim.release(&self.client().await?).await
     }
 
-    async fn try_later(&self, claim: &Claim, failure: &Error) -> Result<()> {
+    async fn retry_later(&self, claim: &Claim, error: &Error) -> Result<()> {
         let exponent = u32::try_from(claim.failures.clamp(0, 8)).unwrap_or(0);
         let pause = Duration::from_secs(1) * 2_u32.pow(exponent);
-        tracing::warn!(task = ?claim.task, ?failure, ?pause, "task failed, trying again");
-        claim.retry_after(&self.client().await?, pause, &messages::failure(failure)).await
+        tracing::warn!(task = ?claim.task, ?error, ?pause, "task failed, retrying");
+        claim.retry_after(&self.client().await?, pause, error.message()).await
     }
 }

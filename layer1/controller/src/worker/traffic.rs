@@ -11,7 +11,7 @@ use kit_pg::GenericClient;
 use super::Worker;
 use super::ages::Ages;
 use crate::error::Result;
-use crate::rows;
+use crate::store::{self, rows};
 
 /// How long a job may stay registered before the deployment finishes anyway. The registrations of an unreachable
 /// host expire within this time.
@@ -35,11 +35,7 @@ pub(super) async fn has_stopped(
     let services: BTreeSet<_> =
         ports.filter_map(|port| Some(&port.service.as_ref()?.name)).collect();
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
-    let query = "SELECT uuid::text AS uuid FROM jobs WHERE app_id = $1::text::uuid \
-         AND release_id = $2::text::uuid AND type <> '' AND state IN ('starting', 'up', 'stopping')";
-    let jobs = db.query(query, &[&app.as_str(), &id]).await?;
-    let jobs: Vec<String> =
-        jobs.iter().map(|row| rows::text(row, "uuid")).collect::<Result<_, _>>()?;
+    let jobs = store::jobs::running_uuids(db, app, &id).await?;
     if services.is_empty() || jobs.is_empty() {
         return Ok(true);
     }

@@ -9,8 +9,9 @@ use kit_pg::GenericClient;
 use rollout::{Counts, DesiredState};
 
 use super::Worker;
-use crate::error::{Error, Result};
-use crate::{apps, deployments, formations, releases};
+use crate::error::{Result, optional};
+use crate::store;
+use crate::store::deployments::Progress;
 
 /// The state of a deployment.
 #[derive(Debug)]
@@ -23,10 +24,10 @@ pub(super) struct DeploymentView {
     pub(super) new: Release,
     /// No job ran before: when it fails, none runs afterwards.
     pub(super) from_nothing: bool,
-    /// The present desired counts.
+    /// The current desired counts.
     pub(super) desired: DesiredState,
     pub(super) now: Counts,
-    /// The tags that the new formation asks for now.
+    /// The tags that the new formation requests now.
     pub(super) tags_now: ProcessTags,
     /// Why it is rolled back, once that is recorded.
     pub(super) failure: Option<String>,
@@ -37,32 +38,24 @@ pub(super) struct DeploymentView {
 }
 
 impl DeploymentView {
-    /// None when the deployment has ended or does not exist.
+    /// None when the deployment has finished or does not exist.
     pub(super) async fn load(db: &impl GenericClient, id: &DeploymentId) -> Result<Option<Self>> {
-        let row = match deployments::find_row(db, id).await {
-            Ok(row) => row,
-            Err(Error::NotFound) => return Ok(None),
-            Err(failure) => return Err(failure),
+        let Some((deployment, progress)) = optional(store::deployments::find(db, id).await)? else {
+            return Ok(None);
         };
-        let deployment = deployments::from_row(&row)?;
         let (Some(app), Some(new), None) =
             (deployment.app.clone(), &deployment.new_release, &deployment.finished_at)
         else {
             return Ok(None);
         };
-        let app_deleted = match apps::find_id(db, app.as_str()).await {
-            Ok(_) => false,
-            Err(Error::NotFound) => true,
-            Err(failure) => return Err(failure),
-        };
-        let from_nothing: bool = row.try_get("from_nothing")?;
-        let proven: Vec<String> = row.try_get("proven")?;
+        let app_deleted = optional(store::apps::find_id(db, app.as_str()).await)?.is_none();
+        let Progress { from_nothing, proven, failure } = progress;
         let is_replaced = |old: &&_| !from_nothing && *old != new;
         let old = match deployment.old_release.as_ref().filter(is_replaced) {
-            Some(old) => Some(releases::find_any(db, old.as_str()).await?),
+            Some(old) => Some(store::releases::find_any(db, old.as_str()).await?),
             None => None,
         };
-        let new = releases::find_any(db, new.as_str()).await?;
+        let new = store::releases::find_any(db, new.as_str()).await?;
         let (old_counts, _) = formation_counts(db, &app, old.as_ref()).await?;
         let (new_counts, tags_now) = formation_counts(db, &app, Some(&new)).await?;
         Ok(Some(Self {
@@ -74,7 +67,7 @@ impl DeploymentView {
             old,
             new,
             from_nothing,
-            failure: row.try_get("failure")?,
+            failure,
             proven: proven.into_iter().collect(),
             deployment,
             app_deleted,
@@ -116,7 +109,7 @@ impl DeploymentView {
         match self.deployment.processes.keys().find(confirms) {
             None => Ok(rollout::Strategy::OneByOne),
             Some(name) => Err(format!(
-                "strategy discoverd-meta is not possible yet for process types with a service, such as {name}"
+                "strategy discoverd-meta is not supported for process types with a service, such as {name}"
             )),
         }
     }
@@ -180,6 +173,6 @@ async fn formation_counts(
     let Some(id) = release.and_then(|release| release.id.as_ref()) else {
         return Ok(Default::default());
     };
-    let formation = formations::living(db, app, id.as_str()).await?.unwrap_or_default();
+    let formation = store::formations::find(db, app, id.as_str()).await?.unwrap_or_default();
     Ok((formation.processes.unwrap_or_default(), formation.tags.unwrap_or_default()))
 }

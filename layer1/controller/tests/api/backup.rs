@@ -1,9 +1,206 @@
-//! What the controller says of backups. The backups themselves need a platform: tests/cluster.
+//! Backups, against a fake host that plays the dump jobs and serves the files of volumes.
 
+use std::io::Read as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::Path;
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use controller_api::{ClusterBackup, SavedVolume};
+use host_api::frame::{ClientFrame, Greeting, ServerFrame, Stream};
 use http::header::ACCEPT;
-use kit_http::Request;
+use kit_backup::{Backup, database_entry};
+use kit_http::{ApiError, Request, Upgraded, accept_upgrade};
+use kit_tasks::Tasks;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::{Mutex, mpsc};
 
-use crate::support::Server;
+use crate::examples::demo;
+use crate::hosts::discoverd_with;
+use crate::support::{DEADLINE, Server, accepting, send};
+
+const READABLE: &str = "0f0e0d0c-1111-4222-8333-000000000001";
+const UNREADABLE: &str = "0f0e0d0c-1111-4222-8333-000000000002";
+
+/// A controller with the system apps that a backup needs, and an app `demo`.
+struct Platform {
+    server: Server,
+    tasks: Tasks,
+    /// The frames that the dump of the database `locked` received.
+    signals: mpsc::Receiver<ClientFrame>,
+    directory: tempfile::TempDir,
+}
+
+impl Platform {
+    async fn start(databases: &'static [&'static str], volumes: &[&str], idle: Duration) -> Self {
+        let tasks = Tasks::root("cluster");
+        let (signal, signals) = mpsc::channel(1);
+        let addr = discoverd_with(&tasks, host(&tasks, databases, signal)).await;
+        let discoverd = discoverd_api::Client::new(&discoverd_api::Servers::parse(&addr)).unwrap();
+        let server = Server::start_with(|config| {
+            config.discoverd = Some(discoverd);
+            config.dump_idle_timeout = idle;
+        })
+        .await;
+        let (app, release) = demo(&server).await;
+        let artifacts =
+            server.get(&format!("/releases/{release}")).await.json()["artifacts"].take();
+        for name in ["postgres", "controller", "blobstore"] {
+            let body = json!({ "name": name, "meta": { "flynn-system-app": "true" } });
+            let id = server.post("/apps", &body.to_string()).await.field("id");
+            let body =
+                json!({ "app_id": id, "artifacts": artifacts, "env": { "PGDATABASE": name } });
+            let body =
+                json!({ "id": server.post("/releases", &body.to_string()).await.field("id") });
+            let current = server.put(&format!("/apps/{name}/release"), &body.to_string()).await;
+            assert_eq!(current.status, 200, "{current:?}");
+        }
+        for id in volumes {
+            let path = if *id == READABLE { "/good" } else { "/bad" };
+            let body = json!({
+                "id": id, "host_id": "host0", "type": "data", "state": "created",
+                "app": app, "release": release, "job_type": "web", "path": path,
+            });
+            assert_eq!(server.put("/volumes/x", &body.to_string()).await.status, 200);
+        }
+        Self { server, tasks, signals, directory: tempfile::tempdir().unwrap() }
+    }
+
+    /// Returns the verified archive and the controller's report on it.
+    async fn back_up(&self, path: &str) -> (Backup, ClusterBackup) {
+        let response = self.server.http.send(accepting(path, "application/tar")).await.unwrap();
+        let file = self.directory.path().join("backup.tar");
+        std::fs::write(&file, response.bytes().await.unwrap()).unwrap();
+        let report = send(&self.server.http, accepting("/backup", "application/json")).await;
+        (Backup::open(&file).unwrap(), serde_json::from_value(report.json()).unwrap())
+    }
+
+    async fn stop(self) {
+        self.server.stop().await;
+        self.tasks.shutdown(DEADLINE).await;
+    }
+}
+
+/// A backup runs one job at a time, so each attachment belongs to the next job that is added.
+fn host(
+    tasks: &Tasks,
+    databases: &'static [&'static str],
+    signal: mpsc::Sender<ClientFrame>,
+) -> Router {
+    let (added, jobs) = mpsc::channel::<host_api::Job>(1);
+    let (tasks, jobs) = (tasks.clone(), Arc::new(Mutex::new(jobs)));
+    let add = move |Json(job): Json<host_api::Job>| async move {
+        added.send(job).await.unwrap();
+        "{}"
+    };
+    let attach = move |mut request: axum::extract::Request| async move {
+        let (response, upgrading) = accept_upgrade(&mut request, host_api::UPGRADE_PROTOCOL);
+        axum::body::to_bytes(request.into_body(), 1 << 20).await.unwrap();
+        tasks.spawn_until_stop("dump", async move {
+            let mut connection = upgrading.connection().await.unwrap();
+            connection.write_all(&[Greeting::Attached.byte()]).await.unwrap();
+            let job = jobs.lock().await.recv().await.unwrap();
+            dump(connection, &job.config.args, databases, &signal).await;
+        });
+        response
+    };
+    let files = |Path(id): Path<String>| async move {
+        if id == READABLE { Ok("files") } else { Err(ApiError::conflict("input/output error")) }
+    };
+    Router::new()
+        .route("/attach", post(attach))
+        .route("/host/jobs/{id}", put(add))
+        .route("/storage/volumes/{id}/files", get(files))
+}
+
+/// Writes what the dump script would. The dump of the database `locked` hangs until it gets a frame.
+async fn dump(
+    mut connection: Upgraded,
+    args: &[String],
+    databases: &[&str],
+    signal: &mpsc::Sender<ClientFrame>,
+) {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let output = match args.as_slice() {
+        [.., "database", "locked"] => {
+            let mut frame = [0; 5];
+            connection.read_exact(&mut frame).await.unwrap();
+            let frame = ClientFrame::decode(&mut frame.as_slice().into()).unwrap().unwrap();
+            return signal.send(frame).await.unwrap();
+        }
+        [.., "blobstore", "blobstore"] => format!("{:020}dumpblobs", 4),
+        [.., "list"] => {
+            let entry = |name: &&str| json!({ "name": name, "owner": "user" });
+            databases.iter().map(entry).collect::<Value>().to_string()
+        }
+        _ => "dump".to_owned(),
+    };
+    for frame in [ServerFrame::Data(Stream::Stdout, output.into()), ServerFrame::Exit(0)] {
+        connection.write_all(&frame.encode()).await.unwrap();
+    }
+}
+
+fn content(backup: &Backup, entry: &str) -> Option<String> {
+    let mut text = String::new();
+    backup.stream(entry).ok()?.read_to_string(&mut text).unwrap();
+    Some(text)
+}
+
+/// The listed volume with this id, and its files.
+fn saved(backup: &Backup, id: &str) -> (SavedVolume, Option<String>) {
+    let list: Vec<SavedVolume> =
+        serde_json::from_slice(&backup.read(SavedVolume::LIST).unwrap()).unwrap();
+    let volume = list.into_iter().find(|volume| volume.id() == id).unwrap();
+    let files = content(backup, &volume.entry());
+    (volume, files)
+}
+
+#[tokio::test]
+async fn an_unreadable_volume_is_reported_as_missing_and_the_rest_is_saved() {
+    let platform = Platform::start(&[], &[UNREADABLE, READABLE], DEADLINE).await;
+    let (backup, report) = platform.back_up("/backup").await;
+    let cause = "host host0: input/output error";
+    let failure = format!("volume web:/bad of app demo is not in the backup: {cause}");
+    assert_eq!((report.error, report.failed_databases), (failure.clone(), vec![failure]));
+    let (bad, files) = saved(&backup, UNREADABLE);
+    assert_eq!((bad.error.as_deref(), files), (Some(cause), None));
+    let (good, files) = saved(&backup, READABLE);
+    assert_eq!((good.error, files.as_deref()), (None, Some("files")));
+    platform.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_without_volumes_lists_them_and_reads_none() {
+    let platform = Platform::start(&["shop"], &[UNREADABLE, READABLE], DEADLINE).await;
+    let (backup, report) = platform.back_up("/backup?volumes=false").await;
+    assert_eq!(report.status, Some(controller_api::BackupStatus::Complete));
+    assert!(report.error.is_empty() && report.failed_databases.is_empty(), "{report:?}");
+    for id in [UNREADABLE, READABLE] {
+        let (volume, files) = saved(&backup, id);
+        assert_eq!(volume.error.as_deref(), Some("the backup was made without volumes"));
+        assert_eq!(files, None);
+    }
+    assert_eq!(content(&backup, &database_entry("shop")).as_deref(), Some("dump"));
+    platform.stop().await;
+}
+
+#[tokio::test]
+async fn a_stalled_dump_is_killed_and_the_other_databases_are_saved() {
+    let mut platform = Platform::start(&["locked", "shop"], &[], Duration::from_secs(5)).await;
+    let (backup, report) = platform.back_up("/backup").await;
+    let [failure] = report.failed_databases.as_slice() else { panic!("{report:?}") };
+    assert!(failure.contains("locked") && failure.contains("wrote nothing for 5 s"), "{failure}");
+    let signal = tokio::time::timeout(DEADLINE, platform.signals.recv()).await.unwrap();
+    assert_eq!(signal, Some(ClientFrame::Signal(9)));
+    let databases = backup.databases().unwrap();
+    let failed: Vec<_> =
+        databases.iter().map(|it| (it.name.as_str(), it.error.is_some())).collect();
+    assert_eq!(failed, [("locked", true), ("shop", false)]);
+    assert_eq!(content(&backup, &database_entry("shop")).as_deref(), Some("dump"));
+    platform.stop().await;
+}
 
 #[tokio::test]
 async fn the_newest_backup_is_described() {

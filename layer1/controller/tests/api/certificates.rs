@@ -164,7 +164,7 @@ async fn one_domain_fails_and_says_why_while_others_get_their_certificates() {
     let has_failed = |route: &Value| route["managed_certificate"]["problem"].is_string();
     let route = setting.until(&limited, "failed", has_failed).await;
     let problem = &route["managed_certificate"]["problem"];
-    let want = "the certificate authority accepts no further orders for now: too many orders";
+    let want = "the certificate authority's rate limit was exceeded: too many orders";
     assert_eq!(problem, want);
     let next = route["managed_certificate"]["next_order"].as_str().unwrap();
     let next: controller_api::Timestamp = next.parse().unwrap();

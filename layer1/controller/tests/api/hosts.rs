@@ -32,6 +32,11 @@ async fn cluster(tasks: &Tasks, requests: Requests) -> String {
             stopped.lock().unwrap().push(("DELETE".to_owned(), Value::Null));
         })),
     );
+    discoverd_with(tasks, host).await
+}
+
+/// The address of a discoverd that lists `host` as host0.
+pub(crate) async fn discoverd_with(tasks: &Tasks, host: Router) -> String {
     let host = serve(tasks, host).await;
     let instance = serde_json::json!([{
         "id": discoverd_api::instance_id("http", &host), "addr": host, "proto": "http",

@@ -161,6 +161,9 @@ async fn what_does_not_exist_is_named() {
         let error = server.http.get_json::<kit_http::Ignored>(path).await.unwrap_err();
         assert!(error.is_not_found(), "{path}: {error:?}");
         assert_eq!(error.api().unwrap().message, want, "{path}");
+        let kind =
+            if want.ends_with("no release yet") { Some("release") } else { want.split(' ').next() };
+        assert_eq!(error.missing_kind(), kind, "{path}");
     }
     assert_eq!(server.get(&format!("/releases/{release}")).await.status, 200);
     server.stop().await;

@@ -28,7 +28,7 @@ async fn numbers_and_names_out_of_range_are_refused_by_name() {
             format!(
                 r#"{{"app_id":"{app}","processes":{{"web":{{"resources":{{"cpu":{{"limit":0}}}}}}}}}}"#
             ),
-            "cpu is limited to 0, the least is 1",
+            "cpu is limited to 0, the minimum is 1",
         ),
     ] {
         let answer = server.post(path, &body).await;
@@ -57,7 +57,8 @@ async fn a_limit_too_low_to_start_is_refused_unless_the_app_has_it() {
     let stored = release(512, 512).await.field("id");
     server.put("/apps/demo/release", &format!(r#"{{"id":"{first}"}}"#)).await;
     let refused = release(512, 1 << 30).await;
-    let want = r#"of type \"web\" could not start: memory is limited to 512, the least is 4194304"#;
+    let want =
+        r#"of type \"web\" could not start: memory is limited to 512, the minimum is 4194304"#;
     assert!(refused.body.contains(want), "{refused:?}");
     // With two wrong limits, each can be corrected alone.
     server.put("/apps/demo/release", &format!(r#"{{"id":"{stored}"}}"#)).await;

@@ -204,14 +204,14 @@ async fn a_refusal_says_what_would_be_right() {
     let server = Server::start().await;
     demo(&server).await;
     for (domain, path, want) in [
-        ("https:", "//a.example", "write the domain alone, without http:// or https://"),
+        ("https:", "//a.example", "use only the domain, without http:// or https://"),
         (
             "a.example:8443",
             "",
-            "write a.example; a route answers on the router's HTTP and HTTPS ports",
+            "use a.example; routes are served on the router's HTTP and HTTPS ports",
         ),
-        ("a example", "", "has the character ' '"),
-        ("a.*.example", "", "*.shop.example is every name below shop.example"),
+        ("a example", "", "has the invalid character ' '"),
+        ("a.*.example", "", "use *.shop.example to match every subdomain of shop.example"),
         (
             "a.example",
             "/blog",
@@ -248,8 +248,8 @@ async fn a_certificate_that_browsers_refuse_is_stored_with_a_warning() {
     assert_eq!(
         warnings,
         [
-            "the certificate expired on 1972-09-28: browsers refuse it",
-            "the certificate is for a.example, not for b.example: browsers refuse it",
+            "the certificate expired on 1972-09-28: browsers will reject it",
+            "the certificate is for a.example, not for b.example: browsers will reject it",
         ]
     );
     let made: serde_json::Value = made.json().await.unwrap();

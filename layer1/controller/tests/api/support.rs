@@ -128,6 +128,7 @@ pub(crate) fn config(database: &TestDatabase) -> Config {
         advertise: None,
         history: Duration::from_secs(30 * 24 * 3600),
         certificates: None,
+        dump_idle_timeout: DEADLINE,
         version: "dev".to_owned(),
     }
 }

@@ -55,7 +55,7 @@ async fn removed_volumes_can_be_had_back_for_a_while() {
     server.sql("UPDATE volumes SET kept_until = NULL WHERE job_type = 'worker'").await;
     assert_eq!(can_go().await, 2);
     let late = api.restore_volumes("demo", "web", "/data").await.unwrap_err();
-    assert!(late.to_string().contains("no removed volume /data of web is kept"), "{late}");
+    assert!(late.to_string().contains("web has no removed volume /data to restore"), "{late}");
     server.stop().await;
 }
 

@@ -45,7 +45,7 @@ async fn all_at_once_tells_its_story_in_order() {
     let mut events = platform.events().await;
     let deployment = platform.deploy(&new).await;
     let second = platform.server.post("/apps/demo/deploy", &id_of(&new)).await;
-    let refusal = r#"400 {"code":"validation_error","message":"Cannot create deploy, there is already one in progress for this app.","retry":false}"#;
+    let refusal = r#"400 {"code":"validation_error","message":"Cannot create deploy, there is already one in progress for this app.","detail":{"reason":"deploy_in_progress"},"retry":false}"#;
     assert_eq!(second.line(), refusal);
     let (seen, _) = until_finished(&mut events).await;
     let recorded = kinds(&seen);
@@ -103,7 +103,7 @@ async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
             "one-down-one-up",
             JobBehaviour::Hang,
             "timed out waiting for scale to complete (waited 3 seconds): 0 of 1 web up: \
-             the program has not started yet",
+             the process has not started yet",
         ),
     ] {
         let settings = format!(r#"{{"strategy":"{strategy}"}}"#);

@@ -82,9 +82,9 @@ impl<'a> Change<'a> {
              VALUES ($1::text::uuid, $2, $3, $4, $5, $6) ON CONFLICT (unique_id) DO NOTHING";
         for event in &self.events {
             let (kind, data) = (event.kind.as_str(), Json(&event.data));
-            let values: [&(dyn kit_pg::ToSql + Sync); 6] =
-                [&event.app, &kind, &event.object_id, &event.unique_id, &event.op, &data];
-            self.tx.execute(insert, &values).await?;
+            let values =
+                params! { event.app, kind, event.object_id, event.unique_id, event.op, data };
+            self.tx.execute(insert, values).await?;
         }
         Ok(self.tx.commit().await?)
     }

@@ -6,15 +6,14 @@ use acme::{Cause, Failures, Issued, OrderError, Proof};
 use controller_api::META_SYSTEM_APP;
 use kit_http::ApiError;
 use kit_ids::AppId;
-use kit_pg::{GenericClient, Json};
+use kit_pg::Json;
 use router_api::AcmeChallenge;
 
-use super::CertificateSettings;
-use crate::change::Change;
+use super::change::Change;
+use super::{Db, all, certificates, execute, routes, rows};
 use crate::error::Result;
-use crate::{routes, rows};
 
-/// The routes whose certificates are ordered.
+/// The routes that get automatic certificates.
 const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type = 'http' AND routes.path = '/' \
      AND NOT routes.shadowed AND routes.certificate_id IS NULL \
      AND routes.settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
@@ -23,61 +22,53 @@ const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type = 'http' AN
 
 /// A domain that this worker has claimed.
 #[derive(Clone, Debug)]
-pub(super) struct Claim {
-    pub(super) domain: String,
+pub(crate) struct Claim {
+    pub(crate) domain: String,
     /// Differs each time the domain is claimed.
     token: String,
-    pub(super) failures: Failures,
+    pub(crate) failures: Failures,
 }
 
 /// Requests a certificate for a route, unless its app is a part of the platform: clients know those certificates by
-/// their pins. Returns whether it is ordered.
+/// their pins. Returns whether one will be requested.
 ///
-/// After a missing DNS record, of which the authority knows nothing, the next order begins at once. After other
-/// failures it does so only if a person asks, and never before the time that the authority wants to be left alone.
-pub(crate) async fn expect(
+/// After a missing DNS record, which the CA never saw, the next attempt starts immediately. After other
+/// failures it does so only at a user's request, and never during the CA's rate limit.
+pub(crate) async fn request(
     change: &Change<'_>,
     app: &AppId,
     domain: &str,
-    is_asked: bool,
+    is_user_request: bool,
 ) -> Result<bool> {
     let query = "INSERT INTO managed_certificates AS known (domain) SELECT $1 WHERE NOT EXISTS ( \
            SELECT 1 FROM apps WHERE id = $2::text::uuid AND meta ->> $3 = 'true') \
          ON CONFLICT (domain) DO UPDATE SET \
            due_at = CASE WHEN known.cause = ANY($4) THEN now() ELSE known.due_at END, \
            problem = CASE WHEN known.cause = ANY($4) THEN NULL ELSE known.problem END";
-    let at_once: &[Cause] = match is_asked {
+    let at_once: &[Cause] = match is_user_request {
         true => &[Cause::NoAddress, Cause::Unreachable, Cause::Validation, Cause::Refused],
         false => &[Cause::NoAddress],
     };
     let at_once: Vec<&str> = at_once.iter().map(|cause| cause.as_str()).collect();
-    let values: [&(dyn kit_pg::ToSql + Sync); 4] =
-        [&domain, &app.as_str(), &META_SYSTEM_APP, &at_once];
-    Ok(change.tx().execute(query, &values).await? > 0)
+    let values = params! { domain, app.as_str(), META_SYSTEM_APP, at_once };
+    Ok(change.tx().execute(query, values).await? > 0)
 }
 
 /// Adds the domains of routes that are older than the settings.
-pub(super) async fn add_missing(
-    db: &impl GenericClient,
-    settings: &CertificateSettings,
-) -> Result<()> {
+pub(crate) async fn add_missing(db: &impl Db, covers: impl Fn(&str) -> bool) -> Result<()> {
     let query = format!(
         "SELECT DISTINCT routes.domain FROM routes WHERE {ORDERED_FOR} \
          AND NOT EXISTS (SELECT 1 FROM managed_certificates AS known WHERE known.domain = routes.domain)"
     );
-    let found = db.query(&query, &[&META_SYSTEM_APP]).await?;
-    let domains: Vec<String> =
-        found.iter().map(|row| rows::text(row, "domain")).collect::<Result<_, _>>()?;
-    let domains: Vec<String> =
-        domains.into_iter().filter(|domain| settings.covers(domain)).collect();
+    let mut domains = all(db, &query, &[&META_SYSTEM_APP], |row| rows::text(row, "domain")).await?;
+    domains.retain(|domain| covers(domain));
     let query = "INSERT INTO managed_certificates (domain) SELECT unnest($1::text[]) \
          ON CONFLICT (domain) DO NOTHING";
-    db.execute(query, &[&domains]).await?;
-    Ok(())
+    execute(db, query, &[&domains]).await
 }
 
 /// Claims the domain that has been due for the longest time.
-pub(super) async fn claim(db: &impl GenericClient, lease: Duration) -> Result<Option<Claim>> {
+pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>> {
     let query = format!(
         "UPDATE managed_certificates SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $2) \
@@ -99,11 +90,10 @@ pub(super) async fn claim(db: &impl GenericClient, lease: Duration) -> Result<Op
 
 impl Claim {
     /// Lets another worker begin at once.
-    pub(super) async fn give_back(&self, db: &impl GenericClient) -> Result<()> {
+    pub(crate) async fn release(&self, db: &impl Db) -> Result<()> {
         let query = "UPDATE managed_certificates SET claimed_by = NULL, claimed_until = NULL, \
                challenge = NULL WHERE domain = $1 AND claimed_by = $2::text::uuid";
-        db.execute(query, &[&self.domain, &self.token]).await?;
-        Ok(())
+        execute(db, query, &[&self.domain, &self.token]).await
     }
 
     /// Fails if the claim was lost, and keeps others from claiming the domain until the change is committed.
@@ -112,12 +102,12 @@ impl Claim {
              WHERE domain = $1 AND claimed_by = $2::text::uuid FOR UPDATE";
         match change.tx().query_opt(query, &[&self.domain, &self.token]).await? {
             Some(_) => Ok(()),
-            None => Err(ApiError::conflict("another worker orders the certificate").into()),
+            None => Err(ApiError::conflict("another worker is requesting the certificate").into()),
         }
     }
 
-    /// Gives routers what the authority will ask for.
-    pub(super) async fn publish(&self, mut change: Change<'_>, proof: &Proof) -> Result<()> {
+    /// Publishes the challenge response to routers.
+    pub(crate) async fn publish(&self, mut change: Change<'_>, proof: &Proof) -> Result<()> {
         routes::lock(&change).await?;
         self.lock(&change).await?;
         let challenge = AcmeChallenge {
@@ -130,8 +120,8 @@ impl Claim {
         Ok(change.commit().await?)
     }
 
-    /// Stores the certificate, gives it to routers, and ends the claim.
-    pub(super) async fn succeed(
+    /// Stores the certificate, gives it to routers, and releases the claim.
+    pub(crate) async fn succeed(
         &self,
         mut change: Change<'_>,
         issued: &Issued,
@@ -140,20 +130,19 @@ impl Claim {
         routes::lock(&change).await?;
         self.lock(&change).await?;
         let certificate =
-            routes::store_ordered(&change, &issued.chain_pem, &issued.key_pem).await?;
+            certificates::store_ordered(&change, &issued.chain_pem, &issued.key_pem).await?;
         let query = "UPDATE managed_certificates SET certificate_id = $2::text::uuid, \
                due_at = clock_timestamp() + make_interval(secs => $3), cause = NULL, failures = 0, \
                problem = NULL, challenge = NULL, claimed_by = NULL, claimed_until = NULL, \
                updated_at = now() WHERE domain = $1";
-        let values: [&(dyn kit_pg::ToSql + Sync); 3] =
-            [&self.domain, &certificate.as_str(), &renewal.as_secs_f64()];
-        change.tx().execute(query, &values).await?;
+        let values = params! { self.domain, certificate.as_str(), renewal.as_secs_f64() };
+        change.tx().execute(query, values).await?;
         routes::announce_domain(&mut change, &self.domain).await?;
         Ok(change.commit().await?)
     }
 
-    /// Stores why the order failed and when the next one begins, and ends the claim.
-    pub(super) async fn fail(
+    /// Stores why the order failed and when the next one begins, and releases the claim.
+    pub(crate) async fn fail(
         &self,
         mut change: Change<'_>,
         failures: Failures,
@@ -167,24 +156,24 @@ impl Claim {
                challenge = NULL, claimed_by = NULL, claimed_until = NULL, updated_at = now() \
              WHERE domain = $1";
         let count = i32::try_from(failures.count).unwrap_or(i32::MAX);
-        let values: [&(dyn kit_pg::ToSql + Sync); 5] =
-            [&self.domain, &error.cause.as_str(), &count, &error.text, &pause.as_secs_f64()];
-        change.tx().execute(query, &values).await?;
+        let values =
+            params! { self.domain, error.cause.as_str(), count, error.text, pause.as_secs_f64() };
+        change.tx().execute(query, values).await?;
         routes::announce_domain(&mut change, &self.domain).await?;
         Ok(change.commit().await?)
     }
 }
 
-/// The credentials of the cluster's account with an authority.
-pub(super) async fn account(db: &impl GenericClient, directory: &str) -> Result<Option<String>> {
+/// The credentials of the cluster's account with a CA.
+pub(crate) async fn account(db: &impl Db, directory: &str) -> Result<Option<String>> {
     let query = "SELECT credentials FROM acme_accounts WHERE directory = $1";
     let row = db.query_opt(query, &[&directory]).await?;
     row.map(|row| rows::text(&row, "credentials")).transpose()
 }
 
-/// Stores a new account, or removes one that the authority does not know any more.
-pub(super) async fn set_account(
-    db: &impl GenericClient,
+/// Stores a new account, or removes one that the CA no longer knows.
+pub(crate) async fn set_account(
+    db: &impl Db,
     directory: &str,
     credentials: Option<&str>,
 ) -> Result<()> {

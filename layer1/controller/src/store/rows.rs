@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 
 /// A column whose value has the wrong form.
 #[derive(Debug, thiserror::Error)]
-#[error("column {column} holds what is no {wanted}")]
+#[error("column {column} is not a valid {wanted}")]
 struct Unreadable {
     column: &'static str,
     wanted: &'static str,

@@ -10,12 +10,12 @@ use std::time::Duration;
 use controller_api::ReleaseDeletion;
 use kit_http::ApiError;
 use kit_ids::{AppId, DeploymentId};
-use kit_pg::{Client, GenericClient, Json};
+use kit_pg::{Client, Json};
 use serde::{Deserialize, Serialize};
 
-use crate::change::Change;
+use super::change::Change;
+use super::{Db, execute, rows};
 use crate::error::{Error, Result};
-use crate::rows;
 
 /// Characters that are kept of an error's text.
 const MAX_ERROR: usize = 1000;
@@ -52,12 +52,11 @@ pub(crate) async fn add(change: &Change<'_>, task: &Task) -> Result<()> {
 pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration) -> Result<()> {
     let query =
         "INSERT INTO worker_jobs (task, run_at) VALUES ($1, now() + make_interval(secs => $2))";
-    change.tx().execute(query, &[&Json(task), &delay.as_secs_f64()]).await?;
-    Ok(())
+    execute(change.tx(), query, &[&Json(task), &delay.as_secs_f64()]).await
 }
 
 /// Claims the oldest task that is due and unclaimed.
-pub(crate) async fn claim(db: &impl GenericClient, lease: Duration) -> Result<Option<Claim>> {
+pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>> {
     let query = "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $1) \
          WHERE id = (SELECT id FROM worker_jobs WHERE run_at <= clock_timestamp() \
@@ -72,7 +71,7 @@ pub(crate) async fn claim(db: &impl GenericClient, lease: Duration) -> Result<Op
 
 impl Claim {
     /// Extends the claim; false when another worker has the task.
-    pub(crate) async fn renew(&self, db: &impl GenericClient, lease: Duration) -> Result<bool> {
+    pub(crate) async fn renew(&self, db: &impl Db, lease: Duration) -> Result<bool> {
         let query = "UPDATE worker_jobs \
              SET claimed_until = clock_timestamp() + make_interval(secs => $3) \
              WHERE id = $1 AND claimed_by = $2::text::uuid";
@@ -93,16 +92,14 @@ impl Claim {
     /// Removes the finished task.
     pub(crate) async fn finish(&self, change: &Change<'_>) -> Result<()> {
         self.lock(change).await?;
-        change.tx().execute("DELETE FROM worker_jobs WHERE id = $1", &[&self.id]).await?;
-        Ok(())
+        execute(change.tx(), "DELETE FROM worker_jobs WHERE id = $1", &[&self.id]).await
     }
 
     /// Gives the task back, for another worker to claim at once.
-    pub(crate) async fn give_back(&self, client: &Client) -> Result<()> {
+    pub(crate) async fn release(&self, client: &Client) -> Result<()> {
         let query = "UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL \
              WHERE id = $1 AND claimed_by = $2::text::uuid";
-        client.execute(query, &[&self.id, &self.token]).await?;
-        Ok(())
+        execute(client, query, &[&self.id, &self.token]).await
     }
 
     /// Gives the task back, to be tried again after `pause`.
@@ -117,7 +114,6 @@ impl Claim {
              run_at = clock_timestamp() + make_interval(secs => $4) \
              WHERE id = $1 AND claimed_by = $2::text::uuid";
         let error: String = error.chars().take(MAX_ERROR).collect();
-        client.execute(query, &[&self.id, &self.token, &error, &pause.as_secs_f64()]).await?;
-        Ok(())
+        execute(client, query, &[&self.id, &self.token, &error, &pause.as_secs_f64()]).await
     }
 }

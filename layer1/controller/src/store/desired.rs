@@ -6,11 +6,11 @@
 
 use controller_api::{App, Formation, ProcessCounts, ProcessTags, Release};
 use kit_ids::AppId;
-use kit_pg::{GenericClient, Json as Jsonb};
+use kit_pg::Json as Jsonb;
 
-use crate::change::Change;
+use super::change::Change;
+use super::{Db, apps, execute, formations, releases, rows};
 use crate::error::Result;
-use crate::{apps, formations, releases, rows};
 
 /// Counts and tags by process type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,11 +30,11 @@ impl DesiredCounts {
 }
 
 /// The desired counts of an app that is not being deployed, and whether its current release should have any job.
-pub(crate) async fn of_app(db: &impl GenericClient, app: &App) -> Result<(DesiredCounts, bool)> {
+pub(crate) async fn of_app(db: &impl Db, app: &App) -> Result<(DesiredCounts, bool)> {
     let mut wanted = stored(db, &apps::id(app)?).await?;
     let Some(current) = &app.release else { return Ok((wanted, false)) };
     let release = releases::find_any(db, current.as_str()).await?;
-    let formation = formations::living(db, &apps::id(app)?, current.as_str()).await?;
+    let formation = formations::find(db, &apps::id(app)?, current.as_str()).await?;
     let Formation { processes, tags, .. } = formation.unwrap_or_default();
     wanted.processes.extend(release.processes.into_keys().map(|name| (name, 0)));
     wanted.processes.extend(processes.clone().unwrap_or_default());
@@ -47,11 +47,10 @@ pub(crate) async fn of_app(db: &impl GenericClient, app: &App) -> Result<(Desire
 pub(crate) async fn store(change: &Change<'_>, app: &AppId, wanted: &DesiredCounts) -> Result<()> {
     let query = "UPDATE apps SET processes = $2, tags = $3 WHERE id = $1::text::uuid";
     let (processes, tags) = (Jsonb(&wanted.processes), Jsonb(&wanted.tags));
-    change.tx().execute(query, &[&app.as_str(), &processes, &tags]).await?;
-    Ok(())
+    execute(change.tx(), query, &[&app.as_str(), &processes, &tags]).await
 }
 
-async fn stored(db: &impl GenericClient, app: &AppId) -> Result<DesiredCounts> {
+async fn stored(db: &impl Db, app: &AppId) -> Result<DesiredCounts> {
     let query = "SELECT processes, tags FROM apps WHERE id = $1::text::uuid";
     let row = db.query_one(query, &[&app.as_str()]).await?;
     Ok(DesiredCounts { processes: rows::json(&row, "processes")?, tags: rows::json(&row, "tags")? })

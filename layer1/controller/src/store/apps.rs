@@ -1,0 +1,124 @@
+//! Queries of apps. A deleted app keeps its row.
+
+use std::collections::BTreeMap;
+
+use controller_api::{App, Strategy};
+use kit_ids::AppId;
+use kit_pg::{Json as Jsonb, Row};
+
+use super::change::Change;
+use super::{Db, all, execute, exists, one, rows};
+use crate::error::{Error, Result};
+
+const COLUMNS: &str = "id::text AS id, name, meta, strategy, release_id::text AS release_id, \
+     deploy_timeout, created_at, updated_at";
+
+/// The parts of an app that can be changed.
+pub(crate) struct Changes {
+    pub(crate) meta: Option<BTreeMap<String, String>>,
+    pub(crate) strategy: Option<Strategy>,
+    pub(crate) deploy_timeout: Option<i32>,
+}
+
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<App>> {
+    let query =
+        format!("SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL ORDER BY created_at DESC");
+    all(db, &query, &[], from_row).await
+}
+
+pub(crate) async fn update(change: &Change<'_>, id: &AppId, changes: &Changes) -> Result<()> {
+    let query = "UPDATE apps SET meta = coalesce($2, meta), strategy = coalesce($3, strategy), \
+         deploy_timeout = coalesce($4, deploy_timeout), \
+         updated_at = CASE WHEN $5 THEN updated_at ELSE now() END WHERE id = $1::text::uuid";
+    let meta = changes.meta.as_ref().map(Jsonb);
+    let strategy = changes.strategy.map(Strategy::as_str);
+    let is_empty = meta.is_none() && strategy.is_none() && changes.deploy_timeout.is_none();
+    let values = params! { id.as_str(), meta, strategy, changes.deploy_timeout, is_empty };
+    execute(change.tx(), query, values).await
+}
+
+/// An app by id or name.
+pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL \
+         AND (name = $1 OR id = $2::text::uuid) ORDER BY name = $1 LIMIT 1"
+    );
+    if id_or_name.contains('\0') {
+        return Err(Error::NotFound);
+    }
+    one(db, &query, &[&id_or_name, &rows::uuid_form(id_or_name)], from_row).await
+}
+
+/// The id of an app by id or name.
+pub(crate) async fn find_id(db: &impl Db, id_or_name: &str) -> Result<AppId> {
+    id(&find(db, id_or_name).await?)
+}
+
+/// The id of a stored app.
+pub(crate) fn id(app: &App) -> Result<AppId> {
+    app.id.clone().ok_or(Error::NotFound)
+}
+
+pub(crate) async fn insert(change: &Change<'_>, app: App) -> Result<App> {
+    let query = "INSERT INTO apps (id, name, meta, strategy, deploy_timeout) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5) \
+         RETURNING id::text AS id, created_at, updated_at";
+    let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce).as_str();
+    let id = rows::text_of(app.id.as_ref());
+    let values = params! { id, app.name, Jsonb(&app.meta), strategy, app.deploy_timeout };
+    let row = change.tx().query_one(query, values).await.map_err(kit_pg::PgError::from);
+    let row = match row {
+        Err(kit_pg::PgError::Unique { constraint }) if constraint == "apps_name" => {
+            let text = format!("application {:?} already exists", app.name);
+            return Err(kit_http::ApiError::object_exists(text).into());
+        }
+        other => other?,
+    };
+    Ok(App {
+        id: Some(rows::parsed(&row, "id")?),
+        created_at: rows::maybe_time(&row, "created_at")?,
+        updated_at: rows::maybe_time(&row, "updated_at")?,
+        ..app
+    })
+}
+
+fn from_row(row: &Row) -> Result<App> {
+    Ok(App {
+        id: Some(rows::parsed(row, "id")?),
+        name: rows::text(row, "name")?,
+        meta: rows::json(row, "meta")?,
+        strategy: rows::maybe(row, "strategy")?,
+        release: rows::maybe(row, "release_id")?,
+        deploy_timeout: row.try_get("deploy_timeout")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+        updated_at: rows::maybe_time(row, "updated_at")?,
+    })
+}
+
+pub(crate) async fn delete(change: &Change<'_>, id: &AppId) -> Result<()> {
+    for query in [
+        "UPDATE apps SET release_id = NULL, deleted_at = now() WHERE id = $1::text::uuid",
+        "DELETE FROM app_resources WHERE app_id = $1::text::uuid",
+    ] {
+        change.tx().execute(query, &[&id.as_str()]).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn is_name_taken(db: &impl Db, name: &str) -> Result<bool> {
+    exists(db, "SELECT 1 FROM apps WHERE name = $1 AND deleted_at IS NULL", &[&name]).await
+}
+
+/// An app by id, even if it was deleted.
+pub(super) async fn find_any(db: &impl Db, id: &str) -> Result<App> {
+    let query = format!("SELECT {COLUMNS} FROM apps WHERE id = $1::text::uuid");
+    from_row(&db.query_one(&query, &[&id]).await?)
+}
+
+/// Locks the app, so that deployments and scale requests of one app follow each other, and reads it again: it may
+/// have changed while the lock was awaited.
+pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Result<App> {
+    let query = "SELECT 1 FROM apps WHERE id = $1::text::uuid FOR UPDATE";
+    change.tx().execute(query, &[&app.as_str()]).await?;
+    find(change.tx(), app.as_str()).await
+}

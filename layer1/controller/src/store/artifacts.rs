@@ -1,0 +1,144 @@
+//! Queries of artifacts, and the lock that protects their layers in the blob store.
+
+use std::time::Duration;
+
+use controller_api::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
+use kit_ids::ArtifactId;
+use kit_pg::{Json as Jsonb, Row};
+use serde_json::json;
+
+use super::change::Change;
+use super::{Db, all, execute, exists, one, rows};
+use crate::error::Result;
+
+const COLUMNS: &str = "artifacts.id::text AS id, type, uri, meta, manifest, hashes, size, layer_url_template, \
+     artifacts.created_at";
+
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<Artifact>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL ORDER BY created_at DESC"
+    );
+    all(db, &query, &[], from_row).await
+}
+
+/// The artifact, unless it was deleted.
+pub(crate) async fn find(db: &impl Db, id: &ArtifactId) -> Result<Artifact> {
+    let query =
+        format!("SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL AND id = $1::text::uuid");
+    one(db, &query, &[&id.as_str()], from_row).await
+}
+
+/// The artifacts of a release, in order.
+pub(crate) async fn of_release(db: &impl Db, release: &str) -> Result<Vec<Artifact>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM release_artifacts JOIN artifacts ON artifacts.id = artifact_id \
+         WHERE release_id = $1::text::uuid ORDER BY index"
+    );
+    all(db, &query, &[&release], from_row).await
+}
+
+/// Up to a hundred images in the blob store that are older than `age` and have no release, locked. Images of
+/// the platform are left out: builds use some of them.
+pub(crate) async fn unreleased(db: &impl Db, age: Duration) -> Result<Vec<Artifact>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL \
+         AND created_at < now() - make_interval(secs => $1) AND meta ->> $2 = 'true' \
+         AND meta ->> $3 IS DISTINCT FROM 'true' AND NOT EXISTS \
+         (SELECT 1 FROM release_artifacts WHERE artifact_id = artifacts.id AND deleted_at IS NULL) \
+         ORDER BY created_at LIMIT 100 FOR UPDATE SKIP LOCKED"
+    );
+    all(db, &query, &[&age.as_secs_f64(), &META_BLOBSTORE, &META_SYSTEM_IMAGE], from_row).await
+}
+
+/// Two builds of the same source give the same manifest and URI, but each needs an artifact of its own. A
+/// fragment makes the URI unique and is ignored when it is fetched.
+pub(crate) async fn make_uri_unique(change: &Change<'_>, artifact: &mut Artifact) -> Result<()> {
+    let id = rows::text_of(artifact.id.as_ref()).unwrap_or_default().to_owned();
+    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND type = 'flynn' AND uri = $1 \
+                 AND id <> $2::text::uuid";
+    if exists(change.tx(), query, &[&artifact.uri, &id]).await? {
+        artifact.uri = format!("{}#{id}", artifact.uri);
+    }
+    Ok(())
+}
+
+/// Stores the artifact, or returns the stored one with the same URI.
+pub(crate) async fn insert_or_find(change: &Change<'_>, artifact: Artifact) -> Result<Artifact> {
+    let kind = artifact.kind.unwrap_or(ArtifactType::Flynn).as_str();
+    let query = "INSERT INTO artifacts \
+           (id, type, uri, meta, manifest, hashes, size, layer_url_template) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5, $6, $7, $8) \
+         ON CONFLICT (type, uri) WHERE deleted_at IS NULL DO NOTHING \
+         RETURNING id::text AS id, created_at";
+    let id = rows::text_of(artifact.id.as_ref());
+    let (meta, hashes) = (Jsonb(&artifact.meta), Jsonb(&artifact.hashes));
+    let (manifest, template) =
+        (artifact.manifest.as_ref().map(Jsonb), &artifact.layer_url_template);
+    let values =
+        params! { id, kind, artifact.uri, meta, manifest, hashes, artifact.size, template };
+    if let Some(row) = change.tx().query_opt(query, values).await? {
+        let id = Some(rows::parsed(&row, "id")?);
+        return Ok(Artifact { id, created_at: rows::maybe_time(&row, "created_at")?, ..artifact });
+    }
+    let query = format!(
+        "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL AND type = $1 AND uri = $2"
+    );
+    from_row(&change.tx().query_one(&query, &[&kind, &artifact.uri]).await?)
+}
+
+fn from_row(row: &Row) -> Result<Artifact> {
+    Ok(Artifact {
+        id: Some(rows::parsed(row, "id")?),
+        kind: rows::maybe(row, "type")?,
+        uri: rows::text(row, "uri")?,
+        meta: rows::json(row, "meta")?,
+        manifest: rows::maybe_json(row, "manifest")?,
+        hashes: rows::json(row, "hashes")?,
+        size: row.try_get("size")?,
+        layer_url_template: rows::text(row, "layer_url_template")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+    })
+}
+
+/// Prevents the deletion of layers until the transaction ends.
+pub(crate) async fn lock_layers_shared(change: &Change<'_>) -> Result<()> {
+    execute(change.tx(), "SELECT pg_advisory_xact_lock_shared(hashtextextended('layers', 0))", &[])
+        .await
+}
+
+/// Whether a file is the manifest, a layer or a layer's description of an existing image. No image in the blob
+/// store is created until the transaction ends.
+pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Result<bool> {
+    change.tx().execute("SELECT pg_advisory_xact_lock(hashtextextended('layers', 0))", &[]).await?;
+    let name = url.rsplit('/').next().unwrap_or(url);
+    let id = name.split('.').next().unwrap_or(name);
+    let with_layer = |layer| json!({ "rootfs": [{ "layers": [layer] }] });
+    let by_id = with_layer(json!({ "id": id }));
+    let by_tar = with_layer(json!({ "meta": { "tar.layer_id": id } }));
+    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND (manifest @> $2 OR manifest @> $3 \
+         OR split_part(uri, '#', 1) = split_part($1, '#', 1)) LIMIT 1";
+    exists(change.tx(), query, &[&url, &Jsonb(&by_id), &Jsonb(&by_tar)]).await
+}
+
+/// Whether any release uses the image. The lock makes new releases with this image wait, and refuse it once it
+/// is deleted.
+pub(crate) async fn is_used(db: &impl Db, image: &Artifact) -> Result<bool> {
+    let lock = "SELECT 1 FROM artifacts WHERE id = $1::text::uuid FOR UPDATE";
+    db.execute(lock, &[&rows::text_of(image.id.as_ref())]).await?;
+    let query = "SELECT 1 FROM release_artifacts JOIN releases ON releases.id = release_id \
+         WHERE artifact_id = $1::text::uuid AND release_artifacts.deleted_at IS NULL \
+         AND releases.deleted_at IS NULL LIMIT 1";
+    exists(db, query, &[&rows::text_of(image.id.as_ref())]).await
+}
+
+pub(crate) async fn delete(change: &Change<'_>, image: &Artifact) -> Result<()> {
+    let query = "UPDATE artifacts SET deleted_at = now() WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&rows::text_of(image.id.as_ref())]).await
+}
+
+/// Whether any image that is not deleted has the layer.
+pub(crate) async fn uses_layer(db: &impl Db, id: &str) -> Result<bool> {
+    let with_layer = json!({ "rootfs": [{ "layers": [{ "id": id }] }] });
+    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND manifest @> $1 LIMIT 1";
+    exists(db, query, &[&Jsonb(&with_layer)]).await
+}

@@ -1,0 +1,201 @@
+//! Queries of deployments, and their events.
+
+use controller_api::{
+    App, Deployment, DeploymentEvent, DeploymentStatus, EventType, JobState,
+    META_DEPLOY_BATCH_SIZE, REASON_DEPLOY_IN_PROGRESS, Release, Strategy,
+};
+use kit_http::ApiError;
+use kit_ids::{AppId, DeploymentId, ReleaseId};
+use kit_pg::{Json as Jsonb, PgError, Row};
+
+use super::change::{Change, Op};
+use super::desired::DesiredCounts;
+use super::{Db, all, apps, execute, exists, first, rows};
+use crate::error::{Error, Result};
+
+const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::text AS old_release_id, \
+     new_release_id::text AS new_release_id, strategy, status, processes, tags, deploy_timeout, \
+     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing";
+
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Deployment>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM deployments WHERE app_id = $1::text::uuid ORDER BY created_at DESC"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+/// The worker's state of a deployment, which clients do not see.
+pub(crate) struct Progress {
+    pub(crate) from_nothing: bool,
+    pub(crate) proven: Vec<String>,
+    pub(crate) failure: Option<String>,
+}
+
+pub(crate) async fn find(db: &impl Db, id: &DeploymentId) -> Result<(Deployment, Progress)> {
+    let query = format!("SELECT {COLUMNS} FROM deployments WHERE id = $1::text::uuid");
+    let row = db.query_opt(&query, &[&id.as_str()]).await?.ok_or(Error::NotFound)?;
+    let (from_nothing, proven) = (row.try_get("from_nothing")?, row.try_get("proven")?);
+    Ok((from_row(&row)?, Progress { from_nothing, proven, failure: row.try_get("failure")? }))
+}
+
+/// The app's running deployment, if it is to or from this release.
+pub(crate) async fn in_progress(
+    change: &Change<'_>,
+    app: &AppId,
+    release: &ReleaseId,
+) -> Result<Option<Deployment>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL \
+         AND $2::text::uuid IN (old_release_id, new_release_id)"
+    );
+    first(change.tx(), &query, &[&app.as_str(), &release.as_str()], from_row).await
+}
+
+pub(crate) async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Result<()> {
+    let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
+    let is_running = exists(change.tx(), query, &[&apps::id(app)?.as_str()]).await?;
+    if is_running { Err(already_in_progress()) } else { Ok(()) }
+}
+
+fn already_in_progress() -> Error {
+    let text = "Cannot create deploy, there is already one in progress for this app.";
+    ApiError::validation_plain(text).with_reason(REASON_DEPLOY_IN_PROGRESS).into()
+}
+
+pub(crate) async fn insert(
+    change: &Change<'_>,
+    app: &App,
+    release: &Release,
+    status: DeploymentStatus,
+    wanted: Option<&DesiredCounts>,
+    from_nothing: bool,
+) -> Result<Deployment> {
+    let query = format!(
+        "INSERT INTO deployments (app_id, old_release_id, new_release_id, strategy, status, \
+           deploy_timeout, deploy_batch_size, processes, tags, from_nothing, finished_at) \
+         VALUES ($1::text::uuid, $2::text::uuid, $3::text::uuid, $4, $5, $6, $7, $8, $9, $10, \
+           CASE WHEN $5 = 'complete' THEN clock_timestamp() END) RETURNING {COLUMNS}"
+    );
+    let (app_id, old) = (apps::id(app)?, rows::text_of(app.release.as_ref()));
+    let new = release.id.clone().ok_or(Error::NotFound)?;
+    let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce).as_str();
+    let batch: Option<i32> =
+        app.meta.get(META_DEPLOY_BATCH_SIZE).and_then(|size| size.parse().ok());
+    let processes = wanted.map(|wanted| Jsonb(&wanted.processes));
+    let tags = wanted.map(|wanted| Jsonb(&wanted.tags));
+    let values = params! {
+        app_id.as_str(), old, new.as_str(), strategy, status.as_str(), app.deploy_timeout, batch,
+        processes, tags, from_nothing,
+    };
+    match change.tx().query_one(&query, values).await.map_err(PgError::from) {
+        Ok(row) => from_row(&row),
+        Err(PgError::Unique { constraint }) if constraint == "deployments_unfinished" => {
+            Err(already_in_progress())
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The current desired counts of an app that is being deployed.
+pub(crate) fn desired_counts(deployment: &Deployment) -> DesiredCounts {
+    DesiredCounts { processes: deployment.processes.clone(), tags: deployment.tags.clone() }
+}
+
+/// Changes the desired counts of an app that is being deployed. When a request asks for jobs (`starts`), a
+/// rollback gives them to the old release, even if it had none before.
+pub(crate) async fn set_desired_counts(
+    change: &Change<'_>,
+    deployment: &Deployment,
+    wanted: &DesiredCounts,
+    starts: bool,
+) -> Result<()> {
+    let query = "UPDATE deployments SET processes = $2, tags = $3, \
+         from_nothing = from_nothing AND NOT $4 WHERE id = $1::text::uuid";
+    let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
+    let (processes, tags) = (Jsonb(&wanted.processes), Jsonb(&wanted.tags));
+    execute(change.tx(), query, &[&id, &processes, &tags, &starts]).await
+}
+
+/// Finishes a deployment and announces it.
+pub(crate) async fn finish(
+    change: &mut Change<'_>,
+    deployment: &Deployment,
+    status: DeploymentStatus,
+    error: &str,
+) -> Result<()> {
+    let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
+    let query = "UPDATE deployments SET status = $2, finished_at = clock_timestamp() \
+         WHERE id = $1::text::uuid AND finished_at IS NULL";
+    change.tx().execute(query, &[&id, &status.as_str()]).await?;
+    let detail = EventDetail { error, job: None };
+    announce(change, deployment, status, Op::Update, &detail)
+}
+
+/// What a deployment's event holds besides its status.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct EventDetail<'a> {
+    /// A process type and the state of its job.
+    pub(crate) job: Option<(&'a str, JobState)>,
+    /// Why the deployment failed, or what it waits for.
+    pub(crate) error: &'a str,
+}
+
+pub(crate) fn announce(
+    change: &mut Change<'_>,
+    deployment: &Deployment,
+    status: DeploymentStatus,
+    op: Op,
+    detail: &EventDetail<'_>,
+) -> Result<()> {
+    let event = DeploymentEvent {
+        app: deployment.app.clone(),
+        deployment: deployment.id.clone(),
+        release: deployment.new_release.clone(),
+        status: Some(status),
+        job_type: detail.job.map(|(name, _)| name.to_owned()).unwrap_or_default(),
+        job_state: detail.job.map(|(_, state)| state),
+        error: detail.error.to_owned(),
+    };
+    let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
+    change.announce(deployment.app.as_ref(), EventType::Deployment, id, op, &event)
+}
+
+/// Announces what a deployment waits for. Its status does not change.
+pub(crate) fn announce_waiting(
+    change: &mut Change<'_>,
+    deployment: &Deployment,
+    detail: &EventDetail<'_>,
+) -> Result<()> {
+    announce(change, deployment, DeploymentStatus::Pending, Op::Update, detail)
+}
+
+fn from_row(row: &Row) -> Result<Deployment> {
+    Ok(Deployment {
+        id: Some(rows::parsed(row, "id")?),
+        app: Some(rows::parsed(row, "app_id")?),
+        old_release: rows::maybe(row, "old_release_id")?,
+        new_release: Some(rows::parsed(row, "new_release_id")?),
+        strategy: rows::maybe(row, "strategy")?,
+        status: rows::maybe(row, "status")?,
+        processes: rows::json(row, "processes")?,
+        tags: rows::json(row, "tags")?,
+        deploy_timeout: row.try_get("deploy_timeout")?,
+        deploy_batch_size: row.try_get("deploy_batch_size")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+        finished_at: rows::maybe_time(row, "finished_at")?,
+    })
+}
+
+pub(crate) async fn set_proven(
+    change: &Change<'_>,
+    id: &DeploymentId,
+    proven: &[String],
+) -> Result<()> {
+    let query = "UPDATE deployments SET proven = $2 WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&id.as_str(), &proven]).await
+}
+
+pub(crate) async fn set_failure(change: &Change<'_>, id: &DeploymentId, why: &str) -> Result<()> {
+    let query = "UPDATE deployments SET failure = $2 WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&id.as_str(), &why]).await
+}

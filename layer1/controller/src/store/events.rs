@@ -1,0 +1,73 @@
+//! Reads the events that changes have written.
+
+use controller_api::{ClusterBackup, Event, EventType};
+use kit_pg::{Json as Jsonb, Row};
+
+use super::{Db, all, one, rows, scalar};
+use crate::error::{Error, Result};
+
+/// The columns that [`from_row`] reads.
+const COLUMNS: &str = "id, app_id::text AS app_id, object_type, object_id, data, created_at";
+
+pub(crate) async fn find(db: &impl Db, id: i64) -> Result<Event> {
+    let query = format!("SELECT {COLUMNS} FROM events WHERE id = $1");
+    one(db, &query, &[&id], from_row).await
+}
+
+/// The events that a request selects.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Filter {
+    pub(crate) app: Option<String>,
+    pub(crate) types: Vec<String>,
+    pub(crate) object_id: Option<String>,
+}
+
+/// A range of stored events: `after` < id < `before`, the newest `count`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Range {
+    pub(crate) after: i64,
+    pub(crate) before: i64,
+    pub(crate) count: i64,
+}
+
+/// Stored events, the newest first.
+pub(crate) async fn list(db: &impl Db, filter: &Filter, range: Range) -> Result<Vec<Event>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM events WHERE id > $1 AND id < $2 \
+         AND ($3::text IS NULL OR app_id = $3::text::uuid) \
+         AND (cardinality($4::text[]) = 0 OR object_type = ANY($4)) \
+         AND ($5::text IS NULL OR object_id = $5) ORDER BY id DESC LIMIT $6"
+    );
+    let values = params! { range.after, range.before, filter.app, filter.types, filter.object_id, range.count };
+    all(db, &query, values, from_row).await
+}
+
+/// The id of the newest event; 0 when there is none.
+pub(crate) async fn newest_id(db: &impl Db) -> Result<i64> {
+    scalar(db, "SELECT coalesce(max(id), 0) FROM events", &[]).await
+}
+
+/// Events after an id, oldest first.
+pub(crate) async fn after(db: &impl Db, id: i64, limit: i64) -> Result<Vec<Event>> {
+    let query = format!("SELECT {COLUMNS} FROM events WHERE id > $1 ORDER BY id LIMIT $2");
+    all(db, &query, &[&id, &limit], from_row).await
+}
+
+/// An event of the table, read with [`COLUMNS`].
+fn from_row(row: &Row) -> Result<Event> {
+    Ok(Event {
+        id: row.try_get("id")?,
+        app: rows::maybe(row, "app_id")?,
+        object_type: rows::maybe(row, "object_type")?,
+        object_id: rows::text(row, "object_id")?,
+        data: rows::json(row, "data")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+    })
+}
+
+pub(crate) async fn newest_backup(db: &impl Db) -> Result<ClusterBackup> {
+    let query = "SELECT data FROM events WHERE object_type = $1 ORDER BY id DESC LIMIT 1";
+    let found = db.query_opt(query, &[&EventType::ClusterBackup.as_str()]).await?;
+    let Jsonb(backup) = found.ok_or(Error::NotFound)?.try_get("data")?;
+    Ok(backup)
+}

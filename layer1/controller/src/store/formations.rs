@@ -1,0 +1,148 @@
+//! Queries of formations: the job counts and tags of a release in an app.
+
+use controller_api::{ExpandedFormation, Formation};
+use kit_ids::AppId;
+use kit_pg::{Json as Jsonb, Row};
+
+use super::change::Change;
+use super::{Db, all, apps, artifacts, execute, releases, rows, scale_requests};
+use crate::error::Result;
+
+const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, processes, tags, created_at, \
+     updated_at, deleted_at";
+
+/// The formations that have a count above zero.
+pub(crate) async fn active(db: &impl Db) -> Result<Vec<ExpandedFormation>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND processes IS NOT NULL AND \
+         (SELECT coalesce(sum(value::int), 0) FROM jsonb_each_text(processes)) > 0 \
+         AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
+         ORDER BY updated_at DESC"
+    );
+    expand_all(db, &db.query(&query, &[]).await?).await
+}
+
+/// The formations of an app, the newest first.
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Formation>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM formations WHERE app_id = $1::text::uuid AND deleted_at IS NULL \
+         ORDER BY created_at DESC"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+/// Formations changed at or after a time, the latest first.
+pub(crate) async fn changed_since(
+    db: &impl Db,
+    since: controller_api::Timestamp,
+) -> Result<Vec<ExpandedFormation>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
+         ORDER BY updated_at DESC"
+    );
+    expand_all(db, &db.query(&query, &[&since.0]).await?).await
+}
+
+/// A formation as it is now, deleted ones included; none when there never was one.
+pub(crate) async fn expanded(
+    db: &impl Db,
+    app: &str,
+    release: &str,
+) -> Result<Option<ExpandedFormation>> {
+    match find_row(db, app, release).await? {
+        Some(row) => expand(db, &row).await.map(Some),
+        None => Ok(None),
+    }
+}
+
+/// A formation that was not deleted.
+pub(crate) async fn find(db: &impl Db, app: &AppId, release: &str) -> Result<Option<Formation>> {
+    match find_row(db, app.as_str(), release).await? {
+        Some(row) if rows::maybe_time(&row, "deleted_at")?.is_none() => from_row(&row).map(Some),
+        Some(_) | None => Ok(None),
+    }
+}
+
+/// Records that the release has served, so that it can be rolled back to.
+pub(crate) async fn record_served(change: &Change<'_>, app: &AppId, release: &str) -> Result<()> {
+    let query = "UPDATE formations SET served = nextval('servings') \
+         WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid AND deleted_at IS NULL \
+         AND EXISTS (SELECT 1 FROM jsonb_each(coalesce(processes, '{}')) WHERE value <> '0')";
+    execute(change.tx(), query, &[&app.as_str(), &release]).await
+}
+
+/// A formation's row, deleted ones included.
+async fn find_row(db: &impl Db, app: &str, release: &str) -> Result<Option<Row>> {
+    if !kit_ids::is_uuid(release) {
+        return Ok(None);
+    }
+    let query = format!(
+        "SELECT {COLUMNS} FROM formations \
+         WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid"
+    );
+    Ok(db.query_opt(&query, &[&app, &release]).await?)
+}
+
+fn from_row(row: &Row) -> Result<Formation> {
+    Ok(Formation {
+        app: Some(rows::parsed(row, "app_id")?),
+        release: Some(rows::parsed(row, "release_id")?),
+        processes: rows::maybe_json(row, "processes")?,
+        tags: rows::maybe_json(row, "tags")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+        updated_at: rows::maybe_time(row, "updated_at")?,
+    })
+}
+
+async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<ExpandedFormation>> {
+    let mut expanded = Vec::with_capacity(found.len());
+    for row in found {
+        expanded.push(expand(db, row).await?);
+    }
+    Ok(expanded)
+}
+
+/// With app, release and artifacts, which may be deleted while jobs of the formation still run. The
+/// queries belong together: `db` is a snapshot.
+async fn expand(db: &impl Db, row: &Row) -> Result<ExpandedFormation> {
+    let formation = from_row(row)?;
+    let (app, release) = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
+    Ok(ExpandedFormation {
+        app: Some(apps::find_any(db, &app).await?),
+        release: Some(releases::find_any(db, &release).await?),
+        artifacts: artifacts::of_release(db, &release).await?,
+        processes: formation.processes.unwrap_or_default(),
+        tags: formation.tags.unwrap_or_default(),
+        updated_at: rows::time(row, "updated_at")?,
+        deleted: rows::maybe_time(row, "deleted_at")?.is_some(),
+        pending_scale_request: scale_requests::pending(db, &app, &release).await?,
+    })
+}
+
+pub(crate) async fn delete(change: &Change<'_>, app: &AppId, release: &str) -> Result<()> {
+    let query = "UPDATE formations SET deleted_at = now(), updated_at = now(), processes = NULL \
+             WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid";
+    execute(change.tx(), query, &[&app.as_str(), &release]).await
+}
+
+/// Two requests for one formation follow each other: each sees the counts the other left.
+pub(crate) async fn lock(change: &Change<'_>, app: &AppId, release: &str) -> Result<()> {
+    let query = "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))";
+    execute(change.tx(), query, &[&format!("formation:{app}:{release}")]).await
+}
+
+pub(crate) async fn upsert(
+    change: &Change<'_>,
+    app: &AppId,
+    release: &str,
+    formation: &Formation,
+) -> Result<()> {
+    let query = "INSERT INTO formations (app_id, release_id, processes, tags) \
+         VALUES ($1::text::uuid, $2::text::uuid, $3, $4) \
+         ON CONFLICT (app_id, release_id) DO UPDATE SET processes = $3, tags = $4, \
+           updated_at = now(), deleted_at = NULL, \
+           created_at = CASE WHEN formations.deleted_at IS NULL THEN formations.created_at ELSE now() END";
+    let processes = formation.processes.as_ref().map(Jsonb);
+    let tags = formation.tags.as_ref().map(Jsonb);
+    execute(change.tx(), query, &[&app.as_str(), &release, &processes, &tags]).await
+}

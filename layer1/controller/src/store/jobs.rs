@@ -1,0 +1,194 @@
+//! Queries of jobs, and the scheduler's fencing token.
+
+use controller_api::{App, Job, JobState, JobUuid, Release};
+use kit_ids::{AppId, JobId};
+use kit_pg::{Json as Jsonb, Row};
+
+use super::change::Change;
+use super::{Db, all, apps, exists, one, rows, scalar};
+use crate::error::{Error, Result};
+
+const COLUMNS: &str = "cluster_id, uuid::text AS uuid, host_id, app_id::text AS app_id, \
+     release_id::text AS release_id, type, state, args, volumes, meta, exit_status, host_error, run_at, \
+     restarts, created_at, updated_at";
+
+/// How many of an app's newest jobs are listed. Active jobs are always included.
+const MAX_LISTED: i64 = 1000;
+
+/// The states of active jobs.
+const IS_ACTIVE: &str = "state IN ('pending', 'starting', 'up', 'stopping')";
+
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Job>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM jobs WHERE uuid IN ( \
+           SELECT uuid FROM jobs WHERE app_id = $1::text::uuid AND {IS_ACTIVE} UNION \
+           (SELECT uuid FROM jobs WHERE app_id = $1::text::uuid ORDER BY created_at DESC LIMIT $2)) \
+         ORDER BY created_at DESC"
+    );
+    all(db, &query, &[&app.as_str(), &MAX_LISTED], from_row).await
+}
+
+pub(crate) async fn active(db: &impl Db) -> Result<Vec<Job>> {
+    let query = format!("SELECT {COLUMNS} FROM jobs WHERE {IS_ACTIVE} ORDER BY updated_at DESC");
+    all(db, &query, &[], from_row).await
+}
+
+/// A job by its UUID, or by its id on a host.
+pub(crate) async fn find(db: &impl Db, id: &str) -> Result<Job> {
+    let uuid = id.parse::<JobUuid>().ok().or_else(|| {
+        let id: JobId = id.parse().ok()?;
+        JobUuid::try_from(&id).ok()
+    });
+    let uuid = uuid.ok_or(Error::NotFound)?;
+    let query = format!("SELECT {COLUMNS} FROM jobs WHERE uuid = $1::text::uuid");
+    one(db, &query, &[&uuid.as_str()], from_row).await
+}
+
+/// App, release, type and meta of the first record are kept. Returns the body with both times.
+pub(crate) async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Result<Job> {
+    let query = "INSERT INTO jobs (uuid, cluster_id, host_id, app_id, release_id, type, state, args, volumes, \
+           meta, exit_status, host_error, run_at, restarts) \
+         VALUES ($1::text::uuid, $2, $3, $4::text::uuid, $5::text::uuid, $6, $7, $8, $9, $10, $11, $12, $13, $14) \
+         ON CONFLICT (uuid) DO UPDATE SET cluster_id = $2, host_id = $3, state = $7, args = $8, volumes = $9, \
+           exit_status = $11, host_error = $12, run_at = $13, restarts = $14, updated_at = now() \
+         RETURNING created_at, updated_at";
+    let required = |field: &str| Error::field(field, "must be an id");
+    let app = rows::text_of(job.app.as_ref()).ok_or_else(|| required("app"))?;
+    let release = rows::text_of(job.release.as_ref()).ok_or_else(|| required("release"))?;
+    let state = job.state.ok_or_else(|| Error::field("state", "must be the job's state"))?.as_str();
+    let (cluster, host) = (rows::text_of(job.id.as_ref()), rows::text_of(job.host_id.as_ref()));
+    let run_at = job.run_at.map(|at| at.0);
+    let (args, volumes, meta) = (Jsonb(&job.args), Jsonb(&job.volumes), Jsonb(&job.meta));
+    let values = params! {
+        uuid.as_str(), cluster, host, app, release, job.process_type, state, args, volumes, meta,
+        job.exit_status, job.host_error, run_at, job.restarts,
+    };
+    let row = change.tx().query_one(query, values).await?;
+    let created_at = rows::maybe_time(&row, "created_at")?;
+    Ok(Job { created_at, updated_at: rows::maybe_time(&row, "updated_at")?, ..job })
+}
+
+fn from_row(row: &Row) -> Result<Job> {
+    Ok(Job {
+        id: rows::maybe(row, "cluster_id")?,
+        uuid: Some(rows::parsed(row, "uuid")?),
+        host_id: rows::maybe(row, "host_id")?,
+        app: Some(rows::parsed(row, "app_id")?),
+        release: Some(rows::parsed(row, "release_id")?),
+        process_type: rows::text(row, "type")?,
+        state: rows::maybe(row, "state")?,
+        args: rows::json(row, "args")?,
+        volumes: rows::json(row, "volumes")?,
+        meta: rows::json(row, "meta")?,
+        exit_status: row.try_get("exit_status")?,
+        host_error: row.try_get("host_error")?,
+        run_at: rows::maybe_time(row, "run_at")?,
+        restarts: row.try_get("restarts")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+        updated_at: rows::maybe_time(row, "updated_at")?,
+    })
+}
+
+/// Whether a job of the process type runs on a host that is not in `hosts`.
+pub(crate) async fn runs_elsewhere(
+    db: &impl Db,
+    app: &App,
+    kind: &str,
+    hosts: &[String],
+) -> Result<bool> {
+    let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
+         AND state IN ('starting', 'up') AND host_id <> ALL($3::text[]) LIMIT 1";
+    exists(db, query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await
+}
+
+pub(crate) async fn count_running(db: &impl Db, app: &App, kind: &str) -> Result<u32> {
+    let query = "SELECT count(*) FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
+         AND state IN ('starting', 'up')";
+    let count: i64 = db.query_one(query, &[&apps::id(app)?.as_str(), &kind]).await?.try_get(0)?;
+    Ok(u32::try_from(count).unwrap_or(u32::MAX))
+}
+
+/// Jobs of a release in these states, by type and state.
+pub(crate) async fn count_in_states(
+    db: &impl Db,
+    app: &AppId,
+    release: &Release,
+    states: &[&str],
+) -> Result<Vec<(String, String, u32)>> {
+    let query = "SELECT type, state, count(*) AS count FROM jobs \
+         WHERE release_id = $2::text::uuid AND app_id = $1::text::uuid AND type <> '' \
+         AND state = ANY($3) GROUP BY type, state";
+    let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
+    let found = db.query(query, &[&app.as_str(), &id, &states]).await?;
+    let counted = |row| {
+        let count: i64 = Row::try_get(row, "count")?;
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        Ok((rows::text(row, "type")?, rows::text(row, "state")?, count))
+    };
+    found.iter().map(counted).collect()
+}
+
+/// A job's state, and what its events show of its past.
+pub(crate) struct JobHistory {
+    pub(crate) uuid: String,
+    pub(crate) process_type: String,
+    pub(crate) state: JobState,
+    pub(crate) exit_status: Option<i32>,
+    pub(crate) host_error: Option<String>,
+    /// Seconds from `up` to the last update.
+    pub(crate) up_for: Option<f64>,
+    /// Seconds from `starting` to the last update.
+    pub(crate) ran_for: Option<f64>,
+    pub(crate) stop_requested: bool,
+}
+
+/// The release's formation jobs that are active or have an event after `event`.
+pub(crate) async fn history(
+    db: &impl Db,
+    app: &AppId,
+    release: &Release,
+    event: i64,
+) -> Result<Vec<JobHistory>> {
+    let query = "SELECT uuid::text AS uuid, type, state, exit_status, host_error, \
+           extract(epoch FROM updated_at - (SELECT created_at FROM events \
+             WHERE unique_id = uuid::text || '|up'))::float8 AS up_for, \
+           extract(epoch FROM updated_at - (SELECT created_at FROM events \
+             WHERE unique_id = uuid::text || '|starting'))::float8 AS ran_for, \
+           EXISTS (SELECT 1 FROM events WHERE unique_id = uuid::text || '|stopping') AS told \
+         FROM jobs WHERE release_id = $2::text::uuid AND app_id = $1::text::uuid AND type <> '' \
+           AND uuid IN (SELECT uuid FROM jobs WHERE release_id = $2::text::uuid \
+               AND state IN ('pending', 'blocked', 'starting', 'up', 'stopping') \
+             UNION SELECT object_id::uuid FROM events \
+               WHERE app_id = $1::text::uuid AND id > $3 AND object_type = 'job')";
+    let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
+    all(db, query, &[&app.as_str(), &id, &event], history_from_row).await
+}
+
+fn history_from_row(row: &Row) -> Result<JobHistory> {
+    Ok(JobHistory {
+        uuid: rows::text(row, "uuid")?,
+        process_type: rows::text(row, "type")?,
+        state: rows::parsed(row, "state")?,
+        exit_status: row.try_get("exit_status")?,
+        host_error: row.try_get("host_error")?,
+        up_for: row.try_get("up_for")?,
+        ran_for: row.try_get("ran_for")?,
+        stop_requested: row.try_get("told")?,
+    })
+}
+
+/// The UUIDs of the release's formation jobs that are on a host.
+pub(crate) async fn running_uuids(db: &impl Db, app: &AppId, release: &str) -> Result<Vec<String>> {
+    let query = "SELECT uuid::text AS uuid FROM jobs WHERE app_id = $1::text::uuid \
+         AND release_id = $2::text::uuid AND type <> '' AND state IN ('starting', 'up', 'stopping')";
+    all(db, query, &[&app.as_str(), &release], |row| rows::text(row, "uuid")).await
+}
+
+/// Waits for transactions that have locked the current token.
+pub(crate) async fn next_fencing_token(db: &impl Db) -> Result<i64> {
+    scalar(db, "UPDATE scheduler_turn SET turn = turn + 1 RETURNING turn", &[]).await
+}
+
+pub(crate) async fn lock_fencing_token(change: &Change<'_>) -> Result<i64> {
+    scalar(change.tx(), "SELECT turn FROM scheduler_turn FOR SHARE", &[]).await
+}

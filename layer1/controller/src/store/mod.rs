@@ -1,0 +1,101 @@
+//! All SQL of the controller, one module per table or topic. Handlers and the worker call these functions and see
+//! no rows. A function that takes a [`change::Change`] is part of the caller's transaction; the caller decides the
+//! order of locks and commits. Lookups skip deleted objects unless they say otherwise.
+
+/// The parameters of a query, which may have different types.
+macro_rules! params {
+    ($($value:expr),* $(,)?) => {
+        &[$(&$value as &(dyn kit_pg::ToSql + Sync)),*]
+    };
+}
+
+pub(crate) mod apps;
+pub(crate) mod artifacts;
+pub(crate) mod certificate_orders;
+pub(crate) mod certificates;
+pub(crate) mod change;
+pub(crate) mod deployments;
+pub(crate) mod desired;
+pub(crate) mod events;
+pub(crate) mod formations;
+pub(crate) mod jobs;
+pub(crate) mod providers;
+pub(crate) mod provision_requests;
+pub(crate) mod queue;
+pub(crate) mod releases;
+pub(crate) mod resources;
+pub(crate) mod retention;
+pub(crate) mod routes;
+pub(crate) mod rows;
+pub(crate) mod scale_requests;
+pub(crate) mod services;
+pub(crate) mod volumes;
+
+use std::time::Duration;
+
+use kit_backoff::Backoff;
+use kit_http::Status;
+use kit_pg::{GenericClient as Db, Migrations, Pool, Row, Settings, ToSql};
+use tokio_postgres::types::FromSqlOwned;
+
+use crate::error::{Error, Result};
+
+/// The schema's migrations. The controller and the worker apply them, whichever starts first.
+pub(crate) const MIGRATIONS: Migrations = &[
+    ("V1__objects", include_str!("../../migrations/V1__objects.sql")),
+    ("V2__worker", include_str!("../../migrations/V2__worker.sql")),
+    ("V3__scheduler_turn", include_str!("../../migrations/V3__scheduler_turn.sql")),
+    ("V4__wanted", include_str!("../../migrations/V4__wanted.sql")),
+    ("V5__ownership_and_history", include_str!("../../migrations/V5__ownership_and_history.sql")),
+    ("V6__domains", include_str!("../../migrations/V6__domains.sql")),
+    ("V7__volumes", include_str!("../../migrations/V7__volumes.sql")),
+    ("V8__certificate_orders", include_str!("../../migrations/V8__certificate_orders.sql")),
+];
+
+/// Applies the migrations, retrying until the database is available.
+pub(crate) async fn migrate(database: &Settings) {
+    let mut pause =
+        Backoff::new(Duration::from_millis(200), Duration::from_secs(5), rand::random());
+    while let Err(error) = kit_pg::migrate(database, MIGRATIONS).await {
+        tracing::warn!(error = %kit_diagnostics::with_causes(&error), "the database is not ready, retrying");
+        tokio::time::sleep(pause.next_delay()).await;
+    }
+}
+
+pub(crate) async fn health(pool: &Pool, is_migrated: bool) -> Status {
+    if !is_migrated {
+        return Status::unhealthy("the database is not available yet");
+    }
+    pool.check()
+        .await
+        .map_or_else(|error| Status::unhealthy(error.to_string()), |()| Status::healthy())
+}
+
+type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
+type Read<T> = fn(&Row) -> Result<T>;
+
+async fn all<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> Result<Vec<T>> {
+    db.query(sql, params).await?.iter().map(read).collect()
+}
+
+/// Reads the row of a query that returns at most one.
+async fn first<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> Result<Option<T>> {
+    db.query_opt(sql, params).await?.as_ref().map(read).transpose()
+}
+
+/// Like [`first`], but a missing row is `NotFound`.
+async fn one<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> Result<T> {
+    first(db, sql, params, read).await?.ok_or(Error::NotFound)
+}
+
+async fn scalar<T: FromSqlOwned>(db: &impl Db, sql: &str, params: Params<'_>) -> Result<T> {
+    Ok(db.query_one(sql, params).await?.try_get(0)?)
+}
+
+async fn exists(db: &impl Db, sql: &str, params: Params<'_>) -> Result<bool> {
+    Ok(db.query_opt(sql, params).await?.is_some())
+}
+
+async fn execute(db: &impl Db, sql: &str, params: Params<'_>) -> Result<()> {
+    Ok(db.execute(sql, params).await.map(drop)?)
+}

@@ -1,0 +1,169 @@
+//! Queries of releases, and of each app's current release.
+
+use controller_api::{App, AppRelease, EventType, Release};
+use kit_ids::{AppId, ReleaseId};
+use kit_pg::{Json as Jsonb, Row};
+
+use super::change::{Change, Op};
+use super::{Db, all, apps, exists, one, rows};
+use crate::error::{Error, Result};
+
+const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, processes, created_at, \
+     ARRAY(SELECT artifact_id::text FROM release_artifacts \
+           WHERE release_id = releases.id ORDER BY index) AS artifacts FROM releases";
+
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<Release>> {
+    let query = format!("{SELECT} WHERE deleted_at IS NULL ORDER BY created_at DESC");
+    all(db, &query, &[], from_row).await
+}
+
+/// The releases of an app, the newest first.
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND app_id = $1::text::uuid ORDER BY created_at DESC"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+/// The releases that had running jobs, the most recently served first.
+pub(crate) async fn that_served(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
+    let query = format!(
+        "{SELECT} JOIN (SELECT release_id, served FROM formations \
+           WHERE app_id = $1::text::uuid AND served IS NOT NULL) AS serving ON release_id = id \
+         WHERE deleted_at IS NULL ORDER BY served DESC"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+/// A release by id. A malformed id is `NotFound`.
+pub(crate) async fn find(db: &impl Db, id: &str) -> Result<Release> {
+    let id: ReleaseId = id.parse().map_err(|_| Error::NotFound)?;
+    let query = format!("{SELECT} WHERE deleted_at IS NULL AND id = $1::text::uuid");
+    one(db, &query, &[&id.as_str()], from_row).await
+}
+
+/// A release, deleted ones too: their jobs may still have to be stopped.
+pub(crate) async fn find_any(db: &impl Db, id: &str) -> Result<Release> {
+    one(db, &format!("{SELECT} WHERE id = $1::text::uuid"), &[&id], from_row).await
+}
+
+/// A release, locked against deletion until the transaction ends: a deletion waits, then checks whether the
+/// release is in use.
+pub(crate) async fn lock_shared(change: &Change<'_>, id: &str) -> Result<Release> {
+    if kit_ids::is_uuid(id) {
+        let query = "SELECT 1 FROM releases WHERE id = $1::text::uuid FOR SHARE";
+        change.tx().execute(query, &[&id]).await?;
+    }
+    find(change.tx(), id).await
+}
+
+/// Makes a release the one an app runs.
+pub(crate) async fn make_current(
+    change: &mut Change<'_>,
+    app: &App,
+    release: &Release,
+) -> Result<()> {
+    let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
+    let query =
+        "UPDATE apps SET release_id = $2::text::uuid, updated_at = now() WHERE id = $1::text::uuid";
+    change.tx().execute(query, &[&app_id.as_str(), &id.as_str()]).await?;
+    let prev_release = match &app.release {
+        Some(previous) => find(change.tx(), previous.as_str()).await.ok(),
+        None => None,
+    };
+    let data = AppRelease { prev_release, release: Some(release.clone()) };
+    change.announce(Some(&app_id), EventType::AppRelease, &id, Op::Other, &data)
+}
+
+pub(crate) async fn insert(change: &Change<'_>, release: Release, app: &AppId) -> Result<Release> {
+    let query = "INSERT INTO releases (id, app_id, env, meta, processes) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5) \
+         RETURNING id::text AS id, created_at";
+    let id = rows::text_of(release.id.as_ref());
+    let (env, meta) = (Jsonb(&release.env), Jsonb(&release.meta));
+    let processes = Jsonb(&release.processes);
+    let row = change.tx().query_one(query, &[&id, &app.as_str(), &env, &meta, &processes]).await?;
+    let id: ReleaseId = rows::parsed(&row, "id")?;
+    let link = "INSERT INTO release_artifacts (release_id, artifact_id, index) \
+         SELECT $1::text::uuid, artifact::uuid, position - 1 \
+         FROM unnest($2::text[]) WITH ORDINALITY AS given (artifact, position)";
+    let artifacts = rows::texts(&release.artifacts);
+    change.tx().execute(link, &[&id.as_str(), &artifacts]).await?;
+    refuse_deleted(change, &artifacts).await?;
+    Ok(Release { id: Some(id), created_at: rows::maybe_time(&row, "created_at")?, ..release })
+}
+
+/// Refuses deleted images: their files are deleted too. The links lock the images, so a deletion either came
+/// first and is seen here, or finds the image in use.
+async fn refuse_deleted(change: &Change<'_>, artifacts: &[String]) -> Result<()> {
+    let query = "SELECT id::text AS id FROM artifacts \
+         WHERE id = ANY($1::text[]::uuid[]) AND deleted_at IS NOT NULL LIMIT 1";
+    match change.tx().query_opt(query, &[&artifacts]).await? {
+        Some(row) => {
+            let text = format!("include {}, which was deleted", rows::text(&row, "id")?);
+            Err(Error::field("artifacts", text))
+        }
+        None => Ok(()),
+    }
+}
+
+fn from_row(row: &Row) -> Result<Release> {
+    let artifacts: Vec<String> = row.try_get("artifacts")?;
+    let artifacts: Vec<_> = artifacts.iter().filter_map(|id| id.parse().ok()).collect();
+    Ok(Release {
+        id: Some(rows::parsed(row, "id")?),
+        app_id: rows::maybe(row, "app_id")?,
+        env: rows::json(row, "env")?,
+        meta: rows::json(row, "meta")?,
+        processes: rows::json(row, "processes")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+        artifact: artifacts.first().cloned(),
+        artifacts,
+    })
+}
+
+pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
+    for query in [
+        "UPDATE releases SET deleted_at = now() WHERE id = $1::text::uuid",
+        "UPDATE release_artifacts SET deleted_at = now() WHERE release_id = $1::text::uuid",
+    ] {
+        change.tx().execute(query, &[&id]).await?;
+    }
+    Ok(())
+}
+
+/// Locks the release. Changes that want to run it wait and find it deleted; those that came first are seen by the
+/// checks that follow (`lock_shared`).
+pub(crate) async fn lock(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
+    let query =
+        "SELECT 1 FROM releases WHERE id = $1::text::uuid AND deleted_at IS NULL FOR UPDATE";
+    let found = change.tx().query_opt(query, &[&release.as_str()]).await?;
+    found.map(drop).ok_or(Error::NotFound)
+}
+
+pub(crate) async fn refuse_used(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
+    let current =
+        "SELECT 1 FROM apps WHERE release_id = $1::text::uuid AND deleted_at IS NULL LIMIT 1";
+    if exists(change.tx(), current, &[&release.as_str()]).await? {
+        return Err(Error::invalid("cannot delete current app release"));
+    }
+    let deployed = "SELECT 1 FROM deployments WHERE finished_at IS NULL \
+         AND $1::text::uuid IN (old_release_id, new_release_id) LIMIT 1";
+    if exists(change.tx(), deployed, &[&release.as_str()]).await? {
+        return Err(Error::invalid("cannot delete a release that is being deployed"));
+    }
+    Ok(())
+}
+
+/// Apps besides this one that have a formation of the release.
+pub(crate) async fn other_apps(
+    db: &impl Db,
+    app: &AppId,
+    release: &ReleaseId,
+) -> Result<Vec<AppId>> {
+    let query = "SELECT app_id::text AS app_id FROM formations JOIN apps ON apps.id = app_id \
+         WHERE formations.release_id = $1::text::uuid AND formations.deleted_at IS NULL \
+         AND apps.deleted_at IS NULL AND app_id <> $2::text::uuid ORDER BY app_id";
+    let found = db.query(query, &[&release.as_str(), &app.as_str()]).await?;
+    found.iter().map(|row| rows::parsed(row, "app_id")).collect()
+}

@@ -1,0 +1,164 @@
+//! Queries of resources and their links to apps.
+
+use std::collections::BTreeMap;
+
+use controller_api::{EventType, RemovedResource, Resource};
+use kit_ids::{AppId, ProviderId, ResourceId};
+use kit_pg::{Json as Jsonb, Row};
+
+use super::change::{Change, Op};
+use super::{Db, Params, all, apps, execute, rows};
+use crate::error::{Error, Result};
+
+const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS provider_id, external_id, env, \
+     resources.created_at, ARRAY(SELECT app_id::text FROM app_resources \
+       WHERE resource_id = resources.id ORDER BY created_at DESC, index) AS apps FROM resources";
+
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<Resource>> {
+    select(db, "true", &[]).await
+}
+
+pub(crate) async fn of_provider(db: &impl Db, id: &ProviderId) -> Result<Vec<Resource>> {
+    select(db, "provider_id = $1::text::uuid", &[&id.as_str()]).await
+}
+
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Resource>> {
+    let used = "id IN (SELECT resource_id FROM app_resources WHERE app_id = $1::text::uuid)";
+    select(db, used, &[&app.as_str()]).await
+}
+
+/// Fills in the apps that used each removed resource.
+pub(crate) async fn add_former_apps(
+    db: &impl Db,
+    provider: &ProviderId,
+    removed: &mut [RemovedResource],
+) -> Result<()> {
+    let query = "SELECT used_by FROM resources WHERE provider_id = $1::text::uuid \
+         AND external_id = $2 AND deleted_at IS NOT NULL ORDER BY deleted_at DESC LIMIT 1";
+    for resource in removed {
+        if let Some(row) = db.query_opt(query, &[&provider.as_str(), &resource.id]).await? {
+            resource.apps = row.try_get("used_by")?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn update_env(change: &Change<'_>, id: &str, resource: &Resource) -> Result<()> {
+    let query = "UPDATE resources SET env = $2 WHERE id = $1::text::uuid AND deleted_at IS NULL";
+    execute(change.tx(), query, &[&id, &Jsonb(&resource.env)]).await
+}
+
+pub(crate) async fn delete(change: &Change<'_>, resource: &Resource) -> Result<()> {
+    let id = rows::text_of(resource.id.as_ref());
+    // The credentials in `env` are no longer valid.
+    let forget = "UPDATE resources SET deleted_at = now(), env = '{}', used_by = ARRAY( \
+           SELECT name FROM app_resources JOIN apps ON apps.id = app_id \
+           WHERE resource_id = resources.id ORDER BY name) WHERE id = $1::text::uuid";
+    change.tx().execute(forget, &[&id]).await?;
+    let unlink = "DELETE FROM app_resources WHERE resource_id = $1::text::uuid";
+    execute(change.tx(), unlink, &[&id]).await
+}
+
+pub(crate) async fn unlink(change: &Change<'_>, id: &str, app: &AppId) -> Result<()> {
+    let query =
+        "DELETE FROM app_resources WHERE resource_id = $1::text::uuid AND app_id = $2::text::uuid";
+    if change.tx().execute(query, &[&id, &app.as_str()]).await? == 0 {
+        return Err(Error::NotFound);
+    }
+    Ok(())
+}
+
+pub(crate) async fn find(db: &impl Db, id: &ResourceId) -> Result<Resource> {
+    let found = select(db, "id = $1::text::uuid", &[&id.as_str()]).await?;
+    found.into_iter().next().ok_or(Error::NotFound)
+}
+
+async fn select(db: &impl Db, condition: &str, values: Params<'_>) -> Result<Vec<Resource>> {
+    let query =
+        format!("{SELECT} WHERE deleted_at IS NULL AND {condition} ORDER BY created_at DESC");
+    all(db, &query, values, from_row).await
+}
+
+/// Stores a resource and its apps.
+pub(crate) async fn insert(change: &mut Change<'_>, resource: Resource) -> Result<Resource> {
+    let query = "INSERT INTO resources (id, provider_id, external_id, env) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4) \
+         RETURNING id::text AS id, created_at";
+    let (id, provider) =
+        (rows::text_of(resource.id.as_ref()), rows::text_of(resource.provider.as_ref()));
+    let values = params! { id, provider, resource.external_id, Jsonb(&resource.env) };
+    let row = change.tx().query_one(query, values).await?;
+    let id = Some(rows::parsed(&row, "id")?);
+    let resource = Resource { id, created_at: rows::maybe_time(&row, "created_at")?, ..resource };
+    link(change, &resource, &resource.apps).await?;
+    announce(change, EventType::Resource, &resource)?;
+    Ok(resource)
+}
+
+pub(crate) async fn link(change: &Change<'_>, resource: &Resource, apps: &[AppId]) -> Result<()> {
+    let query =
+        "INSERT INTO app_resources (app_id, resource_id) VALUES ($1::text::uuid, $2::text::uuid)";
+    let id = rows::text_of(resource.id.as_ref());
+    for app in apps {
+        let known = apps::find_id(change.tx(), app.as_str()).await;
+        if matches!(known, Err(Error::NotFound)) {
+            return Err(Error::field("apps", format!("{app} does not exist")));
+        }
+        change.tx().execute(query, &[&app.as_str(), &id]).await?;
+    }
+    Ok(())
+}
+
+/// One event per app, or one without an app.
+pub(crate) fn announce(
+    change: &mut Change<'_>,
+    kind: EventType,
+    resource: &Resource,
+) -> Result<()> {
+    let id = rows::text_of(resource.id.as_ref()).unwrap_or_default();
+    if resource.apps.is_empty() {
+        return change.announce(None, kind, id, Op::Other, resource);
+    }
+    for app in &resource.apps {
+        change.announce(Some(app), kind, &id, Op::Other, resource)?;
+    }
+    Ok(())
+}
+
+fn from_row(row: &Row) -> Result<Resource> {
+    let apps: Vec<String> = row.try_get("apps")?;
+    Ok(Resource {
+        id: Some(rows::parsed(row, "id")?),
+        provider: Some(rows::parsed(row, "provider_id")?),
+        external_id: rows::text(row, "external_id")?,
+        env: rows::json(row, "env")?,
+        apps: apps.iter().filter_map(|id| id.parse().ok()).collect(),
+        created_at: rows::maybe_time(row, "created_at")?,
+    })
+}
+
+/// Each app that uses a resource with this external id, with the variables of that resource.
+pub(crate) async fn users(
+    db: &impl Db,
+    external_id: &str,
+) -> Result<Vec<(AppId, BTreeMap<String, String>)>> {
+    let query = "SELECT app_id::text AS app_id, env FROM resources \
+         JOIN app_resources ON resource_id = resources.id \
+         WHERE external_id = $1 AND deleted_at IS NULL";
+    all(db, query, &[&external_id], |row| {
+        Ok((rows::parsed(row, "app_id")?, rows::json(row, "env")?))
+    })
+    .await
+}
+
+/// The names of the apps that use each database.
+pub(crate) async fn apps_by_database(db: &impl Db) -> Result<BTreeMap<String, Vec<String>>> {
+    let query = "SELECT DISTINCT resources.env ->> 'PGDATABASE', apps.name::text FROM resources \
+         JOIN app_resources ON resource_id = resources.id JOIN apps ON apps.id = app_id \
+         WHERE resources.env ->> 'PGDATABASE' IS NOT NULL AND apps.deleted_at IS NULL ORDER BY 2";
+    let mut apps = BTreeMap::<String, Vec<String>>::new();
+    for row in db.query(query, &[]).await? {
+        apps.entry(row.try_get(0)?).or_default().push(row.try_get(1)?);
+    }
+    Ok(apps)
+}

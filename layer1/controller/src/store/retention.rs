@@ -1,0 +1,206 @@
+//! The statements that find and delete expired rows.
+
+use std::time::Duration;
+
+use controller_api::META_GC_MAX_INACTIVE;
+use kit_pg::PgError;
+
+use super::{Db, all, rows};
+use crate::error::Result;
+
+/// Rows that one statement takes.
+pub(crate) const BATCH: i64 = 500;
+
+/// This many of an app's newest releases stay, and as many of those that served last, however old they are.
+const KEPT_RELEASES: i64 = 50;
+
+/// How old a row has to be to be deleted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Age {
+    /// The operator's setting, `HISTORY_DAYS`.
+    History,
+    /// How long clients may wait for the events of a deletion.
+    EventWait,
+}
+
+/// Statements that each delete up to $2 rows that ended more than $1 seconds ago. Rows that refer to others
+/// go before those.
+pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
+    (
+        "secrets of deleted releases",
+        Age::EventWait,
+        "UPDATE releases SET env = '{}', processes = '{}' WHERE id IN ( \
+           SELECT id FROM releases WHERE deleted_at < now() - make_interval(secs => $1) \
+           AND (env <> '{}' OR processes <> '{}') LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "certificates of deleted routes",
+        Age::EventWait,
+        "UPDATE routes SET certificate_id = NULL WHERE id IN ( \
+           SELECT id FROM routes WHERE deleted_at < now() - make_interval(secs => $1) \
+           AND certificate_id IS NOT NULL LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "ordered certificates without a route",
+        Age::History,
+        "DELETE FROM managed_certificates WHERE domain IN ( \
+           SELECT domain FROM managed_certificates AS managed \
+           WHERE updated_at < now() - make_interval(secs => $1) AND NOT EXISTS ( \
+             SELECT 1 FROM routes WHERE routes.domain = managed.domain AND deleted_at IS NULL) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "certificates without a route",
+        Age::EventWait,
+        "DELETE FROM certificates WHERE id IN ( \
+           SELECT id FROM certificates WHERE updated_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM routes WHERE certificate_id = certificates.id) \
+           AND NOT EXISTS (SELECT 1 FROM managed_certificates WHERE certificate_id = certificates.id) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "events of deleted apps",
+        Age::EventWait,
+        "DELETE FROM events WHERE id IN ( \
+           SELECT events.id FROM apps JOIN events ON events.app_id = apps.id \
+           WHERE apps.deleted_at < now() - make_interval(secs => $1) LIMIT $2)",
+    ),
+    (
+        "events of removed resources",
+        Age::EventWait,
+        "DELETE FROM events WHERE id IN ( \
+           SELECT events.id FROM resources JOIN events ON events.object_id = resources.id::text \
+             AND events.object_type IN ('resource', 'resource_deletion', 'resource_app_deletion') \
+           WHERE resources.deleted_at < now() - make_interval(secs => $1) LIMIT $2)",
+    ),
+    // A deployment looks up since when a job is up.
+    (
+        "events",
+        Age::History,
+        "DELETE FROM events WHERE id IN ( \
+           SELECT id FROM events WHERE created_at < now() - make_interval(secs => $1) \
+           AND id < (SELECT max(id) FROM events) AND CASE WHEN object_type = 'job' \
+             THEN NOT EXISTS (SELECT 1 FROM jobs WHERE uuid = object_id::uuid \
+               AND state NOT IN ('down', 'crashed', 'failed')) ELSE true END \
+           ORDER BY created_at LIMIT $2)",
+    ),
+    (
+        "jobs",
+        Age::History,
+        "DELETE FROM jobs WHERE uuid IN ( \
+           SELECT uuid FROM jobs WHERE state IN ('down', 'crashed', 'failed') \
+           AND updated_at < now() - make_interval(secs => $1) \
+           ORDER BY updated_at LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "scale requests",
+        Age::History,
+        "DELETE FROM scale_requests WHERE id IN ( \
+           SELECT old.id FROM scale_requests AS old JOIN releases ON releases.id = release_id \
+           WHERE old.updated_at < now() - make_interval(secs => $1) AND old.state <> 'pending' \
+           AND (releases.deleted_at < now() - make_interval(secs => $1) OR EXISTS ( \
+             SELECT 1 FROM scale_requests AS new WHERE new.app_id = old.app_id \
+             AND new.release_id = old.release_id AND new.created_at > old.created_at)) \
+           LIMIT $2 FOR UPDATE OF old SKIP LOCKED)",
+    ),
+    (
+        "deployments",
+        Age::History,
+        "DELETE FROM deployments WHERE id IN ( \
+           SELECT old.id FROM deployments AS old JOIN releases ON releases.id = new_release_id \
+           WHERE old.finished_at < now() - make_interval(secs => $1) \
+           AND (releases.deleted_at < now() - make_interval(secs => $1) OR EXISTS ( \
+             SELECT 1 FROM deployments AS new WHERE new.app_id = old.app_id \
+             AND new.new_release_id = old.new_release_id AND new.status = old.status \
+             AND new.created_at > old.created_at)) \
+           LIMIT $2 FOR UPDATE OF old SKIP LOCKED)",
+    ),
+    (
+        "formations of deleted releases",
+        Age::History,
+        "DELETE FROM formations WHERE (app_id, release_id) IN ( \
+           SELECT formations.app_id, release_id FROM formations \
+           JOIN releases ON releases.id = release_id \
+           WHERE releases.deleted_at < now() - make_interval(secs => $1) \
+           AND formations.deleted_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE OF formations SKIP LOCKED)",
+    ),
+    (
+        "images of deleted releases",
+        Age::History,
+        "DELETE FROM release_artifacts WHERE (release_id, artifact_id) IN ( \
+           SELECT release_id, artifact_id FROM release_artifacts \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "deleted artifacts",
+        Age::History,
+        "DELETE FROM artifacts WHERE id IN ( \
+           SELECT id FROM artifacts WHERE deleted_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM release_artifacts WHERE artifact_id = artifacts.id) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "deleted releases",
+        Age::History,
+        "DELETE FROM releases WHERE id IN ( \
+           SELECT id FROM releases WHERE deleted_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM release_artifacts WHERE release_id = releases.id) \
+           AND NOT EXISTS (SELECT 1 FROM formations WHERE release_id = releases.id) \
+           AND NOT EXISTS (SELECT 1 FROM scale_requests WHERE release_id = releases.id) \
+           AND NOT EXISTS (SELECT 1 FROM jobs WHERE release_id = releases.id) \
+           AND NOT EXISTS (SELECT 1 FROM volumes WHERE release_id = releases.id) \
+           AND NOT EXISTS (SELECT 1 FROM deployments WHERE new_release_id = releases.id) \
+           AND NOT EXISTS (SELECT 1 FROM deployments WHERE old_release_id = releases.id) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "deleted routes",
+        Age::History,
+        "DELETE FROM routes WHERE id IN ( \
+           SELECT id FROM routes WHERE deleted_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "removed resources",
+        Age::History,
+        "DELETE FROM resources WHERE id IN ( \
+           SELECT id FROM resources WHERE deleted_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM app_resources WHERE resource_id = resources.id) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+];
+
+/// Runs one of the [`STATEMENTS`] and returns the number of rows.
+pub(crate) async fn delete_batch(
+    db: &impl Db,
+    statement: &str,
+    age: Duration,
+) -> Result<u64, PgError> {
+    Ok(db.execute(statement, &[&age.as_secs_f64(), &BATCH]).await?)
+}
+
+/// The app and id of each release that has expired.
+pub(crate) async fn old_releases(db: &impl Db, age: Duration) -> Result<Vec<(String, String)>> {
+    let query = "SELECT id::text AS id, app_id::text AS app_id FROM ( \
+           SELECT releases.id, app_id, releases.created_at, \
+             substring(apps.meta ->> $3 FROM '^[0-9]{1,18}$')::bigint AS kept, \
+             row_number() OVER (PARTITION BY app_id ORDER BY releases.created_at DESC) AS position \
+           FROM releases JOIN apps ON apps.id = app_id WHERE releases.deleted_at IS NULL \
+           AND apps.deleted_at IS NULL AND apps.meta ->> $3 IS DISTINCT FROM 'false') AS ranked \
+         WHERE position > greatest($2, kept) AND created_at < now() - make_interval(secs => $1) \
+         AND NOT EXISTS (SELECT 1 FROM apps WHERE release_id = ranked.id) \
+         AND NOT EXISTS (SELECT 1 FROM deployments WHERE finished_at IS NULL \
+           AND ranked.id IN (old_release_id, new_release_id)) \
+         AND NOT EXISTS (SELECT 1 FROM formations WHERE release_id = ranked.id \
+           AND deleted_at IS NULL AND processes IS NOT NULL AND EXISTS ( \
+             SELECT 1 FROM jsonb_each_text(processes) WHERE value::int > 0)) \
+         AND NOT EXISTS (SELECT 1 FROM formations WHERE release_id = ranked.id AND $2 > ( \
+           SELECT count(*) FROM formations AS later \
+           WHERE later.app_id = formations.app_id AND later.served > formations.served)) \
+         AND NOT EXISTS (SELECT 1 FROM jobs WHERE release_id = ranked.id \
+           AND state NOT IN ('down', 'crashed', 'failed')) \
+         ORDER BY created_at LIMIT 50";
+    let values = params! { age.as_secs_f64(), KEPT_RELEASES, META_GC_MAX_INACTIVE };
+    all(db, query, values, |row| Ok((rows::text(row, "app_id")?, rows::text(row, "id")?))).await
+}

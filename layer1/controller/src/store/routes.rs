@@ -1,0 +1,322 @@
+//! Queries of routes, and checks of a route against all others.
+
+use controller_api::{EventType, Route, RouteKind};
+use kit_http::ApiError;
+use kit_ids::{AppId, RouteId};
+use kit_pg::Row;
+use router_api::{DomainName, HttpSettings, ManagedCertificate, RouteRefusal, TCP_PORTS};
+
+use super::change::{Change, Op};
+use super::{Db, all, certificates, execute, one, rows, scalar};
+use crate::error::{Error, Result};
+
+const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, port, leader, domain, path, \
+     sticky, drain_backends, disable_keep_alives, upgrades, log_requests, shadowed, settings, \
+     managed_domain, managed_certificate, problem, due_at, challenge, \
+     routes.created_at, routes.updated_at, \
+     certificates.id::text AS certificate_id, cert, key, certificates.created_at AS cert_created_at, \
+     certificates.updated_at AS cert_updated_at \
+     FROM routes LEFT JOIN ( \
+       SELECT managed.domain AS managed_domain, managed.certificate_id AS managed_certificate, \
+         problem, due_at, challenge FROM managed_certificates AS managed) AS managed \
+       ON managed_domain = domain AND path = '/' AND NOT shadowed AND certificate_id IS NULL \
+       AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
+     LEFT JOIN certificates ON certificates.id = coalesce(certificate_id, managed_certificate)";
+
+/// The prefix of `parent_ref` for routes that belong to an app.
+const PARENT: &str = "controller/apps/";
+
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<Route>> {
+    let query = format!("{SELECT} WHERE deleted_at IS NULL ORDER BY routes.created_at DESC");
+    all(db, &query, &[], from_row).await
+}
+
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND parent_ref = $1 ORDER BY routes.created_at DESC"
+    );
+    all(db, &query, &[&parent(app)], from_row).await
+}
+
+pub(crate) async fn delete(change: &Change<'_>, id: &RouteId) -> Result<()> {
+    let query = "UPDATE routes SET deleted_at = now() WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&id.as_str()]).await
+}
+
+pub(crate) async fn delete_all_of(change: &Change<'_>, app: &AppId) -> Result<()> {
+    let query = "UPDATE routes SET deleted_at = now() WHERE deleted_at IS NULL AND parent_ref = $1";
+    execute(change.tx(), query, &[&parent(app)]).await
+}
+
+/// Whether routes for paths below the route's domain exist.
+pub(crate) async fn has_paths(change: &Change<'_>, route: &Route) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'http' \
+         AND domain = $1 AND path <> '/' AND shadowed = $2)";
+    scalar(change.tx(), query, &[&route.domain, &route.shadowed]).await
+}
+
+pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> Result<Route> {
+    let certificate = certificate_id(&route);
+    let port = i32::try_from(route.port).unwrap_or_default();
+    let query = "UPDATE routes SET parent_ref = $2, service = $3, port = $4, leader = $5, sticky = $6, path = $7, \
+           disable_keep_alives = $8, certificate_id = $9::text::uuid, upgrades = $10, log_requests = $11, \
+           domain = $12, settings = $13, updated_at = clock_timestamp() WHERE id = $1::text::uuid";
+    let (upgrades, log_requests) =
+        (route.upgrades.unwrap_or_default(), route.log_requests == Some(true));
+    let settings = kit_pg::Json(route.settings.unwrap_or_default());
+    let values = params! {
+        id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, route.path,
+        route.disable_keep_alives, certificate, upgrades, log_requests, route.domain, settings,
+    };
+    change.tx().execute(query, values).await?;
+    find(change.tx(), id).await
+}
+
+pub(crate) async fn find(db: &impl Db, id: &RouteId) -> Result<Route> {
+    let query = format!("{SELECT} WHERE deleted_at IS NULL AND routes.id = $1::text::uuid");
+    one(db, &query, &[&id.as_str()], from_row).await
+}
+
+pub(crate) async fn find_of(
+    db: &impl Db,
+    app: &AppId,
+    kind: RouteKind,
+    id: &RouteId,
+) -> Result<Route> {
+    let route = find(db, id).await?;
+    let is_own = route.kind == kind && route.parent_ref == parent(app);
+    if is_own { Ok(route) } else { Err(Error::NotFound) }
+}
+
+/// Serializes changes of routes: there are few, with many rules between them.
+pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
+    execute(change.tx(), "SELECT pg_advisory_xact_lock(hashtextextended('routes', 0))", &[]).await
+}
+
+/// Checks a normalized route against all others, and chooses the port of a TCP route without one.
+pub(crate) async fn check_conflicts(
+    change: &Change<'_>,
+    route: &mut Route,
+    own_id: Option<&RouteId>,
+) -> Result<Result<(), RouteRefusal>> {
+    let own = rows::text_of(own_id);
+    let differs = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'http' \
+         AND ($1::text IS NULL OR id <> $1::text::uuid) AND service = $2 AND drain_backends <> $3)";
+    let row =
+        change.tx().query_one(differs, &[&own, &route.service, &route.drain_backends]).await?;
+    if row.try_get(0)? {
+        return Ok(Err(RouteRefusal::Invalid(
+            "all routes of one service must have the same drain_backends",
+        )));
+    }
+    match route.kind {
+        RouteKind::Http => check_site(change, route, own.as_deref()).await,
+        RouteKind::Tcp => {
+            let port = i32::try_from(route.port).unwrap_or_default();
+            if port == 0 {
+                route.port = free_port(change).await?;
+                return Ok(Ok(()));
+            }
+            let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'tcp' \
+                 AND ($1::text IS NULL OR id <> $1::text::uuid) AND port = $2)";
+            let is_taken: bool = change.tx().query_one(query, &[&own, &port]).await?.try_get(0)?;
+            Ok(if is_taken { Err(RouteRefusal::Duplicate) } else { Ok(()) })
+        }
+    }
+}
+
+/// A domain and path have one route, and a path needs a route for its whole domain. Shadowed routes do not
+/// count.
+async fn check_site(
+    change: &Change<'_>,
+    route: &Route,
+    own: Option<&str>,
+) -> Result<Result<(), RouteRefusal>> {
+    // Domains that are not in ASCII may be stored as they were typed; all others are normalized.
+    let query = "SELECT domain, path, parent_ref, \
+           (SELECT name FROM apps WHERE parent_ref = $4 || apps.id::text) AS app \
+         FROM routes WHERE deleted_at IS NULL AND type = 'http' AND NOT shadowed \
+           AND ($1::text IS NULL OR id <> $1::text::uuid) AND path IN ('/', $2) \
+           AND (domain = $3 OR domain ~ '[^ -~]')";
+    let values = params! { own, route.path, route.domain, PARENT };
+    let mut has_root = false;
+    for row in change.tx().query(query, values).await? {
+        let (domain, path) = (rows::text(&row, "domain")?, rows::text(&row, "path")?);
+        if normal(&domain) != route.domain {
+            continue;
+        }
+        if path == route.path {
+            let is_own = rows::text(&row, "parent_ref")? == route.parent_ref;
+            let app: Option<String> = row.try_get("app")?;
+            let path = if path == "/" { "" } else { path.as_str() };
+            let domain = format!("{}{path}", route.domain);
+            return Ok(Err(match app.filter(|_| !is_own) {
+                Some(app) => RouteRefusal::Taken { domain, app },
+                None => RouteRefusal::Duplicate,
+            }));
+        }
+        has_root |= path == "/";
+    }
+    if route.path != "/" && !has_root {
+        let (domain, path) = (route.domain.clone(), route.path.clone());
+        return Ok(Err(RouteRefusal::NoRoot { domain, path }));
+    }
+    Ok(Ok(()))
+}
+
+/// A domain's normal form, or the text itself if it has none.
+pub(crate) fn normal(domain: &str) -> String {
+    DomainName::parse(domain).map_or_else(|_| domain.to_owned(), String::from)
+}
+
+/// The first free port of the range. Ports of deleted routes come last, since old clients may still use them.
+async fn free_port(change: &Change<'_>) -> Result<i64> {
+    let query = "SELECT port FROM generate_series($1::int, $2::int) AS port \
+         WHERE NOT EXISTS (SELECT 1 FROM routes WHERE type = 'tcp' AND routes.port = port.port \
+           AND deleted_at IS NULL) \
+         ORDER BY EXISTS (SELECT 1 FROM routes WHERE type = 'tcp' AND routes.port = port.port), port LIMIT 1";
+    let (first, last) = (i32::from(*TCP_PORTS.start()), i32::from(*TCP_PORTS.end()));
+    let found = change.tx().query_opt(query, &[&first, &last]).await?;
+    let row = found.ok_or_else(|| ApiError::conflict("no free port is left for tcp routes"))?;
+    Ok(i64::from(row.try_get::<_, i32>(0)?))
+}
+
+pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
+    let query = "INSERT INTO routes (type, parent_ref, service, port, leader, domain, path, sticky, \
+           drain_backends, disable_keep_alives, certificate_id, upgrades, log_requests, settings) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14) \
+         RETURNING id::text AS id, created_at, updated_at";
+    let is_http = route.kind == RouteKind::Http;
+    let (domain, path) =
+        if is_http { (route.domain.as_str(), route.path.as_str()) } else { ("", "") };
+    let port = i32::try_from(route.port).unwrap_or_default();
+    let (kind, certificate) = (route.kind.as_str(), certificate_id(&route));
+    let upgrades = route.upgrades.clone().unwrap_or_default();
+    let log_requests = route.log_requests == Some(true);
+    let settings = kit_pg::Json(route.settings.clone().unwrap_or_default());
+    let values = params! {
+        kind, route.parent_ref, route.service, port, route.leader, domain, path, route.sticky,
+        route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
+        settings,
+    };
+    let row = change.tx().query_one(query, values).await?;
+    Ok(Route {
+        id: Some(rows::parsed(&row, "id")?),
+        created_at: row.try_get("created_at")?,
+        updated_at: row.try_get("updated_at")?,
+        ..route
+    })
+}
+
+fn certificate_id(route: &Route) -> Option<String> {
+    let certificate = route.certificate.as_ref().filter(|certificate| !certificate.is_empty());
+    certificate.and_then(|certificate| certificate.id.as_ref()).map(ToString::to_string)
+}
+
+pub(crate) fn parent(app: &AppId) -> String {
+    format!("{PARENT}{app}")
+}
+
+fn from_row(row: &Row) -> Result<Route> {
+    let certificate = match rows::maybe(row, "certificate_id")? {
+        Some(id) => Some(certificates::from_columns(row, id)?),
+        None => None,
+    };
+    let port: i32 = row.try_get("port")?;
+    let base = match rows::parsed(row, "type")? {
+        RouteKind::Http => Route::http(row.try_get("domain")?, row.try_get("service")?),
+        RouteKind::Tcp => Route::tcp(0, row.try_get("service")?),
+    };
+    Ok(Route {
+        id: Some(rows::parsed(row, "id")?),
+        parent_ref: rows::text(row, "parent_ref")?,
+        port: i64::from(port),
+        leader: row.try_get("leader")?,
+        created_at: row.try_get("created_at")?,
+        updated_at: row.try_get("updated_at")?,
+        certificate,
+        sticky: row.try_get("sticky")?,
+        path: rows::text(row, "path")?,
+        drain_backends: row.try_get("drain_backends")?,
+        disable_keep_alives: row.try_get("disable_keep_alives")?,
+        upgrades: Some(row.try_get("upgrades")?).filter(|names: &Vec<String>| !names.is_empty()),
+        log_requests: Some(row.try_get("log_requests")?).filter(|logs| *logs),
+        shadowed: row.try_get("shadowed")?,
+        settings: Some(rows::json(row, "settings")?).filter(|one: &HttpSettings| !one.is_default()),
+        managed_certificate: managed_from_row(row)?,
+        ..base
+    })
+}
+
+/// The state of a route's domain, if it gets an automatic certificate.
+fn managed_from_row(row: &Row) -> Result<Option<ManagedCertificate>> {
+    let domain: Option<&str> = row.try_get("managed_domain")?;
+    if domain.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(ManagedCertificate {
+        issued: row.try_get::<_, Option<&str>>("certificate_id")?.is_some(),
+        problem: row.try_get("problem")?,
+        next_order: row.try_get("due_at")?,
+        challenge: rows::maybe_json(row, "challenge")?,
+    }))
+}
+
+/// Sends a domain's route to routers after its certificate or challenge changed.
+pub(crate) async fn announce_domain(change: &mut Change<'_>, domain: &str) -> Result<()> {
+    let query = "UPDATE routes SET updated_at = clock_timestamp() \
+         WHERE deleted_at IS NULL AND type = 'http' AND path = '/' AND NOT shadowed AND domain = $1 \
+         RETURNING id::text AS id";
+    for row in change.tx().query(query, &[&domain]).await? {
+        let id: RouteId = rows::parsed(&row, "id")?;
+        let route = find(change.tx(), &id).await?;
+        let app: Option<AppId> =
+            route.parent_ref.strip_prefix(PARENT).and_then(|id| id.parse().ok());
+        change.announce(app.as_ref(), EventType::Route, &id, Op::Update, &route)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kit_pg::test_server::TestDatabase;
+
+    use super::*;
+    use crate::store::MIGRATIONS;
+
+    #[tokio::test]
+    async fn oldest_route_wins_when_domains_are_normalized() {
+        let database = TestDatabase::create().await;
+        let migration = MIGRATIONS.iter().position(|(name, _)| *name == "V6__domains").unwrap();
+        kit_pg::migrate(database.settings(), &MIGRATIONS[..migration]).await.unwrap();
+        let client = database.pool().client().await.unwrap();
+        let old = "INSERT INTO routes (type, service, domain, path, created_at, deleted_at) VALUES \
+             ('http', 'old', 'SHOP.example', '/', '2024-01-01', NULL), \
+             ('http', 'old-blog', 'SHOP.example', '/blog/', '2024-01-05', NULL), \
+             ('http', 'new', 'shop.example', '/', '2024-01-02', NULL), \
+             ('http', 'new-blog', 'shop.example', '/blog/', '2024-01-02', NULL), \
+             ('http', 'newest', 'shop.example.', '/', '2024-01-03', NULL), \
+             ('http', 'gone', 'Shop.Example', '/', '2023-01-01', now()), \
+             ('http', 'alone', 'Alone.example.', '/', '2024-01-01', NULL), \
+             ('http', 'dot', '.', '/', '2024-01-01', NULL)";
+        client.batch_execute(old).await.unwrap();
+        kit_pg::migrate(database.settings(), MIGRATIONS).await.unwrap();
+        let query = "SELECT service, domain || path AS site, shadowed FROM routes ORDER BY service";
+        let rows = client.query(query, &[]).await.unwrap();
+        let stored: Vec<(String, String, bool)> =
+            rows.iter().map(|row| (row.get(0), row.get(1), row.get(2))).collect();
+        let expected = [
+            ("alone", "alone.example/", false),
+            ("dot", "./", false),
+            ("gone", "Shop.Example/", false),
+            ("new", "shop.example/", true),
+            ("new-blog", "shop.example/blog/", true),
+            ("newest", "shop.example/", true),
+            ("old", "shop.example/", false),
+            ("old-blog", "shop.example/blog/", false),
+        ];
+        let expected =
+            expected.map(|(service, site, is)| (service.to_owned(), site.to_owned(), is));
+        assert_eq!(stored, expected);
+    }
+}

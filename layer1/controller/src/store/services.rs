@@ -1,0 +1,56 @@
+//! Which app owns each service name.
+
+use kit_ids::AppId;
+
+use super::change::Change;
+use super::{Db, exists, rows, scalar};
+use crate::error::Result;
+
+/// Whether a release of an app ($2) names the service ($1).
+const IS_NAMED: &str = "EXISTS (SELECT 1 FROM releases WHERE app_id = $2::text::uuid \
+     AND deleted_at IS NULL AND jsonb_path_exists(processes, \
+       '$.* ? (@.service == $name || @.ports[*].service.name == $name)', \
+       jsonb_build_object('name', $1::text)))";
+
+/// The name of the other app that owns the service; none when it belongs to this app from now on.
+pub(crate) async fn other_owner(
+    change: &Change<'_>,
+    app: &AppId,
+    service: &str,
+) -> Result<Option<String>> {
+    if let Some(name) = service.strip_suffix("-web") {
+        let query =
+            "SELECT 1 FROM apps WHERE name = $1 AND id <> $2::text::uuid AND deleted_at IS NULL";
+        if exists(change.tx(), query, &[&name, &app.as_str()]).await? {
+            return Ok(Some(name.to_owned()));
+        }
+    }
+    let claim = "INSERT INTO services (name, app_id) VALUES ($1, $2::text::uuid) \
+         ON CONFLICT (name) DO NOTHING";
+    change.tx().execute(claim, &[&service, &app.as_str()]).await?;
+    let owner = "SELECT app_id::text AS app_id, apps.name FROM services \
+         JOIN apps ON apps.id = app_id WHERE services.name = $1 FOR UPDATE OF services";
+    let row = change.tx().query_one(owner, &[&service]).await?;
+    let owner = rows::text(&row, "app_id")?;
+    if owner == app.as_str() {
+        return Ok(None);
+    }
+    if is_named(change.tx(), &owner, service).await? {
+        return Ok(Some(rows::text(&row, "name")?));
+    }
+    let take_over = "UPDATE services SET app_id = $2::text::uuid WHERE name = $1";
+    change.tx().execute(take_over, &[&service, &app.as_str()]).await?;
+    Ok(None)
+}
+
+/// A deleted app names no service: its releases are deleted with it.
+pub(crate) async fn is_named(db: &impl Db, app: &str, service: &str) -> Result<bool> {
+    scalar(db, &format!("SELECT {IS_NAMED}"), &[&service, &app]).await
+}
+
+/// Whether an app owns the name and one of its releases still uses it.
+pub(crate) async fn is_taken(db: &impl Db, name: &str) -> Result<bool> {
+    let query = "SELECT app_id::text AS app_id FROM services WHERE name = $1";
+    let Some(row) = db.query_opt(query, &[&name]).await? else { return Ok(false) };
+    is_named(db, &rows::text(&row, "app_id")?, name).await
+}

@@ -1,0 +1,193 @@
+//! Queries of the volumes of apps.
+
+use std::collections::BTreeMap;
+
+use controller_api::{SavedVolume, Volume};
+use kit_ids::{AppId, VolumeId};
+use kit_pg::{Json as Jsonb, Row};
+use serde::Deserialize;
+
+use super::change::Change;
+use super::{Db, all, first, one, rows};
+use crate::error::{Error, Result};
+
+const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type, state, \
+     app_id::text AS app_id, release_id::text AS release_id, job_id::text AS job_id, job_type, meta, created_at, \
+     updated_at, decommissioned_at, kept_until";
+
+/// For the scheduler: the time of last use, and whether the volume can be destroyed. A
+/// job's row changes for the last time when the job exits.
+const FOR_SCHEDULERS: &str = "greatest(updated_at, (SELECT updated_at FROM jobs WHERE uuid = job_id)) AS used_at, \
+     coalesce(kept_until < now(), false) OR EXISTS ( \
+       SELECT 1 FROM apps WHERE id = app_id AND deleted_at IS NOT NULL) AS app_deleted";
+
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<Volume>> {
+    let query = format!("SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes ORDER BY updated_at DESC");
+    let found = db.query(&query, &[]).await?;
+    let volume = |row: &Row| {
+        let (used_at, app_deleted) =
+            (rows::maybe_time(row, "used_at")?, row.try_get("app_deleted")?);
+        Ok::<_, Error>(Volume { used_at, app_deleted, ..from_row(row)? })
+    };
+    found.iter().map(volume).collect()
+}
+
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Volume>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM volumes WHERE app_id = $1::text::uuid ORDER BY updated_at DESC"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+pub(crate) async fn decommission(change: &Change<'_>, app: &AppId, id: &VolumeId) -> Result<()> {
+    let query = "UPDATE volumes SET decommissioned_at = now(), updated_at = now() \
+         WHERE id = $1::text::uuid AND app_id = $2::text::uuid";
+    if change.tx().execute(query, &[&id.as_str(), &app.as_str()]).await? == 0 {
+        return Err(Error::field("id", format!("{id} is not a volume of this app")));
+    }
+    Ok(())
+}
+
+pub(crate) async fn find_of(db: &impl Db, app: &str, id: &VolumeId) -> Result<Volume> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM volumes WHERE app_id = $1::text::uuid AND id = $2::text::uuid"
+    );
+    one(db, &query, &[&app, &id.as_str()], from_row).await
+}
+
+/// Only state and job of a known volume change.
+pub(crate) async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -> Result<Volume> {
+    let query = "INSERT INTO volumes (id, host_id, type, state, app_id, release_id, job_id, job_type, path, \
+           delete_on_stop, meta, size) \
+         VALUES ($1::text::uuid, $2, $3, $4, $5::text::uuid, $6::text::uuid, $7::text::uuid, $8, $9, $10, $11, $12) \
+         ON CONFLICT (id) DO UPDATE SET job_id = $7::text::uuid, state = $4, updated_at = now() \
+         RETURNING created_at, updated_at";
+    let required = |field: &str| Error::field(field, "is required");
+    let host = rows::text_of(volume.host_id.as_ref()).ok_or_else(|| required("host_id"))?;
+    let kind = volume.kind.ok_or_else(|| required("type"))?.as_str();
+    let state = volume.state.ok_or_else(|| required("state"))?.as_str();
+    let (app, release) =
+        (rows::text_of(volume.app.as_ref()), rows::text_of(volume.release.as_ref()));
+    let (job, meta) = (rows::text_of(volume.job.as_ref()), Jsonb(&volume.meta));
+    let values = params! {
+        id.as_str(), host, kind, state, app, release, job, volume.job_type, volume.path,
+        volume.delete_on_stop, meta, volume.size,
+    };
+    let row = change.tx().query_one(query, values).await?;
+    let created_at = rows::maybe_time(&row, "created_at")?;
+    Ok(Volume { created_at, updated_at: rows::maybe_time(&row, "updated_at")?, ..volume })
+}
+
+fn from_row(row: &Row) -> Result<Volume> {
+    Ok(Volume {
+        path: rows::text(row, "path")?,
+        delete_on_stop: row.try_get("delete_on_stop")?,
+        size: row.try_get("size")?,
+        id: Some(rows::parsed(row, "id")?),
+        host_id: rows::maybe(row, "host_id")?,
+        kind: rows::maybe(row, "type")?,
+        state: rows::maybe(row, "state")?,
+        app: rows::maybe(row, "app_id")?,
+        release: rows::maybe(row, "release_id")?,
+        job: rows::maybe(row, "job_id")?,
+        job_type: rows::text(row, "job_type")?,
+        meta: rows::json(row, "meta")?,
+        created_at: rows::maybe_time(row, "created_at")?,
+        updated_at: rows::maybe_time(row, "updated_at")?,
+        decommissioned_at: rows::maybe_time(row, "decommissioned_at")?,
+        kept_until: rows::maybe_time(row, "kept_until")?,
+        ..Volume::default()
+    })
+}
+
+/// The volumes whose files belong in a backup or export: those of one app, or of all apps that are not the platform's.
+/// They are ordered by last use, those in use last, so that recreating them in order gives the next job the same one.
+pub(crate) async fn persistent(db: &impl Db, app: Option<&AppId>) -> Result<Vec<Volume>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM volumes \
+         WHERE type = 'data' AND state = 'created' AND NOT delete_on_stop AND decommissioned_at IS NULL \
+           AND app_id IN (SELECT id FROM apps WHERE deleted_at IS NULL \
+             AND meta ->> 'flynn-system-app' IS DISTINCT FROM 'true' \
+             AND ($1::text IS NULL OR id = $1::text::uuid)) \
+         ORDER BY EXISTS (SELECT 1 FROM jobs WHERE uuid = volumes.job_id AND state IN ('starting', 'up')), \
+           greatest(updated_at, (SELECT updated_at FROM jobs WHERE uuid = volumes.job_id)), \
+           volumes.job_id, updated_at"
+    );
+    all(db, &query, &[&app.map(AppId::as_str)], from_row).await
+}
+
+pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
+    let query = "SELECT name::text, coalesce(nullif(tags -> $2::text, 'null'), '{}') FROM apps \
+         WHERE id = $1::text::uuid";
+    let mut list = Vec::new();
+    for volume in persistent(db, None).await? {
+        let app = volume.app.as_ref().map(|app| app.as_str());
+        let row = db.query_one(query, &[&app, &volume.job_type]).await?;
+        let Jsonb::<BTreeMap<String, String>>(tags) = row.try_get(1)?;
+        list.push(SavedVolume { volume, app_name: row.try_get(0)?, tags, error: None });
+    }
+    Ok(list)
+}
+
+/// How long the data of a removed volume is kept.
+const KEPT_DAYS: i32 = 7;
+
+/// Names the volumes of an app: several jobs of a type have one each.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Name {
+    #[serde(rename = "type")]
+    pub(crate) job_type: String,
+    pub(crate) path: String,
+}
+
+pub(crate) async fn remove(change: &Change<'_>, app: &AppId, name: &Name) -> Result<Vec<Volume>> {
+    let query = format!(
+        "UPDATE volumes SET decommissioned_at = now(), \
+           kept_until = now() + make_interval(days => $4) \
+         WHERE app_id = $1::text::uuid AND job_type = $2 AND path = $3 AND NOT delete_on_stop \
+           AND decommissioned_at IS NULL AND state <> 'destroyed' RETURNING {COLUMNS}"
+    );
+    let values = params! { app.as_str(), name.job_type, name.path, KEPT_DAYS };
+    all(change.tx(), &query, values, from_row).await
+}
+
+pub(crate) async fn restore(change: &Change<'_>, app: &AppId, name: &Name) -> Result<Vec<Volume>> {
+    // Once the time is over the scheduler may be destroying them.
+    let query = format!(
+        "UPDATE volumes SET decommissioned_at = NULL, kept_until = NULL \
+         WHERE app_id = $1::text::uuid AND job_type = $2 AND path = $3 AND state <> 'destroyed' \
+           AND kept_until = (SELECT max(kept_until) FROM volumes WHERE app_id = $1::text::uuid \
+             AND job_type = $2 AND path = $3 AND state <> 'destroyed' AND kept_until > now()) \
+         RETURNING {COLUMNS}"
+    );
+    let values = params! { app.as_str(), name.job_type, name.path };
+    all(change.tx(), &query, values, from_row).await
+}
+
+/// The process type, path and size of the volumes that the app still has for these types.
+pub(crate) async fn of_types(
+    db: &impl Db,
+    app: &AppId,
+    types: &[String],
+) -> Result<Vec<(String, String, i64)>> {
+    let query = "SELECT job_type, path, max(size) AS size FROM volumes \
+         WHERE app_id = $1::text::uuid AND job_type = ANY($2) AND NOT delete_on_stop \
+           AND decommissioned_at IS NULL AND state <> 'destroyed' \
+         GROUP BY job_type, path ORDER BY job_type, path";
+    all(db, query, &[&app.as_str(), &types], |row| {
+        Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
+    })
+    .await
+}
+
+/// The id of the volume's app, if one of its jobs uses the volume.
+pub(crate) async fn app_using(db: &impl Db, id: &VolumeId) -> Result<Option<String>> {
+    let query = "SELECT own.app_id::text AS app_id FROM volumes AS own \
+         JOIN jobs ON jobs.app_id = own.app_id AND jobs.type = own.job_type AND jobs.host_id = own.host_id \
+         JOIN apps ON apps.id = own.app_id AND apps.deleted_at IS NULL \
+         WHERE own.id = $1::text::uuid AND NOT own.delete_on_stop AND own.state <> 'destroyed' \
+           AND own.decommissioned_at IS NULL AND jobs.state = 'up' AND (jobs.uuid = own.job_id OR NOT EXISTS ( \
+             SELECT 1 FROM volumes WHERE id <> own.id AND app_id = own.app_id AND host_id = own.host_id \
+               AND job_type = own.job_type AND state <> 'destroyed' AND decommissioned_at IS NULL)) LIMIT 1";
+    first(db, query, &[&id.as_str()], |row| rows::text(row, "app_id")).await
+}
