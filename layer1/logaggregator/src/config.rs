@@ -41,13 +41,15 @@ pub struct Registration {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A port is not a number from 0 to 65535.
-    #[error("{name}={value:?} is not a port: a number from 0 to 65535 is")]
+    #[error("invalid {name} {value:?}: expected a port from 0 to 65535")]
     Port { name: &'static str, value: String },
     /// EXTERNAL_IP is missing or not an address.
-    #[error("EXTERNAL_IP={0:?} is not an IP address: set it, or DISCOVERD=none to stand alone")]
+    #[error(
+        "EXTERNAL_IP={0:?} is not an IP address: set it, or set DISCOVERD=none to run standalone"
+    )]
     Address(String),
     /// DISCOVERD contains no valid server.
-    #[error("DISCOVERD cannot be used")]
+    #[error("invalid DISCOVERD")]
     Discoverd(#[from] discoverd_api::DiscoverdError),
 }
 
@@ -116,11 +118,11 @@ mod tests {
     #[test]
     fn invalid_values_are_explained() {
         let error = config(&[("PORT_0", "x"), ("DISCOVERD", "none")]).unwrap_err();
-        assert_eq!(error, "PORT_0=\"x\" is not a port: a number from 0 to 65535 is");
+        assert_eq!(error, "invalid PORT_0 \"x\": expected a port from 0 to 65535");
         let error = config(&[]).unwrap_err();
         assert_eq!(
             error,
-            "EXTERNAL_IP=\"\" is not an IP address: set it, or DISCOVERD=none to stand alone"
+            "EXTERNAL_IP=\"\" is not an IP address: set it, or set DISCOVERD=none to run standalone"
         );
     }
 }

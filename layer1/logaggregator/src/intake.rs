@@ -38,7 +38,7 @@ pub(crate) fn start(tasks: &Tasks, listener: TcpListener, store: Store) {
                     node.spawn_until_stop("host", host);
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "host's connection could not be accepted");
+                    tracing::warn!(%error, "cannot accept a connection from a host");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

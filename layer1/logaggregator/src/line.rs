@@ -12,7 +12,7 @@ pub(crate) struct Line {
 /// Why a frame is not a log line.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {
-    #[error("line is no syslog message")]
+    #[error("line is not a syslog message")]
     Syslog(#[from] ParseError),
     #[error("line has no structured data [flynn seq=\"N\"]")]
     MissingNumber,

@@ -48,17 +48,17 @@ async fn load_from_leader(registration: &Registration, own: &Instance, store: &S
         Ok(Err(error)) => return no_leader(&error),
         Err(_) => {
             return tracing::warn!(
-                "discoverd does not answer, starting without the lines of other aggregators"
+                "discoverd is unavailable, starting without the lines of other aggregators"
             );
         }
     };
     let url = http_url(&leader);
     match tokio::time::timeout(LOAD_TIMEOUT, snapshot::load(&url, store)).await {
-        Ok(Ok(lines)) => tracing::info!(%url, lines, "leader's lines loaded"),
+        Ok(Ok(lines)) => tracing::info!(%url, lines, "loaded the leader's snapshot"),
         Ok(Err(error)) => {
-            tracing::warn!(%url, error = %with_causes(&error), "leader's lines not loaded")
+            tracing::warn!(%url, error = %with_causes(&error), "cannot load the leader's snapshot")
         }
-        Err(_) => tracing::warn!(%url, "loading the lines of the leader timed out"),
+        Err(_) => tracing::warn!(%url, "timed out loading the leader's snapshot"),
     }
 }
 

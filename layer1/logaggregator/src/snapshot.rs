@@ -35,7 +35,7 @@ const CHUNK: usize = 64 << 10;
 /// Why a snapshot was not loaded completely.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    #[error("snapshot cannot be fetched")]
+    #[error("cannot fetch the snapshot")]
     Fetch(#[from] ClientError),
     #[error("snapshot is damaged")]
     Frame(#[from] FrameError),
@@ -100,7 +100,7 @@ where
                     store.insert(line);
                     taken += 1;
                 }
-                Err(error) => tracing::debug!(%error, "line of a snapshot dropped"),
+                Err(error) => tracing::debug!(%error, "dropped a line of the snapshot"),
             }
         }
     }

@@ -128,7 +128,7 @@ impl Aggregator {
         }
         let sent = tokio::time::timeout(SEND_TIMEOUT, self.try_send(addr, frame)).await;
         if !matches!(sent, Ok(Ok(()))) {
-            tracing::debug!(addr, "log aggregator takes no line");
+            tracing::debug!(addr, "cannot send a line to the log aggregator");
             // Half a frame may have been written.
             self.stream = None;
             self.not_before = Some(tokio::time::Instant::now() + RETRY_PAUSE);

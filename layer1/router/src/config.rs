@@ -56,9 +56,7 @@ pub struct KeyPairPem {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// `COOKIE_KEY` is missing.
-    #[error(
-        "COOKIE_KEY is not set: give it the base64 of 32 random bytes, the same on all routers"
-    )]
+    #[error("COOKIE_KEY is not set: set it to 32 random bytes in base64, the same on all routers")]
     NoCookieKey,
     /// `COOKIE_KEY` is not base64 of 32 bytes.
     #[error("COOKIE_KEY is not the base64 of exactly 32 bytes")]
@@ -67,10 +65,10 @@ pub enum ConfigError {
     #[error("DEFAULT_HTTPS_PORT cannot be 0")]
     NoHttps,
     /// Certificate or key is missing.
-    #[error("TLSCERT and TLSKEY go together: {0} is missing")]
+    #[error("TLSCERT and TLSKEY must both be set: {0} is missing")]
     HalfKeyPair(&'static str),
     /// A value that does not parse.
-    #[error("{name} is {value:?}, which is no {wanted}")]
+    #[error("{name} is {value:?}, which is not a valid {wanted}")]
     Value {
         /// The flag or variable.
         name: String,
@@ -283,7 +281,7 @@ mod tests {
             (&[], &[("COOKIE_KEY", "AAAA")], "exactly 32 bytes"),
             (&[], &[("COOKIE_KEY", KEY), ("DEFAULT_HTTPS_PORT", "0")], "DEFAULT_HTTPS_PORT"),
             (&[], &[("COOKIE_KEY", KEY), ("TLSCERT", "x")], "TLSKEY is missing"),
-            (&["-http-port", "x"], &[("COOKIE_KEY", KEY)], "no port"),
+            (&["-http-port", "x"], &[("COOKIE_KEY", KEY)], "not a valid port"),
             (&["-http-port"], &[("COOKIE_KEY", KEY)], "needs a value"),
             (&["-x", "1"], &[("COOKIE_KEY", KEY)], "unknown flag"),
             (&[], &[("COOKIE_KEY", KEY), ("TRUSTED_PROXIES", "lb")], "such as 10.0.0.0/8"),

@@ -228,7 +228,7 @@ pub(crate) async fn serve(
         () = state.abort.notified() => Ok(()),
     };
     if let Err(error) = ended {
-        tracing::debug!(%addr, %error, "client connection ended early");
+        tracing::debug!(%addr, %error, "client connection closed early");
     }
 }
 

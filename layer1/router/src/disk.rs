@@ -54,7 +54,7 @@ impl Disk {
         let route = |value| match serde_json::from_value(value) {
             Ok(route) => Some(route),
             Err(error) => {
-                tracing::warn!(%error, "saved route cannot be read and is left out");
+                tracing::warn!(%error, "skipping an unreadable saved route");
                 None
             }
         };
@@ -73,7 +73,7 @@ impl Disk {
         if age > BACKENDS_MAX_AGE {
             tracing::info!(
                 ?age,
-                "saved backends are too old: their addresses may be others' by now"
+                "saved backends are too old: their addresses may have been reassigned"
             );
             return None;
         }
@@ -107,14 +107,14 @@ impl Disk {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "file cannot be read");
+                tracing::warn!(path = %path.display(), %error, "cannot read the file");
                 return None;
             }
         };
         match serde_json::from_slice(&bytes) {
             Ok(value) => Some(value),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "file is damaged and put aside");
+                tracing::warn!(path = %path.display(), %error, "renamed a corrupt file");
                 // The next write would replace it, and it may help to find the cause.
                 drop(fs::rename(&path, self.dir.join(format!("{name}.damaged"))));
                 None

@@ -64,7 +64,7 @@ pub(crate) fn on_ipv6(addr: SocketAddr, workers: usize) -> Option<Vec<TcpListene
         Ok(socket.into())
     };
     let all: io::Result<Vec<_>> = (0..workers).map(|_| listen()).collect();
-    all.inspect_err(|error| tracing::warn!(%addr, %error, "not listened on; IPv4 is served alone"))
+    all.inspect_err(|error| tracing::warn!(%addr, %error, "cannot listen; serving IPv4 only"))
         .ok()
         .inspect(|all| take_new_connections(all))
 }

@@ -117,10 +117,10 @@ pub enum FromEnvError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// `DISCOVERD` names no servers.
-    #[error("DISCOVERD cannot be used")]
+    #[error("invalid DISCOVERD")]
     Discoverd(#[source] discoverd_api::DiscoverdError),
     /// `CONTROLLER_URL` is no URL.
-    #[error("CONTROLLER_URL cannot be used")]
+    #[error("invalid CONTROLLER_URL")]
     Controller(#[source] kit_http::ClientError),
     /// `FLYNN_HOST_API` is not a valid URL.
     #[error("invalid FLYNN_HOST_API")]
@@ -137,13 +137,13 @@ pub enum StartError {
     #[error("the default certificate (TLSCERT, TLSKEY) is invalid")]
     Certificate(#[source] kit_tls::TlsError),
     /// TLS cannot be set up.
-    #[error("TLS cannot be set up")]
+    #[error("cannot set up TLS")]
     Tls(#[source] rustls::Error),
     /// The data directory cannot be used.
-    #[error("data directory {path} cannot be used")]
+    #[error("cannot use the data directory {path}")]
     DataDir { path: String, source: std::io::Error },
     /// A thread or listener could not be made.
-    #[error("the system gave no thread or socket")]
+    #[error("cannot create a thread or socket")]
     System(#[from] std::io::Error),
 }
 
@@ -161,7 +161,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     if config.http.iter().any(takeover::is_served)
         && let Err(error) = takeover::refresh(&disk, &*deps.routes, &*deps.backends).await
     {
-        tracing::warn!(%error, "starting beside another router without the present routes");
+        tracing::warn!(%error, "starting alongside another router without the current routes");
     }
     let mut saved = disk.load();
     let (app_log, lines) = AppLog::new(&deps.job);

@@ -23,7 +23,7 @@ pub(crate) fn take_new_connections(own: &[TcpListener]) {
         if all > own.len() { choose(first, number.unwrap_or(u32::MAX)) } else { Ok(()) }
     });
     if let Err(error) = steered {
-        tracing::warn!(%error, "an older router on this host keeps a part of the new connections");
+        tracing::warn!(%error, "an older router on this host still receives some new connections");
     }
 }
 

@@ -35,7 +35,7 @@ where
         self.worker.tracker.spawn(PROGRESS.scope(progress.clone(), async move {
             tokio::select! {
                 _ = stream => {}
-                () = progress.stalled() => tracing::debug!("client takes nothing of a stream"),
+                () = progress.stalled() => tracing::debug!("client stopped reading a stream"),
             }
         }));
     }

@@ -33,7 +33,7 @@ pub(crate) async fn refresh(
     backends: &dyn BackendSource,
 ) -> io::Result<()> {
     let Some(RouteUpdate::All(routes)) = first(|updates| routes.follow(updates)).await else {
-        return Err(io::Error::other("the controller does not list the routes"));
+        return Err(io::Error::other("cannot list the routes from the controller"));
     };
     let services: BTreeSet<String> = routes.iter().map(|route| route.service.clone()).collect();
     let listed = services.into_iter().map(|name| async move {

@@ -55,7 +55,7 @@ impl TcpRoutes {
         let reserve = |port| match listen::reserve(SocketAddr::new(ip, port)) {
             Ok(socket) => Some(socket),
             Err(error) => {
-                tracing::warn!(port, error = %error.source, "port of the TCP range is taken");
+                tracing::warn!(port, error = %error.source, "a port in the TCP range is in use");
                 None
             }
         };
@@ -141,7 +141,7 @@ impl TcpRoutes {
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(port, %error, "connection could not be accepted");
+                    tracing::warn!(port, %error, "cannot accept a connection");
                     tokio::time::sleep(pause.next_delay()).await;
                 }
             }
@@ -161,7 +161,7 @@ impl TcpRoutes {
                 Ok(Err(error)) => error,
                 Err(error) => error.source,
             };
-            tracing::warn!(port, %error, "TCP route cannot be listened on");
+            tracing::warn!(port, %error, "cannot listen for a TCP route");
             self.set_blocked(port, Some(error.to_string()));
             tokio::time::sleep(pause.next_delay()).await;
         }
@@ -182,7 +182,9 @@ impl TcpRoutes {
             true => None,
             false => match shared.admission.admit_address(peer.ip()) {
                 Some(address) => Some(address),
-                None => return tracing::debug!(port, %peer, "too many connections of one address"),
+                None => {
+                    return tracing::debug!(port, %peer, "too many connections from one address");
+                }
             },
         };
         let _permits = match shared
@@ -200,7 +202,7 @@ impl TcpRoutes {
             () = closed(&client) => return,
         };
         let Some((guard, backend)) = dialled else {
-            tracing::debug!(port, %peer, service = %target.service.name, "no backend was reached");
+            tracing::debug!(port, %peer, service = %target.service.name, "no backend is reachable");
             return;
         };
         let guard = guard.into_tunnel();
@@ -216,7 +218,7 @@ impl TcpRoutes {
             match dial(shared, &guard.backend).await {
                 Ok(stream) => return Some((guard, stream)),
                 Err(error) => tracing::debug!(service = %target.service.name,
-                    backend = %guard.backend.identity.addr, %error, "backend could not be dialled"),
+                    backend = %guard.backend.identity.addr, %error, "cannot connect to the backend"),
             }
         }
         None

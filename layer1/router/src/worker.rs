@@ -258,7 +258,7 @@ async fn accept(
                 admit(&worker, &listener, permit, stream, addr);
             }
             Some((_, Err(error))) => {
-                tracing::warn!(%error, port = listener.port, "connection could not be accepted");
+                tracing::warn!(%error, port = listener.port, "cannot accept a connection");
                 tokio::time::sleep(pause.next_delay()).await;
             }
         }

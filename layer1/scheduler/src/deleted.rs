@@ -76,7 +76,7 @@ impl<C: Cluster> Scheduler<C> {
                 tracing::info!(job = %id, "stopping job: its app was deleted");
                 let record = Job { state: Some(JobState::Stopping), ..job.clone() };
                 if let Err(error) = self.cluster.record(&record).await {
-                    tracing::warn!(job = %id, %error, "job not stopped: the controller cannot be reached");
+                    tracing::warn!(job = %id, %error, "cannot stop the job: the controller is unavailable");
                     continue;
                 }
                 view.recorded.insert(id.clone(), record);
@@ -123,7 +123,7 @@ impl<C: Cluster> Scheduler<C> {
                 tracing::info!(volume = %id, host = %host.info.id, "orphaned volume destroyed")
             }
             Err(error) => {
-                tracing::warn!(volume = %id, %error, "orphaned volume stays, trying again");
+                tracing::warn!(volume = %id, %error, "cannot destroy an orphaned volume, retrying");
             }
         }
     }

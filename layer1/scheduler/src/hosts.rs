@@ -136,7 +136,7 @@ fn merge_sources(cache: &mut Cache, view: &View, listed: Vec<HostInfo>, now: Mon
     }
     let ended = cache.hosts.values_mut().filter(|host| !host.listed);
     for host in ended.filter(|host| before.contains(&host.info.id)) {
-        tracing::info!(host = %host.info.id, "host is not registered any more");
+        tracing::info!(host = %host.info.id, "host is no longer registered");
         host.unresponsive_since.get_or_insert(now - REGISTRATION_LEASE);
     }
 }
@@ -157,7 +157,7 @@ async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, now: Mono) {
             Ok(answer) => (host.report, host.unresponsive_since) = (answer, None),
             Err(error) => {
                 if host.unresponsive_since.is_none() {
-                    tracing::warn!(host = %id, %error, "host does not answer");
+                    tracing::warn!(host = %id, %error, "host is not responding");
                 }
                 host.unresponsive_since.get_or_insert(now);
             }
@@ -175,7 +175,7 @@ async fn query_host<C: Cluster>(
         return cluster.host_report(info).await;
     }
     let answer = tokio::time::timeout(RETRY_TIMEOUT, cluster.host_report(info)).await;
-    answer.unwrap_or_else(|_| Err(Unavailable("no answer in time".to_owned())))
+    answer.unwrap_or_else(|_| Err(Unavailable("timed out".to_owned())))
 }
 
 /// Removes lost hosts that are not registered and have no jobs or volumes.
@@ -187,7 +187,7 @@ fn remove_lost(cache: &mut Cache, view: &View, policy: &Policy, now: Mono) {
     let gone: Vec<HostId> =
         cache.hosts.values().filter(|host| gone(host)).map(|host| host.info.id.clone()).collect();
     for id in gone {
-        tracing::info!(host = %id, "lost host without jobs and volumes removed");
+        tracing::info!(host = %id, "removed a lost host without jobs or volumes");
         cache.hosts.remove(&id);
     }
 }
@@ -229,13 +229,13 @@ pub(crate) async fn write_durable_state<C: Cluster>(
     durable: DurableState,
 ) -> Result<(), Unavailable> {
     let written = tokio::time::timeout(RETRY_TIMEOUT, cluster.save(&durable)).await;
-    match written.unwrap_or_else(|_| Err(Unavailable("no answer in time".to_owned()))) {
+    match written.unwrap_or_else(|_| Err(Unavailable("timed out".to_owned()))) {
         Ok(index) => {
             (cache.durable, cache.has_saved) = (Some(DurableState { index, ..durable }), true);
             Ok(())
         }
         Err(error) => {
-            tracing::warn!(%error, "state not saved in discoverd, trying again");
+            tracing::warn!(%error, "cannot save the state in discoverd, retrying");
             cache.durable = None;
             Err(error)
         }

@@ -144,7 +144,7 @@ impl Cluster for Live {
     }
 
     async fn record(&self, job: &Job) -> Result<(), Unavailable> {
-        let superseded = || Unavailable("another scheduler acts".to_owned());
+        let superseded = || Unavailable("another scheduler is the leader".to_owned());
         let FencingToken::Current(token) = self.token() else { return Err(superseded()) };
         match self.controller.put_job_in_turn(job, token).await {
             Ok(_) => Ok(()),
@@ -194,8 +194,8 @@ impl Cluster for Live {
             self.discoverd.meta(SERVICE).await.map_err(|error| Unavailable(error.to_string()))?;
         let Some(meta) = meta else { return Ok(DurableState::default()) };
         let known = meta.parse::<Option<StoredMetadata>>();
-        let known = known
-            .map_err(|error| Unavailable(format!("the saved hosts cannot be read: {error}")))?;
+        let known =
+            known.map_err(|error| Unavailable(format!("cannot read the saved hosts: {error}")))?;
         let StoredMetadata { hosts, orders } = known.unwrap_or_default();
         Ok(DurableState { index: meta.index, hosts, orders })
     }
@@ -253,11 +253,11 @@ impl Cluster for Live {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%job, %error, "job not taken out of its services");
+                    tracing::debug!(%job, %error, "cannot deregister the job from its services");
                 }
             }
             if let Err(error) = client.stop_job(&job).await {
-                tracing::debug!(%job, %error, "job not stopped");
+                tracing::debug!(%job, %error, "cannot stop the job");
             }
             stopping.lock().remove(&job);
         });

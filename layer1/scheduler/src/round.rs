@@ -54,7 +54,7 @@ impl<C: Cluster> Scheduler<C> {
     pub(crate) async fn observe_hosts(&mut self, now: Mono) {
         let Self { cluster, policy, cache, .. } = self;
         if let Err(error) = hosts::observe(&**cluster, cache, policy, now).await {
-            tracing::debug!(%error, "the registered hosts cannot be read, trying again");
+            tracing::debug!(%error, "cannot list the registered hosts, retrying");
         }
     }
 
@@ -66,7 +66,7 @@ impl<C: Cluster> Scheduler<C> {
         match read.unwrap_or_else(|_| Err(no_answer())) {
             Ok(view) => self.cache.last_view = Some(view),
             Err(error) => {
-                tracing::debug!(%error, "the controller cannot be read, trying again");
+                tracing::debug!(%error, "cannot read from the controller, retrying");
                 self.cache.controller_unavailable = true;
                 return false;
             }
@@ -196,7 +196,7 @@ impl<C: Cluster> Scheduler<C> {
                 return;
             };
             if let Err(error) = self.cluster.record(&record).await {
-                tracing::warn!(job = %id, %state, %error, "state of job not recorded, trying again");
+                tracing::warn!(job = %id, %state, %error, "cannot record the job's state, retrying");
                 return;
             }
             self.cache.reported.insert(id.clone(), state);
@@ -230,7 +230,7 @@ impl<C: Cluster> Scheduler<C> {
         let (restarts, not_before) =
             self.policy.retry(restarts.unwrap_or(0), records::ran_for(active), now);
         let process = records::process_type(&active.job);
-        tracing::info!(job = %active.job.id, status = %active.status, restarts, "job ended, it will be replaced");
+        tracing::info!(job = %active.job.id, status = %active.status, restarts, "job exited and will be replaced");
         self.cache.retries.push(Retry {
             formation: key.clone(),
             process,
@@ -280,7 +280,7 @@ impl<C: Cluster> Scheduler<C> {
                 view.recorded.remove(id);
             }
             Err(error) => {
-                tracing::warn!(job = %id, %error, "end of job not recorded, trying again")
+                tracing::warn!(job = %id, %error, "cannot record the job's exit, retrying")
             }
         }
     }
@@ -296,7 +296,7 @@ impl<C: Cluster> Scheduler<C> {
             let record =
                 Job { state: Some(JobState::Stopping), id: Some(stop.job.clone()), ..job.clone() };
             if let Err(error) = self.cluster.record(&record).await {
-                tracing::warn!(job = %stop.job, %error, "job not stopped: the controller cannot be reached");
+                tracing::warn!(job = %stop.job, %error, "cannot stop the job: the controller is unavailable");
                 return;
             }
         }
@@ -319,7 +319,7 @@ impl<C: Cluster> Scheduler<C> {
     pub(crate) async fn send_stop(&self, host: &HostId, job: &JobId) {
         let Some(host) = self.host(host) else { return };
         if let Err(error) = self.cluster.stop(host, job).await {
-            tracing::warn!(%job, %error, "stop not delivered, trying again");
+            tracing::warn!(%job, %error, "cannot send the stop request, retrying");
         }
     }
 
@@ -334,14 +334,14 @@ impl<C: Cluster> Scheduler<C> {
             let (app, release) = (Some(key.app.clone()), Some(key.release.clone()));
             let completed = ScaleRequest { id, app, release, state, ..ScaleRequest::default() };
             if let Err(error) = self.cluster.complete(key, &completed).await {
-                tracing::warn!(app = %key.app, %error, "scale request not reported as complete, trying again");
+                tracing::warn!(app = %key.app, %error, "cannot mark the scale request as complete, retrying");
             }
         }
     }
 }
 
 fn no_answer() -> Unavailable {
-    Unavailable("no answer in time".to_owned())
+    Unavailable("timed out".to_owned())
 }
 
 /// Whether the host's explanation why a job is not up has changed.

@@ -75,7 +75,7 @@ impl Routers {
             Backoff::new(Duration::from_millis(100), Duration::from_secs(5), rand::random());
         loop {
             if let Err(error) = self.follow_once(addr, &mut pause).await {
-                tracing::debug!(router = addr, %error, "router not followed, trying again");
+                tracing::debug!(router = addr, %error, "cannot watch the router, retrying");
             }
             // The router lists its backends again when it is back; until then it delays no stop.
             self.forget(addr);

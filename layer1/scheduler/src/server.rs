@@ -304,7 +304,7 @@ fn note_failure(report: &Shared<Report>, error: &Unavailable) {
     let mut report = report.lock();
     let text = error.to_string();
     if report.last_error.as_ref() != Some(&text) {
-        tracing::warn!(%error, "round failed, trying again until it succeeds");
+        tracing::warn!(%error, "scheduling round failed, retrying");
     }
     report.last_error = Some(text);
 }

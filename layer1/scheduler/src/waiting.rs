@@ -42,7 +42,7 @@ impl<C: Cluster> Scheduler<C> {
         futures_util::stream::iter(changes)
             .for_each_concurrent(CONCURRENT_WRITES, |record| async move {
                 if let Err(error) = self.cluster.record(&record).await {
-                    tracing::warn!(%error, "reason of a waiting job not recorded, trying again");
+                    tracing::warn!(%error, "cannot record why a job is pending, retrying");
                 }
             })
             .await;

@@ -33,10 +33,10 @@ pub struct Authority {
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The root certificates are missing or invalid.
-    #[error("the root certificates for the certificate authority cannot be used")]
+    #[error("cannot load the root certificates for the certificate authority")]
     Roots(#[from] kit_tls::TlsError),
     /// The URL is none.
-    #[error("the certificate authority's directory cannot be used")]
+    #[error("invalid ACME directory")]
     Url(#[from] kit_http::ClientError),
 }
 
@@ -195,7 +195,8 @@ impl Session {
                 continue;
             }
             let Some(challenge) = authorization.challenge(kind.clone()) else {
-                let text = format!("the certificate authority offers no challenge {kind:?}");
+                let text =
+                    format!("the certificate authority does not offer the challenge {kind:?}");
                 return Err(OrderError::new(Cause::Validation, text));
             };
             let answer = challenge.key_authorization();
@@ -250,7 +251,7 @@ async fn refusal(order: &mut Order, domain: &str) -> OrderError {
     of_order.unwrap_or_else(|| {
         OrderError::new(
             Cause::Validation,
-            "the certificate authority refused the order without a reason",
+            "the certificate authority rejected the request without a reason",
         )
     })
 }

@@ -75,7 +75,7 @@ impl OrderError {
 
     /// The order took longer than its caller waits.
     pub fn late() -> Self {
-        Self::new(Cause::Unreachable, "the certificate authority did not finish in time")
+        Self::new(Cause::Unreachable, "timed out waiting for the certificate authority")
     }
 
     pub(crate) fn of(domain: &str, error: &Error, retry_after: Option<Duration>) -> Self {
@@ -85,7 +85,7 @@ impl OrderError {
             Self::late()
         } else {
             let causes = kit_diagnostics::with_causes(error);
-            let text = format!("the certificate authority cannot be used: {causes}");
+            let text = format!("the request to the certificate authority failed: {causes}");
             Self::new(Cause::Unreachable, text)
         };
         Self { retry_after, ..error }
@@ -99,24 +99,26 @@ impl OrderError {
         let (cause, text) = match kind {
             "dns" => (
                 Cause::Validation,
-                format!("the certificate authority finds no address of {domain} in DNS: {detail}"),
+                format!("the certificate authority cannot resolve {domain}: {detail}"),
             ),
             "connection" => (
                 Cause::Validation,
                 format!(
-                    "the certificate authority cannot connect to {domain}: its DNS records must name the hosts, and ports 80 and 443 must be open: {detail}"
+                    "the certificate authority cannot connect to {domain}: its DNS records must point to the hosts, and ports 80 and 443 must be open: {detail}"
                 ),
             ),
             "unauthorized" | "incorrectResponse" | "tls" => {
-                (Cause::Validation, format!("DNS leads from {domain} to another server: {detail}"))
+                (Cause::Validation, format!("{domain} resolves to another server: {detail}"))
             }
             "caa" => (
                 Cause::Refused,
-                format!("a CAA record of {domain} forbids this authority: {detail}"),
+                format!(
+                    "a CAA record of {domain} does not allow this certificate authority: {detail}"
+                ),
             ),
             "rateLimited" => (
                 Cause::RateLimited,
-                format!("the certificate authority accepts no further orders for now: {detail}"),
+                format!("the certificate authority's rate limit was exceeded: {detail}"),
             ),
             "rejectedIdentifier"
             | "unsupportedIdentifier"
@@ -124,10 +126,14 @@ impl OrderError {
             | "unsupportedContact"
             | "externalAccountRequired"
             | "userActionRequired"
-            | "accountDoesNotExist" => {
-                (Cause::Refused, format!("the certificate authority refuses: {detail}"))
-            }
-            _ => (Cause::Unreachable, format!("the certificate authority reports: {detail}")),
+            | "accountDoesNotExist" => (
+                Cause::Refused,
+                format!("the certificate authority rejected the request: {detail}"),
+            ),
+            _ => (
+                Cause::Unreachable,
+                format!("the certificate authority returned an error: {detail}"),
+            ),
         };
         let is_account_unknown = kind == "accountDoesNotExist";
         Self { is_account_unknown, ..Self::new(cause, text) }
@@ -159,13 +165,13 @@ mod tests {
     #[test]
     fn reports_of_authorities_become_causes_with_a_next_step() {
         for (kind, cause, text) in [
-            ("dns", Cause::Validation, "finds no address of a.io in DNS: why"),
+            ("dns", Cause::Validation, "cannot resolve a.io: why"),
             ("connection", Cause::Validation, "ports 80 and 443 must be open: why"),
-            ("unauthorized", Cause::Validation, "from a.io to another server: why"),
+            ("unauthorized", Cause::Validation, "a.io resolves to another server: why"),
             ("caa", Cause::Refused, "a CAA record of a.io"),
-            ("rateLimited", Cause::RateLimited, "no further orders for now: why"),
-            ("rejectedIdentifier", Cause::Refused, "refuses: why"),
-            ("serverInternal", Cause::Unreachable, "reports: why"),
+            ("rateLimited", Cause::RateLimited, "rate limit was exceeded: why"),
+            ("rejectedIdentifier", Cause::Refused, "rejected the request: why"),
+            ("serverInternal", Cause::Unreachable, "returned an error: why"),
         ] {
             let error = OrderError::reported("a.io", &problem(kind, "why\n"));
             assert!(error.text.ends_with(text) || error.text.contains(text), "{kind}: {error}");

@@ -84,7 +84,7 @@ async fn a_domain_that_leads_elsewhere_is_told() {
     let session = setting.session().await;
     let error = setting.order(&session, false).await.unwrap_err();
     assert_eq!(error.cause, Cause::Validation);
-    let text = "DNS leads from shop.test to another server: the answer is another";
+    let text = "shop.test resolves to another server: the answer is another";
     assert_eq!(error.to_string(), text);
     setting.stop().await;
 }

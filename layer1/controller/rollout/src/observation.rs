@@ -139,7 +139,7 @@ pub enum StepFailure {
         missing: Vec<MissingJobs>,
     },
     /// Jobs that were told to stop still run.
-    #[error("jobs of the old release have not ended after {} seconds", .waited.as_secs())]
+    #[error("jobs of the old release have not stopped after {} seconds", .waited.as_secs())]
     OldJobsRemain {
         /// The time since they were told to stop.
         waited: Duration,
@@ -305,7 +305,7 @@ fn why_not_up(
         JobPhase::Pending | JobPhase::Starting | JobPhase::Up | JobPhase::StopRequested => None,
     });
     if let Some((_, reason)) = last_exit.min_by_key(|(since, _)| *since) {
-        return format!("the last one that ended: {reason}");
+        return format!("last exit: {reason}");
     }
     let blocker_in = |phase: JobPhase| {
         let mut alike = jobs.iter().filter(|job| job.phase == phase).peekable();
@@ -316,7 +316,7 @@ fn why_not_up(
         let readiness_checks = || requirements.readiness_checks.get(name).cloned();
         return blocker
             .or_else(readiness_checks)
-            .unwrap_or("the program has not started yet".to_owned());
+            .unwrap_or("the process has not started yet".to_owned());
     }
     if let Some(blocker) = blocker_in(JobPhase::Pending) {
         return blocker.unwrap_or("no host has started it yet".to_owned());
@@ -324,7 +324,7 @@ fn why_not_up(
     if up(observation, name) >= wanted(requirements, name) {
         return "they have not stayed up for long enough".to_owned();
     }
-    "no host has taken it: `flynn -a scheduler log` says why".to_owned()
+    "it has not been placed on a host: see `flynn -a scheduler log`".to_owned()
 }
 
 fn up(observation: &StepObservation, name: &str) -> usize {
@@ -465,11 +465,11 @@ mod tests {
                 vec![blocked(JobPhase::Starting, 9, "its check is not answered in time", false)],
                 "0 of 2 web up: its check is not answered in time",
             ),
+            (vec![job(JobPhase::Starting, 9), ended(false, 3)], "0 of 2 web up: last exit: exit 3"),
             (
-                vec![job(JobPhase::Starting, 9), ended(false, 3)],
-                "0 of 2 web up: the last one that ended: exit 3",
+                vec![],
+                "0 of 2 web up: it has not been placed on a host: see `flynn -a scheduler log`",
             ),
-            (vec![], "0 of 2 web up: no host has taken it: `flynn -a scheduler log` says why"),
         ] {
             assert_eq!(late(jobs), format!("{begin}{why}"));
         }

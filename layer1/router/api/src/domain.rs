@@ -54,14 +54,14 @@ impl From<DomainName> for String {
 pub enum DomainProblem {
     /// The text is empty, or only a dot.
     #[error(
-        "no domain is given: write a name such as shop.example, *.shop.example, or * for every name"
+        "the domain is empty: use a name such as shop.example, *.shop.example, or * for every name"
     )]
     Empty,
     /// The text contains a scheme.
-    #[error("{0:?} is a URL: write the domain alone, without http:// or https://")]
+    #[error("{0:?} is a URL: use only the domain, without http:// or https://")]
     Url(String),
     /// The text contains a path.
-    #[error("{given:?} has a path: {name} is the domain, the path is a setting of its own")]
+    #[error("{given:?} has a path: use {name} as the domain and set the path separately")]
     Path {
         given: String,
         /// The text before the path.
@@ -69,7 +69,7 @@ pub enum DomainProblem {
     },
     /// The text contains a port.
     #[error(
-        "{given:?} has a port: write {name}; a route answers on the router's HTTP and HTTPS ports"
+        "{given:?} has a port: use {name}; routes are served on the router's HTTP and HTTPS ports"
     )]
     Port {
         given: String,
@@ -77,11 +77,13 @@ pub enum DomainProblem {
         name: String,
     },
     /// An asterisk that is neither the whole domain nor its first label.
-    #[error("{0:?} has a star where none can be: *.shop.example is every name below shop.example")]
+    #[error(
+        "{0:?} has a misplaced wildcard: use *.shop.example to match every subdomain of shop.example"
+    )]
     Star(String),
     /// A character that host names cannot contain.
     #[error(
-        "{domain:?} has the character {character:?}: letters, digits, hyphens and dots make a domain"
+        "{domain:?} has the invalid character {character:?}: only letters, digits, hyphens and dots are allowed"
     )]
     Character {
         domain: String,
@@ -89,13 +91,13 @@ pub enum DomainProblem {
         character: char,
     },
     /// An empty label: two dots in a row, or one at the beginning.
-    #[error("{0:?} has an empty part before a dot")]
+    #[error("{0:?} has an empty label")]
     EmptyPart(String),
     /// The name is longer than DNS allows.
-    #[error("the domain is too long: 253 characters at most, and 63 between two dots")]
+    #[error("the domain is too long: the maximum is 253 characters, and 63 per label")]
     TooLong,
     /// An international name that IDNA does not allow.
-    #[error("{0:?} is no valid international domain name")]
+    #[error("{0:?} is not a valid internationalized domain name")]
     International(String),
 }
 
@@ -178,22 +180,22 @@ mod tests {
     fn invalid_domains_are_refused_with_a_suggestion() {
         let long = format!("{}.example", "a".repeat(64));
         for (given, want) in [
-            ("", "no domain is given"),
-            (".", "no domain is given"),
-            ("*.", "no domain is given"),
-            ("https://a.example", "write the domain alone"),
-            ("https:", "write the domain alone"),
-            ("a.example/blog", "a.example is the domain"),
-            ("a.example:8443", "write a.example;"),
-            ("a*.example", "*.shop.example is every name"),
-            ("x.*.example", "*.shop.example is every name"),
-            ("my shop.example", "has the character ' '"),
-            ("a,b", "has the character ','"),
-            ("a\n", "has the character '\\n'"),
-            ("a..example", "empty part"),
-            (".example", "empty part"),
+            ("", "the domain is empty"),
+            (".", "the domain is empty"),
+            ("*.", "the domain is empty"),
+            ("https://a.example", "use only the domain"),
+            ("https:", "use only the domain"),
+            ("a.example/blog", "use a.example as the domain"),
+            ("a.example:8443", "use a.example;"),
+            ("a*.example", "misplaced wildcard"),
+            ("x.*.example", "misplaced wildcard"),
+            ("my shop.example", "has the invalid character ' '"),
+            ("a,b", "has the invalid character ','"),
+            ("a\n", "has the invalid character '\\n'"),
+            ("a..example", "empty label"),
+            (".example", "empty label"),
             (long.as_str(), "too long"),
-            ("\u{200d}ü.example", "no valid international"),
+            ("\u{200d}ü.example", "not a valid international"),
         ] {
             let error = DomainName::parse(given).map(String::from).unwrap_err().to_string();
             assert!(error.contains(want), "{given:?}: {error}");

@@ -108,7 +108,9 @@ impl fmt::Display for EventKind {
 
 /// The name of an unknown event type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no router event: use set, remove, backend-up, backend-down or backend-drained")]
+#[error(
+    "invalid router event {0:?}: expected set, remove, backend-up, backend-down or backend-drained"
+)]
 pub struct UnknownEventKind(pub String);
 
 impl FromStr for EventKind {

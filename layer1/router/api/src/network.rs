@@ -20,7 +20,7 @@ const MAPPED: u32 = 96;
 
 /// A text that is neither an address nor a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no IP address or network")]
+#[error("invalid IP address or network")]
 pub struct ParseNetworkError;
 
 impl Network {

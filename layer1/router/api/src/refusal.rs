@@ -17,7 +17,7 @@ pub enum RouteBodyError {
     #[error("{TYPE_FIELD} {TYPE_MESSAGE}")]
     Type,
     /// Invalid JSON, not an object, or a member of the wrong type.
-    #[error("the body is no route")]
+    #[error("the body is not a valid route")]
     Json(#[source] serde_json::Error),
 }
 

@@ -265,7 +265,7 @@ impl fmt::Display for RouteKind {
 
 /// The error for an unknown route type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no type of route: use http or tcp")]
+#[error("invalid route type {0:?}: expected http or tcp")]
 pub struct ParseRouteKindError(pub String);
 
 impl FromStr for RouteKind {
@@ -362,7 +362,7 @@ mod tests {
         for (route, want) in [
             (Route::http("d", "s"), None),
             (Route::http("*.d", "s"), None),
-            (Route::http("d:80", "s"), Some("has a port: write d;")),
+            (Route::http("d:80", "s"), Some("has a port: use d;")),
             (upgrades("pinger-1"), None),
             (upgrades("h2c"), Some("other than those of HTTP itself")),
             (upgrades("a b"), Some("up to 16 protocol names")),

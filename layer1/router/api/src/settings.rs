@@ -50,17 +50,17 @@ impl HttpSettings {
     pub(crate) fn check(&self) -> Result<(), RouteRefusal> {
         let refuse = |reason| Err(RouteRefusal::Invalid(reason));
         if self.hsts.is_some_and(|seconds| seconds > MAX_HSTS) {
-            return refuse("hsts is at most 63072000 seconds, two years");
+            return refuse("hsts must be at most 63072000 seconds (two years)");
         }
         if self.response_timeout.is_some_and(|seconds| seconds == 0 || seconds > MAX_TIMEOUT) {
-            return refuse("response_timeout is 1 to 600 seconds");
+            return refuse("response_timeout must be 1 to 600 seconds");
         }
         if self.allow.len() > MAX_ENTRIES || self.users.len() > MAX_ENTRIES {
-            return refuse("allow and users have at most 256 entries each");
+            return refuse("allow and users must have at most 256 entries each");
         }
         if !self.users.iter().all(BasicUser::is_valid) {
             return refuse(
-                "a user has a name of 1 to 64 characters without a colon, and a salt and digest as hexadecimal digits",
+                "a user needs a name of 1 to 64 characters without a colon, and a hexadecimal salt and digest",
             );
         }
         Ok(())

@@ -39,7 +39,7 @@ pub(crate) async fn follow_routes(source: Arc<dyn RouteSource>, events: mpsc::Se
             }
         };
         let reason = reason(ended);
-        tracing::warn!(%reason, "route stream ended; routes stay as they are until it runs again");
+        tracing::warn!(%reason, "route stream closed; keeping the current routes until it reconnects");
         drop(events.send(CoreEvent::RouteSource(Err(reason))).await);
         tokio::time::sleep(pause.next_delay()).await;
     }
@@ -76,7 +76,7 @@ async fn follow_backends(
             }
         };
         let reason = reason(ended);
-        tracing::warn!(service = %name, %reason, "watch ended; backends stay as they are");
+        tracing::warn!(service = %name, %reason, "watch closed; keeping the current backends");
         tokio::time::sleep(pause.next_delay()).await;
     }
 }

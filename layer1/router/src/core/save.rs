@@ -43,7 +43,7 @@ pub(crate) async fn save<T: Send + Sync + 'static>(
         let Err(error) = written.map_err(std::io::Error::other).and_then(|written| written) else {
             continue;
         };
-        tracing::error!(what, %error, "cannot be saved; a restart would begin with an older state");
+        tracing::error!(what, %error, "cannot save the state; a restart would load an older one");
         if stopping {
             return;
         }
@@ -62,7 +62,7 @@ pub(crate) async fn touch_backends(disk: Disk) {
         let disk = disk.clone();
         let done = tokio::task::spawn_blocking(move || disk.touch_backends()).await;
         if let Err(error) = done.map_err(std::io::Error::other).and_then(|done| done) {
-            tracing::warn!(%error, "backends' file cannot be marked as fresh");
+            tracing::warn!(%error, "cannot update the timestamp of the backends file");
         }
     }
 }
@@ -77,11 +77,11 @@ pub(crate) async fn save_page(url: String, disk: Disk, shared: Arc<Shared>) {
                 shared.pages.set_unavailable(page.clone());
                 let saved = tokio::task::spawn_blocking(move || disk.save_page(&page)).await;
                 if let Err(error) = saved.map_err(std::io::Error::other).and_then(|saved| saved) {
-                    tracing::warn!(%error, "error page cannot be saved");
+                    tracing::warn!(%error, "cannot save the error page");
                 }
                 return;
             }
-            Err(error) => tracing::warn!(%url, %error, "error page cannot be fetched"),
+            Err(error) => tracing::warn!(%url, %error, "cannot fetch the error page"),
         }
         tokio::time::sleep(pause.next_delay()).await;
     }

@@ -140,7 +140,7 @@ pub(super) fn failure(
     backend: &Arc<Backend>,
     upload: Option<&Upload>,
 ) -> GatewayError {
-    tracing::debug!(backend = %backend.identity.addr, %error, "backend did not answer");
+    tracing::debug!(backend = %backend.identity.addr, %error, "backend did not respond");
     // hyper's user errors are those of the client's body.
     if error.is_user() || upload.is_some_and(Upload::has_failed) {
         GatewayError::ClientGone

@@ -45,32 +45,36 @@ impl fmt::Display for ErrorText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let service = self.service;
         match self.error {
-            GatewayError::ClientGone => f.write_str("the client went away"),
+            GatewayError::ClientGone => f.write_str("the client disconnected"),
             GatewayError::ClientStalled => f.write_str("the client stopped sending its request"),
             GatewayError::NoInstance => write!(f, "no job of {service} is up"),
             GatewayError::Unreachable(last, error) => {
                 write!(f, "no job of {service} accepts connections; {}: {error}", at(last))
             }
             GatewayError::ConnectionClosed(backend) => {
-                write!(f, "{} closed the connection without an answer", at(backend))
+                write!(f, "{} closed the connection without a response", at(backend))
             }
             GatewayError::UnexpectedUpgrade(backend) => {
-                write!(f, "{} switched protocols without being asked to", at(backend))
+                write!(f, "{} switched protocols without an upgrade request", at(backend))
             }
             GatewayError::Timeout(backend, limit) => {
-                write!(f, "{} gave no answer within {} seconds", at(backend), limit.as_secs())
+                write!(f, "{} gave timed out after {} seconds", at(backend), limit.as_secs())
             }
             GatewayError::RouteTimeout(limit) => {
-                write!(f, "{service} gave no answer within the route's {} seconds", limit.as_secs())
+                write!(
+                    f,
+                    "{service} did not respond within the route's timeout of {} seconds",
+                    limit.as_secs()
+                )
             }
             GatewayError::LimitReached(LimitReached::Address) => {
-                f.write_str("too many requests at one time from one address")
+                f.write_str("too many concurrent requests from one address")
             }
             GatewayError::LimitReached(LimitReached::Service) => {
-                write!(f, "{service} has too many requests at one time")
+                write!(f, "{service} has too many concurrent requests")
             }
             GatewayError::LimitReached(LimitReached::Router) => {
-                f.write_str("the router has too many requests at one time")
+                f.write_str("the router has too many concurrent requests")
             }
         }
     }

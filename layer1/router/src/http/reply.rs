@@ -31,7 +31,7 @@ impl Pages {
         let page = self.unavailable.read().clone();
         let response = match page {
             Some(page) => answer(status, HTML, page),
-            None if info.wants_html() => html(status, "This app does not answer", why, info),
+            None if info.wants_html() => html(status, "Application unavailable", why, info),
             None => text(status, "Service Unavailable\n"),
         };
         identified(response, info)
@@ -42,7 +42,7 @@ impl Pages {
 pub(super) fn not_found(info: &RequestInfo, host: &str) -> Response<ReplyBody> {
     let status = StatusCode::NOT_FOUND;
     let response = if info.wants_html() {
-        html(status, "No app here", &format!("no route leads from {host} to an app"), info)
+        html(status, "No such app", &format!("no route matches {host}"), info)
     } else {
         text(status, "Not Found\n")
     };

@@ -42,7 +42,7 @@ impl ControllerRoutes {
                 return Ok(());
             }
         }
-        Err(SourceError::ended("the controller ended the route stream"))
+        Err(SourceError::ended("the controller closed the route stream"))
     }
 }
 
@@ -69,7 +69,7 @@ impl RouteSource for ControllerRoutes {
 fn read(value: Value) -> Option<Route> {
     let id = value.get("id").cloned();
     serde_json::from_value(value)
-        .inspect_err(|error| tracing::warn!(?id, %error, "route cannot be read and is left out"))
+        .inspect_err(|error| tracing::warn!(?id, %error, "skipping an unreadable route"))
         .ok()
 }
 

@@ -65,7 +65,7 @@ async fn the_apps_log_has_router_errors_and_optionally_requests() {
     .await;
     assert_eq!(get_host(router.http(), "quiet", "/quiet").await.status, 200);
     for (host, want) in [
-        ("closes", "closed the connection without an answer; request_id="),
+        ("closes", "closed the connection without a response; request_id="),
         ("dead", "no job of dead accepts connections; the job at "),
         ("empty", "503 GET /x: no job of empty is up; request_id="),
     ] {
@@ -93,5 +93,5 @@ async fn a_browser_gets_a_page_if_no_route_matches() {
     let answer =
         connection.ask("GET / HTTP/1.1\r\nHost: no.<b>\r\nAccept: text/html\r\n\r\n").await;
     assert_eq!(answer.status, 404);
-    assert!(answer.text().contains("no route leads from no.&lt;b&gt;"), "{}", answer.text());
+    assert!(answer.text().contains("no route matches no.&lt;b&gt;"), "{}", answer.text());
 }

@@ -99,8 +99,8 @@ pub enum StartReason {
 impl fmt::Display for StartReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Missing => "fewer than wanted",
-            Self::Ended => "replaces one that ended",
+            Self::Missing => "below the desired count",
+            Self::Ended => "replaces a job that exited",
         })
     }
 }
@@ -131,10 +131,10 @@ pub enum StopReason {
 impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Surplus => "more than wanted",
+            Self::Surplus => "above the desired count",
             Self::Draining => "its host is draining",
             Self::TagsChanged => "its host no longer has the tags",
-            Self::DataWanted => "its volume goes to a job of the release that follows",
+            Self::DataWanted => "a job of the next release needs its volume",
         })
     }
 }
@@ -230,7 +230,7 @@ impl UnplacedReason {
 impl fmt::Display for UnplacedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoHosts => f.write_str("no host accepts jobs"),
+            Self::NoHosts => f.write_str("no host is accepting jobs"),
             Self::NoTags(tags) => {
                 let tags: Vec<_> =
                     tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -238,16 +238,18 @@ impl fmt::Display for UnplacedReason {
             }
             Self::NoRoom { memory, roomiest, free } => write!(
                 f,
-                "no host has {} of memory left for it: {roomiest} has the most, {}; scale something down \
+                "no host has {} of free memory: {roomiest} has the most, {}; scale something down \
                  (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)",
                 memory.rounded(),
                 free.rounded()
             ),
             Self::Refused { host, why, .. } => write!(f, "{host} refused: {why}"),
             Self::StillStopping => f.write_str("the job that it replaces is still stopping"),
-            Self::DataInUse => f.write_str("jobs of a release that was scaled later use its data"),
+            Self::DataInUse => {
+                f.write_str("its volume is in use by a more recently scaled release")
+            }
             Self::BackingOff { restarts, .. } => {
-                write!(f, "it ended {restarts} times in a row and waits for its next restart")
+                write!(f, "it exited {restarts} times in a row and is waiting to restart")
             }
             Self::AwaitingHost { host, .. } => {
                 write!(f, "waiting for {host} to return before the data is copied to another host")

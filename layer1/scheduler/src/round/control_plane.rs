@@ -28,10 +28,10 @@ impl<C: Cluster> Scheduler<C> {
             match self.cluster.add(host, &job).await {
                 Ok(()) => tracing::warn!(
                     job = %job.id,
-                    "the controller is unavailable: a stopped job of the platform is started again"
+                    "the controller is unavailable: restarting a stopped system job"
                 ),
                 Err(error) => {
-                    tracing::warn!(job = %job.id, ?error, "job of the platform not started again");
+                    tracing::warn!(job = %job.id, ?error, "cannot restart a system job");
                 }
             }
         }

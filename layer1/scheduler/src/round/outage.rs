@@ -37,7 +37,7 @@ impl<C: Cluster> Scheduler<C> {
             return;
         };
         if let Err(error) = self.replace_lost(&mut view, now, wall).await {
-            tracing::warn!(%error, "neither controller nor discoverd can be reached, nothing is started");
+            tracing::warn!(%error, "the controller and discoverd are unavailable, not starting any jobs");
         }
         self.cache.last_view = Some(view);
     }
@@ -133,7 +133,7 @@ impl<C: Cluster> Scheduler<C> {
                             Some(&host.info).filter(|_| host.unresponsive_since.is_none())?;
                         let answer =
                             scheduler.order(host, &build(current, &id, &job)?, unresponsive).await;
-                        tracing::info!(job = %id, "job of a lost host started elsewhere, the controller is unavailable");
+                        tracing::info!(job = %id, "rescheduled a lost host's job while the controller is unavailable");
                         Some((job, answer))
                     }
                 })

@@ -100,7 +100,7 @@ impl<C: Cluster> Scheduler<C> {
         }
         let built = build(view, id, job)?;
         if let Err(error) = self.cluster.record(job).await {
-            tracing::warn!(job = %id, %error, "job not sent again: the controller cannot be reached");
+            tracing::warn!(job = %id, %error, "cannot resend the job: the controller is unavailable");
             return None;
         }
         Some(self.order(&host.info, &built, unresponsive).await)
@@ -115,7 +115,7 @@ impl<C: Cluster> Scheduler<C> {
     ) -> Result<(), NotAdded> {
         if unresponsive.has(&host.id) {
             return Err(NotAdded::Unavailable(Unavailable(
-                "its host does not answer orders".to_owned(),
+                "its host is not responding to requests".to_owned(),
             )));
         }
         let sent_at = Instant::now();
@@ -186,13 +186,13 @@ impl<C: Cluster> Scheduler<C> {
                 Ok(volume) => job.volumes.push(volume),
                 Err(NotAdded::Refused(why)) => return Some((job, Err(NotAdded::Refused(why)))),
                 Err(NotAdded::Unavailable(error)) => {
-                    tracing::warn!(job = %id, path = volume.path, %error, "volume not made, trying again");
+                    tracing::warn!(job = %id, path = volume.path, %error, "cannot create the volume, retrying");
                     return None;
                 }
             }
         }
         if let Err(error) = self.cluster.record(&job).await {
-            tracing::warn!(job = %id, %error, "job not started: the controller cannot be reached");
+            tracing::warn!(job = %id, %error, "cannot start the job: the controller is unavailable");
             return None;
         }
         tracing::info!(job = %id, process = %start.process, reason = %start.reason, "starting job");
@@ -286,7 +286,7 @@ impl<C: Cluster> Scheduler<C> {
                 let reason = Some(format!("{host} refused: {why}"));
                 let record = Job { host_error: reason, ..records::without_host(job) };
                 if let Err(error) = self.cluster.record(&record).await {
-                    tracing::warn!(job = %id, %error, "refusal not recorded, trying again");
+                    tracing::warn!(job = %id, %error, "cannot record the refusal, retrying");
                 }
                 let refusal = Refusal { host, formation, process, why, until: now };
                 self.cache.add_refusal(refusal, now);

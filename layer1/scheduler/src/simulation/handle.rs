@@ -99,7 +99,7 @@ impl Simulated {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(1100)).await;
-        Err(Unavailable("no answer in time".to_owned()))
+        Err(Unavailable("timed out".to_owned()))
     }
 
     /// A call to discoverd, which may be unavailable.
@@ -208,7 +208,7 @@ impl Cluster for Simulated {
             return Ok(());
         }
         *self.token.lock() = None;
-        Err(Unavailable("another scheduler acts".to_owned()))
+        Err(Unavailable("another scheduler is the leader".to_owned()))
     }
     async fn volumes(&self) -> Result<Vec<Volume>, Unavailable> {
         self.controller(|world| world.listed_volumes()).await

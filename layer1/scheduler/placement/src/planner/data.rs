@@ -151,10 +151,14 @@ impl<'a> Planner<'a> {
                 let number = self.fleet.number(host);
                 let has_tags =
                     number.is_some_and(|number| self.fleet.entry(number).has_tags(demand.process));
-                if has_tags { "has too little memory left" } else { "lacks the tags it asks for" }
+                if has_tags {
+                    "does not have enough free memory"
+                } else {
+                    "does not have the required tags"
+                }
             }
-            HostAvailability::Draining => "takes no new jobs because it is draining",
-            HostAvailability::Unresponsive => "does not answer",
+            HostAvailability::Draining => "is draining",
+            HostAvailability::Unresponsive => "is not responding",
             HostAvailability::Lost => "is lost",
         }
     }

@@ -31,7 +31,7 @@ fn jobs_spread_evenly_over_the_hosts_with_the_tags() {
 fn unplaced_jobs_have_a_reason() {
     let mut world = World::default();
     world.want(&key(1, 1), "web", process(2));
-    assert_eq!(summary(&world.plan()), ["2 web unplaced: no host accepts jobs"]);
+    assert_eq!(summary(&world.plan()), ["2 web unplaced: no host is accepting jobs"]);
     world.snapshot.hosts.insert(host_id("a"), host(150, &[]));
     world.want(
         &key(1, 1),
@@ -43,8 +43,8 @@ fn unplaced_jobs_have_a_reason() {
     assert_eq!(
         summary(&world.plan()),
         [
-            "start web on a: fewer than wanted",
-            "1 web unplaced: no host has 100MB of memory left for it: a has the most, 50MB; scale something down \
+            "start web on a: below the desired count",
+            "1 web unplaced: no host has 100MB of free memory: a has the most, 50MB; scale something down \
              (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)",
         ]
     );
@@ -68,7 +68,7 @@ fn jobs_of_unknown_formations_are_left_alone_and_unlisted_types_are_stopped() {
     world.job(&key(9, 9), "web", "a", JobState::Running);
     assert_eq!(summary(&world.plan()), [] as [&str; 0]);
     world.want(&key(9, 9), "other", process(0));
-    assert_eq!(summary(&world.plan()), ["stop a: more than wanted"]);
+    assert_eq!(summary(&world.plan()), ["stop a: above the desired count"]);
 }
 
 #[test]
@@ -96,10 +96,14 @@ fn a_stopping_job_is_replaced_after_its_end() {
     world.now = at(60);
     assert_eq!(summary(&world.plan()), waits, "nobody knows whether it ended");
     world.now = at(61);
-    assert_eq!(summary(&world.plan()), ["start web on b: fewer than wanted"], "its host is lost");
+    assert_eq!(
+        summary(&world.plan()),
+        ["start web on b: below the desired count"],
+        "its host is lost"
+    );
     world.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = HostState::Serving;
     world.snapshot.jobs.pop();
-    assert_eq!(summary(&world.plan()), ["start web on a: fewer than wanted"], "it ended");
+    assert_eq!(summary(&world.plan()), ["start web on a: below the desired count"], "it ended");
 }
 
 #[test]
@@ -110,7 +114,7 @@ fn a_stopping_omni_job_blocks_its_own_host_only() {
     assert_eq!(
         summary(&world.plan()),
         [
-            "start agent on b: fewer than wanted",
+            "start agent on b: below the desired count",
             "1 agent unplaced: the job that it replaces is still stopping"
         ]
     );
@@ -127,13 +131,13 @@ fn an_unresponsive_host_is_given_its_time_before_its_jobs_are_replaced() {
     assert!(world.plan().steps.is_empty());
     world.now = at(160);
     let plan = world.plan();
-    assert_eq!(summary(&plan), ["start web on b: fewer than wanted"]);
+    assert_eq!(summary(&plan), ["start web on b: below the desired count"]);
     assert_eq!(plan.lost, std::slice::from_ref(&job.id));
     world.apply(&plan, JobState::Running);
     world.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = HostState::Serving;
     assert_eq!(
         summary(&world.plan()),
-        ["stop b: more than wanted"],
+        ["stop b: above the desired count"],
         "it came back: the newer one goes"
     );
 }
@@ -146,7 +150,7 @@ fn draining_starts_elsewhere_before_it_stops() {
     world.job(&key(1, 1), "web", "b", JobState::Running);
     world.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = HostState::Draining;
     let plan = world.plan();
-    assert_eq!(summary(&plan), ["start web on b: fewer than wanted"]);
+    assert_eq!(summary(&plan), ["start web on b: below the desired count"]);
     world.apply(&plan, JobState::Starting);
     assert!(world.plan().steps.is_empty(), "the replacement does not run yet");
     world.snapshot.jobs.last_mut().unwrap().state = JobState::Running;
@@ -165,9 +169,9 @@ fn omni_types_run_once_on_every_host_with_the_tags() {
     assert_eq!(
         summary(&world.plan()),
         [
-            "stop a: more than wanted",
-            "start agent on b: fewer than wanted",
-            "start agent on c: fewer than wanted"
+            "stop a: above the desired count",
+            "start agent on b: below the desired count",
+            "start agent on c: below the desired count"
         ]
     );
     let plan = world.plan();
@@ -201,8 +205,11 @@ fn data_pins_a_job_to_its_volume() {
 
     world.snapshot.hosts.get_mut(&host_id("b")).unwrap().state =
         HostState::Unresponsive { since: at(0) };
-    let reason = format!("1 db unplaced: its data is in volume {id} on b, which does not answer");
-    assert_eq!(summary(&world.plan()), ["start db on a: fewer than wanted".to_owned(), reason]);
+    let reason = format!("1 db unplaced: its data is in volume {id} on b, which is not responding");
+    assert_eq!(
+        summary(&world.plan()),
+        ["start db on a: below the desired count".to_owned(), reason]
+    );
     world.now = at(1000);
     assert!(summary(&world.plan())[1].ends_with("which is lost"));
     world.snapshot.volumes.get_mut(&id).unwrap().state = VolumeState::Decommissioned;
@@ -246,8 +253,8 @@ fn crashing_jobs_wait_longer_before_each_restart() {
     assert_eq!(
         summary(&plan),
         [
-            "start web on a: fewer than wanted",
-            "1 web unplaced: it ended 6 times in a row and waits for its next restart",
+            "start web on a: below the desired count",
+            "1 web unplaced: it exited 6 times in a row and is waiting to restart",
         ]
     );
     assert_eq!(plan.next_due(), Some(at(10)));
@@ -267,7 +274,7 @@ fn after_a_refusal_other_hosts_are_preferred_for_a_while() {
         until: at(5),
     };
     world.snapshot.refusals.push(refuse("a"));
-    assert_eq!(summary(&world.plan()), ["start web on b: fewer than wanted"]);
+    assert_eq!(summary(&world.plan()), ["start web on b: below the desired count"]);
     world.snapshot.refusals.push(refuse("b"));
     assert_eq!(
         summary(&world.plan()),
@@ -290,7 +297,7 @@ fn the_last_running_formation_of_a_critical_app_stays() {
     );
     world.want(&key(1, 2), "web", process(1));
     world.job(&key(1, 2), "web", "a", JobState::Running);
-    assert_eq!(summary(&world.plan()), ["stop a: more than wanted"]);
+    assert_eq!(summary(&world.plan()), ["stop a: above the desired count"]);
 }
 
 #[test]
@@ -333,7 +340,10 @@ fn a_refusal_applies_to_one_process_type() {
     });
     assert_eq!(
         summary(&world.plan()),
-        ["start worker on a: fewer than wanted", "1 web unplaced: a refused: volumes in use: v"]
+        [
+            "start worker on a: below the desired count",
+            "1 web unplaced: a refused: volumes in use: v"
+        ]
     );
 }
 
@@ -360,7 +370,7 @@ fn a_single_job_is_placed_on_the_least_loaded_host() {
     let why = choose(&offers, &wanted(300)).unwrap_err().to_string();
     assert_eq!(
         why,
-        "no host has 300MB of memory left for it: busy has the most, 200MB; scale something down \
+        "no host has 300MB of free memory: busy has the most, 200MB; scale something down \
          (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)"
     );
     let ssd = [("disk".to_owned(), "ssd".to_owned())].into();

@@ -49,7 +49,7 @@ fn volumes_follow_a_new_release_and_its_rollback() {
         round(&mut world)[..2],
         [
             format!(
-                "stop {}: its volume goes to a job of the release that follows",
+                "stop {}: a job of the next release needs its volume",
                 world.snapshot.volumes[&data].host
             ),
             "1 db unplaced: the job that it replaces is still stopping".to_owned()
@@ -57,7 +57,7 @@ fn volumes_follow_a_new_release_and_its_rollback() {
     );
     let started = round(&mut world);
     assert!(started[0].starts_with("start db on"), "{started:?}");
-    assert_eq!(started[1], "1 db unplaced: jobs of a release that was scaled later use its data");
+    assert_eq!(started[1], "1 db unplaced: its volume is in use by a more recently scaled release");
     assert_eq!(holders(&world)[0].0, data);
     assert_eq!(round(&mut world).len(), 1, "nothing moves until somebody asks");
     // The deployment fails: the new formation goes, the old one was never changed.
@@ -78,12 +78,12 @@ fn no_job_is_stopped_for_one_that_cannot_run_on_the_host() {
     scale(&mut world, 2, 1);
     world.snapshot.hosts.get_mut(&host).unwrap().state = HostState::Draining;
     let told = round(&mut world);
-    assert!(told[0].ends_with("which takes no new jobs because it is draining"), "{told:?}");
+    assert!(told[0].ends_with("which is draining"), "{told:?}");
     world.snapshot.hosts.get_mut(&host).unwrap().state = HostState::Serving;
     let new = world.snapshot.formations.get_mut(&key(1, 2)).unwrap();
     new.processes.get_mut(&"db".into()).unwrap().reservation = mib(20_000);
     let told = round(&mut world);
-    assert!(told[0].ends_with("which has too little memory left"), "{told:?}");
+    assert!(told[0].ends_with("which does not have enough free memory"), "{told:?}");
     assert_eq!(world.snapshot.jobs.len(), 1);
 }
 
@@ -160,7 +160,7 @@ fn platform_jobs_of_each_host_are_replaced_one_by_one() {
         let formation = world.snapshot.formations.get_mut(&key(1, release)).unwrap();
         (formation.system, formation.scaled_at) =
             (true, Wall::from_epoch(std::time::Duration::from_secs(release)));
-        assert_eq!(round(&mut world), ["start router on a: fewer than wanted"]);
+        assert_eq!(round(&mut world), ["start router on a: below the desired count"]);
     }
     assert_eq!(holders(&world).len(), 2);
 }
