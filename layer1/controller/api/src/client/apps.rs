@@ -1,4 +1,4 @@
-//! Calls about apps, artifacts and releases. Deployments are in deployments.rs.
+//! Requests for apps, artifacts and releases.
 
 use std::collections::BTreeMap;
 
@@ -31,12 +31,12 @@ impl Client {
         self.http.get_json(&path(&["apps", app])).await
     }
 
-    /// Makes an app; the server fills in what is missing, its name too.
+    /// Creates an app. The server fills in missing fields, including the name.
     pub async fn create_app(&self, app: &App) -> Result<App, ClientError> {
         self.http.post_json("/apps", app).await
     }
 
-    /// Changes the parts of an app that the update holds.
+    /// Updates the fields that are set in `update`.
     pub async fn update_app(&self, app: &str, update: &AppUpdate) -> Result<App, ClientError> {
         self.http.post_json(&path(&["apps", app]), update).await
     }
@@ -50,17 +50,17 @@ impl Client {
         self.http.post_json(&path(&["apps", app, "meta"]), &MetaBody { meta }).await
     }
 
-    /// Asks for an app's deletion; the event `app_deletion` tells of its end.
+    /// Starts deleting an app. An `app_deletion` event reports the result.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
         self.http.delete(&path(&["apps", app])).await
     }
 
-    /// Asks for the deletion of old releases; the event `app_garbage_collection` tells of its end.
+    /// Starts deleting old releases. An `app_garbage_collection` event reports the result.
     pub async fn collect_app(&self, app: &str) -> Result<(), ClientError> {
         self.post_empty(&path(&["apps", app, "gc"])).await
     }
 
-    /// The release that runs; [`ClientError::is_not_found`] when none was ever set.
+    /// The current release; [`ClientError::is_not_found`] if the app has none.
     pub async fn app_release(&self, app: &str) -> Result<Release, ClientError> {
         self.http.get_json(&path(&["apps", app, "release"])).await
     }
@@ -75,14 +75,13 @@ impl Client {
         self.http.get_json(&path(&["apps", app, "releases"])).await
     }
 
-    /// An app's releases whose jobs were up, the one that served last first. What a deployment tried in vain
-    /// is not among them.
+    /// The releases that have served traffic, most recent first. Failed deployments do not count.
     pub async fn served_releases(&self, app: &str) -> Result<Vec<Release>, ClientError> {
         let served = [("served", "true".to_owned())];
         self.http.get_json(&with_query(&path(&["apps", app, "releases"]), &served)).await
     }
 
-    /// Deletes a release; the event `release_deletion` tells of its end.
+    /// Starts deleting a release. A `release_deletion` event reports the result.
     pub async fn delete_release(&self, app: &str, id: &ReleaseId) -> Result<(), ClientError> {
         self.http.delete(&path(&["apps", app, "releases", id.as_str()])).await
     }
@@ -101,7 +100,7 @@ impl Client {
         self.http.get_json(&path(&["artifacts", id.as_str()])).await
     }
 
-    /// Makes an artifact, or answers the one with the same type and URI.
+    /// Creates an artifact, or returns the existing one with the same type and URI.
     pub async fn create_artifact(&self, artifact: &Artifact) -> Result<Artifact, ClientError> {
         self.http.post_json("/artifacts", artifact).await
     }
@@ -115,7 +114,7 @@ impl Client {
         self.http.get_json(&path(&["releases", id.as_str()])).await
     }
 
-    /// Makes a release of the app it names.
+    /// Creates a release for the app in its `app_id`.
     pub async fn create_release(&self, release: &Release) -> Result<Release, ClientError> {
         self.http.post_json("/releases", release).await
     }

@@ -1,8 +1,8 @@
-//! Calls about deployments.
+//! Requests for deployments.
 //!
-//! Whoever makes a release from an app's current one deploys it with that one as its base. When another
-//! release became current meanwhile, the controller refuses with a conflict and nothing is lost: read the
-//! current release again, make the change again, deploy again.
+//! A release derived from the current one is deployed with that one as its base. If another release
+//! has become current in the meantime, the controller returns a conflict: read the current release,
+//! apply the change again and retry.
 
 use std::time::Duration;
 
@@ -15,10 +15,9 @@ use super::{Client, path};
 use crate::wire::absent;
 use crate::{Deployment, ProcessCounts};
 
-/// How often a deployment that is waited for is looked at.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How the controller's refusal of a second deployment begins; older controllers say the same.
+/// Older controllers send no reason code, only this message of the original.
 const IN_PROGRESS: &str = "Cannot create deploy";
 
 /// The body of a deployment's request.
@@ -31,16 +30,18 @@ struct NewDeployment<'a> {
     processes: &'a ProcessCounts,
 }
 
-/// Why a deployment was refused, where another attempt may help.
+/// Classifies rejected deployments that can be retried.
 pub trait DeployRefusal {
-    /// Another deployment of the app is under way: wait for its end, then begin again from the release that
-    /// is current by then.
+    /// Another deployment is in progress: wait for it, then start again from the current release.
     fn is_deploy_in_progress(&self) -> bool;
 }
 
 impl DeployRefusal for ApiError {
     fn is_deploy_in_progress(&self) -> bool {
-        self.code == ErrorCode::Validation && self.message.starts_with(IN_PROGRESS)
+        self.reason().map_or_else(
+            || self.code == ErrorCode::Validation && self.message.starts_with(IN_PROGRESS),
+            |reason| reason == crate::REASON_DEPLOY_IN_PROGRESS,
+        )
     }
 }
 
@@ -51,8 +52,8 @@ impl DeployRefusal for ClientError {
 }
 
 impl Client {
-    /// Starts the change to a release, whatever the current one is. `finished_at` in the answer means there
-    /// is nothing to wait for.
+    /// Deploys a release regardless of the current one. If the response has `finished_at`, the
+    /// deployment is already complete.
     pub async fn deploy(&self, app: &str, id: &ReleaseId) -> Result<Deployment, ClientError> {
         let (base, processes) = (None, &ProcessCounts::new());
         self.http
@@ -60,9 +61,9 @@ impl Client {
             .await
     }
 
-    /// Starts the change to a release that was made from `base` (none: the app had no release).
-    /// [`ClientError::is_conflict`] when another one is current by now. `processes` are started when the app
-    /// runs nothing; the release is the app's current one only once they are up.
+    /// Deploys a release derived from `base` (`None` if the app had no release).
+    /// [`ClientError::is_conflict`] if `base` is no longer current. If the app runs nothing,
+    /// `processes` are started, and the release becomes current only once they are up.
     pub async fn deploy_from(
         &self,
         app: &str,
@@ -76,10 +77,10 @@ impl Client {
             .await
     }
 
-    /// Waits until no deployment of the app is under way. One that ended in failure is over, too.
+    /// Waits until the app's running deployment, if any, has completed or failed.
     ///
     /// # Errors
-    /// [`ClientError::Timeout`] when it is still under way at the deadline.
+    /// [`ClientError::Timeout`] if it is still running at the deadline.
     pub async fn wait_for_running_deployment(
         &self,
         app: &str,
@@ -90,11 +91,11 @@ impl Client {
         let running = self.deployments(app).await?.into_iter().find(unfinished);
         let Some(id) = running.and_then(|deployment| deployment.id) else { return Ok(()) };
         while unfinished(&self.deployment(&id).await?) {
-            if Instant::now() + LOOK_AGAIN > deadline {
-                let what = "the deployment that is under way";
+            if Instant::now() + POLL_INTERVAL > deadline {
+                let what = "the running deployment";
                 return Err(ClientError::Timeout { what, within: started.elapsed() });
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -1,16 +1,17 @@
-//! The client's calls about jobs.
+//! Requests for jobs and their logs.
 
 use std::time::Duration;
 
-use kit_http::{ClientError, Request, Upgraded};
+use kit_http::{ClientError, Request, Response, Upgraded};
 
+use super::path::with_query;
 use super::{Client, path};
 use crate::{Job, NewJob, SCHEDULER_TURN, SchedulerTurn};
 
-/// The controller waits up to 30 s for a host to take an attached job, then for its start.
-const ATTACH_TIMEOUT: Duration = Duration::from_secs(300);
+/// The controller waits up to 30 s for a host to accept the job, which may then pull its image.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(330);
 
-/// A host asks a program to end and waits 30 s before it kills it.
+/// A host waits 30 s between SIGTERM and SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
@@ -24,12 +25,12 @@ impl Client {
         self.http.get_json(&path(&["apps", app, "jobs", id])).await
     }
 
-    /// All jobs that wait for a host, start, run or stop; the latest change first.
+    /// All pending, starting, running and stopping jobs, most recently updated first.
     pub async fn active_jobs(&self) -> Result<Vec<Job>, ClientError> {
         self.http.get_json("/active-jobs").await
     }
 
-    /// Records what is known of a job. For the scheduler.
+    /// Records a job's state. Used by the scheduler.
     pub async fn put_job(&self, job: &Job) -> Result<Job, ClientError> {
         let app = job.app.as_ref().map_or("", |id| id.as_str());
         let uuid = job.uuid.as_ref().map_or("", |id| id.as_str());
@@ -42,8 +43,8 @@ impl Client {
         self.http.call(call).await
     }
 
-    /// As [`put_job`](Self::put_job), but only while nobody has begun a later turn: refused with
-    /// `precondition_failed` then.
+    /// Like [`put_job`](Self::put_job), but fails with `precondition_failed` once a later turn has
+    /// begun.
     pub async fn put_job_in_turn(
         &self,
         job: &Job,
@@ -71,6 +72,16 @@ impl Client {
     ) -> Result<Upgraded, ClientError> {
         let call = Request::new(http::Method::POST, &path(&["apps", app, "jobs"])).json(request)?;
         self.http.upgrade(call.timeout(ATTACH_TIMEOUT), host_api::UPGRADE_PROTOCOL).await
+    }
+
+    /// An app's log as concatenated JSON messages. The query parameters are `follow`, `job_id`,
+    /// `lines`, `process_type` and `stream_types`.
+    pub async fn app_log(
+        &self,
+        app: &str,
+        query: &[(&str, String)],
+    ) -> Result<Response, ClientError> {
+        self.http.send(Request::get(&with_query(&path(&["apps", app, "log"]), query))).await
     }
 
     pub async fn kill_job(&self, app: &str, id: &str) -> Result<(), ClientError> {

@@ -1,12 +1,14 @@
-//! The typed client of the controller. One method per call of the API; streams in `streams.rs`.
+//! The typed client of the controller, with one method per API endpoint.
 //!
-//! Apps and providers are named by id or name. Calls whose error says that a retry may help are
-//! repeated for ten seconds, as the original client does.
+//! Apps and providers are identified by ID or name. Retryable errors are retried for ten seconds,
+//! as in the original client.
 
 mod apps;
+mod databases;
 mod deployments;
 mod jobs;
 mod path;
+mod raw;
 mod resources;
 mod routes;
 mod scaling;
@@ -22,7 +24,7 @@ pub use streams::{EventStream, EventsFrom, FormationStream};
 
 use path::path;
 
-/// How long a call is repeated while its error says that a retry may help.
+/// How long retryable errors are retried.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// A client of the controller. Cheap to clone.
@@ -37,12 +39,12 @@ impl Client {
         kit_http::Client::builder(url).key(key).retry_for(RETRY_FOR).build().map(Self::from_http)
     }
 
-    /// A client over an HTTP client made elsewhere, with its own trust, resolver and retries.
+    /// Wraps an HTTP client that has its own TLS configuration, resolver and retry policy.
     pub fn from_http(http: kit_http::Client) -> Self {
         Self { http }
     }
 
-    /// The HTTP client, for what has no method here.
+    /// The HTTP client, for endpoints that have no method here.
     pub fn http(&self) -> &kit_http::Client {
         &self.http
     }
@@ -52,12 +54,12 @@ impl Client {
         self.http.send(Request::get("/ca-cert")).await?.bytes().await
     }
 
-    /// How the controller says it is, well or not.
+    /// The controller's status, whether healthy or not.
     pub async fn status(&self) -> Result<StatusBody, ClientError> {
         self.http.send_raw(Request::get(kit_http::STATUS_PATH)).await?.json().await
     }
 
-    /// Whether somebody answers at all; needs no key.
+    /// Checks that the controller responds. Needs no key.
     pub async fn ping(&self) -> Result<(), ClientError> {
         self.http.send(Request::get("/ping")).await.map(drop)
     }

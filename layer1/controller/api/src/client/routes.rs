@@ -1,4 +1,4 @@
-//! The client's calls about routes.
+//! Requests for the routes of apps.
 
 use kit_http::ClientError;
 use kit_ids::RouteId;
@@ -49,6 +49,6 @@ impl Client {
     }
 }
 
-fn route_path(app: &str, kind: RouteKind, id: &RouteId) -> String {
+pub(super) fn route_path(app: &str, kind: RouteKind, id: &RouteId) -> String {
     path(&["apps", app, "routes", kind.as_str(), id.as_str()])
 }

@@ -1,4 +1,4 @@
-//! Calls about formations and scale requests.
+//! Requests for formations and scale requests.
 
 use kit_http::ClientError;
 use kit_ids::ReleaseId;
@@ -28,7 +28,7 @@ impl Client {
         self.http.get_json(&format!("{}?expand=true", formation_path(app, release))).await
     }
 
-    /// States the wanted counts of a release; types not named become zero only when none is named.
+    /// Sets a release's process counts. Omitted types are scaled to zero only if all are omitted.
     pub async fn put_formation(
         &self,
         app: &str,
@@ -38,7 +38,7 @@ impl Client {
         self.http.put_json(&formation_path(app, release), formation).await
     }
 
-    /// Scales a release to nothing and deletes its formation.
+    /// Scales a release to zero and deletes its formation.
     pub async fn delete_formation(
         &self,
         app: &str,
@@ -47,12 +47,12 @@ impl Client {
         self.http.delete(&formation_path(app, release)).await
     }
 
-    /// All formations that want at least one job.
+    /// All formations with at least one job.
     pub async fn active_formations(&self) -> Result<Vec<ExpandedFormation>, ClientError> {
         self.http.get_json("/formations?active=true").await
     }
 
-    /// Makes a scale request, or (with a state other than pending) tells what became of one.
+    /// Creates a scale request or, with a state other than pending, reports its result.
     pub async fn put_scale(
         &self,
         app: &str,

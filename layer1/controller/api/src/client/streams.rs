@@ -1,5 +1,5 @@
-//! Streams: events, and formations as they change. A stream that ends is opened again by its reader,
-//! who knows what to read anew; events resume after the last id seen.
+//! Streams of events and formations. The caller reopens a stream that closes; events resume after
+//! the last ID seen.
 
 use kit_http::{ClientError, Request, SseError};
 
@@ -9,13 +9,13 @@ use crate::{Event, EventFilter, ExpandedFormation, Timestamp};
 /// Where a stream of events begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventsFrom {
-    /// Only what happens from now on.
+    /// Only events from now on.
     Now,
-    /// What is stored, oldest first, then what happens.
+    /// All stored events, oldest first, then new ones.
     Beginning,
-    /// The newest so many that are stored, then what happens.
+    /// The last N stored events, then new ones.
     Last(u32),
-    /// What came after this event, then what happens.
+    /// The events after this ID.
     After(i64),
 }
 
@@ -27,7 +27,7 @@ pub struct EventStream {
 }
 
 impl EventStream {
-    /// The next event; none when the controller ended the stream.
+    /// The next event; `None` once the controller has closed the stream.
     pub async fn next_event(&mut self) -> Option<Result<Event, SseError>> {
         let event = self.stream.next_json::<Event>().await?;
         if let Ok(event) = &event {
@@ -49,8 +49,8 @@ pub struct FormationStream {
 }
 
 impl FormationStream {
-    /// The next formation, or the [sentinel](ExpandedFormation::is_sentinel) between what exists and
-    /// what happens; none when the controller ended the stream.
+    /// The next formation, or the [sentinel](ExpandedFormation::is_sentinel) between existing
+    /// formations and updates; `None` once the controller has closed the stream.
     pub async fn next_formation(&mut self) -> Option<Result<ExpandedFormation, SseError>> {
         self.stream.next_json().await
     }
