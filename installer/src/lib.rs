@@ -1,1 +1,25 @@
-//! Installs, updates and removes Flynn on a host.
+//! Installs, starts and updates Flynn on this machine, using dpkg and systemd.
+#![forbid(unsafe_code)]
+
+pub mod init;
+pub mod install;
+mod service;
+pub mod start;
+pub mod update;
+pub mod watch;
+
+use std::path::Path;
+
+pub use install::BACKUP_DIR;
+pub use service::report_alive;
+
+/// The daemon's configuration file.
+pub const CONFIG_FILE: &str = "/etc/flynn/host.json";
+/// The daemon's default data directory.
+pub const DATA_DIR: &str = "/var/lib/flynn";
+
+/// Given a data directory and a directory of built images, imports the images into the host's store. The caller
+/// provides it, because the store is internal to the host component.
+pub trait ImportImages: AsyncFn(&Path, &Path) -> anyhow::Result<()> {}
+
+impl<F: AsyncFn(&Path, &Path) -> anyhow::Result<()>> ImportImages for F {}

@@ -7,54 +7,55 @@ use std::time::Duration;
 use bootstrap::{Options, Outcome, StepEvent, StepState};
 use clap::Args;
 
-use crate::{Target, say};
+use crate::{Target, hinted, stdout};
 
 /// Arguments of `bootstrap`.
 #[derive(Debug, Args)]
 pub struct BootstrapArgs {
-    /// How many hosts there must be.
+    /// Minimum number of hosts to wait for.
     #[arg(short = 'n', long)]
     min_hosts: Option<usize>,
-    /// Seconds hosts may take to come up.
+    /// Seconds to wait for the hosts to come up.
     #[arg(short, long, default_value_t = 120)]
     timeout: u64,
-    /// One JSON object per event.
+    /// Print one JSON object per event.
     #[arg(long)]
     json: bool,
-    /// Start from a backup.
+    /// Restore the platform from this backup file.
     #[arg(long)]
     from_backup: Option<PathBuf>,
-    /// Addresses of the hosts.
+    /// Comma-separated IP addresses of the hosts.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// Gone: name the hosts by --peer-ips.
+    /// No longer supported: use --peer-ips.
     #[arg(long, hide = true, value_name = "URL")]
     discovery: Option<String>,
-    /// Only these steps.
+    /// Run only these steps (comma-separated).
     #[arg(long, value_delimiter = ',')]
     steps: Vec<String>,
-    /// Seconds a job may take to start.
+    /// Seconds to wait for a job to start.
     #[arg(long, default_value_t = 30)]
     job_timeout: u64,
-    /// Where finished steps and secrets are kept.
+    /// Directory that stores completed steps and secrets.
     #[arg(long, default_value = "/var/lib/flynn")]
     data_dir: PathBuf,
-    /// A manifest of steps.
+    /// Manifest file with the steps to run.
     manifest: Option<PathBuf>,
 }
 
-/// Clusters of the original Flynn met at a public server that no longer exists. Now an operator names the hosts of a
-/// cluster, and nobody who runs a server or knows a URL can add one.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "there is no discovery server: name the hosts instead, the same list on every one of them: \
-     --peer-ips ADDRESS,ADDRESS,ADDRESS (docs/operating/hosts.md)"
-)]
-pub struct NoDiscoveryServer;
+/// The error for the original's discovery flags. Its public discovery server no longer exists, and an explicit host
+/// list keeps a third party from adding hosts to the cluster.
+pub fn no_discovery_server() -> anyhow::Error {
+    hinted(
+        "there is no discovery server",
+        "pass the same host list on every host: --peer-ips ADDRESS,ADDRESS,ADDRESS \
+         (docs/operating/hosts.md)",
+    )
+}
 
 pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<()> {
     if args.discovery.is_some() {
-        return Err(NoDiscoveryServer.into());
+        return Err(no_discovery_server());
     }
     let mut options = Options::new(&args.data_dir);
     options.min_hosts = args.min_hosts;
@@ -70,16 +71,16 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
         options.local_host_url.clone_from(url);
     }
     if let Some(command) = bootstrap(options, args.json, target).await?.cluster_add {
-        say(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
+        stdout(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
     }
     if is_restore { report_restore(&args.data_dir) } else { Ok(()) }
 }
 
-/// Fails if data is missing, so that a script does not take the restore for a complete one.
+/// Fails if data is missing, so that scripts do not mistake a partial restore for a complete one.
 fn report_restore(data_dir: &std::path::Path) -> anyhow::Result<()> {
     let problems = bootstrap::RestoreProblems::read(data_dir)?;
     for warning in &problems.warnings {
-        say(&format!("warning: {warning}\n"));
+        stdout(&format!("warning: {warning}\n"));
     }
     anyhow::ensure!(
         problems.errors.is_empty(),
@@ -89,21 +90,21 @@ fn report_restore(data_dir: &std::path::Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the steps that are not done yet, and prints what happens.
+/// Runs the remaining steps and prints their progress.
 pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow::Result<Outcome> {
     // Components of an earlier version may have no credential.
     let is_new = !bootstrap::has_platform(&options)?;
     let mut done_before = 0_u32;
     let mut sink = |event: &StepEvent| match (json, event.is_news()) {
-        (true, _) => say(&format!("{}\n", event.json_line())),
-        (false, true) => say(&format!("{}\n", event.text_line())),
+        (true, _) => stdout(&format!("{}\n", event.json_line())),
+        (false, true) => stdout(&format!("{}\n", event.text_line())),
         (false, false) => {
             done_before += u32::from(event.was_done_before() && event.state == StepState::Done);
         }
     };
     let outcome = bootstrap::run(options, &mut sink).await?;
     if done_before > 0 {
-        say(&format!("{done_before} steps were done before\n"));
+        stdout(&format!("{done_before} steps were already complete\n"));
     }
     if is_new && outcome.cluster_add.is_some() {
         crate::credential::require_from_start(target).await?;

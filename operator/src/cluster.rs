@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use discoverd_api::Client;
+use kit_terminal::Table;
 
 use crate::hosts::Hosts;
-use crate::say;
-use crate::table::{pairs, render, row};
+use crate::output::pairs;
+use crate::stdout;
 
 /// Arguments of `tags`.
 #[derive(Debug, Args)]
@@ -18,32 +19,32 @@ pub struct TagsArgs {
 
 #[derive(Debug, Subcommand)]
 enum TagsCommand {
-    /// Set tags: KEY=VALUE, or KEY for true.
+    /// Set tags on a host: KEY=VALUE, or KEY for KEY=true.
     Set { host: String, tags: Vec<String> },
-    /// Remove tags.
+    /// Remove tags from a host.
     Del { host: String, keys: Vec<String> },
 }
 
 pub(crate) async fn list(hosts: &Hosts) -> anyhow::Result<()> {
     let hosts = hosts.all().await?;
     if hosts.is_empty() {
-        say("no hosts found\n");
+        stdout("no hosts found\n");
         return Ok(());
     }
     let raft = raft().await;
-    let mut rows = vec![row(["ID", "ADDR", "RAFT STATUS"])];
-    rows.extend(hosts.iter().map(|host| {
+    let mut table = Table::with_header(&["ID", "ADDR", "RAFT STATUS"]);
+    for host in &hosts {
         let ip = host.addr.split(':').next().unwrap_or_default();
-        row([&host.id, &host.addr, raft.of(ip)])
-    }));
-    say(&render(&rows));
+        table.row([host.id.as_str(), &host.addr, raft.role(ip)]);
+    }
+    stdout(&table.render());
     Ok(())
 }
 
 pub(crate) async fn status(hosts: &Hosts) -> anyhow::Result<()> {
     for host in hosts.all().await? {
         let status = host.client.status().await?;
-        say(&format!("{}\n", serde_json::to_string_pretty(&status)?));
+        stdout(&format!("{}\n", serde_json::to_string_pretty(&status)?));
     }
     Ok(())
 }
@@ -60,14 +61,15 @@ pub(crate) async fn tags(args: TagsArgs, hosts: &Hosts) -> anyhow::Result<()> {
 }
 
 async fn show_tags(hosts: &Hosts) -> anyhow::Result<()> {
-    let mut rows = vec![row(["HOST", "TAGS"])];
-    let hosts = hosts.all().await?;
-    rows.extend(hosts.iter().map(|host| row([&host.id, &pairs(&host.tags)])));
-    say(&render(&rows));
+    let mut table = Table::with_header(&["HOST", "TAGS"]);
+    for host in hosts.all().await? {
+        table.row([host.id, pairs(&host.tags)]);
+    }
+    stdout(&table.render());
     Ok(())
 }
 
-/// Who votes in discoverd, by address; nothing where nobody can say.
+/// discoverd's voters and leader, by address; empty if discoverd does not respond.
 #[derive(Debug, Default)]
 struct Raft {
     peers: Vec<String>,
@@ -75,7 +77,7 @@ struct Raft {
 }
 
 impl Raft {
-    fn of(&self, ip: &str) -> &'static str {
+    fn role(&self, ip: &str) -> &'static str {
         let is_on = |url: &str| url.trim_start_matches("http://").split(':').next() == Some(ip);
         if self.peers.is_empty() {
             ""

@@ -1,13 +1,11 @@
-//! `credential`: shows and changes what hosts ask callers from other machines for.
+//! `credential`: shows and changes the credential that hosts require from remote callers.
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use host_api::{CredentialChange, CredentialOrder, HostClient};
+use kit_terminal::Table;
 
-use crate::Target;
 use crate::hosts::Hosts;
-use crate::say;
-use crate::table::{render, row};
+use crate::{Target, hinted, stdout};
 
 /// Arguments of `credential`.
 #[derive(Debug, Args)]
@@ -18,17 +16,17 @@ pub struct CredentialArgs {
 
 #[derive(Debug, Subcommand)]
 enum CredentialCommand {
-    /// Refuse calls from other machines without it.
+    /// Reject requests from other machines that lack the credential.
     Require(ForceArgs),
-    /// Accept calls from other hosts of the cluster without it, for an update from a version that has none.
+    /// Accept requests from cluster hosts without the credential, to update from a version that has none.
     Relax(ForceArgs),
-    /// Make a new key. A stolen one is useless after two rotations.
+    /// Generate a new key. A leaked key is invalid after two rotations.
     Rotate(ForceArgs),
 }
 
 #[derive(Debug, Args)]
 struct ForceArgs {
-    /// Do it even if some hosts or callers are not ready for it.
+    /// Apply the change even if some hosts or callers are not ready for it.
     #[arg(short, long)]
     force: bool,
 }
@@ -45,17 +43,18 @@ pub(crate) async fn run(
         Some(CredentialCommand::Rotate(args)) => (CredentialChange::Rotate, args.force),
     };
     let status = own_host(target)?.change_credential(CredentialOrder { change, force }).await?;
-    say(&format!("the hosts have credential {}\n", status.generation));
+    stdout(&format!("the hosts have credential {}\n", status.generation));
     Ok(())
 }
 
-/// Has the hosts of a new cluster ask for the credential: none of its parts is of an older version.
+/// Requires the credential on a new cluster, which has no components of an older version.
 pub(crate) async fn require_from_start(target: &Target) -> anyhow::Result<()> {
     let order = CredentialOrder { change: CredentialChange::Require, force: true };
     let required = own_host(target)?.change_credential(order).await;
-    required
-        .context("cannot have hosts require their credential: run flynn-host credential require")?;
-    Ok(())
+    required.map(drop).map_err(|error| {
+        let error = anyhow::Error::new(error).context("cannot require the host credential");
+        hinted(error, "run `flynn-host credential require`")
+    })
 }
 
 fn own_host(target: &Target) -> anyhow::Result<HostClient> {
@@ -64,17 +63,17 @@ fn own_host(target: &Target) -> anyhow::Result<HostClient> {
 }
 
 async fn show(hosts: &Hosts) -> anyhow::Result<()> {
-    let mut rows = vec![row(["HOST", "CREDENTIAL", "REQUIRED"])];
+    let mut table = Table::with_header(&["HOST", "CREDENTIAL", "REQUIRED"]);
     for host in hosts.all().await? {
-        let cells = match host.client.credential().await {
+        let [generation, required] = match host.client.credential().await {
             Ok(status) => {
                 let required = if status.required { "yes" } else { "no" };
                 [status.generation.to_string(), required.to_owned()]
             }
             Err(error) => ["unknown".to_owned(), error.to_string()],
         };
-        rows.push(row([&host.id, &cells[0], &cells[1]]));
+        table.row([host.id, generation, required]);
     }
-    say(&render(&rows));
+    stdout(&table.render());
     Ok(())
 }

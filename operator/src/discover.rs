@@ -3,18 +3,18 @@
 use anyhow::anyhow;
 use clap::Args;
 use discoverd_api::{Client, Instance, ServiceMeta};
+use kit_terminal::Table;
 use serde::Serialize;
 
-use crate::say;
-use crate::table::{render, row};
+use crate::stdout;
 
 /// Arguments of `discover`.
 #[derive(Debug, Args)]
 pub struct DiscoverArgs {
-    /// Leader, instances and metadata of each, as JSON.
+    /// Print each service's leader, instances and metadata as JSON.
     #[arg(long)]
     json: bool,
-    /// Services.
+    /// Service names.
     #[arg(required = true)]
     services: Vec<String>,
 }
@@ -45,17 +45,16 @@ pub(crate) async fn run(args: &DiscoverArgs) -> anyhow::Result<()> {
         for service in &args.services {
             all.push(shown(&client, service).await?);
         }
-        say(&format!("{}\n", serde_json::to_string_pretty(&all)?));
+        stdout(&format!("{}\n", serde_json::to_string_pretty(&all)?));
         return Ok(());
     }
-    let mut rows = vec![row(["SERVICE", "ID", "ADDR"])];
+    let mut table = Table::with_header(&["SERVICE", "ID", "ADDR"]);
     for service in &args.services {
-        let instances = client.instances(service).await?;
-        rows.extend(
-            instances.iter().map(|found| row([service, found.id.as_str(), found.addr.as_str()])),
-        );
+        for instance in client.instances(service).await? {
+            table.row([service.as_str(), instance.id.as_str(), instance.addr.as_str()]);
+        }
     }
-    say(&render(&rows));
+    stdout(&table.render());
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! `flynn-host drain`: moves a host's jobs to other hosts and waits until they run there.
 //!
 //! Three kinds of jobs stay: those of process types that run on every host, those with data on this host, and
-//! one-off jobs, which nobody would start again.
+//! one-off jobs, which would not be restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,20 +11,19 @@ use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
 use host_api::ActiveJob;
 
 use crate::hosts::{Host, Hosts};
-use crate::{Target, doctor, say};
+use crate::{Target, doctor, hinted, stdout};
 
-/// Between two looks at what is left.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `drain`.
 #[derive(Debug, Args)]
 pub struct DrainArgs {
-    /// The host's id.
+    /// Host ID.
     host: String,
-    /// Take jobs again.
+    /// Stop draining and accept jobs again.
     #[arg(long)]
     end: bool,
-    /// Do not wait until the jobs run elsewhere.
+    /// Do not wait until the jobs are running on other hosts.
     #[arg(long, conflicts_with = "end")]
     no_wait: bool,
 }
@@ -34,11 +33,11 @@ type Type = (String, String);
 /// The remaining jobs of a host, by what happens to them.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RemainingJobs {
-    /// They are started on other hosts.
+    /// Jobs that will be rescheduled on other hosts.
     moving: BTreeMap<Type, usize>,
-    /// They end by themselves.
+    /// One-off jobs, which run to completion.
     one_off: Vec<String>,
-    /// They keep data on this host.
+    /// Process types with volumes on this host.
     data: BTreeSet<Type>,
 }
 
@@ -46,42 +45,46 @@ pub(crate) async fn run(args: DrainArgs, hosts: &Hosts, target: &Target) -> anyh
     let host = hosts.host(&args.host).await?;
     host.client.set_draining(!args.end).await?;
     if args.end {
-        say(&format!("host {} takes jobs again\n", host.id));
+        stdout(&format!("host {} accepts jobs again\n", host.id));
         return Ok(());
     }
-    say(&format!("host {} takes no more jobs\n", host.id));
+    stdout(&format!("host {} no longer accepts jobs\n", host.id));
     if args.no_wait {
-        say("`flynn-host ps` shows what is left\n");
+        stdout("`flynn-host ps` shows the remaining jobs\n");
         return Ok(());
     }
     let Some(parts) = doctor::on_every_host(target).await else {
-        anyhow::bail!(
-            "the controller does not say what runs on every host, so nobody knows what has to move; \
-             `flynn-host doctor` says why, `flynn-host ps` shows what is left"
-        );
+        return Err(hinted(
+            "cannot determine which jobs have to move: the controller is unavailable",
+            "run `flynn-host doctor` for the cause, and `flynn-host ps` for the remaining jobs",
+        ));
     };
     wait(&host, &parts).await
 }
 
 async fn wait(host: &Host, parts: &BTreeSet<Type>) -> anyhow::Result<()> {
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         let jobs = host.client.active_jobs().await?;
         let left = left(jobs.values(), parts);
         if left.moving.is_empty() && left.one_off.is_empty() {
-            say(&format!("host {} is empty but for its own parts{}\n", host.id, left.keepers()));
+            stdout(&format!(
+                "host {} is drained except for its per-host jobs{}\n",
+                host.id,
+                left.stateful()
+            ));
             return Ok(());
         }
-        if told.is_empty() {
-            say(
-                "Ctrl-C ends the waiting, not the draining; `flynn-host doctor` says why a job finds \
-                 no other host\n",
+        if reported.is_empty() {
+            stdout(
+                "Ctrl-C stops waiting, but draining continues; `flynn-host doctor` explains why a job \
+                 cannot be rescheduled\n",
             );
         }
         let text = left.text();
-        if text != told {
-            say(&format!("waiting for {text}\n"));
-            told = text;
+        if text != reported {
+            stdout(&format!("waiting for {text}\n"));
+            reported = text;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -108,7 +111,7 @@ fn left<'a>(jobs: impl Iterator<Item = &'a ActiveJob>, parts: &BTreeSet<Type>) -
 }
 
 impl RemainingJobs {
-    /// Such as `2 shop web, 1 blog web; host1-x: started by hand, …`.
+    /// Such as `2 shop web, 1 blog web; host1-x: one-off jobs, …`.
     fn text(&self) -> String {
         let moving: Vec<_> = self
             .moving
@@ -121,19 +124,19 @@ impl RemainingJobs {
         }
         if !self.one_off.is_empty() {
             let ids = self.one_off.join(", ");
-            parts.push(format!("{ids}: started by hand, `flynn-host stop` ends them"));
+            parts.push(format!("{ids}: one-off jobs, stop them with `flynn-host stop`"));
         }
         parts.join("; ")
     }
 
     /// The jobs that stay because of their data.
-    fn keepers(&self) -> String {
-        let keepers: Vec<_> =
+    fn stateful(&self) -> String {
+        let types: Vec<_> =
             self.data.iter().map(|(app, process)| format!("{app} {process}")).collect();
-        if keepers.is_empty() {
+        if types.is_empty() {
             return String::new();
         }
-        format!(" and what keeps its data there: {}", keepers.join(", "))
+        format!(" and jobs with volumes: {}", types.join(", "))
     }
 }
 
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_is_not_waited_for() {
+    fn per_host_and_stateful_jobs_are_not_awaited() {
         let mut database = of_formation(job("a", "postgres", "postgres"));
         database.config.volumes = vec![VolumeBinding::default()];
         let mut scratch = of_formation(job("b", "shop", "web"));
@@ -181,8 +184,8 @@ mod tests {
         let left = left(active.iter(), &parts);
         assert_eq!(
             left.text(),
-            "1 controller web, 2 shop web; host1-f: started by hand, `flynn-host stop` ends them"
+            "1 controller web, 2 shop web; host1-f: one-off jobs, stop them with `flynn-host stop`"
         );
-        assert_eq!(left.keepers(), " and what keeps its data there: postgres postgres");
+        assert_eq!(left.stateful(), " and jobs with volumes: postgres postgres");
     }
 }

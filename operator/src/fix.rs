@@ -13,27 +13,27 @@ use discoverd_api::{Client, DiscoverdError, Servers};
 use kit_http::ErrorCode;
 
 use crate::doctor::{DISCOVERD_PORT, Diagnosis, LostQuorum};
-use crate::{Target, doctor, say};
+use crate::{Target, doctor, stdout};
 
-/// The word that confirms.
-const WORD: &str = "rebuild";
-/// How long discoverd may take to lead again; its host restarts it within a minute.
+/// What the operator must type to confirm.
+const CONFIRMATION: &str = "rebuild";
+/// How long discoverd may take to elect itself; its host restarts it within a minute.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `fix`.
 #[derive(Debug, Args)]
 pub struct FixArgs {
-    /// How many hosts must answer before anything is done.
+    /// Minimum number of hosts that must respond before anything is changed.
     #[arg(short = 'n', long, value_name = "N")]
     min_hosts: Option<String>,
-    /// Hosts to ask besides those that are found.
+    /// Additional hosts to query (comma-separated IP addresses).
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// Where discoverd's quorum is gone for good: let a survivor begin a new cluster with what it knows.
+    /// If discoverd has permanently lost its quorum, start a new cluster from a surviving server's data.
     #[arg(long)]
     rebuild_discoverd: bool,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
 }
@@ -45,32 +45,34 @@ pub(crate) async fn run(args: FixArgs, target: &Target) -> anyhow::Result<ExitCo
         Some(Ok(0) | Err(_)) => bail!("invalid or missing --min-hosts value"),
     };
     let diagnosis = doctor::examine(target, &args.peer_ips).await;
-    say(&diagnosis.text());
+    stdout(&diagnosis.text());
     let Some(lost) = diagnosis.lost_quorum() else {
         return Ok(nothing_lost(&diagnosis, args.rebuild_discoverd));
     };
-    say(&last_resort(&diagnosis, &lost));
+    stdout(&last_resort(&diagnosis, &lost));
     if !args.rebuild_discoverd {
         return Ok(ExitCode::FAILURE);
     }
-    let answering = diagnosis.answering();
-    if answering < min_hosts {
-        bail!("{answering} hosts answer, and --min-hosts asks for {min_hosts}: nothing was done");
+    let responding = diagnosis.responding();
+    if responding < min_hosts {
+        bail!(
+            "{responding} hosts responded, but --min-hosts requires {min_hosts}: nothing was changed"
+        );
     }
     if !args.yes && !confirmed()? {
-        bail!("not confirmed: nothing was done");
+        bail!("not confirmed: nothing was changed");
     }
     let survivor = rebuild(&lost).await?;
-    until_it_leads(survivor).await?;
-    say(&afterwards(&diagnosis, &lost, survivor));
+    wait_for_leadership(survivor).await?;
+    stdout(&afterwards(&diagnosis, &lost, survivor));
     Ok(ExitCode::SUCCESS)
 }
 
 fn nothing_lost(diagnosis: &Diagnosis, wanted: bool) -> ExitCode {
     if wanted {
-        say("discoverd's quorum is not lost: nothing was rebuilt\n");
+        stdout("discoverd's quorum is not lost: nothing was rebuilt\n");
     } else if !diagnosis.is_healthy() {
-        say("nothing here needs a last resort: do what stands behind \"next\"\n");
+        stdout("no rebuild is needed: run the commands marked \"next\"\n");
     }
     ExitCode::from(u8::from(wanted || !diagnosis.is_healthy()))
 }
@@ -78,19 +80,19 @@ fn nothing_lost(diagnosis: &Diagnosis, wanted: bool) -> ExitCode {
 fn last_resort(diagnosis: &Diagnosis, lost: &LostQuorum) -> String {
     let silent = diagnosis.names_of(&lost.silent);
     format!(
-        "\nLast resort, only if {silent} never come back as they were:\n    flynn-host fix \
-         --rebuild-discoverd\nOne of the servers that answer then begins a new cluster with what it knows. What \
-         only the lost ones\nknew is lost. Their disks must be emptied before they are started again: a \
-         majority of them\ntogether would go on as the old cluster.\n"
+        "\nLast resort, only if {silent} cannot be recovered:\n    flynn-host fix \
+         --rebuild-discoverd\nThis starts a new cluster from a surviving server's data. Writes that only \
+         the lost servers\nhad are lost. Wipe their disks before you start them again: a \
+         majority of them\nwould continue as the old cluster.\n"
     )
 }
 
 fn confirmed() -> anyhow::Result<bool> {
-    say(&format!("type {WORD} to go on: "));
+    stdout(&format!("type {CONFIRMATION} to continue: "));
     std::io::stdout().flush()?;
     let mut line = String::new();
-    std::io::stdin().lock().read_line(&mut line).context("cannot read the answer")?;
-    Ok(line.trim() == WORD)
+    std::io::stdin().lock().read_line(&mut line).context("cannot read the confirmation")?;
+    Ok(line.trim() == CONFIRMATION)
 }
 
 /// Rebuilds from the first survivor that does not refuse because another one has a newer log.
@@ -102,18 +104,18 @@ async fn rebuild(lost: &LostQuorum) -> anyhow::Result<Ipv4Addr> {
         match client.rebuild(silent.clone()).await {
             Ok(()) => return Ok(*ip),
             Err(error) if is_refusal(&error) => refusals.push(format!("{ip}: {error}")),
-            Err(error) => return Err(error).with_context(|| format!("{ip} was not rebuilt")),
+            Err(error) => return Err(error).with_context(|| format!("cannot rebuild from {ip}")),
         }
     }
-    bail!("no survivor can be rebuilt from:\n{}", refusals.join("\n"));
+    bail!("cannot rebuild from any surviving server:\n{}", refusals.join("\n"));
 }
 
 fn is_refusal(error: &DiscoverdError) -> bool {
     error.code() == Some(ErrorCode::Conflict)
 }
 
-async fn until_it_leads(survivor: Ipv4Addr) -> anyhow::Result<()> {
-    say(&format!("{survivor} begins a new cluster; waiting until it leads\n"));
+async fn wait_for_leadership(survivor: Ipv4Addr) -> anyhow::Result<()> {
+    stdout(&format!("{survivor} is starting a new cluster; waiting until it is the leader\n"));
     let client = Client::new(&Servers::parse(&address(survivor)))?;
     let leads = async {
         loop {
@@ -123,20 +125,20 @@ async fn until_it_leads(survivor: Ipv4Addr) -> anyhow::Result<()> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, leads)
-        .await
-        .with_context(|| format!("{survivor} does not lead yet: see `flynn-host ps` and its log"))
+    tokio::time::timeout(TIMEOUT, leads).await.with_context(|| {
+        format!("{survivor} is not the leader yet: see `flynn-host ps` and its log")
+    })
 }
 
 fn afterwards(diagnosis: &Diagnosis, lost: &LostQuorum, survivor: Ipv4Addr) -> String {
     let list: Vec<_> = lost.silent.iter().map(ToString::to_string).collect();
     let mut text = format!(
-        "discoverd is led by {} again. Next:\n    flynn-host forget {}   # nothing of them stays\n",
+        "discoverd is led by {} again. Next:\n    flynn-host forget {}   # removes them from the cluster\n",
         diagnosis.names_of(&[survivor].into()),
         list.join(" "),
     );
     for ip in lost.survivors.iter().filter(|ip| **ip != survivor) {
-        text.push_str(&format!("    flynn-host promote {ip}   # it has no vote now\n"));
+        text.push_str(&format!("    flynn-host promote {ip}   # it is no longer a voter\n"));
     }
     text.push_str("    flynn-host doctor\n");
     text

@@ -1,5 +1,4 @@
-//! `flynn-host forget`: removes all that a departed host has left in the cluster: registrations, vote, subnet
-//! lease, membership.
+//! `flynn-host forget`: removes a departed host's registrations, vote, subnet lease and membership.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -13,35 +12,35 @@ use serde_json::Value;
 
 use crate::doctor::DISCOVERD_PORT;
 use crate::hosts::Hosts;
-use crate::{members, say};
+use crate::{hinted, members, stdout};
 
 /// The services in which hosts and overlays register; the overlay's metadata holds the leases.
 const HOSTS: &str = "flynn-host";
 const OVERLAY: &str = "flannel";
-/// How long a running host may take to answer.
+/// How long a running host may take to respond.
 const PING: Duration = Duration::from_secs(2);
-/// Attempts to change the leases, which the overlays change too.
-const RACES: usize = 10;
+/// Attempts to update the leases, which the overlays modify concurrently.
+const MAX_ATTEMPTS: usize = 10;
 
 /// Arguments of `forget`.
 #[derive(Debug, Args)]
 pub struct ForgetArgs {
-    /// Even a host that still runs.
+    /// Remove the host even if it is still running.
     #[arg(short, long)]
     force: bool,
-    /// Addresses of hosts.
+    /// IP addresses of the hosts.
     #[arg(required = true)]
     ips: Vec<Ipv4Addr>,
 }
 
-/// Continues after a failed part, reports each, and fails at the end.
+/// Attempts every step, reports each result, and fails at the end if any step failed.
 pub(crate) async fn run(args: ForgetArgs, hosts: &Hosts) -> anyhow::Result<()> {
     for ip in args.ips.iter().filter(|_| !args.force) {
-        if answers(*ip).await {
-            bail!(
-                "the host at {ip} still runs: move its jobs away with `flynn-host drain`, end its \
-                 daemon, then forget it; --force forgets it all the same"
-            );
+        if responds(*ip).await {
+            return Err(hinted(
+                format!("the host at {ip} is still running"),
+                "move its jobs with `flynn-host drain` and stop its daemon first, or use --force",
+            ));
         }
     }
     let discoverd = Client::from_env()?;
@@ -50,27 +49,27 @@ pub(crate) async fn run(args: ForgetArgs, hosts: &Hosts) -> anyhow::Result<()> {
         // Registrations first: hosts accept registered addresses as members.
         for (what, result) in [
             ("registrations", unregister(&discoverd, *ip).await),
-            ("discoverd", leave(&discoverd, *ip).await),
+            ("discoverd membership", leave(&discoverd, *ip).await),
             ("subnet", release(&discoverd, *ip).await),
         ] {
             match result {
-                Ok(Some(done)) => say(&format!("{done}\n")),
+                Ok(Some(done)) => stdout(&format!("{done}\n")),
                 Ok(None) => {}
                 Err(error) => {
-                    say(&format!("{what} of {ip} stay: {error:#}\n"));
+                    stdout(&format!("cannot remove the {what} of {ip}: {error:#}\n"));
                     failed = true;
                 }
             }
         }
     }
-    members::tell_all(hosts, &MemberChange { add: Vec::new(), remove: args.ips }).await?;
+    members::broadcast(hosts, &MemberChange { add: Vec::new(), remove: args.ips }).await?;
     if failed {
-        bail!("something is left: run this again once discoverd has a leader");
+        return Err(hinted("the removal is incomplete", "retry once discoverd has a leader"));
     }
     Ok(())
 }
 
-async fn answers(ip: Ipv4Addr) -> bool {
+async fn responds(ip: Ipv4Addr) -> bool {
     let Ok(client) = HostClient::new(&format!("http://{ip}:{}", host_api::PORT)) else {
         return false;
     };
@@ -88,7 +87,7 @@ async fn unregister(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<S
             removed += 1;
         }
     }
-    Ok((removed > 0).then(|| format!("{ip} is registered no longer")))
+    Ok((removed > 0).then(|| format!("deregistered {ip}")))
 }
 
 async fn leave(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<String>> {
@@ -98,14 +97,14 @@ async fn leave(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<String
         return Ok(None);
     }
     discoverd.remove_peer(&peer).await?;
-    Ok(Some(format!("discoverd's members are without {peer}")))
+    Ok(Some(format!("removed {peer} from discoverd's members")))
 }
 
 /// Removes the host's leases from the overlay's metadata.
 async fn release(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<String>> {
-    for _ in 0..RACES {
+    for _ in 0..MAX_ATTEMPTS {
         let Some(meta) = discoverd.meta(OVERLAY).await? else { return Ok(None) };
-        let mut leases: Value = meta.parse().context("the leases cannot be read")?;
+        let mut leases: Value = meta.parse().context("cannot parse the subnet leases")?;
         let freed = free(&mut leases, ip);
         if freed.is_empty() {
             return Ok(None);
@@ -116,7 +115,7 @@ async fn release(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<Stri
             Err(error) => return Err(error.into()),
         }
     }
-    bail!("the leases change all the time");
+    bail!("too many concurrent changes to the subnet leases");
 }
 
 /// Removes the leases of an address and returns their subnets.
@@ -137,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_leases_of_the_address_go() {
+    fn only_the_hosts_leases_are_removed() {
         let text = r#"{"config":{"Network":"10.3.0.0/16"},"subnets":{"10.3.1.0-24":{"PublicIP":"192.0.2.1","Seen":1},"10.3.2.0-24":{"PublicIP":"192.0.2.2"},"10.3.3.0-24":{"Wings":2}},"later":true}"#;
         let mut leases: Value = serde_json::from_str(text).unwrap();
         assert!(free(&mut leases, Ipv4Addr::new(192, 0, 2, 3)).is_empty());

@@ -10,8 +10,13 @@ use kit_ids::JobId;
 use crate::Target;
 
 const SERVICE: &str = "flynn-host";
-/// How long discoverd may take to answer.
+/// How long discoverd may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A job ID that cannot be parsed. The text is the original's.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid ID")]
+pub(crate) struct InvalidJobId;
 
 /// A host and its client.
 #[derive(Clone, Debug)]
@@ -40,7 +45,7 @@ impl Hosts {
         }
     }
 
-    /// The host of an id.
+    /// Looks up a host by ID.
     pub(crate) async fn host(&self, id: &str) -> anyhow::Result<Host> {
         let found = self.all().await?.into_iter().find(|host| host.id == id);
         found.ok_or_else(|| anyhow!("cluster: unknown host {id:?}"))
@@ -51,14 +56,14 @@ impl Hosts {
         if hosts.is_empty() {
             bail!("no hosts found");
         }
-        // The time spreads the choice.
+        // The clock serves as a random source.
         let nanos = chrono::Utc::now().timestamp_subsec_nanos() as usize;
         Ok(hosts.swap_remove(nanos % hosts.len()))
     }
 
-    /// The host of a job, and the job's id parsed.
+    /// Parses a job ID and looks up the job's host.
     pub(crate) async fn of_job(&self, text: &str) -> anyhow::Result<(Host, JobId)> {
-        let id: JobId = text.parse().map_err(|_| anyhow!("invalid ID"))?;
+        let id: JobId = text.parse().map_err(|_| InvalidJobId)?;
         let host = self.host(id.host_part()).await;
         let host = host.with_context(|| format!("could not connect to host {}", id.host_part()))?;
         Ok((host, id))
@@ -76,8 +81,8 @@ async fn discovered() -> anyhow::Result<Vec<Host>> {
     let discoverd = discoverd_api::Client::from_env()?;
     let instances = tokio::time::timeout(TIMEOUT, discoverd.instances(SERVICE)).await;
     let instances = instances
-        .context("discoverd does not answer")?
-        .context("cannot ask discoverd for hosts")?;
+        .context("discoverd is not responding")?
+        .context("cannot list the hosts in discoverd")?;
     let mut hosts = Vec::new();
     for instance in instances {
         let tags = instance

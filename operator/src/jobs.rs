@@ -4,18 +4,18 @@ use anyhow::{anyhow, bail};
 use clap::Args;
 use futures_util::future::join_all;
 use host_api::{ActiveJob, Timestamp};
+use kit_terminal::Table;
 
-use crate::hosts::Hosts;
-use crate::say;
-use crate::table::{render, row};
+use crate::hosts::{Hosts, InvalidJobId};
+use crate::stdout;
 
 /// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
-    /// Ended jobs too.
+    /// Include jobs that have exited.
     #[arg(short, long)]
     all: bool,
-    /// Ids only.
+    /// Print only job IDs.
     #[arg(short, long)]
     quiet: bool,
 }
@@ -23,6 +23,7 @@ pub struct PsArgs {
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
+    /// Job IDs.
     #[arg(required = true)]
     ids: Vec<String>,
 }
@@ -30,19 +31,22 @@ pub struct StopArgs {
 /// Arguments of `signal`.
 #[derive(Debug, Args)]
 pub struct SignalArgs {
+    /// Job ID.
     id: String,
+    /// Signal number.
     signal: String,
 }
 
 /// Arguments of `inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// Leave the environment out.
+    /// Omit environment variables.
     #[arg(long)]
     omit_env: bool,
-    /// Variables whose values are not shown.
+    /// Comma-separated environment variables whose values are redacted.
     #[arg(long, value_delimiter = ',')]
     redact_env: Vec<String>,
+    /// Job ID.
     id: String,
 }
 
@@ -57,23 +61,29 @@ pub(crate) async fn ps(args: &PsArgs, hosts: &Hosts) -> anyhow::Result<()> {
     }
     jobs.sort_by_key(|job| std::cmp::Reverse(job.created_at));
     if args.quiet {
-        say(&jobs.iter().map(|job| format!("{}\n", job.job.id)).collect::<String>());
+        stdout(&jobs.iter().map(|job| format!("{}\n", job.job.id)).collect::<String>());
         return Ok(());
     }
-    let mut rows =
-        vec![row(["ID", "STATE", "CREATED", "CONTROLLER APP", "CONTROLLER TYPE", "ERROR"])];
-    rows.extend(jobs.iter().map(|active| {
+    let mut table = Table::with_header(&[
+        "ID",
+        "STATE",
+        "CREATED",
+        "CONTROLLER APP",
+        "CONTROLLER TYPE",
+        "ERROR",
+    ]);
+    for active in &jobs {
         let meta = |key| active.job.meta(key).unwrap_or_default();
-        row([
+        table.row([
             active.job.id.as_str(),
             active.status.as_str(),
             &ago(active.created_at),
             meta("flynn-controller.app_name"),
             meta("flynn-controller.type"),
             active.error.as_deref().unwrap_or_default(),
-        ])
-    }));
-    say(&render(&rows));
+        ]);
+    }
+    stdout(&table.render());
     Ok(())
 }
 
@@ -85,15 +95,15 @@ pub(crate) async fn stop(args: &StopArgs, hosts: &Hosts) -> anyhow::Result<()> {
                 let stopped = host.client.stop_job(&job).await;
                 stopped.map_err(|error| anyhow!("could not stop job {id}: {error}"))
             }
-            Err(error) if error.to_string() == "invalid ID" => {
+            Err(error) if error.is::<InvalidJobId>() => {
                 Err(anyhow!("could not parse {id}: {error}"))
             }
             Err(error) => Err(error),
         };
         match stopped {
-            Ok(()) => say(&format!("{id} stopped\n")),
+            Ok(()) => stdout(&format!("{id} stopped\n")),
             Err(error) => {
-                say(&format!("{error:#}\n"));
+                stdout(&format!("{error:#}\n"));
                 failed = true;
             }
         }
@@ -103,21 +113,21 @@ pub(crate) async fn stop(args: &StopArgs, hosts: &Hosts) -> anyhow::Result<()> {
 
 pub(crate) async fn signal(args: &SignalArgs, hosts: &Hosts) -> anyhow::Result<()> {
     let Ok(number) = args.signal.parse::<i32>() else {
-        say("invalid value for SIGNAL\n");
+        stdout("invalid value for SIGNAL\n");
         bail!("invalid value for SIGNAL {:?}: it must be a number", args.signal);
     };
     let (host, job) = hosts.of_job(&args.id).await.inspect_err(|error| {
-        let short = if error.to_string() == "invalid ID" {
+        let short = if error.is::<InvalidJobId>() {
             "could not parse"
         } else {
             "could not find the host of"
         };
-        say(&format!("{short} {}\n", args.id));
+        stdout(&format!("{short} {}\n", args.id));
     })?;
     host.client.signal_job(&job, number).await.inspect_err(|_| {
-        say(&format!("could not signal job {}\n", args.id));
+        stdout(&format!("could not signal job {}\n", args.id));
     })?;
-    say(&format!("sent signal {number} to {} successfully\n", args.id));
+    stdout(&format!("sent signal {number} to {} successfully\n", args.id));
     Ok(())
 }
 
@@ -126,32 +136,32 @@ pub(crate) async fn inspect(args: &InspectArgs, hosts: &Hosts) -> anyhow::Result
     let active = host.client.job(&id).await.map_err(|_| anyhow!("no such job"))?;
     let job = &active.job;
     let shown = |value: Option<String>| value.unwrap_or_default();
-    let mut rows = vec![
-        row(["ID", job.id.as_str()]),
-        row(["Args", &job.config.args.join(" ")]),
-        row(["Status", active.status.as_str()]),
-        row(["CreatedAt", &active.created_at.to_string()]),
-        row(["StartedAt", &active.started_at.to_string()]),
-        row(["EndedAt", &active.ended_at.to_string()]),
-        row(["PID", &shown(active.pid.map(|pid| pid.to_string()))]),
-        row(["ExitStatus", &shown(active.exit_status.map(|status| status.to_string()))]),
-        row(["Error", active.error.as_deref().unwrap_or_default()]),
-        row(["IP Address", &shown(active.internal_ip.map(|ip| ip.to_string()))]),
-    ];
+    let mut table = Table::new();
+    let mut row = |name: &str, value: &str| table.row([name, value]);
+    row("ID", job.id.as_str());
+    row("Args", &job.config.args.join(" "));
+    row("Status", active.status.as_str());
+    row("CreatedAt", &active.created_at.to_string());
+    row("StartedAt", &active.started_at.to_string());
+    row("EndedAt", &active.ended_at.to_string());
+    row("PID", &shown(active.pid.map(|pid| pid.to_string())));
+    row("ExitStatus", &shown(active.exit_status.map(|status| status.to_string())));
+    row("Error", active.error.as_deref().unwrap_or_default());
+    row("IP Address", &shown(active.internal_ip.map(|ip| ip.to_string())));
     for (index, spec) in job.mountspecs.iter().enumerate() {
-        rows.push(row([&format!("Mountspec[{index}]"), &spec.id]));
+        row(&format!("Mountspec[{index}]"), &spec.id);
     }
     for binding in &job.config.volumes {
-        rows.push(row([&format!("Volume[{}]", binding.target), &binding.volume]));
+        row(&format!("Volume[{}]", binding.target), &binding.volume);
     }
-    rows.extend(job.metadata.iter().map(|(key, value)| row([key, value])));
+    job.metadata.iter().for_each(|(key, value)| row(key, value));
     if !args.omit_env {
-        rows.extend(job.config.env.iter().map(|(key, value)| {
+        for (key, value) in &job.config.env {
             let value = if args.redact_env.contains(key) { "XXXREDACTEDXXX" } else { value };
-            row([&format!("ENV[{key}]"), value])
-        }));
+            row(&format!("ENV[{key}]"), value);
+        }
     }
-    say(&render(&rows));
+    stdout(&table.render());
     Ok(())
 }
 

@@ -1,6 +1,5 @@
-//! The commands of `flynn-host` for a whole cluster: look at it, run and stop jobs, change its members, find out
-//! what is wrong. They ask hosts, discoverd and the controller over their APIs and need no daemon on this machine.
-//! Commands for this machine's own daemon are in `bin/flynn-host`.
+//! The cluster-wide commands of `flynn-host`: inspect the cluster, run and stop jobs, change membership and diagnose
+//! problems. They use the APIs of hosts, discoverd and the controller, and need no daemon on this machine.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -15,12 +14,11 @@ mod forget;
 mod hosts;
 mod jobs;
 mod members;
+mod output;
 mod run;
-pub mod table;
 mod update;
 mod volumes;
 
-use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
@@ -28,13 +26,14 @@ use clap::Subcommand;
 
 pub use ::bootstrap::{Members, Options as BootstrapOptions, UpdateMode, has_platform};
 
-pub use self::bootstrap::{NoDiscoveryServer, bootstrap};
+pub use self::bootstrap::{bootstrap, no_discovery_server};
+pub use self::output::{format_error, hinted, stdout};
 pub use self::update::{OtherHosts, update};
 
-/// Where the cluster is found.
+/// How to reach the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Target {
-    /// The API of the only host to talk to; without it discoverd names the hosts.
+    /// The API URL of the only host to use. Without it, hosts are looked up in discoverd.
     pub host_url: Option<String>,
     /// The hosts in the configuration file of this machine's daemon.
     pub configured_hosts: Vec<Ipv4Addr>,
@@ -43,9 +42,9 @@ pub struct Target {
 /// A command with its arguments.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Bring up the platform on running daemons.
+    /// Start the platform on hosts whose daemons are running.
     Bootstrap(bootstrap::BootstrapArgs),
-    /// Run a job and show what it prints.
+    /// Run a job and attach to it.
     Run(run::RunArgs),
     /// List jobs.
     Ps(jobs::PsArgs),
@@ -53,33 +52,33 @@ pub enum Command {
     Stop(jobs::StopArgs),
     /// Send a signal to a job.
     Signal(jobs::SignalArgs),
-    /// Show everything about a job.
+    /// Show a job's details.
     Inspect(jobs::InspectArgs),
     /// Show a job's log.
     Log(run::LogArgs),
     /// List hosts.
     List,
-    /// Show what a host says about itself.
+    /// Show each host's status as JSON.
     Status,
-    /// Say what is wrong with the cluster, why it matters, and what to type next; change nothing.
+    /// Diagnose cluster problems and suggest commands to fix them. Changes nothing.
     Doctor(doctor::DoctorArgs),
-    /// Say what is wrong, and offer the last resort for what does not heal by itself.
+    /// Diagnose cluster problems, and optionally rebuild discoverd after a permanent loss of quorum.
     Fix(fix::FixArgs),
-    /// Show services of discoverd and their instances.
+    /// List the instances of discoverd services.
     Discover(discover::DiscoverArgs),
-    /// Show or change hosts' tags.
+    /// Show or change host tags.
     Tags(cluster::TagsArgs),
-    /// Let other hosts into the cluster, before they are started.
+    /// Allow new hosts to join the cluster. Run this before you start them.
     Admit(members::MemberArgs),
-    /// Remove what hosts that left the cluster have in it, and let them no longer reach it.
+    /// Remove departed hosts from the cluster and revoke their access.
     Forget(forget::ForgetArgs),
-    /// Move a host's jobs to the others, as before its end, and wait until they have.
+    /// Move a host's jobs to other hosts, for example before maintenance.
     Drain(drain::DrainArgs),
-    /// Let a discoverd vote.
+    /// Make a discoverd server a voter.
     Promote(members::PromoteArgs),
-    /// Let a discoverd vote no longer.
+    /// Remove a discoverd server from the voters.
     Demote(members::DemoteArgs),
-    /// Show or change what hosts ask callers from other machines for.
+    /// Show or change the credential that hosts require from other machines.
     Credential(credential::CredentialArgs),
     /// List, create or delete volumes.
     Volume(volumes::VolumeArgs),
@@ -111,10 +110,4 @@ pub async fn run(command: Command, target: &Target) -> anyhow::Result<ExitCode> 
         Command::Volume(args) => volumes::run(args, &hosts).await?,
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Prints to standard output. A closed pipe does not end the program.
-pub fn say(text: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

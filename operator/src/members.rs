@@ -1,4 +1,4 @@
-//! Who is let into the cluster and who votes in it: `admit`, `promote`, `demote`.
+//! Cluster membership and discoverd voters: `admit`, `promote`, `demote`.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -8,18 +8,17 @@ use clap::Args;
 use discoverd_api::{Client, Servers};
 use host_api::MemberChange;
 
+use crate::doctor::DISCOVERD_PORT;
 use crate::hosts::Hosts;
-use crate::say;
+use crate::stdout;
 
-/// discoverd's port where an address names none.
-const DISCOVERD_PORT: u16 = 1111;
-/// How long a server may take to answer a ping.
+/// How long a server may take to respond to a ping.
 const PING: Duration = Duration::from_secs(5);
 
 /// Arguments of `admit`.
 #[derive(Debug, Args)]
 pub struct MemberArgs {
-    /// Addresses of hosts.
+    /// IP addresses of the hosts.
     #[arg(required = true)]
     ips: Vec<Ipv4Addr>,
 }
@@ -27,38 +26,38 @@ pub struct MemberArgs {
 /// Arguments of `promote`.
 #[derive(Debug, Args)]
 pub struct PromoteArgs {
-    /// IP, IP:PORT or URL of a discoverd.
+    /// IP, IP:PORT or URL of a discoverd server.
     addr: String,
 }
 
 /// Arguments of `demote`.
 #[derive(Debug, Args)]
 pub struct DemoteArgs {
-    /// Have the others remove it, when it does not answer.
+    /// Remove the server through the remaining ones if it does not respond.
     #[arg(short, long)]
     force: bool,
-    /// IP, IP:PORT or URL of a discoverd.
+    /// IP, IP:PORT or URL of a discoverd server.
     addr: String,
 }
 
 pub(crate) async fn admit(args: MemberArgs, hosts: &Hosts) -> anyhow::Result<()> {
-    tell_all(hosts, &MemberChange { add: args.ips, remove: Vec::new() }).await
+    broadcast(hosts, &MemberChange { add: args.ips, remove: Vec::new() }).await
 }
 
-/// Sends a change to every host that answers; the others learn of new hosts from discoverd.
-pub(crate) async fn tell_all(hosts: &Hosts, change: &MemberChange) -> anyhow::Result<()> {
+/// Sends a change to every reachable host; the others learn of new hosts from discoverd.
+pub(crate) async fn broadcast(hosts: &Hosts, change: &MemberChange) -> anyhow::Result<()> {
     let hosts = hosts.all().await?;
-    let mut told = 0_usize;
+    let mut updated = 0_usize;
     for host in &hosts {
         match host.client.change_members(change).await {
-            Ok(()) => told += 1,
-            Err(error) => say(&format!("could not tell host {}: {error}\n", host.id)),
+            Ok(()) => updated += 1,
+            Err(error) => stdout(&format!("cannot update host {}: {error}\n", host.id)),
         }
     }
-    if told == 0 {
-        bail!("no host was told");
+    if updated == 0 {
+        bail!("no host accepted the membership change");
     }
-    say(&format!("told {told} of {} hosts\n", hosts.len()));
+    stdout(&format!("updated the member list on {updated} of {} hosts\n", hosts.len()));
     Ok(())
 }
 
@@ -92,12 +91,12 @@ pub(crate) async fn demote(args: DemoteArgs) -> anyhow::Result<()> {
 }
 
 fn note() {
-    log("Servers that start anew on an empty disk follow DISCOVERD_PEERS in the release of app \
-         discoverd: update it when the voters stay like this.");
+    log("Servers that start with an empty disk use DISCOVERD_PEERS from the discoverd app's \
+         release: update it if this change is permanent.");
 }
 
-/// Results go to standard error with their date.
-#[expect(clippy::print_stderr, reason = "as the original has it")]
+/// Prints a timestamped line to standard error.
+#[expect(clippy::print_stderr, reason = "matches the original's output")]
 fn log(text: &str) {
     eprintln!("{} {text}", chrono::Local::now().format("%Y/%m/%d %H:%M:%S"));
 }

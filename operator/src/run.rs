@@ -1,5 +1,5 @@
 //! `flynn-host run` and `flynn-host log`, over attach connections. When the host's daemon restarts, `run`
-//! attaches again after the output already printed; a job with a terminal ends with an error instead.
+//! attaches again after the output already printed; a job with a terminal fails instead.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -26,31 +26,31 @@ use crate::hosts::{Host, Hosts};
 /// How long `run` tries to attach again.
 const REATTACH_FOR: Duration = Duration::from_secs(60);
 const REATTACH_PAUSE: Duration = Duration::from_millis(200);
-/// Pieces of input in memory; more wait in the pipe.
+/// Input chunks buffered in memory; the rest waits in the pipe.
 const INPUT_QUEUE: usize = 8;
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// The host to run on; any if empty.
+    /// ID of the host to run on. Defaults to a random host.
     #[arg(long)]
     host: Option<String>,
-    /// An imported image, in place of the artifact.
+    /// Name of an imported image to use instead of an artifact file.
     #[arg(long)]
     image: Option<String>,
-    /// A new volume, destroyed with the job, at this path.
+    /// Mount a temporary volume at this path. It is deleted with the job.
     #[arg(long)]
     volume: Option<String>,
-    /// Limits, as in memory=512MB,cpu=500.
+    /// Resource limits, for example memory=512MB,cpu=500.
     #[arg(long)]
     limits: Option<String>,
-    /// Where the program starts.
+    /// Working directory of the command.
     #[arg(long, default_value = "")]
     workdir: String,
-    /// Use the host's network; makes it a job of partition system.
+    /// Use the host's network. The job runs in the system partition.
     #[arg(long)]
     hostnet: bool,
-    /// Artifact file or - (without --image), then the program and its arguments.
+    /// The artifact file or - (omit with --image), then the command and its arguments.
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
@@ -58,18 +58,19 @@ pub struct RunArgs {
 /// Arguments of `log`.
 #[derive(Debug, Args)]
 pub struct LogArgs {
-    /// What supervisor and init say too.
+    /// Include messages from the supervisor and init.
     #[arg(long)]
     init: bool,
-    /// Go on until the job ends.
+    /// Stream new lines until the job exits.
     #[arg(short, long)]
     follow: bool,
-    /// The last lines only.
+    /// Print only this many lines from the end.
     #[arg(long, default_value_t = 0)]
     lines: usize,
-    /// Standard error to standard error.
+    /// Write the job's standard error to standard error.
     #[arg(long)]
     split_stderr: bool,
+    /// Job ID.
     id: String,
 }
 
@@ -80,7 +81,7 @@ pub(crate) async fn run(args: RunArgs, hosts: &Hosts) -> anyhow::Result<ExitCode
     };
     let tty = kit_terminal::is_there();
     let job = job(&args, &host, tty).await?;
-    // With a terminal, standard error carries only the reason why the job was ended.
+    // With a terminal, standard error carries only the reason why the job was killed.
     let flags =
         AttachFlags::STDOUT | AttachFlags::STDERR | AttachFlags::STREAM | AttachFlags::STDIN;
     let mut request = AttachReq::new(&job.id, flags);
@@ -143,7 +144,7 @@ struct Session {
 }
 
 impl Session {
-    /// Forwards input and output until the job ends; returns its exit status.
+    /// Forwards input and output until the job exits; returns its exit status.
     async fn follow(self, attached: Attachment) -> anyhow::Result<u32> {
         let mut offsets = Offsets::default();
         let mut inputs = inputs()?;
@@ -152,18 +153,19 @@ impl Session {
             let ended = self.pass(&mut reader, &mut writer, &mut inputs, &mut offsets).await;
             let broken = match ended {
                 Ok(Some(status)) => return Ok(status),
-                Ok(None) => anyhow!("the connection to the host ended"),
+                Ok(None) => anyhow!("the connection to the host was closed"),
                 Err(error) => error,
             };
             if broken.is::<Ended>() {
                 return Err(broken);
             }
             if self.tty {
-                return Err(broken
-                    .context("the terminal's connection is lost and the job is being stopped"));
+                return Err(
+                    broken.context("lost the terminal connection; the job is being stopped")
+                );
             }
             (reader, writer) =
-                self.again(offsets).await.with_context(|| format!("{broken:#}"))?.split();
+                self.reattach(offsets).await.with_context(|| format!("{broken:#}"))?.split();
         }
     }
 
@@ -195,17 +197,17 @@ impl Session {
     }
 
     /// Attaches again after the output already printed.
-    async fn again(&self, offsets: Offsets) -> anyhow::Result<Attachment> {
+    async fn reattach(&self, offsets: Offsets) -> anyhow::Result<Attachment> {
         let request = AttachReq { offsets: Some(offsets), ..self.request.clone() };
-        let give_up = Instant::now() + REATTACH_FOR;
+        let deadline = Instant::now() + REATTACH_FOR;
         loop {
             let error = match self.attach_once(&request).await {
                 Ok(attached) => return Ok(attached),
                 Err(error) if is_final(&error) => return Err(error),
                 Err(error) => error,
             };
-            if Instant::now() >= give_up {
-                return Err(error.context(format!("job {} cannot be attached to again", self.job)));
+            if Instant::now() >= deadline {
+                return Err(error.context(format!("cannot reattach to job {}", self.job)));
             }
             tokio::time::sleep(REATTACH_PAUSE).await;
         }
@@ -224,7 +226,7 @@ struct Ended(String);
 /// A refusal is final, unless the host has not noticed yet that the old connection is closed.
 fn is_final(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<host_api::AttachError>() {
-        Some(host_api::AttachError::Refused(reason)) => reason != "host: job is attached",
+        Some(host_api::AttachError::Refused(reason)) => reason != host_api::ALREADY_ATTACHED,
         Some(_) | None => false,
     }
 }
@@ -290,7 +292,7 @@ fn inputs() -> anyhow::Result<mpsc::Receiver<ClientFrame>> {
 async fn job(args: &RunArgs, host: &Host, tty: bool) -> anyhow::Result<Job> {
     let (name, artifact, command) = image(args, host).await?;
     if command.is_empty() {
-        bail!("a command is needed after the artifact");
+        bail!("missing command after the artifact");
     }
     let unusable = || anyhow!("image {name:?} has no usable manifest");
     let manifest = artifact.manifest.as_ref().ok_or_else(unusable)?;
@@ -309,7 +311,7 @@ async fn job(args: &RunArgs, host: &Host, tty: bool) -> anyhow::Result<Job> {
     (job.config.user, job.config.stop_signal) = (entrypoint.user, entrypoint.stop_signal);
     (job.config.tty, job.config.stdin, job.config.disable_log) = (tty, true, true);
     let status = host.client.status().await?;
-    // A host without discoverd tells its jobs nothing about it.
+    // Without discoverd, the host does not set this variable.
     if status.discoverd.is_none() {
         job.config.env.insert("DISCOVERD".to_owned(), "none".to_owned());
     }
@@ -341,7 +343,7 @@ async fn image<'a>(
             artifact.with_context(|| format!("image {name:?} has no usable manifest"))?;
         return Ok((name, artifact, &args.command));
     }
-    let (path, command) = args.command.split_first().context("an artifact is needed")?;
+    let (path, command) = args.command.split_first().context("missing artifact file")?;
     let text = if path == "-" {
         let mut text = String::new();
         tokio::io::stdin().read_to_string(&mut text).await?;
@@ -351,7 +353,8 @@ async fn image<'a>(
             .await
             .with_context(|| format!("cannot read {path}"))?
     };
-    let artifact = serde_json::from_str(&text).with_context(|| format!("{path} is no artifact"))?;
+    let artifact =
+        serde_json::from_str(&text).with_context(|| format!("invalid artifact in {path}"))?;
     Ok((path, artifact, command))
 }
 
@@ -370,15 +373,16 @@ fn mountspec(artifact: &Artifact, layer: &Layer) -> Mountspec {
 fn limits(text: &str) -> anyhow::Result<Resources> {
     let mut resources = Resources::default();
     for item in text.split(',').filter(|item| !item.is_empty()) {
-        let (name, value) =
-            item.split_once('=').with_context(|| format!("{item:?}: write kind=value"))?;
+        let (name, value) = item
+            .split_once('=')
+            .with_context(|| format!("invalid limit {item:?}: expected RESOURCE=VALUE"))?;
         let (kind, amount) = match name {
             "memory" => (ResourceKind::Memory, value.parse::<kit_units::Bytes>()?.0),
             "temp_disk" => (ResourceKind::TempDisk, value.parse::<kit_units::Bytes>()?.0),
             "cpu" => (ResourceKind::Cpu, value.parse()?),
             "max_fd" => (ResourceKind::MaxFd, value.parse()?),
             other => {
-                bail!("unknown resource {other:?}: they are memory, cpu, temp_disk and max_fd")
+                bail!("unknown resource {other:?}: expected memory, cpu, temp_disk or max_fd")
             }
         };
         let amount = Some(i64::try_from(amount)?);

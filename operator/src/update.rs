@@ -1,4 +1,4 @@
-//! Updates the platform's components to the system images on this host, one after the other.
+//! Updates the platform's components to the system images on this host, one at a time.
 
 mod hosts;
 
@@ -6,36 +6,40 @@ use anyhow::Context as _;
 use bootstrap::{Options, StepEvent, UpdateMode};
 
 pub use self::hosts::OtherHosts;
-use crate::say;
+use crate::stdout;
 
-/// Updates what is of another version, or only lists it, and prints what happens. Returns whether there was anything.
-pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<bool> {
+/// Updates or lists the outdated components and prints the progress. Also returns the warnings that it
+/// printed last, one line for each component that keeps its release.
+pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<String> {
     let mut sink = |event: &StepEvent| {
         if event.is_news() {
-            say(&format!("{}\n", event.text_line()));
+            stdout(&format!("{}\n", event.text_line()));
         }
     };
     let updated = bootstrap::update(options, mode, &mut sink).await;
-    let updated = updated.context("the update has stopped; what was updated before goes on")?;
-    for (name, reason) in &updated.kept {
-        say(&format!("{name} keeps its release: {reason}\n"));
-    }
+    let updated =
+        updated.context("the update stopped; components that were already updated keep running")?;
     if updated.has_no_platform {
-        say("no platform runs on these hosts, so there are no components to update\n");
+        stdout("no platform runs on these hosts, so there are no components to update\n");
     } else if updated.changed.is_empty() {
         let other = if updated.kept.is_empty() { "" } else { "other " };
-        say(&format!("all {other}components are of this version\n"));
+        stdout(&format!("all {other}components are up to date\n"));
     } else if mode == UpdateMode::Check {
-        say(&format!("of another version: {}\n", updated.changed.join(", ")));
+        stdout(&format!("components to update: {}\n", updated.changed.join(", ")));
     }
     if mode == UpdateMode::Check && !updated.offline.is_empty() {
-        say(&format!("hosts that do not respond: {}\n", updated.offline.join(", ")));
+        stdout(&format!("hosts that do not respond: {}\n", updated.offline.join(", ")));
     }
+    let kept = updated.kept.iter();
+    let warnings: String = kept
+        .map(|(name, reason)| format!("warning: {name} keeps its release: {reason}\n"))
+        .collect();
+    stdout(&warnings);
     anyhow::ensure!(
         mode == UpdateMode::Check || updated.offline.is_empty(),
         "the update is incomplete: skipped hosts that do not respond: {}. Start them and run the \
          update again, or remove them with `flynn-host forget`",
         updated.offline.join(", ")
     );
-    Ok(!updated.changed.is_empty())
+    Ok(warnings)
 }

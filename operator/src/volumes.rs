@@ -3,10 +3,11 @@
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use host_api::VolumeInfo;
+use kit_terminal::Table;
 
 use crate::hosts::Hosts;
-use crate::say;
-use crate::table::{pairs, render, row};
+use crate::output::pairs;
+use crate::stdout;
 
 /// Arguments of `volume`.
 #[derive(Debug, Args)]
@@ -19,14 +20,17 @@ pub struct VolumeArgs {
 enum VolumeCommand {
     /// List volumes, oldest first.
     List,
-    /// Make a volume.
+    /// Create a volume.
     Create {
+        /// Volume provider.
         #[arg(long, default_value = "default")]
         provider: String,
+        /// Host ID.
         host: String,
     },
-    /// Destroy volumes with all that is in them.
+    /// Delete volumes and all their data.
     Delete {
+        /// Volume IDs.
         #[arg(required = true)]
         ids: Vec<String>,
     },
@@ -47,20 +51,26 @@ async fn list(hosts: &Hosts) -> anyhow::Result<()> {
         volumes.extend(found.into_iter().map(|volume| (host.id.clone(), volume)));
     }
     volumes.sort_by_key(|(_, volume)| volume.created_at);
-    let mut rows = vec![row(["ID", "TYPE", "HOST", "CREATED", "META"])];
-    rows.extend(volumes.iter().map(|(host, volume)| {
-        row([&volume.id, &volume.kind, host, &volume.created_at.to_string(), &pairs(&volume.meta)])
-    }));
-    say(&render(&rows));
+    let mut table = Table::with_header(&["ID", "TYPE", "HOST", "CREATED", "META"]);
+    for (host, volume) in volumes {
+        table.row([
+            volume.id,
+            volume.kind,
+            host,
+            volume.created_at.to_string(),
+            pairs(&volume.meta),
+        ]);
+    }
+    stdout(&table.render());
     Ok(())
 }
 
 async fn create(provider: &str, host: &str, hosts: &Hosts) -> anyhow::Result<()> {
     let host = hosts.host(host).await.inspect_err(|_| {
-        say(&format!("could not connect to host {host}\n"));
+        stdout(&format!("could not connect to host {host}\n"));
     })?;
     let volume = host.client.create_volume(provider, &VolumeInfo::default()).await?;
-    say(&format!("created volume {} on {}\n", volume.id, host.id));
+    stdout(&format!("created volume {} on {}\n", volume.id, host.id));
     Ok(())
 }
 
@@ -79,9 +89,9 @@ async fn delete(ids: &[String], hosts: &Hosts) -> anyhow::Result<()> {
             }
         }
         match outcome {
-            Ok(()) => say(&format!("{id} deleted\n")),
+            Ok(()) => stdout(&format!("{id} deleted\n")),
             Err(error) => {
-                say(&format!("could not delete volume {id}: {error}\n"));
+                stdout(&format!("could not delete volume {id}: {error}\n"));
                 failed = true;
             }
         }

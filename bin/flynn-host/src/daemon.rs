@@ -1,4 +1,4 @@
-//! `flynn-host daemon`: runs the daemon as flags and configuration file say.
+//! `flynn-host daemon`: configures the daemon from flags and the configuration file, and runs it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, FromArgMatches as _};
+use installer::{CONFIG_FILE, DATA_DIR};
 use kit_ids::HostId;
 use kit_tasks::Tasks;
 use serde::Deserialize;
-
-pub(crate) const CONFIG_FILE: &str = "/etc/flynn/host.json";
 
 /// Services that builds use, each build with its own token.
 const BUILD_SERVICES: [&str; 3] = ["blobstore", "controller", "registry"];
@@ -20,64 +19,64 @@ const BUILD_SERVICES: [&str; 3] = ["blobstore", "controller", "registry"];
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 pub(crate) struct DaemonArgs {
-    /// Port of the API.
+    /// Port of the host API.
     #[arg(long, default_value_t = host_api::PORT)]
     http_port: u16,
-    /// Address other hosts reach this one at; that of the default route if empty.
+    /// IP address at which other hosts reach this host. Defaults to the address of the default route.
     #[arg(long)]
     external_ip: Option<Ipv4Addr>,
-    /// Address to listen on, besides loopback; the external one if empty.
+    /// IP address to listen on in addition to loopback. Defaults to the external IP.
     #[arg(long)]
     listen_ip: Option<Ipv4Addr>,
-    /// Addresses of other hosts of the cluster, or of members of the one to join.
+    /// Comma-separated IP addresses of the cluster's initial hosts, or of members of a cluster to join.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// Gone: name the hosts by --peer-ips.
+    /// No longer supported: use --peer-ips.
     #[arg(long, hide = true, value_name = "URL")]
     discovery: Option<String>,
-    /// This host's id; its name without dashes if empty.
+    /// Host ID. Defaults to the hostname without dashes.
     #[arg(long)]
     id: Option<String>,
-    /// Tags, as in disk=ssd,zone=a.
+    /// Host tags, for example disk=ssd,zone=a.
     #[arg(long, default_value = "")]
     tags: String,
-    /// Stop all jobs of an earlier daemon.
+    /// Stop all jobs left by a previous daemon.
     #[arg(long)]
     force: bool,
-    /// Where state, layers, volumes and scratch disks are.
-    #[arg(long, default_value = crate::start::DATA_DIR)]
+    /// Directory for state, layers, volumes and scratch disks.
+    #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
-    /// Where logs of jobs are; <data-dir>/logs if empty.
+    /// Directory for job logs. Defaults to `logs` in the data directory.
     #[arg(long)]
     log_dir: Option<PathBuf>,
-    /// The supervisor's program; the flynn-init of this program's installation if empty.
+    /// Path of the job supervisor. Defaults to the installed flynn-init.
     #[arg(long)]
     flynn_init: Option<PathBuf>,
-    /// The bridge jobs are on.
+    /// Name of the network bridge for jobs.
     #[arg(long, default_value = "flynnbr0")]
     bridge_name: String,
-    /// The firewall's table.
+    /// Name of the nftables table.
     #[arg(long, default_value = "flynn")]
     nft_table: String,
-    /// The folder of this host's cgroups.
+    /// Parent cgroup of this host's jobs.
     #[arg(long, default_value = "flynn")]
     cgroup_prefix: String,
     /// Do not restart jobs.
     #[arg(long)]
     no_resurrect: bool,
-    /// Send all packets between jobs through bridge and firewall, where other rules of this machine see them.
+    /// Send all job-to-job traffic through the bridge and firewall, so that other firewall rules apply to it.
     #[arg(long)]
     no_fast_path: bool,
-    /// Networks that apps and builds must not reach, as in 10.0.0.0/8,192.168.0.0/16.
+    /// Networks that apps and builds must not reach, for example 10.0.0.0/8,192.168.0.0/16.
     #[arg(long, value_delimiter = ',')]
     closed_networks: Vec<host_network::Block>,
-    /// Let jobs reach those of other apps through the router only. The same on all hosts.
+    /// Allow traffic between different apps only through the router. Use the same setting on all hosts.
     #[arg(long)]
     isolate_apps: bool,
     /// TCP ports of the platform's databases that apps may reach.
     #[arg(long, value_delimiter = ',')]
     database_ports: Vec<u16>,
-    /// How many jobs may be in the making at one time.
+    /// Maximum number of jobs that are started concurrently.
     #[arg(long, default_value_t = 4)]
     max_job_concurrency: usize,
     /// CPU shares of the partitions.
@@ -96,18 +95,18 @@ struct ConfigFile {
 pub(crate) fn run(args: DaemonArgs) -> anyhow::Result<()> {
     let (args, flags) = with_config_file(args)?;
     if args.discovery.is_some() {
-        return Err(operator::NoDiscoveryServer.into());
+        return Err(operator::no_discovery_server());
     }
-    std::fs::create_dir_all(&args.data_dir).context("cannot make the data directory")?;
+    std::fs::create_dir_all(&args.data_dir).context("cannot create the data directory")?;
     let pin = args.data_dir.join("ns").join("mnt");
-    if let Some(folder) = pin.parent() {
-        std::fs::create_dir_all(folder).context("cannot make the folder of the mount namespace")?;
+    if let Some(parent) = pin.parent() {
+        std::fs::create_dir_all(parent).context("cannot create the mount namespace directory")?;
     }
     host_container::enter_pinned_mount_namespace(&pin)
         .context("cannot enter the mount namespace")?;
     let (form, isolation) = host::probe(&args.data_dir).context("cannot probe the kernel")?;
     if isolation.userns == "off" {
-        bail!("user namespaces do not work here: {}", isolation.reason);
+        bail!("user namespaces are unavailable: {}", isolation.reason);
     }
     let config = host::Config { flags, isolation, ..config(&args)? };
     let network = network_config(&args, &config)?;
@@ -130,12 +129,12 @@ async fn serve(
     if force {
         daemon.stop_jobs().await;
     }
-    // After SIGTERM jobs go on and the next daemon adopts them; Ctrl-C ends them too.
+    // After SIGTERM, jobs keep running and the next daemon adopts them. Ctrl-C stops them too.
     tokio::select! {
-        never = crate::service::report_alive() => match never {},
-        ended = terminate() => ended?,
-        ended = tokio::signal::ctrl_c() => {
-            ended?;
+        never = installer::report_alive() => match never {},
+        received = terminate() => received?,
+        received = tokio::signal::ctrl_c() => {
+            received?;
             daemon.shut_down().await;
         }
     }
@@ -149,31 +148,34 @@ async fn terminate() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Adds the file's arguments after those of the command line, so that they win.
+/// Appends the file's arguments to the command line, so that they take precedence.
 fn with_config_file(args: DaemonArgs) -> anyhow::Result<(DaemonArgs, Vec<String>)> {
     let given: Vec<String> =
         std::env::args().skip(1).skip_while(|arg| arg != "daemon").skip(1).collect();
     let path = std::env::var("FLYNN_HOST_CONFIG").unwrap_or_else(|_| CONFIG_FILE.to_owned());
     let file: ConfigFile = match std::fs::read(&path) {
-        Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{path} is damaged"))?,
+        Ok(text) => {
+            serde_json::from_slice(&text).with_context(|| format!("cannot parse {path}"))?
+        }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => ConfigFile::default(),
         Err(error) => return Err(error).with_context(|| format!("cannot read {path}")),
     };
-    // Supervisors have an environment of their own, and no library of the daemon reads variables.
+    // Supervisors have their own environment, and the daemon's libraries read no variables.
     for name in file.env.keys() {
-        tracing::warn!(%name, "environment of the configuration file is not used");
+        tracing::warn!(%name, "ignoring a variable in the configuration file");
     }
     if file.args.is_empty() {
         return Ok((args, given));
     }
     let all: Vec<String> = given.iter().cloned().chain(file.args).collect();
     let command = DaemonArgs::augment_args(clap::Command::new("daemon")).no_binary_name(true);
-    let matches =
-        command.try_get_matches_from(&all).with_context(|| format!("arguments of {path}"))?;
+    let matches = command
+        .try_get_matches_from(&all)
+        .with_context(|| format!("invalid arguments in {path}"))?;
     Ok((DaemonArgs::from_arg_matches(&matches)?, all))
 }
 
-/// The hosts that the configuration file names, with this one; none if the file is missing or unreadable.
+/// The hosts in the configuration file, including this one; empty if it is missing or unreadable.
 pub(crate) fn configured_hosts() -> Vec<Ipv4Addr> {
     let path = std::env::var("FLYNN_HOST_CONFIG").unwrap_or_else(|_| CONFIG_FILE.to_owned());
     let file = std::fs::read(path).ok();
@@ -188,7 +190,7 @@ fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
     let external_ip = match args.external_ip {
         Some(ip) => ip,
         None => host_network::outward_address()
-            .context("no --external-ip, and no default route to find it by")?,
+            .context("cannot detect the external IP without a default route: use --external-ip")?,
     };
     let listen_ip = args.listen_ip.unwrap_or(external_ip);
     let mut listen = vec![SocketAddr::new(IpAddr::V4(listen_ip), args.http_port)];
@@ -214,12 +216,12 @@ fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
     })
 }
 
-/// The supervisor's program: beside this one, or where a package or an operator puts it.
+/// Finds `flynn-init` next to this executable or in the standard locations.
 fn supervisor() -> anyhow::Result<PathBuf> {
     let beside = std::env::current_exe()?.with_file_name("flynn-init");
     let places = [beside, "/usr/lib/flynn/flynn-init".into(), "/usr/local/bin/flynn-init".into()];
     let found = places.into_iter().find(|path| path.exists());
-    found.context("there is no flynn-init beside this program: name it with --flynn-init")
+    found.context("cannot find flynn-init: set its path with --flynn-init")
 }
 
 fn host_id(args: &DaemonArgs) -> anyhow::Result<HostId> {

@@ -1,4 +1,4 @@
-//! `flynn-host disk`: what takes the space in this host's data directory, and what of it can be removed.
+//! `flynn-host disk`: disk usage of this host's data directory, and how much is reclaimable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,21 +9,21 @@ use clap::Args;
 use host::{Removals, Removed, disk_use};
 use host_api::{ActiveJob, HostClient};
 use host_image::{Form, Images, LayerStore, Watermark};
+use kit_terminal::Table;
 use kit_units::Bytes;
-use operator::say;
-use operator::table::{render, row};
+use operator::stdout;
 
-/// Metadata of jobs: the app's name.
+/// Job metadata key of the app name.
 const APP_NAME: &str = "flynn-controller.app_name";
 const PROCESS_TYPE: &str = "flynn-controller.type";
-/// Volumes that are listed one by one.
+/// How many volumes are listed individually.
 const SHOWN: usize = 20;
 
 /// Arguments of `disk`.
 #[derive(Debug, Args)]
 pub(crate) struct DiskArgs {
     /// The daemon's data directory.
-    #[arg(long, default_value = crate::start::DATA_DIR)]
+    #[arg(long, default_value = installer::DATA_DIR)]
     data_dir: PathBuf,
 }
 
@@ -43,33 +43,32 @@ pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
     let mut uses = volumes(&dir.join("volumes"), &jobs);
     uses.push(layers);
     for (name, what) in [
-        ("scratch", "writable layers of jobs; each goes with its job"),
-        ("logs", "logs of jobs; old lines are removed"),
-        ("jobs", "newest output of running jobs; each goes with its job"),
-        ("bin", "programs of script/up"),
+        ("scratch", "writable job layers; removed with the job"),
+        ("logs", "job logs; old lines are removed"),
+        ("jobs", "recent output of running jobs; removed with the job"),
+        ("bin", "binaries installed by script/up"),
     ] {
         uses.push(Use { size: disk_use(&dir.join(name)), what: what.to_owned() });
     }
-    for (path, what) in [
-        (crate::install::BACKUP_FOLDER, "nightly backups"),
-        ("/usr/share/flynn", "the package's images"),
-    ] {
+    for (path, what) in
+        [(installer::BACKUP_DIR, "nightly backups"), ("/usr/share/flynn", "the package's images")]
+    {
         uses.push(Use { size: disk_use(Path::new(path)), what: format!("{what}, in {path}") });
     }
-    say(&table(uses));
+    stdout(&table(uses));
     let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
     let Watermark { low, high } = Watermark::default();
-    say(&format!(
-        "\n{} of {} free. Below {low} %, layers that no job uses ({} now) are removed until {high} % are free.\n",
+    stdout(&format!(
+        "\n{} of {} free. Below {low} %, unused layers ({} now) are removed until {high} % are free.\n",
         Bytes(free).rounded(),
         Bytes(total).rounded(),
         Bytes(unused).rounded(),
     ));
-    say(&removed(&Removed::read(&dir)));
+    stdout(&removed(&Removed::read(&dir)));
     Ok(())
 }
 
-/// What the daemon has removed by itself.
+/// Summarizes what the daemon has removed automatically.
 fn removed(all: &Removed) -> String {
     let part = |(removals, what): (&Option<Removals>, &str)| {
         let Removals { bytes, last } = removals.as_ref()?;
@@ -82,7 +81,7 @@ fn removed(all: &Removed) -> String {
     format!("Removed so far: {parts}.\n")
 }
 
-/// The host's jobs; none while its daemon does not run.
+/// The host's jobs; empty if the daemon is not running.
 async fn jobs() -> Vec<ActiveJob> {
     let Ok(client) = HostClient::new(crate::image::LOCAL_URL) else { return Vec::new() };
     client.jobs().await.map(|jobs| jobs.into_values().collect()).unwrap_or_default()
@@ -121,7 +120,7 @@ fn volumes(dir: &Path, jobs: &[ActiveJob]) -> Vec<Use> {
     let mut uses: Vec<_> = entries(dir)
         .map(|path| {
             let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let user = users.get(&id).map_or("no job now", String::as_str);
+            let user = users.get(&id).map_or("not in use", String::as_str);
             Use { size: disk_use(&path), what: format!("volume {id}: {user}") }
         })
         .collect();
@@ -138,13 +137,15 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-/// The largest first; what takes less than a megabyte is left out.
+/// Renders the entries of at least one megabyte, largest first.
 fn table(mut uses: Vec<Use>) -> String {
     uses.retain(|used| used.size >= 1 << 20);
     uses.sort_by_key(|used| std::cmp::Reverse(used.size));
-    let mut rows = vec![row(["SIZE", "WHAT"])];
-    rows.extend(uses.iter().map(|used| row([&Bytes(used.size).rounded().to_string(), &used.what])));
-    render(&rows)
+    let mut table = Table::with_header(&["SIZE", "WHAT"]);
+    for used in uses {
+        table.row([Bytes(used.size).rounded().to_string(), used.what]);
+    }
+    table.render()
 }
 
 #[cfg(test)]
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_removed_is_told_with_its_time() {
+    fn removals_are_reported_with_their_time() {
         assert_eq!(removed(&Removed::default()), "Removed so far: nothing.\n");
         let record = r#"{"logs": {"bytes": 3145728, "last": "2026-01-02T03:04:05Z"}}"#;
         assert_eq!(
@@ -172,7 +173,7 @@ mod tests {
         }
         let uses = volumes(dir.path(), &[]);
         assert_eq!(uses.len(), SHOWN + 1);
-        assert_eq!(uses[0].what, "volume volume03: no job now");
+        assert_eq!(uses[0].what, "volume volume03: not in use");
         assert_eq!(uses[SHOWN].what, "2 smaller volumes");
         let text = table(uses);
         assert!(text.starts_with("SIZE  WHAT"), "{text}");

@@ -1,4 +1,4 @@
-//! `flynn-host image`: the images in this host's own store, beside a running daemon.
+//! `flynn-host image`: manages this host's image store, also while the daemon is running.
 
 mod built;
 
@@ -6,20 +6,19 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use host_image::{Form, Image, Images, LayerStore, import};
+use kit_terminal::Table;
+use operator::stdout;
 
-use operator::say;
-use operator::table::{render, row};
-
-/// Where the daemon's API is for those who get an image's artifact.
+/// The default host API URL in an image's artifact.
 pub(crate) const LOCAL_URL: &str = "http://127.0.0.1:1113";
 
 /// Arguments of `image`.
 #[derive(Debug, Args)]
 pub(crate) struct ImageArgs {
     /// The daemon's data directory.
-    #[arg(long, default_value = crate::start::DATA_DIR)]
+    #[arg(long, default_value = installer::DATA_DIR)]
     data_dir: PathBuf,
-    /// Where the daemon's API is for those who get the image's artifact.
+    /// Host API URL from which the image's layers are fetched.
     #[arg(long, default_value = LOCAL_URL)]
     url: String,
     #[command(subcommand)]
@@ -28,14 +27,19 @@ pub(crate) struct ImageArgs {
 
 #[derive(Debug, Subcommand)]
 enum ImageCommand {
-    /// Make an image of directories, .tar or .squashfs files, the lowest layer first.
+    /// Create an image from directories, .tar or .squashfs files.
     Import {
+        /// Image name.
         name: String,
+        /// Layers, lowest first.
         #[arg(required = true)]
         sources: Vec<PathBuf>,
     },
-    /// Import the images that a build has described in a directory, as far as they changed.
-    ImportAll { dir: PathBuf },
+    /// Import the new and changed images from a directory of built images.
+    ImportAll {
+        /// Directory with one .json file per image, for example /usr/share/flynn/images.
+        dir: PathBuf,
+    },
     /// List images.
     List,
 }
@@ -51,24 +55,22 @@ pub(crate) async fn run(args: ImageArgs) -> anyhow::Result<()> {
                 layers.push(import::path(&store, source).await?);
             }
             let image = Image::of_layers(&name, &layers, &args.url);
-            say(&format!("imported {name} {}\n", image.manifest_id().unwrap_or_default()));
+            stdout(&format!("imported {name} {}\n", image.manifest_id().unwrap_or_default()));
             images.put(image)?;
         }
         ImageCommand::ImportAll { dir } => import_all(&args.data_dir, &dir, &args.url).await?,
         ImageCommand::List => {
-            let mut rows = vec![row(["NAME", "ID"])];
-            let all = images.all()?;
-            rows.extend(
-                all.iter()
-                    .map(|image| row([&image.name, &image.manifest_id().unwrap_or_default()])),
-            );
-            say(&render(&rows));
+            let mut table = Table::with_header(&["NAME", "ID"]);
+            for image in images.all()? {
+                table.row([image.name.clone(), image.manifest_id().unwrap_or_default()]);
+            }
+            stdout(&table.render());
         }
     }
     Ok(())
 }
 
-/// Imports the images that a build has described in a directory, as far as they changed.
+/// Imports the new and changed images from a directory of built images.
 pub(crate) async fn import_all(data_dir: &Path, from: &Path, url: &str) -> anyhow::Result<()> {
     let images = Images::open(data_dir.join("images.json"));
     let store = LayerStore::open(data_dir.join("layers"), Form::Squashfs)?;

@@ -1,33 +1,31 @@
-//! `flynn-host`: reads the command line and chooses. Here are the commands for this machine's own daemon; those for
-//! the whole cluster are in the crate `operator`.
+//! `flynn-host`: parses the command line and dispatches. Installation and updates are in the crate `installer`,
+//! cluster-wide commands in `operator`.
 
 mod daemon;
 mod disk;
 mod image;
-mod init;
-mod install;
-mod service;
-mod start;
+#[cfg(test)]
+mod reference;
 mod teardown;
-mod update;
-mod watch;
 
 use std::io::Write as _;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use operator::{Target, say};
+use installer::{init, install, start, update, watch};
+use operator::{Target, stdout};
 
-/// That of the package, or of the source if it is built without one.
+/// The package version, or the crate version in builds without a package.
 const VERSION: &str = match option_env!("FLYNN_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
 };
 
 #[derive(Debug, Parser)]
-#[command(name = "flynn-host", about = "The host daemon and the operator's commands.", version = VERSION)]
+#[command(name = "flynn-host", about = "Run the Flynn host daemon and administer a cluster.", version = VERSION)]
 struct Cli {
-    /// Talk to this host only, without service discovery, as in http://192.0.2.10:1113.
+    /// Use only the host at this URL and bypass service discovery, for example `http://192.0.2.10:1113`.
     #[arg(long, global = true, env = "FLYNN_HOST_URL", value_name = "URL")]
     host_url: Option<String>,
     #[command(subcommand)]
@@ -36,25 +34,25 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make this machine a server with a platform: check it, start the daemon at every boot, bootstrap.
+    /// Install Flynn on this machine: check prerequisites, start the daemon at boot and bootstrap the platform.
     Install(install::InstallArgs),
-    /// Update the hosts and the platform, one host and one component after the other.
+    /// Update the hosts and the platform, one host and one component at a time.
     Update(update::UpdateArgs),
     /// Write the daemon's configuration file.
     Init(init::InitArgs),
-    /// Run the daemon of this host.
+    /// Run the host daemon in the foreground.
     Daemon(Box<daemon::DaemonArgs>),
-    /// Run the daemon and start it again when it dies; for machines without systemd.
+    /// Run the daemon and restart it if it crashes, for machines without systemd.
     Watch(watch::WatchArgs),
-    /// Start the daemon in the background, or replace one of another version; jobs run on.
+    /// Start the daemon in the background, or replace a daemon of another version. Jobs keep running.
     Start(start::StartArgs),
     #[command(flatten)]
     Operator(operator::Command),
-    /// Import or list images of this host.
+    /// Import or list this host's images.
     Image(image::ImageArgs),
-    /// Show what takes the space of this host's disk.
+    /// Show this host's disk usage.
     Disk(disk::DiskArgs),
-    /// End the daemon and its jobs, and remove everything of it from this machine except its data.
+    /// Stop the daemon and its jobs, and remove its cgroups, network and mounts. Data is kept.
     Teardown(teardown::TeardownArgs),
     /// Show the version.
     Version(VersionArgs),
@@ -62,7 +60,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct VersionArgs {
-    /// Without the commit.
+    /// Omit the commit.
     #[arg(long)]
     release: bool,
 }
@@ -71,8 +69,8 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and wrong usage both go to standard output, as in the original.
-            say(&error.render().to_string());
+            // Help and usage errors both go to standard output, as in the original.
+            stdout(&error.render().to_string());
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
@@ -80,9 +78,8 @@ fn main() -> ExitCode {
     match dispatch(cli) {
         Ok(code) => code,
         Err(error) => {
-            let time = chrono::Local::now().format("%H:%M:%S%.6f");
             // Nothing can be done when standard error is closed.
-            let _ = writeln!(std::io::stderr(), "{time} flynn-host: {error:#}");
+            let _ = std::io::stderr().write_all(operator::format_error(&error).as_bytes());
             ExitCode::FAILURE
         }
     }
@@ -108,20 +105,23 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             return operator::run(command, &Target { host_url: cli.host_url, configured_hosts })
                 .await;
         }
-        Command::Install(args) => install::run(args).await?,
-        Command::Update(args) => update::run(args).await?,
+        Command::Install(args) => install::run(args, import_images).await?,
+        Command::Update(args) => update::run(args, import_images).await?,
         Command::Init(args) => init::run(&args)?,
         Command::Watch(args) => return watch::run(args).await,
         Command::Start(args) => start::run(args).await?,
         Command::Image(args) => image::run(args).await?,
         Command::Disk(args) => disk::run(args).await?,
         Command::Teardown(args) => teardown::run(args).await?,
-        Command::Version(args) => say(&format!("{}\n", version(args.release))),
+        Command::Version(args) => stdout(&format!("{}\n", version(args.release))),
     }
     Ok(ExitCode::SUCCESS)
 }
 
+async fn import_images(data_dir: &Path, from: &Path) -> anyhow::Result<()> {
+    image::import_all(data_dir, from, image::LOCAL_URL).await
+}
+
 fn version(release: bool) -> &'static str {
-    let full = VERSION;
-    if release { full.split(['-', '+']).next().unwrap_or(full) } else { full }
+    if release { VERSION.split(['-', '+']).next().unwrap_or(VERSION) } else { VERSION }
 }

@@ -1,4 +1,4 @@
-//! `flynn-host teardown`: ends the daemon and its jobs, and removes everything of it from this machine except its data.
+//! `flynn-host teardown`: stops the daemon and its jobs, and removes its cgroups, network and mounts. Data is kept.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -7,33 +7,33 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 
-/// How long killed processes in the host's cgroups may take to end.
+/// How long killed processes in the host's cgroups may take to exit.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Arguments of `teardown`; as given to the daemon.
+/// Arguments of `teardown`. They must match the daemon's.
 #[derive(Debug, Args)]
 pub(crate) struct TeardownArgs {
-    /// Where state, layers, volumes and scratch disks are.
-    #[arg(long, default_value = crate::start::DATA_DIR)]
+    /// Directory for state, layers, volumes and scratch disks.
+    #[arg(long, default_value = installer::DATA_DIR)]
     data_dir: PathBuf,
-    /// The bridge jobs are on.
+    /// Name of the network bridge for jobs.
     #[arg(long, default_value = "flynnbr0")]
     bridge_name: String,
-    /// The firewall's table.
+    /// Name of the nftables table.
     #[arg(long, default_value = "flynn")]
     nft_table: String,
-    /// The folder of this host's cgroups.
+    /// Parent cgroup of this host's jobs.
     #[arg(long, default_value = "flynn")]
     cgroup_prefix: String,
 }
 
-/// Ends the daemon and remaining processes, then removes cgroups, links, firewall rules and mounts.
+/// Stops the daemon and remaining processes, then removes cgroups, links, firewall rules and mounts.
 pub(crate) async fn run(args: TeardownArgs) -> anyhow::Result<()> {
-    crate::start::stop(&args.data_dir).await?;
-    let cgroups = host_container::Cgroups::detect().context("cannot find the control groups")?;
+    installer::start::stop(&args.data_dir).await?;
+    let cgroups = host_container::Cgroups::detect().context("cannot find the cgroups")?;
     let prefix = args.cgroup_prefix.clone();
     let sweep = tokio::task::spawn_blocking(move || cgroups.sweep(&prefix, TIMEOUT)).await?;
-    sweep.context("cannot remove the control groups")?;
+    sweep.context("cannot remove the cgroups")?;
     let defaults = host_network::Config::new(args.data_dir.join("network"), Ipv4Addr::LOCALHOST);
     let config = host_network::Config {
         bridge: args.bridge_name.parse()?,

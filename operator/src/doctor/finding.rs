@@ -5,10 +5,10 @@ use serde::Serialize;
 /// One thing that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
-    /// Identifies the kind of finding for programs.
+    /// The machine-readable kind of finding.
     pub(crate) code: &'static str,
     pub(crate) severity: Severity,
-    /// The host concerned, if it is one.
+    /// The affected host, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) host: Option<String>,
     pub(crate) seen: String,
@@ -21,21 +21,21 @@ pub(crate) struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Severity {
-    /// Something does not work.
+    /// Something is not working.
     Critical,
-    /// Something is lost or about to be, and others compensate.
+    /// Redundancy or capacity is reduced, or about to be.
     Warning,
-    /// No action is needed at once.
+    /// No immediate action is needed.
     Note,
 }
 
-/// A command to type.
+/// A command that may fix the problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Step {
-    /// When, if not always.
+    /// The condition under which it applies, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) when: Option<&'static str>,
-    /// The host to type it on, if it matters.
+    /// The host to run it on, if that matters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) on: Option<String>,
     pub(crate) command: String,
@@ -84,17 +84,17 @@ impl Finding {
         Self { why, ..self }
     }
 
-    /// Adds a command that can be typed on any host.
+    /// Adds a command that can run on any host.
     pub(crate) fn next(self, command: impl Into<String>) -> Self {
         self.step(None, None, command.into())
     }
 
-    /// Adds a command to type on one host.
+    /// Adds a command to run on a specific host.
     pub(crate) fn next_on(self, host: impl Into<String>, command: impl Into<String>) -> Self {
         self.step(None, Some(host.into()), command.into())
     }
 
-    /// Adds an alternative for a case that only the operator can tell.
+    /// Adds an alternative for a condition that only the operator can judge.
     pub(crate) fn or_if(self, when: &'static str, command: impl Into<String>) -> Self {
         self.step(Some(when), None, command.into())
     }
@@ -128,15 +128,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_says_what_why_and_what_next() {
-        let finding = Finding::warning("host-silent", "does not answer")
+    fn finding_renders_as_text_and_json() {
+        let finding = Finding::warning("host-silent", "is not responding")
             .on("host2")
             .why("its jobs run elsewhere")
             .next_on("host2", "flynn-host start")
             .or_if("gone for good", "flynn-host forget 192.0.2.2");
         assert_eq!(
             text(std::slice::from_ref(&finding)),
-            "WARNING   host2: does not answer\n          why   its jobs run elsewhere\n          \
+            "WARNING   host2: is not responding\n          why   its jobs run elsewhere\n          \
              next  on host2: flynn-host start\n          or    gone for good: flynn-host forget \
              192.0.2.2\n"
         );

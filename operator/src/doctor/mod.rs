@@ -1,6 +1,6 @@
 //! `flynn-host doctor`: what is wrong with a cluster and what to do about it. It changes nothing.
 //!
-//! `gather` asks all components and makes a [`report`]; `rules` makes [`finding`]s of it. A new finding needs
+//! `gather` queries all components into a [`report`]; `rules` derives [`finding`]s from it. A new finding needs
 //! a field of the report, a rule in `rules`, and a line in docs/operating/trouble.md.
 
 mod finding;
@@ -19,7 +19,7 @@ use serde_json::json;
 use self::finding::{Finding, Severity};
 use self::report::ClusterReport;
 use self::rules::{Quorum, quorum};
-use crate::{Target, say};
+use crate::{Target, stdout};
 
 /// The port of discoverd on every host.
 pub(crate) const DISCOVERD_PORT: u16 = 1111;
@@ -27,10 +27,10 @@ pub(crate) const DISCOVERD_PORT: u16 = 1111;
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
-    /// One JSON object.
+    /// Print the findings as JSON.
     #[arg(long)]
     json: bool,
-    /// Hosts to ask besides those that are found.
+    /// Additional hosts to query (comma-separated IP addresses).
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
 }
@@ -44,9 +44,9 @@ pub(crate) struct Diagnosis {
 /// A discoverd without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LostQuorum {
-    /// Servers that answer and have the log, voters first.
+    /// Reachable servers that have the log, voters first.
     pub(crate) survivors: Vec<Ipv4Addr>,
-    /// Voters that do not answer.
+    /// Voters that do not respond.
     pub(crate) silent: BTreeSet<Ipv4Addr>,
 }
 
@@ -54,14 +54,14 @@ pub(crate) struct LostQuorum {
 pub(crate) async fn run(args: DoctorArgs, target: &Target) -> ExitCode {
     let diagnosis = examine(target, &args.peer_ips).await;
     if args.json {
-        say(&format!("{:#}\n", diagnosis.json()));
+        stdout(&format!("{:#}\n", diagnosis.json()));
     } else {
-        say(&diagnosis.text());
+        stdout(&diagnosis.text());
     }
     ExitCode::from(u8::from(!diagnosis.is_healthy()))
 }
 
-/// Asks all components and applies the rules.
+/// Queries all components and applies the rules.
 pub(crate) async fn examine(target: &Target, peer_ips: &[Ipv4Addr]) -> Diagnosis {
     let local = format!("http://127.0.0.1:{}", host_api::PORT);
     let contacts = gather::Contacts {
@@ -72,10 +72,10 @@ pub(crate) async fn examine(target: &Target, peer_ips: &[Ipv4Addr]) -> Diagnosis
         host_port: host_api::PORT,
         discoverd_port: DISCOVERD_PORT,
     };
-    Diagnosis::of(gather::gather(&contacts).await)
+    Diagnosis::new(gather::gather(&contacts).await)
 }
 
-/// The process types that run on every host, by app; None when the controller does not answer.
+/// The process types that run on every host, by app; None when the controller does not respond.
 pub(crate) async fn on_every_host(target: &Target) -> Option<BTreeSet<(String, String)>> {
     let Diagnosis { report, .. } = examine(target, &[]).await;
     let types = report.platform.desired?.into_iter().filter(|desired| desired.on_every_host);
@@ -83,7 +83,7 @@ pub(crate) async fn on_every_host(target: &Target) -> Option<BTreeSet<(String, S
 }
 
 impl Diagnosis {
-    fn of(report: ClusterReport) -> Self {
+    fn new(report: ClusterReport) -> Self {
         let findings = rules::diagnose(&report);
         Self { report, findings }
     }
@@ -92,9 +92,9 @@ impl Diagnosis {
         !self.findings.iter().any(|finding| finding.severity.matters())
     }
 
-    /// The number of hosts that answer.
-    pub(crate) fn answering(&self) -> usize {
-        self.report.answering().count()
+    /// The number of hosts that respond.
+    pub(crate) fn responding(&self) -> usize {
+        self.report.responding().count()
     }
 
     /// The names of the hosts at these addresses.
@@ -104,13 +104,13 @@ impl Diagnosis {
 
     /// The remaining and the missing servers, if discoverd has lost its quorum.
     pub(crate) fn lost_quorum(&self) -> Option<LostQuorum> {
-        let Quorum::Lost { voters, answering } = quorum(&self.report) else { return None };
-        let silent = voters.difference(&answering).copied().collect();
-        // Without any voter a server that only has the log is better than none.
+        let Quorum::Lost { voters, responding } = quorum(&self.report) else { return None };
+        let silent = voters.difference(&responding).copied().collect();
+        // If no voter is left, a learner with the log is the next best source.
         let with_log =
-            self.report.discovery.answering().filter(|(_, said)| !said.voters.is_empty());
-        let learners = with_log.map(|(ip, _)| ip).filter(|ip| !answering.contains(ip));
-        let survivors = answering.iter().copied().chain(learners).collect();
+            self.report.discovery.responding().filter(|(_, server)| !server.voters.is_empty());
+        let learners = with_log.map(|(ip, _)| ip).filter(|ip| !responding.contains(ip));
+        let survivors = responding.iter().copied().chain(learners).collect();
         Some(LostQuorum { survivors, silent })
     }
 
@@ -123,11 +123,11 @@ impl Diagnosis {
         let count =
             |severity| self.findings.iter().filter(|finding| finding.severity == severity).count();
         let report = &self.report;
-        let answering = report.answering().count();
-        let hosts = match (answering, report.hosts.len()) {
+        let responding = report.responding().count();
+        let hosts = match (responding, report.hosts.len()) {
             (1, 1) => "1 host".to_owned(),
             (all, known) if all == known => format!("{all} hosts"),
-            (some, known) => format!("{some} of {known} hosts answer"),
+            (some, known) => format!("{some} of {known} hosts responding"),
         };
         let discoverd = match quorum(report) {
             Quorum::Held { leader, voters } => {
@@ -135,8 +135,8 @@ impl Diagnosis {
                 let leader = report.name_of(leader);
                 format!("discoverd led by {leader} with {} voter{plural}", voters.len())
             }
-            Quorum::Nobody => "no discoverd".to_owned(),
-            Quorum::Unfounded => "discoverd not founded yet".to_owned(),
+            Quorum::NoServers => "no discoverd".to_owned(),
+            Quorum::Uninitialized => "discoverd not founded yet".to_owned(),
             Quorum::Lost { .. } | Quorum::Leaderless { .. } => {
                 "discoverd without a leader".to_owned()
             }

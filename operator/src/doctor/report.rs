@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The observed state of a cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterReport {
-    /// Every host that any host or discoverd names, by address.
+    /// Every host known to any host or to discoverd, ordered by address.
     pub(crate) hosts: Vec<HostReport>,
     pub(crate) discovery: Discovery,
     pub(crate) platform: Platform,
@@ -21,21 +21,21 @@ pub(crate) struct HostReport {
     pub(crate) id: Option<String>,
     /// Whether discoverd lists it.
     pub(crate) registered: bool,
-    pub(crate) answer: Result<HostAnswer, NoAnswer>,
+    pub(crate) response: Result<HostResponse, NoResponse>,
 }
 
-/// Why there is no answer from a host.
+/// Why a host did not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
-    /// The machine is there and no daemon listens.
+pub(crate) enum NoResponse {
+    /// The machine is up, but the daemon is not listening.
     NoDaemon,
-    /// No valid answer came in time.
+    /// No valid response arrived in time.
     Unreachable(String),
 }
 
-/// The answer of a host's daemon.
+/// The response of a host's daemon.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HostAnswer {
+pub(crate) struct HostResponse {
     pub(crate) version: String,
     pub(crate) draining: bool,
     /// Its subnet for jobs, if it has one.
@@ -56,7 +56,7 @@ pub(crate) struct Machine {
     pub(crate) memory: (u64, u64),
     /// Its clock minus this machine's in milliseconds, and the possible error.
     pub(crate) clock: (i64, u64),
-    /// The members it knows.
+    /// The cluster members known to the host.
     pub(crate) members: BTreeSet<Ipv4Addr>,
 }
 
@@ -70,11 +70,11 @@ pub(crate) struct JobReport {
     pub(crate) state: JobState,
     /// Whether its host restarts it.
     pub(crate) resurrect: bool,
-    /// Whether its host or the scheduler starts another one when it ends.
+    /// Whether its host or the scheduler replaces it when it exits.
     pub(crate) kept: bool,
     /// Whether it was stopped on request.
     pub(crate) stopped: bool,
-    /// How long its program has run; zero if it never did.
+    /// How long its process ran; zero if it never started.
     pub(crate) ran_for: Duration,
     /// The job that it replaced after a restart.
     pub(crate) predecessor: Option<String>,
@@ -86,18 +86,18 @@ pub(crate) struct JobReport {
 pub(crate) enum JobState {
     #[default]
     Active,
-    /// Ended with exit status 0.
+    /// Exited with status 0.
     Done { ago: Duration },
-    /// Ended with another exit status, or never ran.
+    /// Exited with another status, or never started.
     Failed { ago: Duration },
 }
 
 /// The observed state of discoverd.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Discovery {
-    /// The servers on all hosts, and others that these name.
+    /// The servers on all hosts, and any others that they report.
     pub(crate) servers: Vec<Server>,
-    /// The hosts with a subnet lease; None when discoverd did not answer.
+    /// The hosts with a subnet lease; None when discoverd did not respond.
     pub(crate) leases: Option<BTreeSet<Ipv4Addr>>,
 }
 
@@ -105,13 +105,13 @@ pub(crate) struct Discovery {
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) ip: Ipv4Addr,
-    /// None if it does not answer.
-    pub(crate) answer: Option<ServerAnswer>,
+    /// None if it does not respond.
+    pub(crate) response: Option<ServerResponse>,
 }
 
-/// The answer of a server of discoverd.
+/// The response of a discoverd server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ServerAnswer {
+pub(crate) struct ServerResponse {
     /// The leader, if it knows one.
     pub(crate) leader: Option<Ipv4Addr>,
     pub(crate) voters: BTreeSet<Ipv4Addr>,
@@ -122,11 +122,11 @@ pub(crate) struct ServerAnswer {
 /// The observed state of the platform above discoverd.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Platform {
-    /// Instances by service; None when discoverd did not answer.
+    /// Instances by service; None when discoverd did not respond.
     pub(crate) services: Option<BTreeMap<String, usize>>,
     pub(crate) database: Observation,
     pub(crate) controller: Observation,
-    /// The desired jobs; None when the controller did not answer.
+    /// The desired jobs; None when the controller did not respond.
     pub(crate) desired: Option<Vec<DesiredJobs>>,
     /// Jobs that wait for a host.
     pub(crate) waiting: Vec<Waiting>,
@@ -152,11 +152,11 @@ pub(crate) struct Backups {
 /// The observed state of one component.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Observation {
-    /// It is not known where it runs.
+    /// Its address is unknown.
     #[default]
-    NotAsked,
+    NotQueried,
     Healthy,
-    /// It reports a fault, or does not answer.
+    /// It reports a fault, or does not respond.
     Unhealthy(String),
 }
 
@@ -185,7 +185,7 @@ pub(crate) struct Waiting {
 /// A route whose domain belongs to another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShadowedRoute {
-    /// The id that `flynn route` takes.
+    /// The ID that `flynn route` accepts.
     pub(crate) id: String,
     pub(crate) domain: String,
     /// Empty for a route without an app.
@@ -200,7 +200,7 @@ pub(crate) struct RouteReport {
     pub(crate) domain: String,
     /// Empty for a route without an app.
     pub(crate) app: String,
-    /// Instances of its service; None when discoverd did not answer.
+    /// Instances of its service; None when discoverd did not respond.
     pub(crate) backends: Option<usize>,
     /// Jobs that should serve it; None if the app has no process type that could.
     pub(crate) desired: Option<usize>,
@@ -216,9 +216,9 @@ impl HostReport {
 }
 
 impl ClusterReport {
-    /// The hosts that answer, with their answers.
-    pub(crate) fn answering(&self) -> impl Iterator<Item = (&HostReport, &HostAnswer)> {
-        self.hosts.iter().filter_map(|host| Some((host, host.answer.as_ref().ok()?)))
+    /// The reachable hosts and their responses.
+    pub(crate) fn responding(&self) -> impl Iterator<Item = (&HostReport, &HostResponse)> {
+        self.hosts.iter().filter_map(|host| Some((host, host.response.as_ref().ok()?)))
     }
 
     pub(crate) fn host_at(&self, ip: Ipv4Addr) -> Option<&HostReport> {
@@ -236,9 +236,9 @@ impl ClusterReport {
         names.join(", ")
     }
 
-    /// The app's active job on a host, or the one that ended last.
+    /// The app's active job on a host, or the one that exited last.
     pub(crate) fn job_of(&self, ip: Ipv4Addr, app: &str) -> Option<&JobReport> {
-        let jobs = &self.host_at(ip)?.answer.as_ref().ok()?.jobs;
+        let jobs = &self.host_at(ip)?.response.as_ref().ok()?.jobs;
         let of_app = || jobs.iter().filter(|job| job.app == app);
         let active = of_app().find(|job| job.state == JobState::Active);
         active.or_else(|| of_app().min_by_key(|job| job.state.ended_ago()))
@@ -246,15 +246,18 @@ impl ClusterReport {
 
     /// The hosts with an active job of the app.
     pub(crate) fn hosts_running(&self, app: &str) -> Vec<String> {
-        let runs = |answer: &HostAnswer| {
-            answer.jobs.iter().any(|job| job.app == app && job.state == JobState::Active)
+        let runs = |response: &HostResponse| {
+            response.jobs.iter().any(|job| job.app == app && job.state == JobState::Active)
         };
-        self.answering().filter(|(_, answer)| runs(answer)).map(|(host, _)| host.name()).collect()
+        self.responding()
+            .filter(|(_, response)| runs(response))
+            .map(|(host, _)| host.name())
+            .collect()
     }
 }
 
 impl JobState {
-    /// How long ago it ended.
+    /// How long ago it exited.
     pub(crate) fn ended_ago(self) -> Option<Duration> {
         match self {
             Self::Active => None,
@@ -264,19 +267,19 @@ impl JobState {
 }
 
 impl Discovery {
-    /// The servers that answer, with their answers.
-    pub(crate) fn answering(&self) -> impl Iterator<Item = (Ipv4Addr, &ServerAnswer)> {
-        self.servers.iter().filter_map(|server| Some((server.ip, server.answer.as_ref()?)))
+    /// The reachable servers and their responses.
+    pub(crate) fn responding(&self) -> impl Iterator<Item = (Ipv4Addr, &ServerResponse)> {
+        self.servers.iter().filter_map(|server| Some((server.ip, server.response.as_ref()?)))
     }
 
-    pub(crate) fn answers(&self, ip: Ipv4Addr) -> bool {
-        self.answering().any(|(at, _)| at == ip)
+    pub(crate) fn responds(&self, ip: Ipv4Addr) -> bool {
+        self.responding().any(|(at, _)| at == ip)
     }
 
     /// The best-informed server: the leader, else one that knows the leader, else one that has the log.
-    pub(crate) fn best(&self) -> Option<(Ipv4Addr, &ServerAnswer)> {
-        self.answering().max_by_key(|(ip, answer)| {
-            (answer.leader == Some(*ip), answer.leader.is_some(), !answer.voters.is_empty())
+    pub(crate) fn best(&self) -> Option<(Ipv4Addr, &ServerResponse)> {
+        self.responding().max_by_key(|(ip, response)| {
+            (response.leader == Some(*ip), response.leader.is_some(), !response.voters.is_empty())
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Installs a package on the other hosts of the cluster, one after the other.
+//! Installs a package on the other hosts of the cluster, one at a time.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,21 +9,21 @@ use kit_units::Bytes;
 use tokio_util::io::ReaderStream;
 
 use crate::hosts::{Host, Hosts};
-use crate::{Target, say};
+use crate::{Target, stdout};
 
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a host's daemon may be away: longer than a start that fails and the rollback take.
+/// How long a host's daemon may be unavailable: longer than a failed start plus the rollback.
 const MAX_SILENCE: Duration = Duration::from_secs(900);
 const MAX_DURATION: Duration = Duration::from_secs(3600);
 
-/// The hosts that an update goes on to, after the one where it is run.
+/// The hosts to update after the local one.
 #[derive(Debug, Default)]
 pub struct OtherHosts {
     hosts: Vec<Host>,
 }
 
 impl OtherHosts {
-    /// Those that discoverd lists beside `own`. Fails unless each of them can take a package and has `needed` bytes free.
+    /// Lists the hosts other than `own`. Fails unless each can receive a package and has `needed` bytes free.
     pub async fn find(own: &HostClient, needed: u64) -> anyhow::Result<Self> {
         let own = own.status().await?;
         if own.discoverd.is_none() {
@@ -35,7 +35,8 @@ impl OtherHosts {
         hosts.retain(|host| host.id != own.id.as_str());
         for host in &hosts {
             let checked = check(host, needed).await;
-            checked.with_context(|| format!("nothing was updated, because of host {}", host.id))?;
+            checked
+                .with_context(|| format!("nothing was updated: host {} is not ready", host.id))?;
         }
         Ok(Self { hosts })
     }
@@ -48,9 +49,9 @@ impl OtherHosts {
     /// Stops at the first host that fails.
     pub async fn install(&self, package: &Path) -> anyhow::Result<()> {
         for host in &self.hosts {
-            say(&format!("updating host {}\n", host.id));
+            stdout(&format!("updating host {}\n", host.id));
             install(host, package).await.with_context(|| {
-                format!("the update has stopped at host {}; run it again to continue", host.id)
+                format!("the update stopped at host {}; run it again to continue", host.id)
             })?;
         }
         Ok(())
@@ -62,13 +63,13 @@ async fn check(host: &Host, needed: u64) -> anyhow::Result<()> {
         Err(error) if error.is_not_found() => bail!(
             "its version cannot receive packages. Run there: apt install ./PACKAGE && flynn-host update"
         ),
-        asked => asked.context("it does not answer; --this-host updates only this host")?,
+        result => result.context("it is not responding; --this-host updates only this host")?,
     };
     ensure!(status.state != PackageState::Installing, "it is still installing a package");
     let free = host.client.health().await?.disk.free;
     ensure!(
         free >= needed,
-        "it has {} free and needs {}; `flynn-host disk` there shows what takes the space",
+        "it has {} free and needs {}; `flynn-host disk` there shows disk usage",
         Bytes(free).rounded(),
         Bytes(needed).rounded(),
     );
@@ -81,19 +82,20 @@ async fn install(host: &Host, package: &Path) -> anyhow::Result<()> {
     let sent = host.client.put_package(size, ReaderStream::with_capacity(file, 256 << 10)).await;
     sent.context("cannot send the package")?;
     let PackageStatus { state, output } = outcome(&host.client).await?;
-    ensure!(state == PackageState::Installed, "it says:\n{}", output.trim_end());
+    ensure!(state == PackageState::Installed, "the installation failed:\n{}", output.trim_end());
     Ok(())
 }
 
-/// Waits for the end of an installation, during which the daemon is away for a while.
+/// Waits for an installation to finish. The daemon is temporarily unavailable during it.
 async fn outcome(client: &HostClient) -> anyhow::Result<PackageStatus> {
-    let (begun, mut answered) = (Instant::now(), Instant::now());
+    let (begun, mut responded) = (Instant::now(), Instant::now());
     while begun.elapsed() < MAX_DURATION {
         match client.package().await {
             Ok(status) if status.state != PackageState::Installing => return Ok(status),
-            Ok(_) => answered = Instant::now(),
-            Err(error) if answered.elapsed() > MAX_SILENCE => {
-                return Err(error).context("it is silent: see update.log in its data directory");
+            Ok(_) => responded = Instant::now(),
+            Err(error) if responded.elapsed() > MAX_SILENCE => {
+                return Err(error)
+                    .context("it is not responding: see update.log in its data directory");
             }
             Err(_) => {}
         }

@@ -1,5 +1,5 @@
-//! The platform's images as a build leaves them: a directory with a `.json` file for each, which names the
-//! image and its layers' squashfs files, lowest first. Images whose files did not change are skipped, because
+//! Imports built system images from a directory with one `.json` file per image, which lists the
+//! image name and its squashfs layers, lowest first. Images whose files did not change are skipped, because
 //! hashing their layers takes longer than the rest of a repeated `script/up`.
 
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use host_image::{Image, Images, Layer, LayerStore, import};
 use serde::{Deserialize, Serialize};
 
-use operator::say;
+use operator::stdout;
 
-/// Layers hashed at a time, so that one is read while another is hashed.
+/// Layers imported concurrently, so that one is read while another is hashed.
 const CONCURRENT_IMPORTS: usize = 2;
 
 /// The description of one image.
@@ -50,14 +50,14 @@ pub(super) async fn import_all(
 ) -> anyhow::Result<()> {
     let mut known = read_record(record);
     for built in list(dir)? {
-        let files = built.layers.iter().map(|path| SourceFile::of(path));
+        let files = built.layers.iter().map(|path| SourceFile::stat(path));
         let files = files.collect::<anyhow::Result<Vec<_>>>()?;
         if is_imported(known.get(&built.name), &files, store, images, &built.name)? {
             continue;
         }
         let image = Image::of_layers(&built.name, &layers(store, built.layers).await?, url);
         let manifest = image.manifest_id().unwrap_or_default();
-        say(&format!("imported {} {manifest}\n", built.name));
+        stdout(&format!("imported {} {manifest}\n", built.name));
         keep_replaced(images, &image)?;
         images.put(image)?;
         known.insert(built.name, Imported { files, manifest });
@@ -66,8 +66,8 @@ pub(super) async fn import_all(
     Ok(())
 }
 
-/// Only hosts have the layers of system images, and a name protects them from being removed when the disk is nearly
-/// full. Releases of apps keep their run image for ever; the others are in use until the update is complete.
+/// Keeps the replaced image under another name, which protects its layers from garbage collection; only hosts store
+/// them. App releases need their run image indefinitely, and the other images are in use until the update completes.
 fn keep_replaced(images: &Images, new: &Image) -> anyhow::Result<()> {
     let old = images.get(&new.name)?.filter(|old| old.manifest_id() != new.manifest_id());
     let Some(old) = old else { return Ok(()) };
@@ -87,10 +87,10 @@ fn is_imported(
     name: &str,
 ) -> anyhow::Result<bool> {
     let (Some(known), Some(image)) = (known, images.get(name)?) else { return Ok(false) };
-    let is_there = |layer: &Layer| layer.key().is_ok_and(|key| store.has(&key));
+    let exists = |layer: &Layer| layer.key().is_ok_and(|key| store.has(&key));
     Ok(known.files == files
         && image.manifest_id().as_ref() == Some(&known.manifest)
-        && image.layers()?.iter().all(is_there))
+        && image.layers()?.iter().all(exists))
 }
 
 async fn layers(store: &LayerStore, paths: Vec<PathBuf>) -> anyhow::Result<Vec<Layer>> {
@@ -113,7 +113,7 @@ fn list(dir: &Path) -> anyhow::Result<Vec<Built>> {
             let text = fs::read(&path).with_context(|| path.display().to_string())?;
             let built: Result<Built, _> = serde_json::from_slice(&text);
             let mut built =
-                built.with_context(|| format!("{} describes no image", path.display()))?;
+                built.with_context(|| format!("invalid image description {}", path.display()))?;
             built.layers.iter_mut().for_each(|layer| *layer = dir.join(&*layer));
             all.push(built);
         }
@@ -123,13 +123,14 @@ fn list(dir: &Path) -> anyhow::Result<Vec<Built>> {
 }
 
 impl SourceFile {
-    fn of(path: &Path) -> anyhow::Result<Self> {
-        let about = fs::metadata(path).with_context(|| format!("no layer {}", path.display()))?;
+    fn stat(path: &Path) -> anyhow::Result<Self> {
+        let metadata =
+            fs::metadata(path).with_context(|| format!("cannot read layer {}", path.display()))?;
         Ok(Self {
             path: path.to_owned(),
-            size: about.size(),
-            modified: (about.mtime(), about.mtime_nsec()),
-            inode: about.ino(),
+            size: metadata.size(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+            inode: metadata.ino(),
         })
     }
 }
@@ -142,7 +143,7 @@ fn read_record(path: &Path) -> BTreeMap<String, Imported> {
 
 fn write_record(path: &Path, known: &BTreeMap<String, Imported>) -> anyhow::Result<()> {
     let text = serde_json::to_vec_pretty(known)?;
-    kit_atomic_file::replace(path, &text, 0o644).context("cannot record what was imported")
+    kit_atomic_file::replace(path, &text, 0o644).context("cannot write the import record")
 }
 
 #[cfg(test)]
@@ -180,5 +181,30 @@ mod tests {
         import().await.unwrap();
         assert_eq!(fs::read(file()).unwrap(), b"another");
         assert!(images.by_manifest(&old).unwrap().is_some(), "releases need the replaced image");
+    }
+
+    #[test]
+    fn every_replaced_run_image_is_kept_but_only_the_previous_of_other_images() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = LayerStore::open(dir.path().join("layers"), Form::Squashfs).unwrap();
+        let images = Images::open(dir.path().join("images.json"));
+        let mut ids = Vec::new();
+        for content in ["one", "two", "three", "three"] {
+            let file = dir.path().join(format!("{}.squashfs", ids.len()));
+            fs::write(&file, content).unwrap();
+            let layers = [import::file(&store, &file).unwrap()];
+            for name in ["stack-run", "core"] {
+                let image = Image::of_layers(name, &layers, "http://host");
+                ids.push(image.manifest_id().unwrap());
+                keep_replaced(&images, &image).unwrap();
+                images.put(image).unwrap();
+            }
+        }
+        let id = |name: &str| images.get(name).unwrap().unwrap().manifest_id().unwrap();
+        for old in [&ids[0], &ids[2]] {
+            assert_eq!(&id(&format!("stack-run-{old:.12}")), old);
+        }
+        assert_eq!(id("core-previous"), ids[3]);
+        assert_eq!(images.all().unwrap().len(), 5);
     }
 }

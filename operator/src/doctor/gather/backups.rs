@@ -6,7 +6,7 @@ use kit_http::Client;
 
 use crate::doctor::report::Backups;
 
-/// How many events are searched for the last complete backup. Each backup has two.
+/// How many events are searched for the last complete backup. Each backup emits two.
 const EVENTS: u32 = 200;
 
 /// None if the controller does not return its events. `is_continuous` says whether the backup service is enabled.

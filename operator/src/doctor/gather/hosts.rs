@@ -10,65 +10,67 @@ use host_api::{ActiveJob, HostClient, HostHealth, HostStatus, JobStatus, META_PR
 use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
-use super::{brief, ip_in};
-use crate::doctor::report::{HostAnswer, JobReport, JobState, Machine, NoAnswer};
+use super::{ip_in, short_timeout_client};
+use crate::doctor::report::{HostResponse, JobReport, JobState, Machine, NoResponse};
 
 /// The app whose jobs carry the cluster's key.
 const CONTROLLER: &str = "controller";
 const KEY: &str = "AUTH_KEY";
 
-/// The answer of a host, or why there is none.
-pub(super) type HostResult = Result<Answering, NoAnswer>;
+/// A host's response, or why there is none.
+pub(super) type HostResult = Result<RespondingHost, NoResponse>;
 
-/// The answer of a host. It is not `Debug`, because it holds a secret.
-pub(super) struct Answering {
+/// A host's response. It is not `Debug`, because it holds a secret.
+pub(super) struct RespondingHost {
     pub(super) id: String,
-    pub(super) answer: HostAnswer,
+    pub(super) response: HostResponse,
     /// The cluster's key, if a job of the controller is on this host.
     pub(super) controller_key: Option<String>,
 }
 
-impl Answering {
-    /// The members it knows.
-    pub(super) fn knows(&self) -> Vec<Ipv4Addr> {
-        let machine = self.answer.machine.iter();
+impl RespondingHost {
+    /// The cluster members known to the host.
+    pub(super) fn members(&self) -> Vec<Ipv4Addr> {
+        let machine = self.response.machine.iter();
         machine.flat_map(|machine| machine.members.iter().copied()).collect()
     }
 }
 
-/// The addresses that a daemon names: its own and its members'.
+/// The addresses of a daemon and of the members known to it.
 pub(super) async fn hosts_of_daemon(url: &str) -> Vec<Ipv4Addr> {
-    let Ok(client) = brief(url).map(HostClient::from_client) else { return Vec::new() };
+    let Ok(client) = short_timeout_client(url).map(HostClient::from_client) else {
+        return Vec::new();
+    };
     let (status, health) = tokio::join!(client.status(), client.health());
     let own = status.ok().and_then(|status| ip_in(&status.url));
     own.into_iter().chain(health.into_iter().flat_map(|health| health.members)).collect()
 }
 
-/// Asks a host for status, health and jobs.
-pub(super) async fn ask(ip: Ipv4Addr, port: u16) -> HostResult {
-    let client = brief(&format!("http://{ip}:{port}")).map(HostClient::from_client);
-    let client = client.map_err(|error| NoAnswer::Unreachable(error.to_string()))?;
+/// Queries a host for its status, health and jobs.
+pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
+    let client = short_timeout_client(&format!("http://{ip}:{port}")).map(HostClient::from_client);
+    let client = client.map_err(|error| NoResponse::Unreachable(error.to_string()))?;
     let (status, machine, jobs, credential) =
         tokio::join!(client.status(), machine(&client), client.jobs(), client.credential());
-    let status = status.map_err(|error| no_answer(&error))?;
+    let status = status.map_err(|error| no_response(&error))?;
     let (machine, now) = machine.unzip();
     let now = now.unwrap_or_else(Utc::now);
     let jobs: Vec<ActiveJob> = jobs.map(|jobs| jobs.into_values().collect()).unwrap_or_default();
     let controller_key = jobs.iter().find_map(key);
     let jobs = jobs.iter().map(|job| job_report(job, now)).collect();
-    let mut answering = answering(status, machine, jobs, controller_key);
-    answering.answer.requires_credential = credential.ok().map(|credential| credential.required);
-    Ok(answering)
+    let mut responding = responding(status, machine, jobs, controller_key);
+    responding.response.requires_credential = credential.ok().map(|credential| credential.required);
+    Ok(responding)
 }
 
-fn answering(
+fn responding(
     status: HostStatus,
     machine: Option<Machine>,
     jobs: Vec<JobReport>,
     controller_key: Option<String>,
-) -> Answering {
+) -> RespondingHost {
     let network = status.network.filter(|network| !network.subnet.is_empty());
-    let answer = HostAnswer {
+    let response = HostResponse {
         version: status.version,
         draining: status.draining,
         subnet: network.map(|network| network.subnet),
@@ -76,32 +78,32 @@ fn answering(
         requires_credential: None,
         machine,
     };
-    Answering { id: status.id.to_string(), answer, controller_key }
+    RespondingHost { id: status.id.to_string(), response, controller_key }
 }
 
-fn no_answer(error: &ClientError) -> NoAnswer {
+fn no_response(error: &ClientError) -> NoResponse {
     let is_refusal = |cause: &(dyn std::error::Error + 'static)| {
         let cause = cause.downcast_ref::<io::Error>();
         cause.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
     };
     if kit_diagnostics::causes(error).any(is_refusal) {
-        return NoAnswer::NoDaemon;
+        return NoResponse::NoDaemon;
     }
-    NoAnswer::Unreachable(with_causes(error))
+    NoResponse::Unreachable(with_causes(error))
 }
 
-/// The state of its machine, and its time.
+/// The machine's state and its current time.
 async fn machine(client: &HostClient) -> Option<(Machine, DateTime<Utc>)> {
     let asked = Utc::now();
     let health = client.health().await.ok()?;
-    let answered = Utc::now();
-    let trip = (answered - asked).num_milliseconds().max(0);
+    let responded = Utc::now();
+    let trip = (responded - asked).num_milliseconds().max(0);
     let ahead = (health.now.0 - asked).num_milliseconds().saturating_sub(trip / 2);
     let now = health.now.0;
-    Some((of_health(health, (ahead, trip.unsigned_abs() / 2)), now))
+    Some((from_health(health, (ahead, trip.unsigned_abs() / 2)), now))
 }
 
-fn of_health(health: HostHealth, clock: (i64, u64)) -> Machine {
+fn from_health(health: HostHealth, clock: (i64, u64)) -> Machine {
     let pair = |space: Space| (space.free, space.total);
     Machine {
         data_dir: health.data_dir,

@@ -1,8 +1,7 @@
-//! Asks all components of a cluster. Each gets one request with a short timeout, nothing is changed, and any
-//! part may be missing.
+//! Queries all components of a cluster, read-only and with short timeouts. Any component may be unavailable.
 //!
-//! It begins with this machine's daemon, its configuration and discoverd; each host that answers names
-//! others.
+//! It starts with this machine's daemon, its configuration and discoverd, then follows the members that each host
+//! reports.
 
 mod backups;
 mod discovery;
@@ -23,12 +22,11 @@ use self::discovery::ServerResult;
 use self::hosts::HostResult;
 use super::report::{ClusterReport, Discovery, HostReport, Server};
 
-/// Timeouts for a connection and for an answer.
-const CONNECT: Duration = Duration::from_secs(1);
-const ANSWER: Duration = Duration::from_secs(3);
-/// Rounds of asking newly named hosts.
+/// Connect and request timeouts.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Rounds of querying newly discovered hosts.
 const ROUNDS: usize = 4;
-/// Requests at a time.
 const CONCURRENT_REQUESTS: usize = 64;
 
 /// Where to begin, and which ports to use.
@@ -36,24 +34,24 @@ const CONCURRENT_REQUESTS: usize = 64;
 pub(crate) struct Contacts {
     /// The URL of this machine's daemon, or of the one in `--host-url`.
     pub(crate) local: String,
-    /// Hosts in the configuration file, used when the daemon does not answer.
+    /// Hosts in the configuration file, used when the daemon does not respond.
     pub(crate) configured: BTreeSet<Ipv4Addr>,
-    /// Hosts that were named on the command line.
+    /// Hosts given on the command line.
     pub(crate) hosts: BTreeSet<Ipv4Addr>,
-    /// Servers of discoverd that may exist.
+    /// Addresses where discoverd may be running.
     pub(crate) discoverd: Servers,
     pub(crate) host_port: u16,
     pub(crate) discoverd_port: u16,
 }
 
-/// The answers so far.
+/// The responses collected so far.
 #[derive(Default)]
 struct Gathered {
     hosts: BTreeMap<Ipv4Addr, HostResult>,
     servers: BTreeMap<Ipv4Addr, Option<ServerResult>>,
 }
 
-/// The state of the cluster, as far as it answers.
+/// Collects the state of the reachable parts of the cluster.
 pub(crate) async fn gather(contacts: &Contacts) -> ClusterReport {
     let mut known = contacts.hosts.clone();
     let hosts_of_daemon = hosts::hosts_of_daemon(&contacts.local).await;
@@ -72,9 +70,9 @@ pub(crate) async fn gather(contacts: &Contacts) -> ClusterReport {
     report(contacts, known, found).await
 }
 
-/// Asks all newly named hosts and servers; false if there are none.
+/// Queries all newly discovered hosts and servers; false if there are none.
 async fn round(contacts: &Contacts, known: &mut BTreeSet<Ipv4Addr>, found: &mut Gathered) -> bool {
-    let named = found.servers.values().flatten().flat_map(|server| server.answer.everybody());
+    let named = found.servers.values().flatten().flat_map(|server| server.response.all_servers());
     let servers: BTreeSet<_> = named.chain(known.iter().copied()).collect();
     let new_servers: Vec<_> =
         servers.into_iter().filter(|ip| !found.servers.contains_key(ip)).collect();
@@ -84,16 +82,16 @@ async fn round(contacts: &Contacts, known: &mut BTreeSet<Ipv4Addr>, found: &mut 
         return false;
     }
     let hosts = futures_util::stream::iter(new_hosts)
-        .map(async |ip| (ip, hosts::ask(ip, contacts.host_port).await))
+        .map(async |ip| (ip, hosts::query(ip, contacts.host_port).await))
         .buffer_unordered(CONCURRENT_REQUESTS)
         .collect::<Vec<_>>();
     let servers = futures_util::stream::iter(new_servers)
-        .map(async |ip| (ip, discovery::ask(ip, contacts.discoverd_port).await))
+        .map(async |ip| (ip, discovery::query(ip, contacts.discoverd_port).await))
         .buffer_unordered(CONCURRENT_REQUESTS)
         .collect::<Vec<_>>();
     let (hosts, servers) = futures_util::future::join(hosts, servers).await;
     for (ip, host) in hosts {
-        known.extend(host.iter().flat_map(|host| host.knows()));
+        known.extend(host.iter().flat_map(|host| host.members()));
         found.hosts.insert(ip, host);
     }
     for (ip, server) in servers {
@@ -112,7 +110,10 @@ async fn report(
     let servers: Vec<_> = found
         .servers
         .iter()
-        .map(|(ip, seen)| Server { ip: *ip, answer: seen.as_ref().map(|seen| seen.answer.clone()) })
+        .map(|(ip, seen)| Server {
+            ip: *ip,
+            response: seen.as_ref().map(|seen| seen.response.clone()),
+        })
         .collect();
     let mut report = ClusterReport {
         discovery: Discovery { servers, leases: None },
@@ -130,8 +131,8 @@ async fn report(
         let Some(seen) = found.hosts.remove(&ip) else { continue };
         let own = seen.as_ref().ok().map(|host| host.id.clone());
         let id = own.or_else(|| ids.get(&ip).cloned().flatten());
-        let answer = seen.map(|host| host.answer);
-        report.hosts.push(HostReport { ip, id, registered: ids.contains_key(&ip), answer });
+        let response = seen.map(|host| host.response);
+        report.hosts.push(HostReport { ip, id, registered: ids.contains_key(&ip), response });
     }
     if let Some(ip) = best {
         let registry = registry(ip, contacts.discoverd_port);
@@ -142,12 +143,12 @@ async fn report(
 
 /// A client of one server of discoverd.
 fn registry(ip: Ipv4Addr, port: u16) -> Result<Client, ClientError> {
-    brief(&format!("http://{ip}:{port}"))
+    short_timeout_client(&format!("http://{ip}:{port}"))
 }
 
 /// A client with short timeouts.
-fn brief(url: &str) -> Result<Client, ClientError> {
-    Client::builder(url).connect_timeout(CONNECT).request_timeout(ANSWER).build()
+fn short_timeout_client(url: &str) -> Result<Client, ClientError> {
+    Client::builder(url).connect_timeout(CONNECT_TIMEOUT).request_timeout(REQUEST_TIMEOUT).build()
 }
 
 /// The IPv4 address of an instance, if it has one.

@@ -1,5 +1,5 @@
-//! The platform: services, leases, database, controller, and the controller's objects. A part that does not
-//! answer does not keep the others from being asked.
+//! Queries the platform: services, leases, database, controller and the controller's objects. An unavailable
+//! component does not prevent querying the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,7 +11,7 @@ use kit_diagnostics::with_causes;
 use kit_http::{Client, ClientError, Health, Request, STATUS_PATH, StatusBody};
 use router_api::{Route, RouteKind};
 
-use super::{ANSWER, CONCURRENT_REQUESTS, CONNECT, backups, brief};
+use super::{CONCURRENT_REQUESTS, CONNECT_TIMEOUT, REQUEST_TIMEOUT, backups, short_timeout_client};
 use crate::doctor::report::{
     Backups, ClusterReport, DesiredJobs, Observation, RouteReport, ShadowedRoute, Waiting,
 };
@@ -22,10 +22,10 @@ const CONTROLLER: &str = "controller";
 const DATABASE: &str = "postgres";
 const DATABASE_BACKUP: &str = "postgres-backup";
 const OVERLAY: &str = "flannel";
-/// Routes that are checked at most: each costs a DNS look-up.
+/// Maximum number of routes checked: each costs a DNS lookup.
 const ROUTES: usize = 500;
-/// The label that stands for a wildcard in look-ups.
-const SOME_NAME: &str = "flynn-doctor";
+/// The label substituted for a wildcard in DNS lookups.
+const WILDCARD_LABEL: &str = "flynn-doctor";
 
 /// Adds what discoverd reports and, with the key, what the controller reports.
 pub(super) async fn add(
@@ -53,17 +53,17 @@ pub(super) async fn add(
     }
     let mut last = "no controller is registered".to_owned();
     for instance in &controllers {
-        match ask_controller(instance, key.as_deref()).await {
-            Ok(answer) => return add_answer(report, registry, answer).await,
+        match query_controller(instance, key.as_deref()).await {
+            Ok(response) => return add_response(report, registry, response).await,
             Err(reason) => last = reason,
         }
     }
     report.platform.controller = Observation::Unhealthy(last);
 }
 
-/// Whether any host knows a job of the app, ended or not.
+/// Whether any host has a record of a job of the app, running or not.
 fn has_ever_run(report: &ClusterReport, app: &str) -> bool {
-    report.answering().any(|(host, _)| report.job_of(host.ip, app).is_some())
+    report.responding().any(|(host, _)| report.job_of(host.ip, app).is_some())
 }
 
 async fn instances(registry: &Client, service: &str) -> Option<Vec<Instance>> {
@@ -73,7 +73,7 @@ async fn instances(registry: &Client, service: &str) -> Option<Vec<Instance>> {
     }
 }
 
-/// The outer None means that discoverd did not answer.
+/// The outer None means that discoverd did not respond.
 async fn leader(registry: &Client, service: &str) -> Option<Option<Instance>> {
     match registry.get_json(&format!("/services/{service}/leader")).await {
         Ok(found) => Some(Some(found)),
@@ -102,36 +102,36 @@ async fn leases(registry: &Client) -> Option<BTreeSet<Ipv4Addr>> {
     Some(ips.filter_map(|ip| ip.parse().ok()).collect())
 }
 
-/// PostgreSQL's driver serves its status one port above the database.
+/// Queries the status of the database leader's driver.
 async fn observe_database(leader: Option<Instance>) -> Observation {
     let Some(leader) = leader else {
         return Observation::Unhealthy("no server is registered".to_owned());
     };
-    let (Some(host), Some(port)) = (leader.host(), leader.port()) else {
-        return Observation::Unhealthy(format!("{} is no address", leader.addr));
+    let Some(url) = appliance_api::driver::api_url(&leader) else {
+        return Observation::Unhealthy(format!("invalid address {}", leader.addr));
     };
-    match brief(&format!("http://{host}:{}", port.saturating_add(1))) {
+    match short_timeout_client(&url) {
         Ok(client) => status(&client).await,
         Err(error) => Observation::Unhealthy(with_causes(&error)),
     }
 }
 
 async fn status(client: &Client) -> Observation {
-    let answer = async { client.send_raw(Request::get(STATUS_PATH)).await?.json().await };
-    match answer.await {
+    let response = async { client.send_raw(Request::get(STATUS_PATH)).await?.json().await };
+    match response.await {
         Ok(StatusBody { data }) => match (data.status, data.detail) {
             (Health::Healthy, _) => Observation::Healthy,
             (Health::Unhealthy, Some(detail)) => Observation::Unhealthy(detail.to_string()),
             (Health::Unhealthy, None) => {
-                Observation::Unhealthy("it says that it is not well".to_owned())
+                Observation::Unhealthy("it reports an unhealthy status".to_owned())
             }
         },
         Err(error) => Observation::Unhealthy(with_causes(&error)),
     }
 }
 
-/// The answers of a controller.
-struct Answer {
+/// The responses of a controller.
+struct ControllerResponse {
     seen: Observation,
     formations: Option<Vec<ExpandedFormation>>,
     jobs: Vec<controller_api::Job>,
@@ -140,10 +140,13 @@ struct Answer {
     backups: Option<Backups>,
 }
 
-/// Asks one controller; the error says why it does not answer.
-async fn ask_controller(instance: &Instance, key: Option<&str>) -> Result<Answer, String> {
+/// Queries one controller; the error is why it is unreachable.
+async fn query_controller(
+    instance: &Instance,
+    key: Option<&str>,
+) -> Result<ControllerResponse, String> {
     let builder = Client::builder(&format!("http://{}", instance.addr));
-    let builder = builder.connect_timeout(CONNECT).request_timeout(ANSWER);
+    let builder = builder.connect_timeout(CONNECT_TIMEOUT).request_timeout(REQUEST_TIMEOUT);
     let builder = key.into_iter().fold(builder, |builder, key| builder.key(key));
     let client = builder.build().map_err(|error| with_causes(&error))?;
     let controller = controller_api::Client::from_http(client.clone());
@@ -158,7 +161,7 @@ async fn ask_controller(instance: &Instance, key: Option<&str>) -> Result<Answer
     let (formations, apps) = (formations.ok(), apps.unwrap_or_default());
     let desired = desired(formations.as_deref().unwrap_or_default());
     let is_continuous = desired.iter().any(|jobs| jobs.app == DATABASE_BACKUP && jobs.count > 0);
-    Ok(Answer {
+    Ok(ControllerResponse {
         seen,
         formations,
         backups: backups::observe(&client, &apps, is_continuous).await,
@@ -168,10 +171,10 @@ async fn ask_controller(instance: &Instance, key: Option<&str>) -> Result<Answer
     })
 }
 
-async fn add_answer(report: &mut ClusterReport, registry: &Client, answer: Answer) {
-    let Answer { seen, formations, jobs, routes, apps, backups } = answer;
+async fn add_response(report: &mut ClusterReport, registry: &Client, response: ControllerResponse) {
+    let ControllerResponse { seen, formations, jobs, routes, apps, backups } = response;
     report.platform.backups = backups;
-    let services = RouteServices::of(formations.as_deref().unwrap_or_default(), &apps);
+    let services = RouteServices::new(formations.as_deref().unwrap_or_default(), &apps);
     let names: BTreeMap<_, _> =
         apps.into_iter().filter_map(|app| Some((app.id?.to_string(), app.name))).collect();
     report.platform.controller = seen;
@@ -218,7 +221,7 @@ fn waiting(job: &controller_api::Job, names: &BTreeMap<String, String>) -> Optio
     Some(Waiting { app, process: job.process_type.clone(), reason })
 }
 
-/// The services that routes may lead to, and the jobs that should serve them.
+/// The services that routes may point to, and the jobs that should serve them.
 #[derive(Default)]
 struct RouteServices {
     /// Desired jobs by service, of apps with a formation.
@@ -230,7 +233,7 @@ struct RouteServices {
 }
 
 impl RouteServices {
-    fn of(formations: &[ExpandedFormation], apps: &[controller_api::App]) -> Self {
+    fn new(formations: &[ExpandedFormation], apps: &[controller_api::App]) -> Self {
         let undeployed = apps.iter().filter(|app| app.release.is_none());
         let mut services = Self {
             undeployed: undeployed.map(|app| app.name.clone()).collect(),
@@ -253,8 +256,8 @@ impl RouteServices {
     /// How many jobs should serve a route; None if the app has no process type that could, such as an app of
     /// workers.
     fn expected(&self, app: &str, service: &str) -> Option<usize> {
-        let can_answer = !self.running.contains(app) && !self.undeployed.contains(app);
-        self.desired.get(service).copied().or(can_answer.then_some(0))
+        let could_serve = !self.running.contains(app) && !self.undeployed.contains(app);
+        self.desired.get(service).copied().or(could_serve.then_some(0))
     }
 }
 
@@ -291,18 +294,18 @@ async fn route_report(
     RouteReport { domain: route.domain, app, backends, desired, addresses }
 }
 
-/// The addresses of a domain. Names below `.localhost` are loopback by definition (RFC 6761), and `*` is no
-/// name.
+/// Resolves a domain. Subdomains of `.localhost` are loopback by definition (RFC 6761), and `*` is not resolved.
 async fn addresses(domain: &str) -> Option<Vec<IpAddr>> {
     let name = match domain.strip_prefix("*.") {
-        Some(rest) => format!("{SOME_NAME}.{rest}"),
+        Some(rest) => format!("{WILDCARD_LABEL}.{rest}"),
         None if domain == "*" => return None,
         None => domain.to_owned(),
     };
     if name == "localhost" || name.ends_with(".localhost") {
         return Some(vec![IpAddr::V4(Ipv4Addr::LOCALHOST)]);
     }
-    let found = tokio::time::timeout(ANSWER, tokio::net::lookup_host((name.as_str(), 80))).await;
+    let found =
+        tokio::time::timeout(REQUEST_TIMEOUT, tokio::net::lookup_host((name.as_str(), 80))).await;
     match found {
         Ok(Ok(found)) => Some(found.map(|addr: SocketAddr| addr.ip()).collect()),
         Ok(Err(_)) => Some(Vec::new()),
@@ -315,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_process_types_that_serve_a_route_are_to_answer() {
+    fn only_serving_process_types_count_as_backends() {
         let formations: Vec<ExpandedFormation> = serde_json::from_str(
             r#"[{"app":{"name":"shop"},"processes":{"web":2},"release":{"processes":
                  {"web":{"service":"shop-web","ports":[{"service":{"name":"shop-web"}}]},"admin":{"service":"shop-admin"}}}},
@@ -325,7 +328,7 @@ mod tests {
         let apps =
             r#"[{"name":"new"},{"name":"idle","release":"0b000000-0000-4000-8000-000000000001"}]"#;
         let services =
-            RouteServices::of(&formations, &serde_json::from_str::<Vec<_>>(apps).unwrap());
+            RouteServices::new(&formations, &serde_json::from_str::<Vec<_>>(apps).unwrap());
         assert_eq!(services.expected("shop", "shop-web"), Some(2));
         assert_eq!(services.expected("shop", "shop-admin"), Some(0));
         assert_eq!(services.expected("mailer", "mailer-web"), None);
@@ -334,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_below_localhost_and_the_catch_all_need_no_look_up() {
+    async fn localhost_and_catch_all_domains_need_no_lookup() {
         let loopback = Some(vec![IpAddr::V4(Ipv4Addr::LOCALHOST)]);
         assert_eq!(addresses("hello.flynn.localhost").await, loopback);
         assert_eq!(addresses("*.flynn.localhost").await, loopback);

@@ -1,4 +1,4 @@
-//! Faked hosts and servers of discoverd, on loopback addresses of their own.
+//! Tests with fake hosts and discoverd servers on separate loopback addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::doctor::report::{NoAnswer, Observation};
+use crate::doctor::report::{NoResponse, Observation};
 
 /// A cluster at `127.77.a.1` and up, with the same ports on every host.
 struct Fake {
@@ -36,8 +36,8 @@ impl Fake {
 
     async fn serve(&self, addr: SocketAddr, routes: Vec<(&'static str, Value)>) {
         let mut router = Router::new();
-        for (path, answer) in routes {
-            router = router.route(path, get(async move || kit_http::Json(answer.clone())));
+        for (path, response) in routes {
+            router = router.route(path, get(async move || kit_http::Json(response.clone())));
         }
         let listener = TcpListener::bind(addr).await.unwrap();
         kit_http::serve(&self.tasks, listener, kit_http::finish(router)).unwrap();
@@ -96,7 +96,7 @@ impl Fake {
 }
 
 #[tokio::test]
-async fn everybody_who_is_named_is_asked_and_whoever_is_away_is_no_obstacle() {
+async fn all_known_hosts_are_queried_despite_unreachable_ones() {
     let fake = Fake::new().await;
     let job = json!({"host1-a": {"job": {"id": "host1-a", "config": {"env": {"AUTH_KEY": "new,old"}},
         "metadata": {"flynn-controller.app_name": "controller"}}, "status": 1}});
@@ -115,7 +115,7 @@ async fn everybody_who_is_named_is_asked_and_whoever_is_away_is_no_obstacle() {
         ("/services/controller-scheduler/instances", json!([])),
     ];
     fake.discoverd(1, registry).await;
-    // Only the second host names the fourth, which accepts connections and does not answer.
+    // Only the second host knows the fourth, which accepts connections but never responds.
     let mute = TcpListener::bind((fake.ip(4), fake.host_port)).await.unwrap();
     let report = gather(&fake.contacts(&[])).await;
     drop(mute);
@@ -124,9 +124,9 @@ async fn everybody_who_is_named_is_asked_and_whoever_is_away_is_no_obstacle() {
     assert_eq!(names, ["host1", "host2", &fake.ip(3).to_string(), &fake.ip(4).to_string()]);
     let registered: Vec<_> = report.hosts.iter().map(|host| host.registered).collect();
     assert_eq!(registered, [true, true, false, false]);
-    assert_eq!(report.hosts[2].answer.as_ref().unwrap_err(), &NoAnswer::NoDaemon);
-    assert!(matches!(report.hosts[3].answer.as_ref().unwrap_err(), NoAnswer::Unreachable(_)));
-    let first = report.hosts[0].answer.as_ref().unwrap();
+    assert_eq!(report.hosts[2].response.as_ref().unwrap_err(), &NoResponse::NoDaemon);
+    assert!(matches!(report.hosts[3].response.as_ref().unwrap_err(), NoResponse::Unreachable(_)));
+    let first = report.hosts[0].response.as_ref().unwrap();
     assert_eq!(first.machine.as_ref().unwrap().disk, (50, 100));
     assert_eq!(first.jobs[0].app, "controller");
 
@@ -134,10 +134,10 @@ async fn everybody_who_is_named_is_asked_and_whoever_is_away_is_no_obstacle() {
         .discovery
         .servers
         .iter()
-        .map(|server| (server.ip, server.answer.is_some()))
+        .map(|server| (server.ip, server.response.is_some()))
         .collect();
     let expected = [1, 2, 3, 4, 9].map(|n| (fake.ip(n), n == 1));
-    assert_eq!(servers, expected, "the member that no host has is asked too");
+    assert_eq!(servers, expected, "a member on an unknown host is queried too");
     let best = report.discovery.best().unwrap().1;
     assert_eq!(best.leader, Some(fake.ip(1)));
     assert_eq!(best.learners, Some([fake.ip(9)].into()));
@@ -146,14 +146,14 @@ async fn everybody_who_is_named_is_asked_and_whoever_is_away_is_no_obstacle() {
     assert_eq!((services["router-api"], services["controller-scheduler"]), (1, 0));
     assert!(
         matches!(&report.platform.controller, Observation::Unhealthy(_)),
-        "nobody listens there"
+        "nothing listens on its address"
     );
-    assert_eq!(report.platform.database, Observation::NotAsked, "nobody ever ran one");
+    assert_eq!(report.platform.database, Observation::NotQueried, "no database has ever run");
     fake.tasks.stop();
 }
 
 #[tokio::test]
-async fn a_controller_says_what_is_wanted_what_waits_and_where_domains_lead() {
+async fn controller_reports_formations_pending_jobs_and_routes() {
     let fake = Fake::new().await;
     let app = "8c3b1f3e-8d4b-4d7e-9a5c-0c8d5a1e2f30";
     let app_object = json!({"id": app, "name": "shop", "meta": {}});
@@ -196,12 +196,12 @@ async fn a_controller_says_what_is_wanted_what_waits_and_where_domains_lead() {
 }
 
 #[tokio::test]
-async fn a_machine_without_anything_is_told_so() {
+async fn machine_without_a_daemon_falls_back_to_its_configuration() {
     let fake = Fake::new().await;
     let report = gather(&fake.contacts(&[])).await;
     assert!(report.discovery.best().is_none());
     let asked: Vec<_> = report.hosts.iter().map(|host| host.ip).collect();
-    assert_eq!(asked, [fake.ip(7)], "the configuration is what is left");
+    assert_eq!(asked, [fake.ip(7)], "only the configured host is known");
     let report = gather(&fake.contacts(&[1])).await;
-    assert_eq!(report.hosts[0].answer.as_ref().unwrap_err(), &NoAnswer::NoDaemon);
+    assert_eq!(report.hosts[0].response.as_ref().unwrap_err(), &NoResponse::NoDaemon);
 }

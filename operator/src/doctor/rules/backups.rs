@@ -25,7 +25,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     });
     let failed = backups.last_error.as_ref().map(|error| {
         Finding::warning("backup-failed", format!("the last cluster backup failed: {error}"))
-            .why("what it does not contain cannot be restored from it")
+            .why("data missing from the backup cannot be restored")
             .next(BACK_UP)
     });
     let drill = backups.drill_error.as_ref().map(|error| {
@@ -35,9 +35,12 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     });
     let continuous = (!backups.continuous_problems.is_empty()).then(|| {
         let problems = backups.continuous_problems.join("; ");
-        Finding::warning("database-backup-failing", format!("database backups fail: {problems}"))
-            .why("recent writes cannot be restored")
-            .next("flynn pg backups")
+        Finding::warning(
+            "database-backup-failing",
+            format!("database backups are failing: {problems}"),
+        )
+        .why("recent writes cannot be restored")
+        .next("flynn pg backups")
     });
     [old, failed, drill, continuous].into_iter().flatten().collect()
 }

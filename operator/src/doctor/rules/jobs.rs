@@ -1,4 +1,4 @@
-//! Jobs that end repeatedly, that nobody restarts, or that find no host.
+//! Jobs that crash repeatedly, are not restarted, or cannot be scheduled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use crate::doctor::finding::Finding;
 use crate::doctor::report::{ClusterReport, HostReport, JobReport, JobState};
 
-/// Ends within this time count as one crash loop.
+/// Exits within this time count as one crash loop.
 const RECENT: Duration = Duration::from_secs(600);
 /// A job that ran this long was stable; hosts use the same limit for their back-off.
-const WELL_AFTER: Duration = Duration::from_secs(60);
-/// This many quick ends are a crash loop.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// This many quick exits are a crash loop.
 const LOOP: usize = 3;
-/// A crashing job is restarted after a minute at most, so without an end for this long the loop is over.
-const STILL: Duration = Duration::from_secs(150);
+/// A crashing job is restarted after a minute at most, so without an exit for this long the loop is over.
+const LOOP_EXPIRY: Duration = Duration::from_secs(150);
 /// A host restarts its jobs after a minute at most, so after this time it has given up.
 const GIVEN_UP: Duration = Duration::from_secs(180);
 
@@ -29,18 +29,18 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     all
 }
 
-/// Jobs that ended soon after their start without being stopped, by app and process type. All hosts count
+/// Jobs that exited soon after their start without being stopped, by app and process type. All hosts count
 /// together, since the scheduler may use another one each time.
 fn loops(report: &ClusterReport) -> BTreeMap<Type<'_>, Vec<(&HostReport, &JobReport)>> {
     let mut ends: BTreeMap<Type<'_>, Vec<_>> = BTreeMap::new();
-    for (host, answer) in report.answering() {
-        for job in answer.jobs.iter().filter(|job| ended_quickly(job)) {
+    for (host, response) in report.responding() {
+        for job in response.jobs.iter().filter(|job| exited_quickly(job)) {
             ends.entry((&job.app, &job.process)).or_default().push((host, job));
         }
     }
     ends.retain(|kind, jobs| {
         let last = jobs.iter().filter_map(|(_, job)| job.state.ended_ago()).min();
-        let is_recent = |last| last < STILL && is_missed(report, *kind, last);
+        let is_recent = |last| last < LOOP_EXPIRY && is_missed(report, *kind, last);
         jobs.len() >= LOOP && last.is_some_and(is_recent)
     });
     ends
@@ -51,24 +51,24 @@ pub(super) fn looping(report: &ClusterReport) -> BTreeSet<Type<'_>> {
     loops(report).into_keys().collect()
 }
 
-/// Whether jobs are missing since the last end. Not so for apps that were deleted or scaled down, and for
-/// releases that were rolled back: the old release's jobs go on, or stable ones of a later release.
+/// Whether jobs have been missing since the last exit. They are not if the app was deleted or scaled down, or if
+/// the release was rolled back or replaced by a stable one.
 fn is_missed(report: &ClusterReport, (app, process): Type<'_>, last: Duration) -> bool {
-    // Without an answer of the controller it may be so.
+    // Without the controller, assume that they are missing.
     let Some(desired) = &report.platform.desired else { return true };
     let of_type = desired.iter().filter(|desired| desired.app == app && desired.process == process);
     let count: usize = of_type.map(|desired| desired.count).sum();
-    let jobs = report.answering().flat_map(|(_, answer)| &answer.jobs);
+    let jobs = report.responding().flat_map(|(_, response)| &response.jobs);
     let steady = jobs.filter(|job| {
-        let is_up = job.state == JobState::Active && job.ran_for > last.min(WELL_AFTER);
+        let is_up = job.state == JobState::Active && job.ran_for > last.min(STABLE_AFTER);
         is_up && job.app == app && job.process == process
     });
     steady.count() < count
 }
 
-fn ended_quickly(job: &JobReport) -> bool {
+fn exited_quickly(job: &JobReport) -> bool {
     let recent = job.state.ended_ago().is_some_and(|ago| ago < RECENT);
-    job.kept && recent && !job.stopped && job.ran_for < WELL_AFTER
+    job.kept && recent && !job.stopped && job.ran_for < STABLE_AFTER
 }
 
 fn crash_loop((app, process): Type<'_>, ends: &[(&HostReport, &JobReport)]) -> Finding {
@@ -77,41 +77,40 @@ fn crash_loop((app, process): Type<'_>, ends: &[(&HostReport, &JobReport)]) -> F
     let last = ends.iter().min_by_key(|(_, job)| job.state.ended_ago());
     let error = last.and_then(|(_, job)| job.error.as_ref());
     let seen = format!(
-        "{app} {process} ended {} times within {} s of its start on {}{}",
+        "{app} {process} exited {} times within {} s of starting on {}{}",
         ends.len(),
-        WELL_AFTER.as_secs(),
+        STABLE_AFTER.as_secs(),
         hosts.join(", "),
-        error.map(|error| format!(", last: {error}")).unwrap_or_default(),
+        error.map(|error| format!(", last error: {error}")).unwrap_or_default(),
     );
     let found = Finding::warning("crash-loop", seen)
-        .why("it is started again after growing pauses; until it stays, it does not serve");
+        .why("it is restarted with increasing back-off, and serves no requests until it stays up");
     last.iter().fold(found, |found, (_, job)| found.next(format!("flynn-host log {}", job.id)))
 }
 
 fn given_up(report: &ClusterReport, looping: &BTreeSet<Type<'_>>) -> Vec<Finding> {
     let mut all = Vec::new();
-    for (host, answer) in report.answering() {
+    for (host, response) in report.responding() {
         let follows = |ended: &JobReport| {
-            answer.jobs.iter().any(|job| {
+            response.jobs.iter().any(|job| {
                 job.predecessor.as_deref() == Some(&ended.id)
                     || (job.state == JobState::Active
                         && job.app == ended.app
                         && job.process == ended.process)
             })
         };
-        let gone = answer.jobs.iter().filter(|job| {
+        let gone = response.jobs.iter().filter(|job| {
             let long_ago = job.state.ended_ago().is_some_and(|ago| ago > GIVEN_UP);
             long_ago && job.resurrect && !job.stopped && !follows(job)
         });
         for job in gone.filter(|job| !looping.contains(&(job.app.as_str(), job.process.as_str()))) {
             let error = job.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
-            let seen =
-                format!("{} {} ended and was not started again{error}", job.app, job.process);
+            let seen = format!("{} {} exited and was not restarted{error}", job.app, job.process);
             let found = Finding::warning("job-given-up", seen)
                 .on(host.name())
-                .why("it belongs to this host, which starts it again after a minute at most")
+                .why("this host should have restarted it within a minute")
                 .next(format!("flynn-host log {}", job.id))
-                .next_on(host.name(), "flynn-host start   # a new daemon starts what is missing");
+                .next_on(host.name(), "flynn-host start   # a new daemon restarts missing jobs");
             all.push(found);
         }
     }
@@ -124,12 +123,12 @@ fn waiting(report: &ClusterReport) -> Vec<Finding> {
         *by_reason.entry((&job.app, &job.process, &job.reason)).or_default() += 1;
     }
     let finding = |((app, process, reason), count): ((&String, &String, &String), usize)| {
-        let jobs = if count == 1 { "job waits" } else { "jobs wait" };
+        let jobs = if count == 1 { "job is waiting" } else { "jobs are waiting" };
         Finding::warning(
             "job-waits",
             format!("{count} {jobs} for a host: {app} {process}: {reason}"),
         )
-        .why("no host takes it as things are")
+        .why("no host can currently accept it")
         .next(format!("flynn -a {app} ps"))
     };
     by_reason.into_iter().map(finding).collect()

@@ -1,5 +1,4 @@
-//! Makes findings of a report. Pure: each rule is a function of the report that asks nobody and reads no
-//! clock.
+//! Derives findings from a report. Each rule is a pure function of the report.
 //!
 //! Findings that certainly follow from another one are left out: without a leader of discoverd no host is
 //! reported as unregistered.

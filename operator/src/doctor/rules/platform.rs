@@ -1,5 +1,4 @@
-//! The platform above discoverd: database, controller, schedulers, routers, their jobs, and the domains that
-//! lead to apps.
+//! The platform above discoverd: database, controller, schedulers, routers, their jobs, and app domains.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,7 +8,7 @@ use super::jobs::{Type, looping};
 use crate::doctor::finding::Finding;
 use crate::doctor::report::{ClusterReport, DesiredJobs, JobState, Observation, RouteReport};
 
-/// Apps that one note names at most.
+/// Maximum number of apps listed in one note.
 const NAMED: usize = 5;
 
 pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
@@ -20,7 +19,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     all.extend(router(report));
     let looping = looping(report);
     all.extend(short(report, &looping));
-    all.extend(report.platform.routes.iter().filter_map(|route| nowhere(report, route)));
+    all.extend(report.platform.routes.iter().filter_map(|route| misdirected(report, route)));
     let loops = |route: &&RouteReport| looping.iter().any(|(app, _)| *app == route.app);
     let routes = report.platform.routes.iter().filter(|route| !loops(route));
     all.extend(routes.filter_map(empty));
@@ -29,8 +28,8 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
 }
 
 /// Adds the log of the app's job as the next step.
-fn look(report: &ClusterReport, app: &str, found: Finding) -> Finding {
-    let jobs = report.answering().filter_map(|(host, _)| report.job_of(host.ip, app));
+fn suggest_log(report: &ClusterReport, app: &str, found: Finding) -> Finding {
+    let jobs = report.responding().filter_map(|(host, _)| report.job_of(host.ip, app));
     let jobs: Vec<_> = jobs.collect();
     let active = jobs.iter().find(|job| job.state == JobState::Active);
     let last = jobs.iter().min_by_key(|job| job.state.ended_ago());
@@ -40,37 +39,41 @@ fn look(report: &ClusterReport, app: &str, found: Finding) -> Finding {
     }
 }
 
-fn unwell(report: &ClusterReport, app: &str, seen: &str) -> String {
+fn with_location(report: &ClusterReport, app: &str, seen: &str) -> String {
     let hosts = report.hosts_running(app);
     if !hosts.is_empty() {
         return format!("{seen}; it runs on {}", hosts.join(", "));
     }
-    let silent: Vec<_> = report.hosts.iter().filter(|host| host.answer.is_err()).collect();
+    let silent: Vec<_> = report.hosts.iter().filter(|host| host.response.is_err()).collect();
     let silent: Vec<_> = silent.iter().map(|host| host.name()).collect();
     if silent.is_empty() {
-        format!("{seen}; no host runs it")
+        format!("{seen}; it is not running on any host")
     } else {
-        format!("{seen}; no host that answers runs it, and {} is silent", silent.join(", "))
+        format!(
+            "{seen}; it is not running on any reachable host (unreachable: {})",
+            silent.join(", ")
+        )
     }
 }
 
 fn database(report: &ClusterReport) -> Option<Finding> {
     let Observation::Unhealthy(reason) = &report.platform.database else { return None };
-    let seen = unwell(report, "postgres", &format!("PostgreSQL is away: {reason}"));
+    let seen = with_location(report, "postgres", &format!("PostgreSQL is unavailable: {reason}"));
     let found = Finding::critical("database-away", seen)
-        .why("the controller refuses changes, no push or deployment works; apps go on");
-    let found = look(report, "postgres", found);
+        .why("the controller rejects changes, pushes and deployments; apps keep running");
+    let found = suggest_log(report, "postgres", found);
     let gone = report.hosts_running("postgres").is_empty();
-    let silent = report.hosts.iter().find(|host| host.answer.is_err()).filter(|_| gone);
+    let silent = report.hosts.iter().find(|host| host.response.is_err()).filter(|_| gone);
     Some(silent.iter().fold(found, |found, host| found.next_on(host.name(), "flynn-host start")))
 }
 
 fn controller(report: &ClusterReport) -> Option<Finding> {
     let Observation::Unhealthy(reason) = &report.platform.controller else { return None };
-    let seen = unwell(report, "controller", &format!("the controller is away: {reason}"));
+    let seen =
+        with_location(report, "controller", &format!("the controller is unavailable: {reason}"));
     let found = Finding::critical("controller-away", seen)
-        .why("nobody can deploy, scale or look; apps go on");
-    Some(look(report, "controller", found))
+        .why("apps cannot be deployed, scaled or inspected, but keep running");
+    Some(suggest_log(report, "controller", found))
 }
 
 /// Whether a service that the platform needs has no instance, as far as discoverd knows.
@@ -82,19 +85,19 @@ fn missing(report: &ClusterReport, service: &str) -> bool {
 
 fn scheduler(report: &ClusterReport) -> Option<Finding> {
     missing(report, "controller-scheduler").then(|| {
-        let seen = unwell(report, "scheduler", "no scheduler is registered");
+        let seen = with_location(report, "scheduler", "no scheduler is registered");
         let found = Finding::critical("scheduler-away", seen)
-            .why("jobs of lost hosts are not started elsewhere, and nothing can be scaled");
-        look(report, "scheduler", found)
+            .why("jobs of lost hosts are not rescheduled, and nothing can be scaled");
+        suggest_log(report, "scheduler", found)
     })
 }
 
 fn router(report: &ClusterReport) -> Option<Finding> {
     missing(report, "router-api").then(|| {
-        let seen = unwell(report, "router", "no router is registered");
+        let seen = with_location(report, "router", "no router is registered");
         let found =
-            Finding::critical("router-away", seen).why("no request from outside reaches any app");
-        look(report, "router", found)
+            Finding::critical("router-away", seen).why("external requests cannot reach any app");
+        suggest_log(report, "router", found)
     })
 }
 
@@ -116,9 +119,9 @@ fn short_of(report: &ClusterReport, desired: &DesiredJobs) -> Option<Finding> {
     if desired.on_every_host && desired.tagged {
         return None;
     }
-    let hosts = report.answering().filter(|(host, _)| host.registered).count();
+    let hosts = report.responding().filter(|(host, _)| host.registered).count();
     let count = if desired.on_every_host { desired.count * hosts } else { desired.count };
-    let jobs = report.answering().flat_map(|(_, answer)| &answer.jobs);
+    let jobs = report.responding().flat_map(|(_, response)| &response.jobs);
     let running = jobs.filter(|job| {
         job.state == JobState::Active && job.app == desired.app && job.process == desired.process
     });
@@ -130,18 +133,19 @@ fn short_of(report: &ClusterReport, desired: &DesiredJobs) -> Option<Finding> {
     if running >= count || report.platform.waiting.iter().any(waits) {
         return None;
     }
-    let seen = format!("{running} of {count} jobs of {} {} run", desired.app, desired.process);
+    let seen =
+        format!("{running} of {count} jobs of {} {} are running", desired.app, desired.process);
     let found = match (desired.system, running) {
         (true, 0) => Finding::critical("platform-short", seen),
         (true, _) => Finding::warning("platform-short", seen),
         (false, _) => Finding::warning("app-short", seen),
     };
-    let why = "the rest carries the load; with none left it does not serve";
+    let why = "the remaining jobs carry the load; with none left, it is unavailable";
     Some(found.why(why).next(format!("flynn -a {} ps", desired.app)))
 }
 
-/// A domain that leads to none of the hosts.
-fn nowhere(report: &ClusterReport, route: &RouteReport) -> Option<Finding> {
+/// A domain that resolves to none of the hosts.
+fn misdirected(report: &ClusterReport, route: &RouteReport) -> Option<Finding> {
     let hosts: Vec<IpAddr> = report.hosts.iter().map(|host| IpAddr::V4(host.ip)).collect();
     let ours = |ip: &IpAddr| ip.is_loopback() || hosts.contains(ip);
     let addresses = route.addresses.as_ref()?;
@@ -151,22 +155,23 @@ fn nowhere(report: &ClusterReport, route: &RouteReport) -> Option<Finding> {
     let list: Vec<_> = hosts.iter().map(ToString::to_string).collect();
     let records = format!("dig +short {}   # should be {}", route.domain, list.join(", "));
     if addresses.is_empty() {
-        let seen = format!("{} has a route, and the name leads nowhere", route.domain);
-        let why = "whoever asks for it by name does not arrive";
+        let seen = format!("{} has a route, but does not resolve", route.domain);
+        let why = "clients cannot reach it by name";
         return Some(Finding::warning("name-nowhere", seen).why(why).next(records));
     }
     let there: Vec<_> = addresses.iter().map(ToString::to_string).collect();
-    let seen = format!("{} leads to {}, which is no host", route.domain, there.join(", "));
-    let why = "right where a load balancer stands before the hosts, and wrong elsewhere";
+    let seen =
+        format!("{} resolves to {}, which is not a cluster host", route.domain, there.join(", "));
+    let why = "this is correct only if a load balancer is in front of the hosts";
     Some(Finding::note("name-elsewhere", seen).why(why).next(records))
 }
 
-/// A domain whose app should answer and does not.
+/// A route whose app should have backends but has none.
 fn empty(route: &RouteReport) -> Option<Finding> {
     if route.backends != Some(0) {
         return None;
     }
-    let seen = format!("{} leads to an app without a job that answers", route.domain);
+    let seen = format!("{} routes to an app with no healthy jobs", route.domain);
     let why = "requests for it get 503";
     if route.app.is_empty() {
         return Some(Finding::note("route-empty", seen).why(why).next("flynn route"));
@@ -178,7 +183,7 @@ fn empty(route: &RouteReport) -> Option<Finding> {
         .map(|_| found.next(format!("flynn -a {} ps", route.app)))
 }
 
-/// Apps that have routes and are scaled to nothing, which is mostly meant: one note for all.
+/// One note for all apps that have routes and are scaled to zero, which is usually intentional.
 fn idle(routes: &[RouteReport]) -> Option<Finding> {
     let is_idle = |route: &&RouteReport| {
         route.backends == Some(0) && route.desired == Some(0) && !route.app.is_empty()
@@ -189,7 +194,7 @@ fn idle(routes: &[RouteReport]) -> Option<Finding> {
     let names: Vec<&str> = apps.iter().take(NAMED).copied().collect();
     let more = apps.len().saturating_sub(NAMED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    let seen = format!("scaled to nothing, with routes: {}{more}", names.join(", "));
+    let seen = format!("scaled to zero, with routes: {}{more}", names.join(", "));
     let found = Finding::note("route-empty", seen).why("requests for them get 503");
     Some(found.next(format!("flynn -a {first} scale   # lists its process types")))
 }

@@ -18,10 +18,10 @@ fn shadowed(route: &ShadowedRoute) -> Finding {
     let instead = match owner {
         Some(owner) if owner == app => format!(": another route of {} has the domain", of(app)),
         Some(owner) => format!(": {} had the domain first", of(owner)),
-        None => ", though its domain is free: add it anew".to_owned(),
+        None => ", though its domain is free: add it again".to_owned(),
     };
     let seen = format!("a route of {} for {domain} is not served{instead}", of(app));
-    let why = "both were one domain in different spellings, and the older spelling keeps it";
+    let why = "both routes are spellings of the same domain, and the older route takes precedence";
     let app = if app.is_empty() { String::new() } else { format!("-a {app} ") };
     Finding::warning("route-shadowed", seen).why(why).next(format!("flynn {app}route remove {id}"))
 }
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shadowed_route_is_told_with_the_one_that_is_served() {
+    fn a_shadowed_route_is_reported_with_the_served_route() {
         let mut report = ClusterReport::default();
         assert_eq!(findings(&report), []);
         let route = |app: &str, owner: Option<&str>| ShadowedRoute {
@@ -49,7 +49,7 @@ mod tests {
             [
                 "a route of app two for shop.example is not served: app one had the domain first",
                 "a route of app two for shop.example is not served: another route of app two has the domain",
-                "a route of app two for shop.example is not served, though its domain is free: add it anew",
+                "a route of app two for shop.example is not served, though its domain is free: add it again",
             ]
         );
         let command = "flynn -a two route remove http/0f0e0d0c-1111-4222-8333-abcdefabcdef";

@@ -3,12 +3,12 @@
 use super::*;
 
 #[test]
-fn a_lost_quorum_silences_what_follows_from_it() {
+fn lost_quorum_suppresses_dependent_findings() {
     check(
         3,
         |report| {
-            (2..=3).for_each(|n| away(report, n));
-            report.discovery.servers[0].answer.as_mut().unwrap().leader = None;
+            (2..=3).for_each(|n| disconnect(report, n));
+            report.discovery.servers[0].response.as_mut().unwrap().leader = None;
             report.hosts.iter_mut().for_each(|host| host.registered = false);
             report.platform.services = Some(BTreeMap::new());
         },
@@ -19,19 +19,19 @@ fn a_lost_quorum_silences_what_follows_from_it() {
 }
 
 #[test]
-fn the_numbers_of_a_lost_quorum_are_told() {
-    let mut report = well(3);
-    (2..=3).for_each(|n| away(&mut report, n));
-    report.discovery.servers[0].answer.as_mut().unwrap().leader = None;
+fn lost_quorum_reports_voter_counts() {
+    let mut report = healthy(3);
+    (2..=3).for_each(|n| disconnect(&mut report, n));
+    report.discovery.servers[0].response.as_mut().unwrap().leader = None;
     let findings = diagnose(&report);
     assert_eq!(
         findings[0].seen,
-        "discoverd has no quorum: 1 of 3 voters answer and 2 must; silent: host2, host3"
+        "discoverd has no quorum: 1 of 3 voters respond, 2 are required; unreachable: host2, host3"
     );
     let last = findings[0].next.last().unwrap();
     assert_eq!(
         (last.when, last.command.as_str()),
-        (Some("they never come back"), "flynn-host fix")
+        (Some("if they cannot be recovered"), "flynn-host fix")
     );
 }
 
@@ -39,13 +39,13 @@ fn the_numbers_of_a_lost_quorum_are_told() {
 fn voters_without_a_leader() {
     check(
         3,
-        |report| each_server(report, |answer| answer.leader = None),
-        "critical no-leader flynn-host doctor   # again: an election takes two seconds",
+        |report| each_server(report, |response| response.leader = None),
+        "critical no-leader flynn-host doctor   # retry: an election takes two seconds",
     );
     check(
         1,
-        |report| each_server(report, |answer| *answer = ServerAnswer::default()),
-        "critical discoverd-unfounded flynn-host ps   # then: flynn-host log of a discoverd, which says who is missing",
+        |report| each_server(report, |response| *response = ServerResponse::default()),
+        "critical discoverd-unfounded flynn-host ps   # then: flynn-host log of a discoverd job lists the missing voters",
     );
 }
 
@@ -54,7 +54,7 @@ fn no_discoverd_at_all() {
     let gone = |report: &mut ClusterReport| {
         report.discovery = Discovery::default();
         for server in 1..=3 {
-            report.discovery.servers.push(Server { ip: ip(server), answer: None });
+            report.discovery.servers.push(Server { ip: ip(server), response: None });
         }
         report.platform = Platform::default();
     };
@@ -67,27 +67,27 @@ fn no_discoverd_at_all() {
         3,
         |report| {
             gone(report);
-            each_host(report, |answer| answer.jobs.clear());
+            each_host(report, |response| response.jobs.clear());
         },
         "critical no-platform CLUSTER_DOMAIN=example.com flynn-host bootstrap",
     );
 }
 
 #[test]
-fn two_that_lead() {
+fn two_leaders() {
     check(
         3,
-        |report| report.discovery.servers[1].answer.as_mut().unwrap().leader = Some(ip(2)),
-        "critical two-leaders flynn-host doctor   # again: one that was replaced knows it within seconds",
+        |report| report.discovery.servers[1].response.as_mut().unwrap().leader = Some(ip(2)),
+        "critical two-leaders flynn-host doctor   # retry: a replaced leader steps down within seconds",
     );
 }
 
 #[test]
-fn numbers_of_voters_that_are_no_good() {
+fn even_or_too_few_voters() {
     let voters = |n: u8| {
         move |report: &mut ClusterReport| {
             let voters: BTreeSet<_> = (1..=n).map(ip).collect();
-            each_server(report, |answer| answer.voters.clone_from(&voters));
+            each_server(report, |response| response.voters.clone_from(&voters));
         }
     };
     check(5, voters(4), "warning voters-even flynn-host promote 192.0.2.5");
@@ -97,13 +97,13 @@ fn numbers_of_voters_that_are_no_good() {
 }
 
 #[test]
-fn what_hosts_that_are_gone_left_in_discoverd() {
+fn stale_entries_of_lost_hosts() {
     check(
         3,
         |report| {
-            each_server(report, |answer| {
-                answer.voters = [ip(1), ip(2), ip(9)].into();
-                answer.learners = Some([ip(3), ip(8)].into());
+            each_server(report, |response| {
+                response.voters = [ip(1), ip(2), ip(9)].into();
+                response.learners = Some([ip(3), ip(8)].into());
             });
             let leases = report.discovery.leases.as_mut().unwrap();
             leases.extend([ip(7)]);
@@ -115,18 +115,18 @@ fn what_hosts_that_are_gone_left_in_discoverd() {
 }
 
 #[test]
-fn a_discoverd_that_is_away_or_apart() {
+fn unreachable_or_partitioned_discoverd() {
     let learner = |report: &mut ClusterReport| {
-        each_server(report, |answer| {
-            answer.voters = [ip(1)].into();
-            answer.learners = Some([ip(2)].into());
+        each_server(report, |response| {
+            response.voters = [ip(1)].into();
+            response.learners = Some([ip(2)].into());
         });
     };
     check(
         2,
         |report| {
             learner(report);
-            report.discovery.servers[1].answer = None;
+            report.discovery.servers[1].response = None;
             add_third(report);
         },
         "warning voters-few flynn-host promote 192.0.2.2
@@ -134,12 +134,12 @@ fn a_discoverd_that_is_away_or_apart() {
     );
     check(
         3,
-        |report| report.discovery.servers[2].answer.as_mut().unwrap().leader = None,
+        |report| report.discovery.servers[2].response.as_mut().unwrap().leader = None,
         "warning host3 discoverd-away flynn-host log host3-discoverd",
     );
     check(
         3,
-        |report| report.discovery.servers[2].answer = Some(ServerAnswer::default()),
+        |report| report.discovery.servers[2].response = Some(ServerResponse::default()),
         "warning host3 discoverd-away flynn-host log host3-discoverd",
     );
 }

@@ -3,23 +3,27 @@
 use super::*;
 
 #[test]
-fn nobody_answers() {
-    check(3, |report| (1..=3).for_each(|n| away(report, n)), "critical no-host flynn-host start");
+fn no_host_responds() {
+    check(
+        3,
+        |report| (1..=3).for_each(|n| disconnect(report, n)),
+        "critical no-host flynn-host start",
+    );
     assert_eq!(lines(&diagnose(&ClusterReport::default())), ["critical no-host flynn-host start"]);
 }
 
 #[test]
-fn a_silent_host_and_its_vote() {
+fn unreachable_host_and_its_vote() {
     check(
         3,
-        |report| away(report, 2),
+        |report| disconnect(report, 2),
         "warning host2 host-silent ping -c 3 192.0.2.2
          warning host2 voter-away on host2: flynn-host start",
     );
     check(
         3,
         |report| {
-            report.hosts[1].answer = Err(NoAnswer::NoDaemon);
+            report.hosts[1].response = Err(NoResponse::NoDaemon);
         },
         "warning host2 host-no-daemon on host2: flynn-host start",
     );
@@ -42,37 +46,37 @@ fn hosts_that_others_do_not_know() {
     check(
         3,
         |report| {
-            report.hosts[1].answer.as_mut().unwrap().draining = true;
+            report.hosts[1].response.as_mut().unwrap().draining = true;
         },
         "note host2 host-draining flynn-host drain --end host2",
     );
     check(
         3,
-        |report| report.hosts[1].answer.as_mut().unwrap().version = "2".to_owned(),
-        "warning versions-differ on host2: flynn-host update --file PACKAGE   # the package of the newest one",
+        |report| report.hosts[1].response.as_mut().unwrap().version = "2".to_owned(),
+        "warning versions-differ on host2: flynn-host update --file PACKAGE   # use the newest version",
     );
     check(
         2,
         |report| {
-            each_server(report, |answer| {
-                answer.voters = [ip(1)].into();
-                answer.learners = Some([ip(2)].into());
+            each_server(report, |response| {
+                response.voters = [ip(1)].into();
+                response.learners = Some([ip(2)].into());
             });
         },
-        "warning two-hosts flynn-host admit ADDRESS   # of a third one, then start flynn-host there",
+        "warning two-hosts flynn-host admit ADDRESS   # add a third host, then start flynn-host on it",
     );
 }
 
 #[test]
 fn hosts_that_accept_calls_without_the_credential() {
     let expected = "note credential-not-required flynn-host credential require";
-    let set = |required| move |answer: &mut HostAnswer| answer.requires_credential = required;
+    let set = |required| move |response: &mut HostResponse| response.requires_credential = required;
     check(3, |report| each_host(report, set(Some(false))), expected);
     check(3, |report| each_host(report, set(None)), "");
 }
 
 #[test]
-fn machines_that_run_out() {
+fn low_disk_low_memory_and_missing_network() {
     for (free, total, expected) in [
         (GIB / 8, 100 * GIB, "critical host2 disk-full on host2: flynn-host disk --data-dir /data"),
         (GIB, 100 * GIB, "critical host2 disk-full on host2: flynn-host disk --data-dir /data"),
@@ -90,7 +94,7 @@ fn machines_that_run_out() {
     );
     check(
         3,
-        |report| report.hosts[1].answer.as_mut().unwrap().subnet = None,
+        |report| report.hosts[1].response.as_mut().unwrap().subnet = None,
         "critical host2 no-network flynn -a flannel ps",
     );
 }

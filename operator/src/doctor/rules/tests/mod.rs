@@ -13,23 +13,23 @@ use proptest::prelude::*;
 use super::diagnose;
 use crate::doctor::finding::{Finding, Severity};
 use crate::doctor::report::{
-    ClusterReport, DesiredJobs, Discovery, HostAnswer, HostReport, JobReport, JobState, Machine,
-    NoAnswer, Observation, Platform, RouteReport, Server, ServerAnswer, Waiting,
+    ClusterReport, DesiredJobs, Discovery, HostReport, HostResponse, JobReport, JobState, Machine,
+    NoResponse, Observation, Platform, RouteReport, Server, ServerResponse, Waiting,
 };
 
 const GIB: u64 = 1 << 30;
 
 #[test]
-fn a_cluster_that_is_well_has_no_findings() {
-    assert_eq!(diagnose(&well(3)), []);
-    assert_eq!(diagnose(&well(1)), []);
-    let mut five = well(5);
+fn healthy_cluster_has_no_findings() {
+    assert_eq!(diagnose(&healthy(3)), []);
+    assert_eq!(diagnose(&healthy(1)), []);
+    let mut five = healthy(5);
     // Later hosts are learners.
     let three: BTreeSet<_> = (1..=3).map(ip).collect();
     for server in &mut five.discovery.servers {
-        let answer = server.answer.as_mut().unwrap();
-        answer.voters.clone_from(&three);
-        answer.learners = Some([ip(4), ip(5)].into());
+        let response = server.response.as_mut().unwrap();
+        response.voters.clone_from(&three);
+        response.learners = Some([ip(4), ip(5)].into());
     }
     assert_eq!(diagnose(&five), []);
 }
@@ -37,8 +37,8 @@ fn a_cluster_that_is_well_has_no_findings() {
 proptest! {
     /// No report makes a rule panic; every finding has a reason and a command, and the worst comes first.
     #[test]
-    fn whatever_is_seen_can_be_told(hosts in 0_u8..6, breaks in prop::collection::vec((0_usize..9, 0_u8..8), 0..12)) {
-        let mut report = well(hosts);
+    fn any_report_yields_complete_findings(hosts in 0_u8..6, breaks in prop::collection::vec((0_usize..9, 0_u8..8), 0..12)) {
+        let mut report = healthy(hosts);
         for (kind, n) in breaks {
             break_something(&mut report, kind, n);
         }
@@ -49,7 +49,7 @@ proptest! {
             prop_assert!(finding.next.iter().all(|step| !step.command.is_empty()), "{finding:?}");
         }
         prop_assert_eq!(findings.clone(), diagnose(&report));
-        if report.answering().next().is_none() {
+        if report.responding().next().is_none() {
             prop_assert!(findings[0].severity == Severity::Critical);
         }
     }
@@ -59,13 +59,13 @@ fn break_something(report: &mut ClusterReport, kind: usize, n: u8) {
     let host = report.hosts.get_mut(usize::from(n));
     let server = report.discovery.servers.get_mut(usize::from(n));
     match (kind, host, server) {
-        (0, Some(_), _) => away(report, n + 1),
+        (0, Some(_), _) => disconnect(report, n + 1),
         (1, Some(host), _) => host.registered = false,
-        (2, Some(host), _) => host.answer = Ok(HostAnswer::default()),
-        (3, _, Some(server)) => server.answer = None,
-        (4, _, Some(server)) => server.answer = Some(ServerAnswer::default()),
+        (2, Some(host), _) => host.response = Ok(HostResponse::default()),
+        (3, _, Some(server)) => server.response = None,
+        (4, _, Some(server)) => server.response = Some(ServerResponse::default()),
         (5, _, Some(server)) => {
-            server.answer = Some(ServerAnswer {
+            server.response = Some(ServerResponse {
                 leader: Some(ip(n + 1)),
                 voters: [ip(n), ip(n + 2)].into(),
                 learners: Some([ip(n + 3)].into()),
@@ -73,7 +73,7 @@ fn break_something(report: &mut ClusterReport, kind: usize, n: u8) {
         }
         (6, _, _) => report.platform = Platform::default(),
         (7, _, _) => report.discovery.leases = Some([ip(n + 20)].into()),
-        (8, Some(host), _) => host.answer = Err(NoAnswer::NoDaemon),
+        (8, Some(host), _) => host.response = Err(NoResponse::NoDaemon),
         (_, _, _) => {}
     }
 }
@@ -81,7 +81,7 @@ fn break_something(report: &mut ClusterReport, kind: usize, n: u8) {
 /// Checks the findings for a healthy cluster after `change`, one per line: severity, host, code, first
 /// command.
 fn check(hosts: u8, change: impl FnOnce(&mut ClusterReport), expected: &str) {
-    let mut report = well(hosts);
+    let mut report = healthy(hosts);
     change(&mut report);
     let expected: Vec<_> =
         expected.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -114,16 +114,17 @@ fn job(host: &str, app: &str, process: &str) -> JobReport {
 }
 
 /// Healthy hosts 1 to `hosts`, all voters; host1 leads and runs the database.
-fn well(hosts: u8) -> ClusterReport {
+fn healthy(hosts: u8) -> ClusterReport {
     let all: BTreeSet<_> = (1..=hosts).map(ip).collect();
     let leader = all.first().copied();
     let server = |ip| {
-        let answer = ServerAnswer { leader, voters: all.clone(), learners: Some(BTreeSet::new()) };
-        Server { ip, answer: Some(answer) }
+        let response =
+            ServerResponse { leader, voters: all.clone(), learners: Some(BTreeSet::new()) };
+        Server { ip, response: Some(response) }
     };
     let services = ["controller-scheduler", "router-api"].map(|name| (name.to_owned(), 1));
     ClusterReport {
-        hosts: (1..=hosts).map(|n| well_host(n, &all)).collect(),
+        hosts: (1..=hosts).map(|n| healthy_host(n, &all)).collect(),
         discovery: Discovery {
             servers: all.iter().copied().map(server).collect(),
             leases: Some(all.clone()),
@@ -138,7 +139,7 @@ fn well(hosts: u8) -> ClusterReport {
     }
 }
 
-fn well_host(n: u8, all: &BTreeSet<Ipv4Addr>) -> HostReport {
+fn healthy_host(n: u8, all: &BTreeSet<Ipv4Addr>) -> HostReport {
     let id = format!("host{n}");
     let mut jobs = vec![job(&id, "discoverd", "app")];
     if n == 1 {
@@ -151,7 +152,7 @@ fn well_host(n: u8, all: &BTreeSet<Ipv4Addr>) -> HostReport {
         clock: (3, 5),
         members: all.iter().copied().filter(|other| *other != ip(n)).collect(),
     };
-    let answer = HostAnswer {
+    let response = HostResponse {
         version: "1".to_owned(),
         draining: false,
         subnet: Some(format!("100.100.{n}.1/24")),
@@ -159,38 +160,38 @@ fn well_host(n: u8, all: &BTreeSet<Ipv4Addr>) -> HostReport {
         requires_credential: Some(true),
         machine: Some(machine),
     };
-    HostReport { ip: ip(n), id: Some(id), registered: true, answer: Ok(answer) }
+    HostReport { ip: ip(n), id: Some(id), registered: true, response: Ok(response) }
 }
 
 /// A healthy, registered third host without a vote.
 fn add_third(report: &mut ClusterReport) {
     let all: BTreeSet<_> = (1..=3).map(ip).collect();
-    report.hosts.push(well_host(3, &all));
+    report.hosts.push(healthy_host(3, &all));
     (0..2).for_each(|n| machine(report, n).members.clone_from(&all));
-    let answer = report.discovery.servers[0].answer.clone();
-    report.discovery.servers.push(Server { ip: ip(3), answer });
+    let response = report.discovery.servers[0].response.clone();
+    report.discovery.servers.push(Server { ip: ip(3), response });
 }
 
-/// A host whose machine does not answer.
-fn away(report: &mut ClusterReport, n: u8) {
+/// A host whose machine does not respond.
+fn disconnect(report: &mut ClusterReport, n: u8) {
     let at = usize::from(n) - 1;
-    report.hosts[at].answer = Err(NoAnswer::Unreachable("timed out".to_owned()));
-    report.discovery.servers[at].answer = None;
+    report.hosts[at].response = Err(NoResponse::Unreachable("timed out".to_owned()));
+    report.discovery.servers[at].response = None;
 }
 
 fn machine(report: &mut ClusterReport, at: usize) -> &mut Machine {
-    report.hosts[at].answer.as_mut().unwrap().machine.as_mut().unwrap()
+    report.hosts[at].response.as_mut().unwrap().machine.as_mut().unwrap()
 }
 
-fn each_server(report: &mut ClusterReport, change: impl Fn(&mut ServerAnswer)) {
+fn each_server(report: &mut ClusterReport, change: impl Fn(&mut ServerResponse)) {
     report
         .discovery
         .servers
         .iter_mut()
-        .filter_map(|server| server.answer.as_mut())
+        .filter_map(|server| server.response.as_mut())
         .for_each(change);
 }
 
-fn each_host(report: &mut ClusterReport, change: impl Fn(&mut HostAnswer)) {
-    report.hosts.iter_mut().filter_map(|host| host.answer.as_mut().ok()).for_each(change);
+fn each_host(report: &mut ClusterReport, change: impl Fn(&mut HostResponse)) {
+    report.hosts.iter_mut().filter_map(|host| host.response.as_mut().ok()).for_each(change);
 }

@@ -1,9 +1,9 @@
-//! Findings about the platform, its jobs and its names.
+//! Findings about the platform, its jobs and its domains.
 
 use super::*;
 
 #[test]
-fn jobs_that_do_not_stay() {
+fn crash_loops() {
     let quick = |n: u64| JobReport {
         id: format!("host1-{n}"),
         app: "shop".to_owned(),
@@ -17,9 +17,9 @@ fn jobs_that_do_not_stay() {
     let add = |report: &mut ClusterReport, jobs: Vec<JobReport>| {
         // The scheduler tries another host each time.
         for (at, job) in jobs.into_iter().enumerate() {
-            report.hosts[at % 3].answer.as_mut().unwrap().jobs.push(job);
+            report.hosts[at % 3].response.as_mut().unwrap().jobs.push(job);
         }
-        report.hosts[0].answer.as_mut().unwrap().jobs.push(job("host1", "shop", "web"));
+        report.hosts[0].response.as_mut().unwrap().jobs.push(job("host1", "shop", "web"));
         report.platform.desired = Some(vec![web(1)]);
     };
     check(
@@ -48,10 +48,10 @@ fn jobs_that_do_not_stay() {
 }
 
 #[test]
-fn a_release_that_was_given_up_is_no_loop() {
+fn rolled_back_release_is_not_a_crash_loop() {
     let with = |ran_for: u64, ago: u64| {
         move |report: &mut ClusterReport| {
-            let jobs = &mut report.hosts[0].answer.as_mut().unwrap().jobs;
+            let jobs = &mut report.hosts[0].response.as_mut().unwrap().jobs;
             let ran_for = Duration::from_secs(ran_for);
             jobs.push(JobReport { ran_for, ..job("host1", "shop", "web") });
             let state = JobState::Failed { ago: Duration::from_secs(ago) };
@@ -75,12 +75,12 @@ fn web(count: usize) -> DesiredJobs {
 }
 
 #[test]
-fn a_crash_loop_is_told_once() {
+fn a_crash_loop_is_reported_once() {
     let crashing = |report: &mut ClusterReport| {
         for n in 1..=3 {
             let state = JobState::Failed { ago: Duration::from_secs(n) };
             let ended = JobReport { state, ..job("host1", "shop", "web") };
-            report.hosts[0].answer.as_mut().unwrap().jobs.push(ended);
+            report.hosts[0].response.as_mut().unwrap().jobs.push(ended);
         }
         report.platform.desired = Some(vec![web(1)]);
         report.platform.routes = vec![RouteReport {
@@ -95,14 +95,16 @@ fn a_crash_loop_is_told_once() {
 }
 
 #[test]
-fn jobs_that_a_host_gave_up() {
+fn jobs_that_were_not_restarted() {
     let gone = JobReport {
         state: JobState::Failed { ago: Duration::from_secs(400) },
         resurrect: true,
         ..job("host2", "blobstore", "web")
     };
     let with = |jobs: Vec<JobReport>| {
-        move |report: &mut ClusterReport| report.hosts[1].answer.as_mut().unwrap().jobs.extend(jobs)
+        move |report: &mut ClusterReport| {
+            report.hosts[1].response.as_mut().unwrap().jobs.extend(jobs)
+        }
     };
     check(3, with(vec![gone.clone()]), "warning host2 job-given-up flynn-host log host2-blobstore");
     let next = JobReport { id: "host2-next".to_owned(), ..job("host2", "blobstore", "web") };
@@ -119,7 +121,7 @@ fn jobs_that_a_host_gave_up() {
 }
 
 #[test]
-fn parts_of_the_platform_that_are_away() {
+fn unavailable_platform_components() {
     check(
         3,
         |report| {
@@ -147,16 +149,16 @@ fn parts_of_the_platform_that_are_away() {
 }
 
 #[test]
-fn a_database_whose_host_is_silent_names_the_host() {
-    let mut report = well(3);
-    away(&mut report, 1);
-    report.discovery.servers[1].answer.as_mut().unwrap().leader = Some(ip(2));
-    report.discovery.servers[2].answer.as_mut().unwrap().leader = Some(ip(2));
+fn database_finding_names_its_unreachable_host() {
+    let mut report = healthy(3);
+    disconnect(&mut report, 1);
+    report.discovery.servers[1].response.as_mut().unwrap().leader = Some(ip(2));
+    report.discovery.servers[2].response.as_mut().unwrap().leader = Some(ip(2));
     report.platform.database = Observation::Unhealthy("no server is registered".to_owned());
     let found = &diagnose(&report)[0];
     assert_eq!(
         found.seen,
-        "PostgreSQL is away: no server is registered; no host that answers runs it, and host1 is silent"
+        "PostgreSQL is unavailable: no server is registered; it is not running on any reachable host (unreachable: host1)"
     );
     assert_eq!(found.next.last().unwrap().on.as_deref(), Some("host1"));
 }
@@ -198,7 +200,7 @@ fn jobs_that_are_missing() {
 }
 
 #[test]
-fn names_that_lead_nowhere() {
+fn domains_that_do_not_reach_an_app() {
     let route = |addresses: Option<Vec<Ipv4Addr>>, backends, desired| RouteReport {
         domain: "shop.example.com".to_owned(),
         app: "shop".to_owned(),
@@ -220,8 +222,8 @@ fn names_that_lead_nowhere() {
 }
 
 #[test]
-fn apps_that_are_scaled_to_nothing_share_a_note() {
-    let mut report = well(3);
+fn apps_that_are_scaled_to_zero_share_a_note() {
+    let mut report = healthy(3);
     let route = |n: u8| RouteReport {
         domain: format!("{n}.example.com"),
         app: format!("app{n}"),
@@ -232,6 +234,6 @@ fn apps_that_are_scaled_to_nothing_share_a_note() {
     report.platform.routes = (1..=7).map(route).collect();
     let found = diagnose(&report);
     assert_eq!(lines(&found), ["note route-empty flynn -a app1 scale   # lists its process types"]);
-    let named = "scaled to nothing, with routes: app1, app2, app3, app4, app5 and 2 more";
+    let named = "scaled to zero, with routes: app1, app2, app3, app4, app5 and 2 more";
     assert_eq!(found[0].seen, named);
 }

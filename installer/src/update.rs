@@ -1,5 +1,5 @@
-//! `flynn-host update`: from one version to the next, without stopping apps. First the package on every host, whose
-//! daemon is replaced while its jobs go on, then the platform's components.
+//! `flynn-host update`: a rolling update that does not stop apps. It installs the package on every host, replacing
+//! the daemon while jobs keep running, and then updates the platform's components.
 
 mod dpkg;
 mod this_host;
@@ -8,56 +8,57 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use clap::Args;
-use operator::{Members, OtherHosts, UpdateMode};
+use operator::{Members, OtherHosts, UpdateMode, hinted};
 
 use self::dpkg::Package;
 use crate::install::{IMAGES, platform_options};
 use crate::start::Restart;
-use crate::{image, start};
+use crate::{DATA_DIR, ImportImages, start};
 
 /// Arguments of `update`.
 #[derive(Debug, Args)]
-pub(crate) struct UpdateArgs {
-    /// Install this package first, on one host of the cluster after the other.
+pub struct UpdateArgs {
+    /// First install this .deb package on every host, one at a time.
     #[arg(long, value_name = "PACKAGE", conflicts_with = "check")]
     file: Option<PathBuf>,
     /// Update only this host: no other hosts and no components.
     #[arg(long, conflicts_with_all = ["check", "restart_database"])]
     this_host: bool,
-    /// The daemon has received the package: remove it afterwards, and create this file on success.
+    /// The daemon received the package: remove it afterwards, and create this file on success.
     #[arg(long, hide = true, requires = "file", value_name = "FILE")]
     received: Option<PathBuf>,
-    /// Only say which components are of another version than this host's programs.
+    /// Only list the components whose version differs from this host's.
     #[arg(long)]
     check: bool,
-    /// Also update a database with fewer than three servers. Apps have no database for some seconds.
+    /// Also update a database with fewer than three servers, which makes it unavailable for a few seconds.
     #[arg(long)]
     restart_database: bool,
     /// The daemon's data directory.
-    #[arg(long, default_value = start::DATA_DIR)]
+    #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
-    /// The system images; by default those of the package, or those that the host has.
+    /// Directory of the system images. Defaults to the package's images, or else those already imported.
     #[arg(long)]
     images: Option<PathBuf>,
 }
 
-pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
+/// Installs a package if one is given, then updates the platform's components.
+pub async fn run(args: UpdateArgs, import_images: impl ImportImages) -> anyhow::Result<()> {
     if let Some(file) = &args.file {
-        let installed = install(file, &args).await;
+        let installed = install(file, &args, import_images).await;
         let Some(mark) = &args.received else { return installed };
         fs::remove_file(file).context("cannot remove the received package")?;
         return installed.and_then(|()| Ok(fs::write(mark, "")?));
     }
     if !args.check {
-        let restart = Restart::of_running(&args.data_dir).await?;
-        restart.unless_it_runs(&std::env::current_exe()?).await?;
+        let restart = Restart::detect(&args.data_dir).await?;
+        restart.ensure_running(&std::env::current_exe()?).await?;
     }
-    // They replace nothing by themselves, and the check compares with them.
+    // Importing restarts nothing, and --check compares against the imported images.
     let packaged = Some(PathBuf::from(IMAGES)).filter(|images| images.is_dir());
     if let Some(images) = args.images.or(packaged) {
-        image::import_all(&args.data_dir, &images, image::LOCAL_URL).await?;
+        import_images(&args.data_dir, &images).await?;
     }
     if args.this_host {
         return Ok(());
@@ -68,18 +69,23 @@ pub(crate) async fn run(args: UpdateArgs) -> anyhow::Result<()> {
     operator::update(&options, mode).await.map(drop)
 }
 
-/// Installs the package on the hosts, and goes on with the program in it.
-async fn install(file: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
+/// Installs the package on the hosts, then continues with the new `flynn-host`.
+async fn install(
+    file: &Path,
+    args: &UpdateArgs,
+    import_images: impl ImportImages,
+) -> anyhow::Result<()> {
     let package = Package::open(file)?;
-    let restart = Restart::of_running(&args.data_dir).await?;
+    let restart = Restart::detect(&args.data_dir).await?;
     let others = if args.this_host {
         OtherHosts::default()
     } else {
-        OtherHosts::find(&start::client()?, package.room.saturating_add(package.size)).await?
+        OtherHosts::find(&start::client()?, package.required_space.saturating_add(package.size))
+            .await?
     };
-    // A host that only fetched the layers of the installed version must name them, or it may lose the old run image.
+    // A host that only fetched the installed version's layers must name them, or it may lose the old run image.
     if Path::new(IMAGES).is_dir() {
-        image::import_all(&args.data_dir, Path::new(IMAGES), image::LOCAL_URL).await?;
+        import_images(&args.data_dir, Path::new(IMAGES)).await?;
     }
     if others.is_empty() {
         this_host::install(&package, &restart, &args.data_dir).await?;
@@ -99,6 +105,9 @@ async fn install(file: &Path, args: &UpdateArgs) -> anyhow::Result<()> {
     next.args(args.restart_database.then_some("--restart-database"));
     next.args(args.this_host.then_some("--this-host"));
     let status = next.status().context("cannot start the new flynn-host")?;
-    ensure!(status.success(), "the package is installed; `flynn-host update` continues from there");
+    if !status.success() {
+        let message = "the package is installed, but the update did not complete";
+        return Err(hinted(message, "run `flynn-host update` to continue"));
+    }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `flynn-host watch`: a small parent process that restarts the daemon when it dies. Jobs go on meanwhile.
+//! `flynn-host watch`: a small parent process that restarts the daemon when it crashes. Jobs keep running.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// Arguments of `watch`.
 #[derive(Debug, Args)]
-pub(crate) struct WatchArgs {
-    /// Arguments of the daemon.
+pub struct WatchArgs {
+    /// Arguments for `flynn-host daemon`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
 }
 
 /// Runs the daemon until it exits successfully or this process gets a signal.
-pub(crate) async fn run(args: WatchArgs) -> anyhow::Result<ExitCode> {
+pub async fn run(args: WatchArgs) -> anyhow::Result<ExitCode> {
     let program = std::env::current_exe()?;
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let seed = u64::from(std::process::id());
@@ -39,7 +39,7 @@ pub(crate) async fn run(args: WatchArgs) -> anyhow::Result<ExitCode> {
             pause.reset();
         }
         let delay = pause.next_delay();
-        tracing::error!(%status, ?delay, "daemon ended; it is started again");
+        tracing::error!(%status, ?delay, "the daemon exited; restarting it");
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
             _ = term.recv() => return Ok(ExitCode::SUCCESS),
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: WatchArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The daemon's exit status; none when this process got a signal and has ended the daemon.
+/// The daemon's exit status; `None` if this process received a signal and stopped the daemon.
 async fn until_signal(
     child: &mut Child,
     term: &mut Signal,

@@ -1,72 +1,73 @@
-//! `flynn-host install`: from a machine with this program to a platform that starts at every boot. Another run
-//! continues an interrupted one, and starts what a crash or a reboot stopped. `script/up` uses it too.
+//! `flynn-host install`: sets up a platform that starts at boot. Running it again resumes an interrupted
+//! installation, and restarts what a crash or reboot stopped. `script/up` uses it too.
 
-mod ask;
 mod checks;
 mod client;
 mod nightly_backup;
+mod prompt;
 mod registries;
 mod settings;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use clap::Args;
-use operator::{BootstrapOptions, Target, UpdateMode, say};
+use operator::{BootstrapOptions, Target, UpdateMode, hinted, stdout};
 
-pub(crate) use self::nightly_backup::FOLDER as BACKUP_FOLDER;
+pub use self::nightly_backup::BACKUP_DIR;
 use self::settings::Settings;
-use crate::{image, service, start};
+use crate::{DATA_DIR, ImportImages, service, start};
 
-/// Where the package has the system images.
+/// Where the package installs the system images.
 pub(crate) const IMAGES: &str = "/usr/share/flynn/images";
 
 /// Arguments of `install`.
 #[derive(Debug, Args)]
-pub(crate) struct InstallArgs {
-    /// Domain of the platform: apps are below it, and its names must lead to this machine. [flynn.localhost]
+pub struct InstallArgs {
+    /// Cluster domain. Apps get subdomains of it, which must resolve to this machine. [default: flynn.localhost]
     #[arg(long)]
     domain: Option<String>,
-    /// Port for HTTP. [80]
+    /// HTTP port. [default: 80]
     #[arg(long)]
     http_port: Option<String>,
-    /// Port for HTTPS. [443]
+    /// HTTPS port. [default: 443]
     #[arg(long)]
     https_port: Option<String>,
-    /// This machine's address; that of the default route if empty.
+    /// This machine's IP address. Defaults to the address of the default route.
     #[arg(long)]
     external_ip: Option<String>,
-    /// Where the authority that issues certificates may write to.
+    /// Contact email for the certificate authority.
     #[arg(long)]
     email: Option<String>,
-    /// Where the platform stores its data.
-    #[arg(long, default_value = start::DATA_DIR)]
+    /// Directory for the platform's data.
+    #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
-    /// The system images.
+    /// Directory of the system images.
     #[arg(long, default_value = IMAGES)]
     images: PathBuf,
-    /// Ask nothing.
+    /// Do not prompt.
     #[arg(short, long)]
     yes: bool,
-    /// Check the machine, and change nothing.
+    /// Check the machine's prerequisites without changing anything.
     #[arg(long)]
     check: bool,
-    /// Leave out what can be typed next.
+    /// Do not print the next steps.
     #[arg(long, hide = true)]
     brief: bool,
-    /// More arguments of the daemon.
+    /// Additional arguments for `flynn-host daemon`.
     #[arg(last = true)]
     daemon: Vec<String>,
 }
 
-pub(crate) async fn run(args: InstallArgs) -> anyhow::Result<()> {
+/// Checks the machine, starts the daemon and bootstraps the platform.
+pub async fn run(args: InstallArgs, import_images: impl ImportImages) -> anyhow::Result<()> {
     if !rustix::process::geteuid().is_root() {
-        bail!("this starts containers and must run as root: try sudo flynn-host install");
+        return Err(hinted("the installation must run as root", "run `sudo flynn-host install`"));
     }
     let data_dir = std::path::absolute(&args.data_dir)?;
     let mut settings = Settings::load(&data_dir)?;
     if !args.yes && !args.check {
-        ask::settings(&mut settings, &args)?;
+        prompt::settings(&mut settings, &args)?;
     }
     settings.domain.replace_with(args.domain);
     settings.http_port.replace_with(args.http_port);
@@ -75,14 +76,15 @@ pub(crate) async fn run(args: InstallArgs) -> anyhow::Result<()> {
     settings.email.replace_with(args.email);
     checks::run(&settings, &data_dir).await?;
     if !args.images.is_dir() {
-        bail!("there are no system images in {}: name them with --images", args.images.display());
+        let message = format!("no system images found in {}", args.images.display());
+        return Err(hinted(message, "set their directory with --images"));
     }
     if args.check {
-        say("this machine can run the platform\n");
+        stdout("this machine can run the platform\n");
         return Ok(());
     }
     if !args.yes {
-        ask::agreement(&plan(&settings, &data_dir))?;
+        prompt::confirm(&plan(&settings, &data_dir))?;
     }
     settings.save(&data_dir)?;
     let mut daemon = args.daemon;
@@ -90,22 +92,30 @@ pub(crate) async fn run(args: InstallArgs) -> anyhow::Result<()> {
         daemon.extend(["--external-ip".to_owned(), settings.external_ip.to_string()]);
     }
     start::with_args(data_dir.clone(), daemon).await?;
-    image::import_all(&data_dir, &args.images, image::LOCAL_URL).await?;
-    let cluster = bootstrap(&settings, &data_dir).await?;
+    import_images(&data_dir, &args.images).await?;
+    let options = platform_options(&data_dir)?;
+    let warnings = if operator::has_platform(&options)? {
+        operator::update(&options, UpdateMode::Apply).await?
+    } else {
+        String::new()
+    };
+    let cluster = bootstrap(options, &settings, &data_dir).await?;
     let name = client::configure(&cluster, &data_dir).await?;
     nightly_backup::enable(&name).await?;
     if !args.brief {
-        say(&next_steps(&settings, &cluster));
+        stdout(&next_steps(&settings, &cluster));
     }
+    // Repeated, because the bootstrap's output has scrolled past them.
+    stdout(&warnings);
     Ok(())
 }
 
-/// What an operator agrees to.
+/// The summary that the operator confirms.
 fn plan(settings: &Settings, data_dir: &Path) -> String {
     let boot = if service::has_systemd() {
         "start the daemon flynn-host now and at every boot (systemd unit flynn-host.service)"
     } else {
-        "start the daemon flynn-host now; at boot, `flynn-host start` has to be run, for there is no systemd"
+        "start the daemon flynn-host now; without systemd, you must run `flynn-host start` after each boot"
     };
     format!(
         "This will\n  - {boot}\n  - store images, apps and databases in {}\n  - create the platform \
@@ -118,7 +128,7 @@ fn plan(settings: &Settings, data_dir: &Path) -> String {
     )
 }
 
-/// What the steps of a bootstrap or an update need to know.
+/// Builds the options for a bootstrap or an update from the saved settings.
 pub(crate) fn platform_options(data_dir: &Path) -> anyhow::Result<BootstrapOptions> {
     let settings = Settings::load(data_dir)?;
     let mut options = BootstrapOptions::new(data_dir);
@@ -137,16 +147,16 @@ pub(crate) fn platform_options(data_dir: &Path) -> anyhow::Result<BootstrapOptio
     Ok(options)
 }
 
-/// Runs the steps that are not done yet, and updates those of an earlier version.
-async fn bootstrap(settings: &Settings, data_dir: &Path) -> anyhow::Result<client::Cluster> {
-    let options = platform_options(data_dir)?;
-    if operator::has_platform(&options)? {
-        operator::update(&options, UpdateMode::Apply).await?;
-    }
+/// Runs the remaining bootstrap steps.
+async fn bootstrap(
+    options: BootstrapOptions,
+    settings: &Settings,
+    data_dir: &Path,
+) -> anyhow::Result<client::Cluster> {
     let outcome = operator::bootstrap(options, false, &Target::default()).await?;
-    let line = outcome.cluster_add.context("the bootstrap made no key")?;
-    let cluster = client::Cluster::of_line(&line, settings)?;
-    // For script/up, and for whoever looks for the key later.
+    let line = outcome.cluster_add.context("the bootstrap did not return a cluster key")?;
+    let cluster = client::Cluster::parse(&line, settings)?;
+    // For script/up, and so that the operator can look up the key later.
     let text = format!("{}\n", cluster.line());
     kit_atomic_file::replace(&data_dir.join("bootstrap.out"), text.as_bytes(), 0o600)?;
     Ok(cluster)
@@ -154,7 +164,7 @@ async fn bootstrap(settings: &Settings, data_dir: &Path) -> anyhow::Result<clien
 
 fn next_steps(settings: &Settings, cluster: &client::Cluster) -> String {
     format!(
-        "\nFlynn runs as {}. To use it from another machine:\n  {}\nTry:\n  flynn create hello\n  \
+        "\nFlynn is running at {}. To use it from another machine:\n  {}\nTry:\n  flynn create hello\n  \
          flynn -a hello deploy --image nginx:1.27\n  flynn-host doctor\n",
         settings.domain,
         cluster.line(),

@@ -1,26 +1,24 @@
-//! `flynn-host start`: starts the daemon in the background, as a service of systemd where there is systemd, else
-//! under `flynn-host watch`. A daemon with the same program and arguments is left alone; another one is replaced while
-//! its jobs go on.
+//! `flynn-host start`: starts the daemon in the background, as a systemd service if possible, otherwise under
+//! `flynn-host watch`. A daemon with the same executable and arguments is left alone; any other is replaced while
+//! its jobs keep running.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use clap::Args;
 use host_api::{HostClient, HostStatus};
 use rustix::process::{Pid, Signal};
 
-use operator::say;
+use operator::{hinted, stdout};
 
-use crate::service;
+use crate::{DATA_DIR, service};
 
-/// Where a daemon has its data unless it is told another place.
-pub(crate) const DATA_DIR: &str = "/var/lib/flynn";
-/// How long a daemon may take to answer or to end.
+/// How long a daemon may take to respond or to exit.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a daemon may take to end its jobs and itself: databases write what they have.
+/// How long a daemon may take to stop its jobs and exit: databases flush their data.
 const STOP_TIMEOUT: Duration = Duration::from_secs(360);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Lines of the log that are shown when the daemon does not start.
@@ -28,24 +26,24 @@ const SHOWN_LINES: usize = 20;
 
 /// Arguments of `start`.
 #[derive(Debug, Args)]
-pub(crate) struct StartArgs {
-    /// Where state, layers, volumes and scratch disks are.
+pub struct StartArgs {
+    /// Directory for state, layers, volumes and scratch disks.
     #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
-    /// More arguments of the daemon.
+    /// Additional arguments for `flynn-host daemon`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
 }
 
-/// Returns once the daemon answers.
-pub(crate) async fn run(args: StartArgs) -> anyhow::Result<()> {
+/// Starts the daemon and waits until it responds.
+pub async fn run(args: StartArgs) -> anyhow::Result<()> {
     if service::is_enabled() && args.args.is_empty() {
         return service::start().await;
     }
     with_args(args.data_dir, args.args).await
 }
 
-/// Starts the daemon, or replaces one with other arguments. Where there is systemd, it starts the daemon at boot, too.
+/// Starts the daemon, or replaces one with other arguments. With systemd, also enables it at boot.
 pub(crate) async fn with_args(data_dir: PathBuf, args: Vec<String>) -> anyhow::Result<()> {
     let dir = DaemonDir::new(data_dir)?;
     if service::has_systemd() {
@@ -54,7 +52,7 @@ pub(crate) async fn with_args(data_dir: PathBuf, args: Vec<String>) -> anyhow::R
     dir.watch(&std::env::current_exe()?, &dir.flags(args)).await
 }
 
-/// How this machine's daemon is started, so that it can be started in the same way after it has ended.
+/// How this machine's daemon was started, so that it can be restarted in the same way.
 pub(crate) struct Restart {
     dir: DaemonDir,
     by: Starter,
@@ -64,68 +62,69 @@ enum Starter {
     Systemd,
     /// `flynn-host watch`, with these arguments for the daemon.
     Watcher(Vec<String>),
-    Hand,
+    Manual,
 }
 
 impl Restart {
-    pub(crate) async fn of_running(data_dir: &Path) -> anyhow::Result<Self> {
-        let dir = DaemonDir::of(data_dir.to_owned());
+    pub(crate) async fn detect(data_dir: &Path) -> anyhow::Result<Self> {
+        let dir = DaemonDir::at(data_dir.to_owned());
         let Ok(status) = client()?.status().await else {
-            bail!("no daemon runs on this machine: start it with flynn-host start")
+            return Err(hinted("no daemon is running on this machine", "run `flynn-host start`"));
         };
         dir.check_owner(&status)?;
         let by = match dir.watcher() {
             _ if service::is_enabled() => Starter::Systemd,
-            Some(watcher) => Starter::Watcher(args_of_watcher(watcher)?),
-            None => Starter::Hand,
+            Some(watcher) => Starter::Watcher(watcher_args(watcher)?),
+            None => Starter::Manual,
         };
         Ok(Self { dir, by })
     }
 
     /// Fails if the daemon cannot be replaced.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        if matches!(self.by, Starter::Hand) {
-            bail!("the daemon was started by hand: end it, and start it with flynn-host start");
+        if matches!(self.by, Starter::Manual) {
+            let hint = "stop it, then run `flynn-host start`";
+            return Err(hinted("cannot replace a daemon that was started manually", hint));
         }
         Ok(())
     }
 
-    /// Starts a daemon of this program in place of any other one; jobs go on.
-    pub(crate) async fn unless_it_runs(&self, program: &Path) -> anyhow::Result<()> {
+    /// Ensures that the daemon runs this executable, replacing any other. Jobs keep running.
+    pub(crate) async fn ensure_running(&self, program: &Path) -> anyhow::Result<()> {
         if daemon_runs(program).await? {
             return Ok(());
         }
         match &self.by {
             Starter::Systemd => service::restart().await?,
             Starter::Watcher(flags) => self.dir.watch(program, flags).await?,
-            Starter::Hand => self.check()?,
+            Starter::Manual => self.check()?,
         }
-        ensure!(
-            daemon_runs(program).await?,
-            "the daemon has ended, or is another program than {0}: `{0} install` sets it up",
-            program.display()
-        );
+        if !daemon_runs(program).await? {
+            let program = program.display();
+            let message = format!("the daemon exited, or its executable is not {program}");
+            return Err(hinted(message, format!("run `{program} install` to set it up")));
+        }
         Ok(())
     }
 }
 
-/// Whether a daemon of this program answers.
+/// Whether a daemon with this executable responds.
 async fn daemon_runs(program: &Path) -> anyhow::Result<bool> {
     let daemon = client()?.status().await.ok().and_then(|status| pid_of(status.pid));
     Ok(daemon.is_some_and(|pid| runs(pid, program)))
 }
 
-/// Ends the daemon with its jobs, if one runs, and no longer starts it at boot.
-pub(crate) async fn stop(data_dir: &Path) -> anyhow::Result<()> {
-    let dir = DaemonDir::of(data_dir.to_owned());
+/// Stops the daemon and its jobs, if it is running, and disables it at boot.
+pub async fn stop(data_dir: &Path) -> anyhow::Result<()> {
+    let dir = DaemonDir::at(data_dir.to_owned());
     let running = client()?.status().await.ok();
     if let Some(status) = &running {
         dir.check_owner(status)?;
     }
-    // A watcher passes the signal on and waits for its daemon.
+    // A watcher forwards the signal and waits for its daemon.
     let daemon = running.and_then(|status| pid_of(status.pid));
     if let Some(pid) = dir.watcher().or(daemon) {
-        end(pid, Signal::INT, STOP_TIMEOUT).await?;
+        signal_and_wait(pid, Signal::INT, STOP_TIMEOUT).await?;
     }
     if service::is_enabled() {
         service::disable().await?;
@@ -140,14 +139,14 @@ pub(crate) fn client() -> anyhow::Result<HostClient> {
     Ok(HostClient::new(&format!("http://127.0.0.1:{}", host_api::PORT))?)
 }
 
-/// The arguments that a watcher gives its daemon.
-fn args_of_watcher(pid: Pid) -> anyhow::Result<Vec<String>> {
+/// The arguments that a watcher passes to its daemon.
+fn watcher_args(pid: Pid) -> anyhow::Result<Vec<String>> {
     let line = fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))?;
     let words = line.trim_end_matches('\0').split('\0').skip_while(|word| *word != "--");
     Ok(words.skip(1).map(str::to_owned).collect())
 }
 
-/// Whether the process runs this program file.
+/// Whether the process runs this executable.
 fn runs(pid: Pid, program: &Path) -> bool {
     fs::read_link(exe(pid)).is_ok_and(|found| found == program)
 }
@@ -160,17 +159,20 @@ fn pid_of(number: u32) -> Option<Pid> {
     Pid::from_raw(i32::try_from(number).ok()?)
 }
 
-/// Sends a signal and waits until the process has ended. After SIGTERM, jobs of a daemon go on.
-async fn end(pid: Pid, signal: Signal, timeout: Duration) -> anyhow::Result<()> {
-    let give_up = Instant::now() + timeout;
-    let mut asked = false;
+/// Sends a signal and waits until the process exits. After SIGTERM, a daemon's jobs keep running.
+async fn signal_and_wait(pid: Pid, signal: Signal, timeout: Duration) -> anyhow::Result<()> {
+    let deadline = Instant::now() + timeout;
+    let mut signalled = false;
     while exe(pid).read_link().is_ok() {
-        if !asked {
-            rustix::process::kill_process(pid, signal).context("cannot end the daemon")?;
-            asked = true;
+        if !signalled {
+            rustix::process::kill_process(pid, signal).context("cannot stop the daemon")?;
+            signalled = true;
         }
-        if Instant::now() >= give_up {
-            bail!("process {} does not end: see what it does, or kill it", pid.as_raw_nonzero());
+        if Instant::now() >= deadline {
+            bail!(
+                "timed out waiting for process {} to exit: inspect or kill it",
+                pid.as_raw_nonzero()
+            );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -185,11 +187,11 @@ struct DaemonDir {
 
 impl DaemonDir {
     fn new(data_dir: PathBuf) -> anyhow::Result<Self> {
-        fs::create_dir_all(&data_dir).context("cannot make the data directory")?;
-        Ok(Self::of(data_dir))
+        fs::create_dir_all(&data_dir).context("cannot create the data directory")?;
+        Ok(Self::at(data_dir))
     }
 
-    fn of(data_dir: PathBuf) -> Self {
+    fn at(data_dir: PathBuf) -> Self {
         Self { pid_file: data_dir.join("watch.pid"), data_dir }
     }
 
@@ -205,16 +207,16 @@ impl DaemonDir {
             && runs(watcher, program)
             && status.flags.as_deref() == Some(flags)
         {
-            say("the host runs already\n");
+            stdout("the host is already running\n");
             return Ok(());
         }
-        // The watcher ends first, since it would restart its daemon.
+        // The watcher is stopped first, since it would restart its daemon.
         for pid in watcher.into_iter().chain(running.and_then(|status| pid_of(status.pid))) {
-            end(pid, Signal::TERM, TIMEOUT).await?;
+            signal_and_wait(pid, Signal::TERM, TIMEOUT).await?;
         }
-        let logged = fs::metadata(self.log()).map_or(0, |about| about.len());
+        let logged = fs::metadata(self.log()).map_or(0, |metadata| metadata.len());
         let mut child = self.spawn(program, flags)?;
-        self.until_it_answers(&client, &mut child, logged).await
+        self.wait_until_ready(&client, &mut child, logged).await
     }
 
     /// Runs the daemon as a service of systemd.
@@ -223,7 +225,7 @@ impl DaemonDir {
             self.check_owner(&status)?;
         }
         if let Some(watcher) = self.watcher() {
-            end(watcher, Signal::TERM, TIMEOUT).await?;
+            signal_and_wait(watcher, Signal::TERM, TIMEOUT).await?;
             fs::remove_file(&self.pid_file)?;
         }
         let is_default = self.data_dir == Path::new(DATA_DIR);
@@ -240,7 +242,7 @@ impl DaemonDir {
     fn watcher(&self) -> Option<Pid> {
         let text = fs::read_to_string(&self.pid_file).ok()?;
         let pid = pid_of(text.trim().parse().ok()?)?;
-        // Not the program's file, which an update may have replaced.
+        // Checks the command line, because an update may have replaced the executable.
         let line = fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).ok()?;
         let mut words = line.split(|byte| *byte == 0);
         let is_ours = words.next().is_some_and(|program| program.ends_with(b"/flynn-host"));
@@ -250,12 +252,13 @@ impl DaemonDir {
     /// Refuses to replace a daemon with another data directory.
     fn check_owner(&self, status: &HostStatus) -> anyhow::Result<()> {
         let flags = status.flags.iter().flatten();
-        let mut folder = flags.skip_while(|flag| *flag != "--data-dir").skip(1);
-        let folder = folder.next().map_or(DATA_DIR, String::as_str);
-        if Path::new(folder) == self.data_dir {
+        let mut values = flags.skip_while(|flag| *flag != "--data-dir").skip(1);
+        let dir = values.next().map_or(DATA_DIR, String::as_str);
+        if Path::new(dir) == self.data_dir {
             return Ok(());
         }
-        bail!("a host with the data directory {folder} runs on this machine: stop it first");
+        let message = format!("a daemon with the data directory {dir} is already running");
+        Err(hinted(message, "stop it first"))
     }
 
     /// Starts `watch` in a session of its own, so that it outlives the caller's terminal. `setsid` replaces
@@ -276,26 +279,26 @@ impl DaemonDir {
     }
 
     /// `logged` is the size of the log before this daemon's start.
-    async fn until_it_answers(
+    async fn wait_until_ready(
         &self,
         client: &HostClient,
         child: &mut Child,
         logged: u64,
     ) -> anyhow::Result<()> {
-        let give_up = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         while client.status().await.is_err() {
             if let Some(status) = child.try_wait()? {
-                bail!("the daemon has ended at once ({status}){}", self.last_log_lines(logged));
+                bail!("the daemon exited during startup ({status}){}", self.last_log_lines(logged));
             }
-            if Instant::now() >= give_up {
-                bail!("the daemon does not answer{}", self.last_log_lines(logged));
+            if Instant::now() >= deadline {
+                bail!("the daemon is not responding{}", self.last_log_lines(logged));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// The end of a message: the last lines of the log after its first `skipped` bytes, if there are any.
+    /// A suffix for error messages: the last log lines after the first `skipped` bytes, if any.
     fn last_log_lines(&self, skipped: u64) -> String {
         let log = fs::read(self.log()).unwrap_or_default();
         let new = usize::try_from(skipped).ok().and_then(|skipped| log.get(skipped..));
@@ -303,7 +306,7 @@ impl DaemonDir {
         let lines: Vec<_> = new.lines().collect();
         match &lines[lines.len().saturating_sub(SHOWN_LINES)..] {
             [] => String::new(),
-            last => format!("; it said last:\n{}", last.join("\n")),
+            last => format!("; last log lines:\n{}", last.join("\n")),
         }
     }
 
@@ -317,7 +320,7 @@ mod tests {
     use super::*;
 
     fn daemon_dir(dir: &Path) -> DaemonDir {
-        DaemonDir::of(dir.to_owned())
+        DaemonDir::at(dir.to_owned())
     }
 
     fn status(flags: &[&str]) -> HostStatus {
@@ -328,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_of_another_folder_is_left_alone() {
+    fn daemon_with_another_data_directory_is_left_alone() {
         let dir = daemon_dir(Path::new("/var/lib/flynn"));
         dir.check_owner(&status(&[])).unwrap();
         dir.check_owner(&status(&["--id", "a", "--data-dir", "/var/lib/flynn"])).unwrap();
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_another_programs_now_is_no_watcher() {
+    fn reused_pid_is_not_mistaken_for_the_watcher() {
         let dir = tempfile::tempdir().unwrap();
         let dir = daemon_dir(dir.path());
         assert!(dir.watcher().is_none());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-/// Variables that builds get as they are here.
+/// Variables that are passed to builds unchanged.
 const PASSED_ON: [&str; 17] = [
     "BUNDLE_MIRROR__ALL",
     "GOFLAGS",
@@ -25,10 +25,10 @@ const PASSED_ON: [&str; 17] = [
     "no_proxy",
     "npm_config_registry",
 ];
-/// Where Debian has the certificates that an operator added.
+/// Debian's directory for locally added CA certificates.
 const CERTIFICATES: &str = "/usr/local/share/ca-certificates";
 
-/// The variables of the bootstrap that pass them on, except those that are set already.
+/// The bootstrap variables that pass these settings to builds, except those already set.
 pub(super) fn environment(present: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut found =
         BTreeMap::from([("BUILD_CA_BUNDLE".to_owned(), bundle(Path::new(CERTIFICATES)))]);
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn builds_get_this_machines_proxy_unless_they_have_another() {
+    fn builds_inherit_the_proxy_unless_overridden() {
         let present = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
         };
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_of_an_operator_are_joined() {
+    fn local_certificates_are_concatenated() {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [("b.crt", "two\n"), ("a.crt", "one\n"), ("c.txt", "no\n")] {
             fs::write(dir.path().join(name), text).unwrap();

@@ -1,4 +1,4 @@
-//! The daemon as a service of systemd, on machines that run it: started at boot and again when it fails.
+//! Manages the daemon's systemd service, which starts at boot and restarts on failure.
 
 use std::convert::Infallible;
 use std::fs;
@@ -10,9 +10,9 @@ use sd_notify::NotifyState;
 use tokio::process::Command;
 
 const NAME: &str = "flynn-host.service";
-/// The unit as the package has it.
-const UNIT: &str = include_str!("../flynn-host.service");
-/// The command line in the unit of the package.
+/// The unit file that the package installs.
+const UNIT: &str = include_str!("../../packaging/flynn-host.service");
+/// The command line in the packaged unit.
 const PACKAGED_COMMAND: &str = "/usr/bin/flynn-host daemon";
 const PACKAGED_FILE: &str = "/usr/lib/systemd/system/flynn-host.service";
 /// A unit with another command line, which takes precedence.
@@ -29,7 +29,7 @@ pub(crate) fn is_enabled() -> bool {
     has_systemd() && fs::symlink_metadata(ENABLED).is_ok()
 }
 
-/// Starts the daemon with this command line, now and at every boot. Returns once it serves.
+/// Starts the daemon with this command line, now and at every boot. Returns once it is ready.
 pub(crate) async fn enable(program: &Path, args: &[String]) -> anyhow::Result<()> {
     let is_changed = write_unit(&unit(program, args))?;
     if is_changed {
@@ -39,17 +39,17 @@ pub(crate) async fn enable(program: &Path, args: &[String]) -> anyhow::Result<()
     systemctl(&[if is_changed { "restart" } else { "start" }, NAME]).await
 }
 
-/// Starts the daemon as it is configured.
+/// Starts the daemon with its existing configuration.
 pub(crate) async fn start() -> anyhow::Result<()> {
     systemctl(&["start", NAME]).await
 }
 
-/// Replaces the daemon by one of the program that is installed now.
+/// Restarts the daemon with the currently installed executable.
 pub(crate) async fn restart() -> anyhow::Result<()> {
     systemctl(&["restart", NAME]).await
 }
 
-/// Ends the daemon, and no longer starts it at boot.
+/// Stops the daemon and disables it at boot.
 pub(crate) async fn disable() -> anyhow::Result<()> {
     systemctl(&["disable", "--quiet", "--now", NAME]).await?;
     if remove(FILE)? {
@@ -65,7 +65,7 @@ fn unit(program: &Path, args: &[String]) -> String {
     UNIT.replace(PACKAGED_COMMAND, &words.join(" "))
 }
 
-/// A word as systemd reads it: in quotes if it has other characters than paths and options usually have.
+/// Quotes an argument for systemd if it contains special characters.
 fn quoted(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+,:=@".contains(&byte);
     if !word.is_empty() && word.bytes().all(is_plain) {
@@ -75,7 +75,7 @@ fn quoted(word: &str) -> String {
     format!("\"{}\"", escaped.replace('%', "%%").replace('$', "$$"))
 }
 
-/// Returns whether the unit has changed. The package's own is not repeated.
+/// Returns whether the unit changed. No override is written if it equals the packaged unit.
 fn write_unit(text: &str) -> anyhow::Result<bool> {
     if text == UNIT && Path::new(PACKAGED_FILE).exists() {
         return remove(FILE);
@@ -96,7 +96,7 @@ fn remove(file: &str) -> anyhow::Result<bool> {
     }
 }
 
-/// Fails with what the command says, or with the daemon's last messages if that did not start.
+/// Runs `systemctl`. The error has its output, or the daemon's last log lines if a start failed.
 pub(crate) async fn systemctl(args: &[&str]) -> anyhow::Result<()> {
     let done = Command::new("systemctl").args(args).output().await;
     let done = done.context("cannot start systemctl")?;
@@ -104,17 +104,17 @@ pub(crate) async fn systemctl(args: &[&str]) -> anyhow::Result<()> {
         return Ok(());
     }
     let journal = ["--unit", NAME, "--lines=5", "--output=cat", "--no-pager"];
-    let said = match args {
+    let output = match args {
         ["start" | "restart", ..] => {
             Command::new("journalctl").args(journal).output().await?.stdout
         }
         _ => done.stderr,
     };
-    bail!("systemctl {} failed:\n{}", args.join(" "), String::from_utf8_lossy(&said).trim())
+    bail!("systemctl {} failed:\n{}", args.join(" "), String::from_utf8_lossy(&output).trim())
 }
 
-/// Tells systemd, if it started this process, that the daemon serves, and from then on that it is alive.
-pub(crate) async fn report_alive() -> Infallible {
+/// Notifies systemd, if it started this process, that the daemon is ready, and then feeds its watchdog.
+pub async fn report_alive() -> Infallible {
     report(NotifyState::Ready);
     let Some(limit) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     let mut timer = tokio::time::interval(limit / 3);
@@ -126,7 +126,7 @@ pub(crate) async fn report_alive() -> Infallible {
 
 fn report(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "cannot tell systemd how the daemon is");
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Flynn's Debian package: what a file contains, its installation, and the way back to the installed one.
+//! Inspects and installs Flynn's Debian package, and saves the installed one for a rollback.
 
 use std::fs;
 use std::io;
@@ -10,20 +10,20 @@ use anyhow::{Context as _, bail, ensure};
 use kit_units::Bytes;
 
 const NAME: &str = "flynn";
-/// Fields of the installed package, as its control file had them.
+/// A format string that recreates the installed package's control file.
 const CONTROL: &str = "Package: ${Package}\nVersion: ${Version}\nArchitecture: ${Architecture}\n\
      Maintainer: ${Maintainer}\nDepends: ${Depends}\nInstalled-Size: ${Installed-Size}\n\
      Description: ${binary:Summary}\n";
 
-/// A package file that was checked.
+/// A validated package file.
 #[derive(Debug)]
 pub(super) struct Package {
     pub(super) file: PathBuf,
     pub(super) version: String,
     /// The size of the file in bytes.
     pub(super) size: u64,
-    /// Free bytes that its installation needs: for its files, and for the old package in case of a rollback.
-    pub(super) room: u64,
+    /// Free bytes needed for its files, and for the old package in case of a rollback.
+    pub(super) required_space: u64,
 }
 
 impl Package {
@@ -34,24 +34,29 @@ impl Package {
         let mut show = Command::new("dpkg-deb");
         show.args(["--show", "--showformat=${Package} ${Version} ${Installed-Size}"]);
         let fields = output(show.arg(&file));
-        let fields = fields.with_context(|| format!("{name} is no Debian package (.deb)"))?;
+        let fields = fields.with_context(|| format!("{name} is not a Debian package (.deb)"))?;
         let [NAME, version, kilobytes] = fields.split(' ').collect::<Vec<_>>()[..] else {
-            bail!("{name} is another package than {NAME}")
+            bail!("{name} is not a {NAME} package")
         };
-        let room = kilobytes.parse::<u64>().unwrap_or(0).saturating_mul(1024).max(size);
-        Ok(Self { file, version: version.to_owned(), size, room: room.saturating_mul(2) })
+        let unpacked = kilobytes.parse::<u64>().unwrap_or(0).saturating_mul(1024).max(size);
+        Ok(Self {
+            file,
+            version: version.to_owned(),
+            size,
+            required_space: unpacked.saturating_mul(2),
+        })
     }
 
-    pub(super) fn check_room(&self, data_dir: &Path) -> anyhow::Result<()> {
+    pub(super) fn check_free_space(&self, data_dir: &Path) -> anyhow::Result<()> {
         for dir in [Path::new("/usr"), data_dir] {
             let disk = rustix::fs::statvfs(dir)?;
             let free = disk.f_bavail * disk.f_frsize;
             ensure!(
-                free >= self.room,
-                "{} has {} free, and the update needs {}; `flynn-host disk` shows what takes the space",
+                free >= self.required_space,
+                "{} has {} free, and the update needs {}; `flynn-host disk` shows disk usage",
                 dir.display(),
                 Bytes(free).rounded(),
-                Bytes(self.room).rounded(),
+                Bytes(self.required_space).rounded(),
             );
         }
         Ok(())
@@ -62,14 +67,14 @@ impl Package {
     }
 }
 
-/// The version that is completely installed.
+/// The installed version, unless it is only partially installed.
 pub(super) fn installed_version() -> Option<String> {
     let fields = query(&["--show", "--showformat=${db:Status-Status} ${Version}"]).ok()?;
     fields.strip_prefix("installed ").map(str::to_owned)
 }
 
-/// The files of the installed package, from which it can be made again. They are hard links where that is possible,
-/// and are removed with this value.
+/// A copy of the installed package's files, from which it can be rebuilt. Uses hard links where possible, and is
+/// removed on drop.
 #[derive(Debug)]
 pub(super) struct Saved {
     dir: PathBuf,
@@ -77,13 +82,13 @@ pub(super) struct Saved {
 }
 
 impl Saved {
-    /// Saves them in the new directory `dir`; none if no package is installed.
+    /// Saves the files in the new directory `dir`; `None` if no package is installed.
     pub(super) fn installed(dir: PathBuf) -> anyhow::Result<Option<Self>> {
         let Some(version) = installed_version() else { return Ok(None) };
         let saved = Self { dir, version };
         let root = saved.dir.join("root");
         let control = root.join("DEBIAN");
-        make_directory(&control)?;
+        create_directory(&control)?;
         for path in query(&["--listfiles"])?.lines() {
             if let Some(relative) = path.strip_prefix('/').filter(|path| *path != ".") {
                 keep(Path::new(path), &root.join(relative))
@@ -94,7 +99,7 @@ impl Saved {
             fs::copy(path, control.join(path.extension().unwrap_or_default()))?;
         }
         fs::write(control.join("control"), query(&["--show", "--showformat", CONTROL])?)?;
-        make_directory(&root)?;
+        create_directory(&root)?;
         Ok(Some(saved))
     }
 
@@ -116,19 +121,19 @@ impl Drop for Saved {
 
 fn keep(from: &Path, to: &Path) -> io::Result<()> {
     if from.is_dir() {
-        make_directory(to)
+        create_directory(to)
     } else if from.is_symlink() {
         symlink(fs::read_link(from)?, to)
     } else if from.exists() {
         fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop))
     } else {
-        // Small systems leave out manual pages.
+        // Minimal systems omit man pages.
         Ok(())
     }
 }
 
-/// With the mode that dpkg-deb demands, whatever the umask is.
-fn make_directory(path: &Path) -> io::Result<()> {
+/// Creates a directory with the mode that dpkg-deb requires, regardless of the umask.
+fn create_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o755))
 }
@@ -137,7 +142,7 @@ fn query(args: &[&str]) -> anyhow::Result<String> {
     output(Command::new("dpkg-query").args(args).arg(NAME))
 }
 
-/// What a program prints; its complaint if it fails.
+/// Runs a command and returns its standard output, or fails with its standard error.
 fn output(command: &mut Command) -> anyhow::Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let done = command.stdin(Stdio::null()).output();

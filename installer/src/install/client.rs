@@ -1,5 +1,5 @@
-//! Makes the new cluster known to this user's `flynn`, and waits until its controller answers. The commands of
-//! `flynn` run in this process, so that no process list shows the key.
+//! Adds the new cluster to this user's `flynn` configuration, and waits until its controller responds. The
+//! `flynn` commands run in this process, so that the key appears in no process list.
 
 use std::fs;
 use std::path::Path;
@@ -10,11 +10,11 @@ use cli::{Environment, Streams};
 
 use super::settings::Settings;
 
-/// How long router, controller and database may take after a crash.
+/// How long the router, controller and database may take to recover from a crash.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What a client needs to know.
+/// The arguments of `flynn cluster add`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Cluster {
     pin: String,
@@ -25,9 +25,11 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Reads the bootstrap's last line: `flynn cluster add -p PIN default DOMAIN KEY`.
-    pub(super) fn of_line(line: &str, settings: &Settings) -> anyhow::Result<Self> {
+    pub(super) fn parse(line: &str, settings: &Settings) -> anyhow::Result<Self> {
         let words: Vec<_> = line.split(' ').collect();
-        let [.., pin, _, domain, key] = words[..] else { bail!("the bootstrap names no cluster") };
+        let [.., pin, _, domain, key] = words[..] else {
+            bail!("the bootstrap did not print a `flynn cluster add` command")
+        };
         let port = settings.https_port.to_string();
         let domain = if port == "443" { domain.to_owned() } else { format!("{domain}:{port}") };
         Ok(Self { pin: pin.to_owned(), domain, key: key.to_owned() })
@@ -39,10 +41,10 @@ impl Cluster {
     }
 }
 
-/// Adds the cluster under the name of an earlier run, or one that is not used yet, and returns the name.
+/// Adds the cluster under the name from an earlier run, or an unused one, and returns the name.
 pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Result<String> {
     let mut environment = Environment::of_process();
-    // Some programs that set up machines start others without it.
+    // Some provisioning tools run commands without HOME.
     environment.home.get_or_insert_with(|| "/root".into());
     environment.program.set_file_name("flynn");
     let name_file = data_dir.join("cluster");
@@ -52,13 +54,13 @@ pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Res
     };
     let add =
         ["cluster", "add", "-f", "-d", "-p", &cluster.pin, &name, &cluster.domain, &cluster.key];
-    // The controller is asked for its certificate only when git is configured.
+    // Only configuring git fetches the controller's certificate.
     flynn(&environment, &[&add[..], &["--no-git"]].concat()).await.map_err(anyhow::Error::msg)?;
-    until_it_answers(&environment, &name).await?;
+    wait_for_controller(&environment, &name).await?;
     if environment.find_program("git").is_some() {
         flynn(&environment, &add).await.map_err(anyhow::Error::msg)?;
     }
-    fs::write(name_file, format!("{name}\n")).context("cannot keep the cluster's name")?;
+    fs::write(name_file, format!("{name}\n")).context("cannot save the cluster's name")?;
     Ok(name)
 }
 
@@ -70,18 +72,19 @@ fn unused_name(environment: &Environment) -> String {
     if is_used { "local" } else { "default" }.to_owned()
 }
 
-async fn until_it_answers(environment: &Environment, name: &str) -> anyhow::Result<()> {
-    let give_up = Instant::now() + TIMEOUT;
-    while let Err(said) = flynn(environment, &["-c", name, "apps"]).await {
-        if Instant::now() >= give_up {
-            bail!("the controller does not answer: {said}; flynn-host doctor says more");
+async fn wait_for_controller(environment: &Environment, name: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + TIMEOUT;
+    while let Err(error) = flynn(environment, &["-c", name, "apps"]).await {
+        if Instant::now() >= deadline {
+            let message = format!("the controller is not responding: {error}");
+            return Err(operator::hinted(message, "run `flynn-host doctor` for details"));
         }
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
 }
 
-/// Runs a command of `flynn`; fails with what it said.
+/// Runs a `flynn` command. The error is its standard error output.
 async fn flynn(environment: &Environment, words: &[&str]) -> Result<(), String> {
     let (mut out, mut err, mut input) = (Vec::new(), Vec::new(), std::io::empty());
     let streams = Streams { out: &mut out, err: &mut err, input: &mut input };
@@ -100,10 +103,10 @@ mod tests {
     fn the_line_for_other_machines_has_the_port() {
         let mut settings = Settings::load(Path::new("/nowhere")).unwrap();
         let line = "flynn cluster add -p PIN default a.example KEY";
-        assert_eq!(Cluster::of_line(line, &settings).unwrap().line(), line);
+        assert_eq!(Cluster::parse(line, &settings).unwrap().line(), line);
         settings.https_port.replace_with(Some("8443".to_owned()));
-        let cluster = Cluster::of_line(line, &settings).unwrap();
+        let cluster = Cluster::parse(line, &settings).unwrap();
         assert_eq!(cluster.line(), "flynn cluster add -p PIN default a.example:8443 KEY");
-        assert!(Cluster::of_line("flynn", &settings).is_err());
+        assert!(Cluster::parse("flynn", &settings).is_err());
     }
 }

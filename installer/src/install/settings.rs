@@ -1,5 +1,4 @@
-//! What an operator chose for the platform: kept in `up.conf` as lines of `name=value`, so that later runs need no
-//! options.
+//! Installation settings, saved in `up.conf` as `name=value` lines so that later runs need no flags.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,27 +10,27 @@ use anyhow::Context as _;
 
 const FILE: &str = "up.conf";
 
-/// The choices, with defaults for what was not chosen.
+/// The installation settings, with defaults applied.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) domain: Choice,
     pub(super) http_port: Choice,
     pub(super) https_port: Choice,
     pub(super) external_ip: Choice,
-    /// Whom the certificate authority may write to.
+    /// Contact email for the certificate authority.
     pub(super) email: Choice,
     /// Whether there is no platform yet.
     pub(super) is_new: bool,
-    /// Lines of `script/up`.
+    /// Settings that only `script/up` uses.
     others: BTreeMap<String, String>,
 }
 
-/// A value that options, answers and the file replace.
+/// A value that flags, prompts and the file can override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Choice(String);
 
 impl Choice {
-    /// Takes a value, if there is one.
+    /// Overrides the value if one is given.
     pub(super) fn replace_with(&mut self, value: Option<String>) {
         if let Some(value) = value {
             self.0 = value;
@@ -50,17 +49,17 @@ impl fmt::Display for Choice {
 }
 
 impl Settings {
-    /// The choices of the platform in a data directory, or the defaults.
+    /// Loads the settings from a data directory, or returns the defaults.
     pub(super) fn load(data_dir: &Path) -> anyhow::Result<Self> {
         let path = data_dir.join(FILE);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        Ok(Self::of_text(&text))
+        Ok(Self::parse(&text))
     }
 
-    fn of_text(text: &str) -> Self {
+    fn parse(text: &str) -> Self {
         let lines = text.lines().filter_map(|line| line.split_once('='));
         let mut others: BTreeMap<_, _> =
             lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -80,11 +79,11 @@ impl Settings {
         }
     }
 
-    /// Keeps them for later runs.
+    /// Saves the settings for later runs.
     pub(super) fn save(&self, data_dir: &Path) -> anyhow::Result<()> {
-        fs::create_dir_all(data_dir).context("cannot make the data directory")?;
+        fs::create_dir_all(data_dir).context("cannot create the data directory")?;
         kit_atomic_file::replace(&data_dir.join(FILE), self.text().as_bytes(), 0o600)
-            .context("cannot keep the settings")
+            .context("cannot save the settings")
     }
 
     fn text(&self) -> String {
@@ -105,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_kept_with_those_of_other_programs() {
-        let mut settings = Settings::of_text("domain=a.example\nhttp-port=\nno-demo=yes\n");
+    fn unknown_settings_are_preserved() {
+        let mut settings = Settings::parse("domain=a.example\nhttp-port=\nno-demo=yes\n");
         assert!(!settings.is_new);
         assert_eq!(settings.http_port.to_string(), "80");
         settings.https_port.replace_with(Some("8443".to_owned()));
@@ -116,7 +115,7 @@ mod tests {
             text,
             "domain=a.example\nhttp-port=80\nhttps-port=8443\nexternal-ip=\nemail=\nno-demo=yes\n"
         );
-        assert_eq!(Settings::of_text(&text).text(), text);
-        assert!(Settings::of_text("").is_new);
+        assert_eq!(Settings::parse(&text).text(), text);
+        assert!(Settings::parse("").is_new);
     }
 }

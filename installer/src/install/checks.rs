@@ -1,5 +1,4 @@
-//! Whether this machine can run a platform. The checks are those of `script/up`, which needs them before any program
-//! is built, and therefore shell functions.
+//! Preflight checks. They are shell functions shared with `script/up`, which needs them before anything is built.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -9,9 +8,9 @@ use tokio::process::Command;
 
 use super::settings::Settings;
 
-const FUNCTIONS: &str = include_str!("../../../../script/preflight.sh");
+const FUNCTIONS: &str = include_str!("../../../script/preflight.sh");
 
-/// Fails with the first thing that is in the way, and what to do about it.
+/// Fails with the first unmet prerequisite and its remedy.
 pub(super) async fn run(settings: &Settings, data_dir: &Path) -> anyhow::Result<()> {
     let script = format!("set -euo pipefail\n{FUNCTIONS}\ncheck_options\ncheck_machine\n");
     let done = Command::new("bash")
@@ -30,8 +29,8 @@ pub(super) async fn run(settings: &Settings, data_dir: &Path) -> anyhow::Result<
     if done.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&done.stderr);
-    bail!("{}", said.trim().trim_start_matches("ERROR: "))
+    let stderr = String::from_utf8_lossy(&done.stderr);
+    bail!("{}", stderr.trim().trim_start_matches("ERROR: "))
 }
 
 #[cfg(test)]
@@ -39,7 +38,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_setting_that_cannot_work_is_refused_with_what_to_do() {
+    async fn conflicting_ports_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let mut settings = Settings::load(dir.path()).unwrap();
         settings.external_ip.replace_with(Some("192.0.2.1".to_owned()));

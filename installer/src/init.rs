@@ -8,32 +8,33 @@ use clap::Args;
 use serde::Serialize as _;
 use serde_json::{Map, Value};
 
-use crate::daemon::CONFIG_FILE;
+use crate::CONFIG_FILE;
 
 /// Arguments of `init`.
 #[derive(Debug, Args)]
-pub(crate) struct InitArgs {
-    /// Addresses of the cluster's hosts: all first ones on each of them, or some members of the cluster
-    /// this host shall join.
+pub struct InitArgs {
+    /// Comma-separated IP addresses of all initial hosts (the same list on each), or of some members of a
+    /// cluster to join.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// Gone: name the hosts by --peer-ips.
+    /// No longer supported: use --peer-ips.
     #[arg(long, hide = true)]
     init_discovery: bool,
-    /// Gone: name the hosts by --peer-ips.
+    /// No longer supported: use --peer-ips.
     #[arg(long, hide = true, value_name = "URL")]
     discovery: Option<String>,
-    /// Address other hosts reach this one at.
+    /// IP address at which other hosts reach this host.
     #[arg(long)]
     external_ip: Option<Ipv4Addr>,
-    /// The file to write.
+    /// Path of the configuration file.
     #[arg(long, default_value = CONFIG_FILE)]
     file: PathBuf,
 }
 
-pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
+/// Writes the configuration file.
+pub fn run(args: &InitArgs) -> anyhow::Result<()> {
     if args.init_discovery || args.discovery.is_some() {
-        return Err(operator::NoDiscoveryServer.into());
+        return Err(operator::no_discovery_server());
     }
     let write = |text: &[u8]| {
         std::fs::create_dir_all(args.file.parent().unwrap_or(Path::new("/")))?;
@@ -76,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn a_discovery_server_is_refused_with_what_to_do_instead() {
+    fn discovery_flags_are_rejected_with_a_hint() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("host.json");
         for flags in [&["--init-discovery"][..], &["--discovery", "https://example.com/clusters/1"]]
         {
             let file = ["--file", file.to_str().unwrap()];
             let args = ["init"].iter().chain(flags).chain(&file);
-            let refused = run(&Whole::parse_from(args).args).unwrap_err().to_string();
+            let refused = operator::format_error(&run(&Whole::parse_from(args).args).unwrap_err());
             assert!(refused.contains("--peer-ips ADDRESS"), "{refused}");
         }
         assert!(!file.exists());
