@@ -1,4 +1,4 @@
-//! The components of this program, and their start.
+//! Selects and starts this executable's components.
 
 use std::time::Duration;
 

@@ -120,7 +120,7 @@ impl Arguments {
 /// Parses `HOST:PORT`. Without a host, it means all addresses.
 fn parse_listen(text: &str) -> anyhow::Result<SocketAddr> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
-    whole.parse().with_context(|| format!("{text:?} is not an address to listen on: write IP:PORT"))
+    whole.parse().with_context(|| format!("invalid listen address {text:?}: expected IP:PORT"))
 }
 
 /// Parses an address, or resolves a name once.

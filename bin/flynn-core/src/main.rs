@@ -44,7 +44,7 @@ async fn run(command: component::Arguments) -> anyhow::Result<()> {
 async fn run_until_stopped(running: &Running) -> anyhow::Result<()> {
     tokio::select! {
         asked = kit_tasks::terminate_signal() => asked?,
-        () = running.tasks.stopping() => bail!("the component has stopped and has to be restarted"),
+        () = running.tasks.stopping() => bail!("the component stopped and must be restarted"),
     }
     tracing::info!("received a signal, stopping");
     Ok(())

@@ -1,9 +1,9 @@
-//! Sets a shorter time slice for this process, so that it gets a processor earlier.
+//! Sets a shorter time slice for this process, so that it is scheduled sooner.
 //!
 //! Since Linux 6.12, threads can have a time slice (sched(7), `sched_runtime` of `sched_setattr(2)`
 //! for `SCHED_OTHER`). When a thread with a shorter slice than the running one wakes, it runs at
-//! once. Otherwise it waits some milliseconds while another process needs the whole processor. Its
-//! total share of the processors does not change.
+//! once. Otherwise it waits some milliseconds while another process uses the whole CPU. Its
+//! total share of the CPUs does not change.
 
 use std::io;
 use std::mem::size_of;
@@ -64,6 +64,9 @@ mod tests {
         if supports_time_slices() {
             assert_eq!(after.sched_runtime, SLICE);
             assert_ne!(before.sched_runtime, SLICE);
+        } else {
+            let line = b"skipped: threads_inherit_the_time_slice: time slices need Linux 6.12\n";
+            io::Write::write_all(&mut io::stdout(), line).unwrap();
         }
     }
 }

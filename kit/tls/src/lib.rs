@@ -38,7 +38,7 @@ pub(crate) fn provider() -> std::sync::Arc<rustls::crypto::CryptoProvider> {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The text has no section of the required kind.
-    #[error("no {what} found: PEM with a line -----BEGIN {begin}----- is needed")]
+    #[error("no {what} found: expected PEM with a line -----BEGIN {begin}-----")]
     Missing {
         what: &'static str,
         /// The label of the object's PEM section.
@@ -63,7 +63,7 @@ pub enum TlsError {
     #[error("the private key does not belong to the certificate")]
     KeyMismatch,
     /// The private key cannot be used.
-    #[error("the private key cannot be used: RSA, ECDSA and Ed25519 keys can")]
+    #[error("the private key cannot be used: expected an RSA, ECDSA or Ed25519 key")]
     Key(#[source] rustls::Error),
     /// A certificate cannot be used.
     #[error("the certificate cannot be used")]

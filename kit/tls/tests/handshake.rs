@@ -153,12 +153,12 @@ fn errors_name_the_invalid_part() {
         (
             "",
             a.key_pem(),
-            "no certificate found: PEM with a line -----BEGIN CERTIFICATE----- is needed",
+            "no certificate found: expected PEM with a line -----BEGIN CERTIFICATE-----",
         ),
         (
             a.chain_pem(),
             "",
-            "no private key found: PEM with a line -----BEGIN PRIVATE KEY----- is needed",
+            "no private key found: expected PEM with a line -----BEGIN PRIVATE KEY-----",
         ),
         (&damaged, a.key_pem(), "certificate is not valid PEM"),
     ] {

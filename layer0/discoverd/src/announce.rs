@@ -182,7 +182,7 @@ impl Announcer {
                         return config;
                     }
                 }
-                Err(error) => tracing::debug!(%url, %error, "the host does not answer yet"),
+                Err(error) => tracing::debug!(%url, %error, "the host is not responding yet"),
             }
             tokio::time::sleep(POLL).await;
         }

@@ -98,7 +98,7 @@ async fn ask(
 }
 
 fn log(error: &ClientError) {
-    tracing::debug!(%error, "the host does not say who may connect");
+    tracing::debug!(%error, "cannot get the allowed callers from the host");
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) fn start(serving: &Tasks, server: &Tasks, node: Node, directory: Path
             tracing::debug!(%error, "the disk does not accept writes yet");
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
-        tracing::info!("the disk accepts writes again: this server ends and has to be restarted");
+        tracing::info!("the disk accepts writes again: exiting so that this server is restarted");
         server.stop();
     });
 }

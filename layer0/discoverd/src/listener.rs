@@ -88,7 +88,7 @@ impl Connection {
 
     async fn member(&self, stream: TcpStream, peer: SocketAddr) {
         if !self.service.callers.allows(peer.ip(), Purpose::Log).await {
-            tracing::warn!(%peer, "refused a server that is on no host of the cluster");
+            tracing::warn!(%peer, "rejected a server that is not on a cluster host");
             return;
         }
         let served = tokio::select! {
@@ -96,7 +96,7 @@ impl Connection {
             served = raft::serve_peer(&self.service.node, stream) => served,
         };
         if let Err(error) = served {
-            tracing::debug!(%peer, %error, "the connection of another server ended");
+            tracing::debug!(%peer, %error, "a peer connection was closed");
         }
     }
 

@@ -79,7 +79,7 @@ pub enum StartError {
     #[error("cannot start the log")]
     Raft(#[from] RaftError),
     /// The client for its own API cannot be created.
-    #[error("cannot make a client of this server")]
+    #[error("cannot create a client for this server")]
     Client(#[source] discoverd_api::DiscoverdError),
 }
 

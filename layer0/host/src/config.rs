@@ -124,7 +124,7 @@ impl Config {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionsError {
     /// An item is not `name=cpu_shares:N`.
-    #[error("invalid partition spec {0:?}: write name=cpu_shares:N with N of at least 2")]
+    #[error("invalid partition spec {0:?}: expected name=cpu_shares:N with N of at least 2")]
     Spec(String),
     /// One of the three partitions is missing.
     #[error("missing partition {0}: user, system and background are needed")]

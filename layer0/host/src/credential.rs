@@ -76,7 +76,7 @@ impl KeySource for OwnKey {
 /// Why the credential was not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
-    #[error("{}; nothing was changed, --force changes it all the same", .0.join("; "))]
+    #[error("{}; nothing was changed, use --force to change it anyway", .0.join("; "))]
     NotReady(Vec<String>),
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -138,11 +138,11 @@ pub(crate) async fn change(
     for (ip, has) in share(host, &before).await {
         match has {
             Ok(status) if status == before.status() => {}
-            Ok(_) => problems.push(format!("host {ip} has another credential")),
+            Ok(_) => problems.push(format!("host {ip} has a different credential")),
             Err(error) if error.is_not_found() => {
                 problems.push(format!("host {ip} runs a version that has no credential"));
             }
-            Err(error) => problems.push(format!("host {ip} does not answer: {error}")),
+            Err(error) => problems.push(format!("host {ip} is not responding: {error}")),
         }
     }
     if order.change == CredentialChange::Require {
@@ -160,7 +160,7 @@ pub(crate) async fn change(
     take(host, after.clone()).await?;
     for (ip, has) in share(host, &after).await {
         if let Err(error) = has {
-            tracing::warn!(%ip, %error, "a host does not have the new credential yet; it is tried again");
+            tracing::warn!(%ip, %error, "a host does not have the new credential yet, retrying");
         }
     }
     Ok(after.status())

@@ -66,7 +66,7 @@ pub enum StartError {
     #[error("cannot read the volumes")]
     Volumes(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A folder cannot be made.
-    #[error("cannot make the folder for {what}")]
+    #[error("cannot create the directory for {what}")]
     Folder {
         /// What the folder is for.
         what: &'static str,

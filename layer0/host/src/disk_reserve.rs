@@ -1,5 +1,5 @@
 //! Keeps a part of the host's disk for the platform: when less is free, jobs of apps and builds
-//! cannot write to their scratch disks until there is room again, and logs do not grow.
+//! cannot write to their scratch disks until space is freed again, and logs do not grow.
 
 pub(crate) mod volumes;
 
@@ -59,7 +59,7 @@ pub(crate) async fn keep(host: Arc<Host>) {
             Action::Hold => {
                 if held.replace(true) != Some(true) {
                     tracing::warn!(
-                        "the disk is nearly full: apps cannot write outside of volumes until there is room"
+                        "the disk is nearly full: apps cannot write outside of volumes until space is freed"
                     );
                 }
                 host.scratch.hold(job_ids(&host).await).await;

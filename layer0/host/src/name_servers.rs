@@ -21,7 +21,7 @@ pub(crate) fn filled_in(network: NetworkConfig) -> NetworkConfig {
 /// The host's own name servers, without the bridge, which is discoverd.
 pub(crate) fn own(subnet: Subnet) -> Vec<String> {
     let text = std::fs::read_to_string(RESOLV_CONF).unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read {RESOLV_CONF}: jobs resolve no names but the platform's");
+        tracing::warn!(%error, "cannot read {RESOLV_CONF}: jobs can resolve only the platform's names");
         String::new()
     });
     nameservers(&text, subnet)

@@ -31,7 +31,7 @@ pub(crate) async fn follow(host: Arc<Host>) {
         for (ip, answer) in join_all(asked).await {
             match answer {
                 Ok(apps) => drop(known.insert(ip, apps)),
-                Err(error) => tracing::debug!(%ip, %error, "a host does not tell its jobs' apps"),
+                Err(error) => tracing::debug!(%ip, %error, "cannot get the apps of a host's jobs"),
             }
         }
         let apps = known.values().flatten().filter_map(|(ip, app)| match ip {
@@ -39,7 +39,7 @@ pub(crate) async fn follow(host: Arc<Host>) {
             IpAddr::V6(_) => None,
         });
         if let Err(error) = host.network.set_remote_apps(apps.collect()).await {
-            tracing::warn!(%error, "cannot tell the firewall the apps of jobs on other hosts");
+            tracing::warn!(%error, "cannot update the firewall with the apps of jobs on other hosts");
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -168,7 +168,7 @@ impl FrameWriter {
 pub(crate) enum OrderError {
     #[error("the job's supervisor cannot be reached")]
     Unreachable(#[from] io::Error),
-    #[error("the job's supervisor did not answer in time")]
+    #[error("the job's supervisor did not respond in time")]
     Timeout,
     #[error("{0}")]
     Refused(String),

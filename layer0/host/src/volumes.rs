@@ -48,7 +48,7 @@ pub(crate) enum VolumeError {
     Exists(String),
     #[error("must be 1 to 64 letters, digits, '-' or '_'")]
     BadId,
-    #[error("the host's disk has room for {room}, the volume needs {size}")]
+    #[error("the host's disk has {room} available, the volume needs {size}")]
     NoRoom { size: Bytes, room: Bytes },
     #[error("the host's disk does not have enough free space for the volume's files")]
     HostFull,

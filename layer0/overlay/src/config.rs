@@ -112,7 +112,7 @@ mod tests {
             (
                 "BACKEND",
                 "udp",
-                "the variable BACKEND is \"udp\": \"udp\" is no backend: there are alloc, host-gw and vxlan",
+                "the variable BACKEND is \"udp\": unknown backend \"udp\": expected alloc, host-gw or vxlan",
             ),
         ] {
             let error = read(&[("EXTERNAL_IP", "192.0.2.10"), (name, value)]).unwrap_err();

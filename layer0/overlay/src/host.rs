@@ -29,7 +29,7 @@ pub(crate) async fn discoverd(host: &HostClient) -> Servers {
                 }
                 Some(_) | None => tracing::debug!("the host has no address of discoverd yet"),
             },
-            Err(error) => tracing::debug!(%error, "the host does not answer yet"),
+            Err(error) => tracing::debug!(%error, "the host is not responding yet"),
         }
         tokio::time::sleep(backoff.next_delay()).await;
     }

@@ -20,11 +20,11 @@ pub(crate) enum KernelError {
     Request { action: &'static str, object: String, source: rtnetlink::Error },
     /// Another program's device has the tunnel device's name.
     #[error(
-        "link {0} exists and was made by another program: remove it, or give the cluster another VNI (Backend in the metadata of service flannel)"
+        "link {0} exists and was created by another program: remove it, or give the cluster another VNI (Backend in the metadata of service flannel)"
     )]
     NameTaken(String),
     /// The kernel did not answer in time.
-    #[error("the kernel did not answer within {} s", TIMEOUT.as_secs())]
+    #[error("the kernel did not respond within {} s", TIMEOUT.as_secs())]
     TimedOut,
 }
 

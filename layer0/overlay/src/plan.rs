@@ -88,7 +88,7 @@ pub(crate) fn unreachable_hosts(routes: &[Route]) -> Option<String> {
     let list = hosts.join(", ");
     (!hosts.is_empty()).then(|| {
         format!(
-            "host-gw: on no link of this host, so their jobs cannot be reached: {list}; a cluster across \
+            "host-gw: these hosts share no link with this host, so their jobs cannot be reached: {list}; a cluster across \
              links needs the backend vxlan"
         )
     })

@@ -237,7 +237,7 @@ mod tests {
         };
         let refused = with(r#"{"Type":"udp"}"#).backend().unwrap_err();
         let source = std::error::Error::source(&refused).unwrap().to_string();
-        assert_eq!(source, "\"udp\" is no backend: there are alloc, host-gw and vxlan");
+        assert_eq!(source, "unknown backend \"udp\": expected alloc, host-gw or vxlan");
         let tunnel = with(r#"{"Type":"vxlan","VNI":7,"Port":4789}"#).tunnel().unwrap();
         assert_eq!(tunnel, TunnelConfig { vni: 7, port: 4789 });
         for bad in [r#"{"VNI":16777216}"#, r#"{"Port":65536}"#, r#"{"VNI":"x"}"#, r#"{"Port":-1}"#]

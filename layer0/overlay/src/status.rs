@@ -38,7 +38,7 @@ pub(crate) async fn current(state: &OverlayState, own_ip: Ipv4Addr) -> Status {
     if connected {
         Status::healthy()
     } else {
-        Status::unhealthy(format!("none of {count} neighbours answers"))
+        Status::unhealthy(format!("none of {count} neighbours responds"))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The ids, capabilities and restrictions of jobs.
 
 use std::fs;
+use std::io::Write as _;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
@@ -170,6 +171,9 @@ fn mounted_layers_keep_their_ids_and_are_writable() {
         if kind == "squashfs" && outcome.init.contains("operation not supported") {
             // Older kernels cannot map ids of squashfs. The image store unpacks the layers there.
             assert!(kernel() < (6, 2), "this kernel should map ids of squashfs: {}", outcome.init);
+            let line = b"skipped: mounted_layers_keep_their_ids_and_are_writable: \
+                idmapped squashfs needs Linux 6.2\n";
+            std::io::stdout().write_all(line).unwrap();
             continue;
         }
         assert_eq!(outcome.exit.code, Some(0), "{kind}: {} {}", outcome.text(), outcome.init);

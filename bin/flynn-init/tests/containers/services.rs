@@ -258,7 +258,7 @@ fn the_reason_why_a_service_is_not_up_is_reported() {
         (
             &["wait"][..],
             NetworkSpec::Host,
-            format!("nothing listens on port {port} yet; the program runs"),
+            format!("nothing listens on port {port} yet; the process is running"),
         ),
         (&["listen", &elsewhere], NetworkSpec::Host, wrong_port),
         (&["listen", "0.0.0.0:3000"], NetworkSpec::Namespace(own_network), all),
@@ -297,9 +297,8 @@ fn a_failed_health_check_is_reported_until_it_succeeds() {
     });
     job.launch();
     let mut client = job.connect();
-    let want = format!(
-        "its health check GET /health on port {port} is answered with status 503; expected 200"
-    );
+    let want =
+        format!("its health check GET /health on port {port} returned status 503; expected 200");
     assert_eq!(next_problem(&mut client), Some(want));
     *status.lock().unwrap() = "200 OK";
     assert_eq!(next_problem(&mut client), None);

@@ -33,11 +33,11 @@ pub(super) async fn forward(
         match tokio::time::timeout(TIMEOUT, asked).await {
             Ok(Ok(answer)) if !is_refusal(&answer) => return Some(answer),
             Ok(Ok(answer)) => {
-                tracing::debug!(%recursor, "recursor failed or refused to answer");
+                tracing::debug!(%recursor, "recursor failed or refused the query");
                 refusal.get_or_insert(answer);
             }
             Ok(Err(error)) => tracing::debug!(%recursor, %error, "recursor failed"),
-            Err(_) => tracing::debug!(%recursor, "recursor did not answer in time"),
+            Err(_) => tracing::debug!(%recursor, "recursor timed out"),
         }
     }
     refusal
@@ -77,6 +77,6 @@ async fn ask_tcp(recursor: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     if answer.starts_with(&question[..2]) {
         Ok(answer)
     } else {
-        Err(io::Error::new(io::ErrorKind::InvalidData, "the answer has another id"))
+        Err(io::Error::new(io::ErrorKind::InvalidData, "the response ID does not match the query"))
     }
 }

@@ -117,7 +117,7 @@ async fn serve_udp(tasks: Tasks, server: Server, socket: UdpSocket) {
 
 async fn reply(socket: &UdpSocket, answer: &[u8], peer: SocketAddr) {
     if let Err(error) = socket.send_to(answer, peer).await {
-        tracing::debug!(%peer, %error, "cannot send a DNS answer");
+        tracing::debug!(%peer, %error, "cannot send a DNS response");
     }
 }
 
@@ -211,7 +211,7 @@ impl Server {
 /// Encodes an answer, or a server failure if that is not possible.
 fn encode(answer: &Message, asked: &Message) -> Vec<u8> {
     answer.to_vec().unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot encode a DNS answer");
+        tracing::error!(%error, "cannot encode a DNS response");
         answer::server_failure(asked, false).to_vec().unwrap_or_default()
     })
 }

@@ -124,7 +124,7 @@ impl Target {
             ProposeError::Refused(_) => self.write_error(error),
             ProposeError::NotLeader(_) | ProposeError::Unconfirmed => ErrorAnswer::Api(
                 ApiError::service_unavailable(
-                    "discoverd: the write was not confirmed, it may have been done: read again",
+                    "discoverd: the write was not confirmed, it may have been applied: read again",
                 )
                 .with_retry(false),
             ),

@@ -97,7 +97,7 @@ impl Node {
             Ok(Response::WouldVote(yes)) => yes.then_some(id),
             Ok(_) => None,
             Err(error) => {
-                tracing::debug!(%addr, %error, "cannot ask a voter");
+                tracing::debug!(%addr, %error, "cannot query a voter");
                 None
             }
         }

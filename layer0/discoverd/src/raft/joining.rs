@@ -52,7 +52,7 @@ impl Node {
                 };
                 let reason = error.to_string();
                 if reason == logged {
-                    tracing::debug!(%reason, "this server is no member of the cluster yet");
+                    tracing::debug!(%reason, "this server is not a member of the cluster yet");
                 } else {
                     tracing::info!(%reason, "waiting for other members");
                     logged = reason;
@@ -99,7 +99,7 @@ impl Node {
                 Ok(Hello { founded: true, .. }) => return Ok(false),
                 Ok(Hello { agrees: false, .. }) => {
                     return Err(MembershipError::Refused(format!(
-                        "{addr} has other first voters than {:?} in its configuration: configure the same list everywhere",
+                        "{addr} is configured with initial voters other than {:?}: configure the same list everywhere",
                         self.founders
                     )));
                 }
@@ -111,7 +111,7 @@ impl Node {
         }
         if !missing.is_empty() {
             return Err(MembershipError::Failed(format!(
-                "a cluster is created when all its first voters answer; waiting for {}",
+                "a cluster is created when all its initial voters respond; waiting for {}",
                 missing.join(", ")
             )));
         }

@@ -98,7 +98,7 @@ impl Node {
                 }
                 Ok(Response::Changed(result)) => return result,
                 Ok(_) => {
-                    last = MembershipError::Failed(format!("{addr} gave an unexpected answer"))
+                    last = MembershipError::Failed(format!("{addr} sent an unexpected response"))
                 }
                 Err(error) => last = MembershipError::Failed(format!("{addr}: {error}")),
             }
@@ -245,8 +245,10 @@ impl Node {
         let request = Request::Hello { peers: self.founders.as_ref().clone() };
         match dial::ask(self.dialer.as_ref(), addr, &request, HELLO_TIMEOUT).await {
             Ok(Response::Hello(hello)) => Ok(hello),
-            Ok(_) => Err(MembershipError::Failed(format!("{addr} gave an unexpected answer"))),
-            Err(error) => Err(MembershipError::Failed(format!("{addr} does not answer: {error}"))),
+            Ok(_) => Err(MembershipError::Failed(format!("{addr} sent an unexpected response"))),
+            Err(error) => {
+                Err(MembershipError::Failed(format!("{addr} is not responding: {error}")))
+            }
         }
     }
 
@@ -269,7 +271,7 @@ impl Node {
         let rest = &self.voters() - leaving;
         if rest.is_empty() {
             return Err(MembershipError::Refused(format!(
-                "{peer} is the last voter and stays one: promote another server first"
+                "{peer} is the last voter: promote another server first"
             )));
         }
         // RebuildRequest now: one that was just lost must not be counted on.
@@ -284,7 +286,7 @@ impl Node {
             return Ok(());
         }
         Err(MembershipError::Refused(format!(
-            "without {peer} only {answering} of {rest} voters would answer, which is no quorum: restore or remove the others first"
+            "without {peer} only {answering} of {rest} voters would be reachable, which is not a quorum: restore or remove the others first"
         )))
     }
 

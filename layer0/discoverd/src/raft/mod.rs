@@ -115,7 +115,7 @@ pub(crate) enum ProposeError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// Another member leads, or there is no leader.
-    #[error("this server does not lead")]
+    #[error("this server is not the leader")]
     NotLeader(Leadership),
     /// It may or may not take effect: there was no quorum in time, or the disk failed.
     #[error("the write was not confirmed")]

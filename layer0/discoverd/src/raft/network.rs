@@ -119,7 +119,7 @@ impl Peer {
 
 /// The error for an answer of the wrong kind.
 fn unexpected_answer<E: std::error::Error>() -> Failure<E> {
-    NetworkError::from(AnyError::error("unexpected kind of answer")).into()
+    NetworkError::from(AnyError::error("unexpected response type")).into()
 }
 
 fn unencodable<E: std::error::Error>(error: &io::Error) -> Failure<E> {

@@ -75,10 +75,10 @@ impl Node {
                     return refuse(format!("{addr} has a longer log: rebuild from that server"));
                 }
                 Some(_) if lost.contains(&addr) => {
-                    return refuse(format!("{addr} answers and is not lost"));
+                    return refuse(format!("{addr} is responding and is not lost"));
                 }
                 None if voters.contains(&addr) && !lost.contains(&addr) => {
-                    return refuse(format!("{addr} does not answer and was not named as lost"));
+                    return refuse(format!("{addr} is not responding and was not listed as lost"));
                 }
                 Some(_) | None => {}
             }
@@ -121,7 +121,7 @@ pub(crate) async fn run_if_requested(
             }
             Ok(()) | Err(_) => {}
         }
-        tracing::warn!(%addr, "rebuilding: this server begins a new cluster with its data");
+        tracing::warn!(%addr, "rebuilding: starting a new cluster from this server's data");
         fs::create_dir(&new_store).map_err(failed(directory))?;
         rebuild(store, &new_store, addr, State::new(clock, leases)).await?;
         replace(directory).map_err(failed(directory))?;

@@ -54,7 +54,7 @@ pub enum StoreError {
     #[error("discoverd's store holds an unreadable {what}")]
     Unreadable { what: &'static str, source: serde_json::Error },
     /// The data directory cannot be created or changed.
-    #[error("cannot make or change the data directory {path}")]
+    #[error("cannot create or modify the data directory {path}")]
     Directory { path: String, source: io::Error },
 }
 

@@ -79,7 +79,7 @@ async fn a_dead_voter_can_be_removed_and_a_needed_one_cannot() {
     // Both remaining voters are needed until the dead one is removed.
     let why = cluster.addr(follower);
     let refused = cluster.ask(follower, "POST", "/raft/demote", "").await;
-    let reason = format!("without {why} only 1 of 2 voters would answer");
+    let reason = format!("without {why} only 1 of 2 voters would be reachable");
     assert!(refused.status == 409 && refused.body.contains(&reason), "{refused:?}");
     cluster.client(follower).remove_peer(&cluster.addr(dead).to_string()).await.unwrap();
     cluster.voters_are(&rest, &rest).await;

@@ -43,7 +43,7 @@ async fn one_server_rebuilds_the_cluster_and_the_old_ones_join_it() {
     cluster.heal();
     until("no leader", async || cluster.leader_seen_by(survivor).await.is_none()).await;
     let (status, why) = ask(&cluster, survivor, &[leader]).await;
-    assert!(status == 409 && why.contains("was not named as lost"), "{status} {why}");
+    assert!(status == 409 && why.contains("was not listed as lost"), "{status} {why}");
     assert_eq!(ask(&cluster, survivor, &[leader, second]).await, (200, String::new()));
     cluster.kill(survivor);
     cluster.start(survivor).await;
@@ -97,7 +97,7 @@ async fn a_server_with_a_shorter_log_does_not_rebuild() {
     let (status, why) = ask(&cluster, behind, &lost).await;
     assert!(status == 409 && why.contains("has a longer log: rebuild from that server"), "{why}");
     let (status, why) = ask(&cluster, ahead, &[lost[0], lost[1], lost[2], behind]).await;
-    assert!(status == 409 && why.contains("answers and is not lost"), "{why}");
+    assert!(status == 409 && why.contains("is responding and is not lost"), "{why}");
     assert_eq!(ask(&cluster, ahead, &lost).await.0, 200);
     cluster.kill(ahead);
     cluster.start(ahead).await;

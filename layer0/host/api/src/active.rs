@@ -95,7 +95,7 @@ impl fmt::Display for JobStatus {
 
 /// A number that is no job status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} is no job status: they are 0 to 4")]
+#[error("invalid job status {0}: expected 0 to 4")]
 pub struct UnknownStatus(pub u8);
 
 impl From<JobStatus> for u8 {

@@ -29,7 +29,7 @@ pub enum AttachError {
     /// The host sent an invalid frame.
     #[error("malformed attach frame")]
     Frame(#[from] FrameError),
-    #[error("attach connection broke")]
+    #[error("attach connection failed")]
     Connection(#[from] io::Error),
 }
 

@@ -51,3 +51,11 @@ pub use tags::parse_tags;
 pub use timestamp::Timestamp;
 pub use volume::{ProviderSpec, VolumeEvent, VolumeEventKind, VolumeInfo};
 pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};
+
+/// The refusal of a second client that attaches to a job. Attach errors have no code, so this text is part of the
+/// protocol.
+pub const ALREADY_ATTACHED: &str = "host: job is attached";
+
+/// Starts the error of a job that listens on another address than its health check uses. Job errors are stored as
+/// text only, so this prefix is part of the protocol.
+pub const WRONG_ADDRESS_PREFIX: &str = "listens on ";

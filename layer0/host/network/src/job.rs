@@ -43,7 +43,7 @@ impl fmt::Display for Partition {
 
 /// The name of a partition is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no partition: there are user, background and system")]
+#[error("invalid partition {0:?}: expected user, background or system")]
 pub struct PartitionError(String);
 
 impl FromStr for Partition {

@@ -49,13 +49,13 @@ pub enum LinkError {
         source: rtnetlink::Error,
     },
     /// The bridge's name belongs to another kind of link.
-    #[error("link {0} exists and is no bridge: choose another bridge name")]
+    #[error("link {0} exists and is not a bridge: choose another bridge name")]
     NotABridge(String),
     /// The link was deleted meanwhile.
     #[error("link {0} has disappeared")]
     Gone(String),
     /// The kernel did not answer in time.
-    #[error("the kernel did not answer within {} s", TIME_OUT.as_secs())]
+    #[error("the kernel did not respond within {} s", TIME_OUT.as_secs())]
     TimedOut,
 }
 

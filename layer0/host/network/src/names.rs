@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// Why a text is not a name the kernel takes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is no {what} name: it must be 1 to {max} characters of a-z, 0-9, '_', starting with a letter"
+    "invalid {what} name {text:?}: expected 1 to {max} characters of a-z, 0-9, '_', starting with a letter"
 )]
 pub struct NameError {
     what: &'static str,

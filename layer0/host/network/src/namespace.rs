@@ -77,6 +77,6 @@ async fn on_a_thread<T: Send + 'static>(
         let _ = answer.send(work());
     };
     std::thread::Builder::new().name(name.to_owned()).spawn(body)?;
-    let ended = |_| io::Error::other("the thread ended without an answer");
+    let ended = |_| io::Error::other("the thread exited without a result");
     answered.await.map_err(ended)?
 }

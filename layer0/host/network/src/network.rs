@@ -103,7 +103,7 @@ impl Network {
     /// on. Jobs of an earlier daemon keep their networks.
     pub async fn open(config: Config) -> Result<Self, NetworkError> {
         let store =
-            StateFile::open(&config.data_dir).map_err(io_error("make the state directory"))?;
+            StateFile::open(&config.data_dir).map_err(io_error("create the state directory"))?;
         let mut state = store.load().map_err(io_error("read network.json"))?;
         let clock = SystemClock::start();
         forget_lost_links(&config, &mut state, clock.mono()).await?;
@@ -367,7 +367,7 @@ impl Network {
         let subnet = state.subnet.ok_or(NetworkError::NotConfigured)?;
         let netns = namespace::create(network.netns.clone())
             .await
-            .map_err(io_error("make a network namespace"))?;
+            .map_err(io_error("create a network namespace"))?;
         link::with_netlink(async |handle| {
             link::delete(&handle, &network.veth).await?;
             link::add_pair(&handle, &self.config, ip, network.mtu, netns.as_raw_fd()).await

@@ -34,7 +34,7 @@ pub enum NftError {
         message: String,
     },
     /// It did not end in time.
-    #[error("nft did not answer within {} s", TIME_OUT.as_secs())]
+    #[error("nft did not respond within {} s", TIME_OUT.as_secs())]
     TimedOut,
 }
 

@@ -21,7 +21,7 @@ pub struct Subnet {
 pub enum SubnetError {
     /// The text is not `a.b.c.d/len`.
     #[error(
-        "{0:?} is no subnet: write an IPv4 address and a prefix length, such as 100.100.12.1/24"
+        "invalid subnet {0:?}: expected an IPv4 address and a prefix length, such as 100.100.12.1/24"
     )]
     Syntax(String),
     /// The prefix length is not usable.

@@ -1,5 +1,5 @@
 //! Volumes without a size are directories, which nothing limits. One that grows into the platform's reserve is mounted
-//! read-only until there is room again. Its job is ended for that, and started again by its scheduler.
+//! read-only until space is freed again. Its job is ended for that, and started again by its scheduler.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,10 +20,9 @@ const REST: u32 = 4;
 /// How much a volume may grow once space is short.
 const ALLOWANCE: u64 = 16 << 20;
 const SIGKILL: i32 = 9;
-const STOPPED: &str = "the host's disk is nearly full, and this job's volume has no size and grows: the job is ended, \
-     and the volume is read-only until there is room. `flynn-host disk` shows what takes the space";
-const RESUMED: &str =
-    "the host's disk has room: this job is ended, so that the next one can write to its volume";
+const STOPPED: &str = "the host's disk is nearly full, and this job's volume has no size limit and is growing: the job is stopped, \
+     and the volume is read-only until space is freed. `flynn-host disk` shows disk usage";
+const RESUMED: &str = "the host's disk has free space again: this job is stopped so that its replacement can write to its volume";
 
 /// Watches the volumes of apps for as long as the daemon runs.
 pub(crate) async fn keep(host: Arc<Host>) {
@@ -56,7 +55,7 @@ async fn stop_growing(host: &Host, sizes: &mut BTreeMap<String, u64>, is_in_rese
                 if let Err(error) =
                     order(&host.job_dir(&job.id), Order::Signal { signal: SIGKILL }).await
                 {
-                    tracing::warn!(job = %job.id, %error, "cannot end the job");
+                    tracing::warn!(job = %job.id, %error, "cannot kill the job");
                 }
             }
         }

@@ -64,7 +64,7 @@ impl Attach {
         let connection = match upgrading.connection().await {
             Ok(connection) => connection,
             Err(error) => {
-                tracing::debug!(job = %self.job, %error, "attach connection was not made");
+                tracing::debug!(job = %self.job, %error, "attach connection was not established");
                 return;
             }
         };
@@ -73,7 +73,7 @@ impl Attach {
             (Input { reader, buffer: BytesMut::new(), closed: false }, Output { writer });
         let served = self.serve(&mut input, &mut output).await;
         if let Err(error) = served {
-            tracing::debug!(job = %self.job, %error, "attach connection broke");
+            tracing::debug!(job = %self.job, %error, "attach connection failed");
         }
         // Clients that read to the end of the connection wait for it.
         drop(output.writer.shutdown().await);

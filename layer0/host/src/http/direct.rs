@@ -27,7 +27,7 @@ impl Attach {
         output: &mut Output,
     ) -> io::Result<()> {
         let Some(_only) = self.host.attaches.exclusive(&self.job) else {
-            return output.refuse("host: job is attached").await;
+            return output.refuse(host_api::ALREADY_ATTACHED).await;
         };
         let config = &record.active.job.config;
         let supervisor = match Supervisor::connect(&self.host.job_dir(&self.job)) {

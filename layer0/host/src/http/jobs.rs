@@ -90,7 +90,7 @@ async fn has_disk(host: &Host) -> Result<(), ApiError> {
     }
     let (mib, dir) = (|bytes: u64| bytes >> 20, host.config.data_dir.display());
     let text = format!(
-        "No space left on device: {dir} has {} MiB free and a new job needs {}; make room there",
+        "No space left on device: {dir} has {} MiB free and a new job needs {}; free some space there",
         mib(disk.free),
         mib(MIN_FREE_DISK)
     );

@@ -72,10 +72,11 @@ pub(super) async fn put(
     let space = disk(dir);
     if size > space.free.saturating_sub(reserve(space.total)) {
         let (free, size) = (Bytes(space.free).rounded(), Bytes(size).rounded());
-        let text = format!("{free} are free, too little for a package of {size}");
+        let text = format!("not enough free space for a package of {size}: {free} free");
         return Err(ApiError::precondition_failed(text));
     }
-    let failed = |error| ApiError::service_unavailable(format!("cannot take the package: {error}"));
+    let failed =
+        |error| ApiError::service_unavailable(format!("cannot receive the package: {error}"));
     let output = begin(dir).map_err(failed)?;
     let output = output.ok_or_else(|| ApiError::conflict("another package is being installed"))?;
     let mut package = Unfinished(Some(&dir.join(PACKAGE)));

@@ -86,7 +86,7 @@ pub(crate) fn overlay(config: &OverlayConfig) -> Result<Overlay, ApiError> {
             OverlayBackend::Tunnel { vni: config.vni, port: config.port }
         }
         "vxlan" => return Err(invalid("overlay.vni", &"must be 1 to 16777215, with a port")),
-        other => return Err(invalid("overlay.backend", &format!("{other:?} is no backend"))),
+        other => return Err(invalid("overlay.backend", &format!("unknown backend {other:?}"))),
     };
     Ok(Overlay { network, backend, hosts: config.hosts.iter().copied().collect() })
 }

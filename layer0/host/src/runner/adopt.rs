@@ -109,12 +109,12 @@ async fn sweep_processes(host: &Arc<Host>, live: &[JobId]) {
     let sweep = move || host.launcher.sweep(&host.config.cgroup_prefix, &live);
     match tokio::task::spawn_blocking(sweep).await {
         Ok(Ok(0)) => {}
-        Ok(Ok(jobs)) => tracing::warn!(jobs, "ended the processes of jobs without a supervisor"),
+        Ok(Ok(jobs)) => tracing::warn!(jobs, "killed the processes of jobs without a supervisor"),
         Ok(Err(error)) => {
-            tracing::warn!(%error, "cannot end the processes of jobs without a supervisor");
+            tracing::warn!(%error, "cannot kill the processes of jobs without a supervisor");
         }
         Err(error) => {
-            tracing::warn!(%error, "cannot end the processes of jobs without a supervisor");
+            tracing::warn!(%error, "cannot kill the processes of jobs without a supervisor");
         }
     }
 }

@@ -19,7 +19,7 @@ const REATTACH_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CleanUpError {
     /// Its processes cannot be ended; nothing else was released.
-    #[error("processes of the job cannot be ended: {0}")]
+    #[error("cannot kill the job's processes: {0}")]
     Processes(std::io::Error),
     /// Some resources could not be released; this is tried again.
     #[error("the job still has its {0}")]
@@ -113,7 +113,7 @@ async fn remove_dir(host: &Arc<Host>, job: &Job) {
 /// Leaves clients the time to reconnect and read the rest of the output.
 pub(super) fn remove_dir_later(host: &Arc<Host>, job: &JobId) {
     let dir = host.job_dir(job);
-    host.tasks.spawn_until_stop("remove job folder", async move {
+    host.tasks.spawn_until_stop("remove job directory", async move {
         tokio::time::sleep(REATTACH_TIME).await;
         remove(&dir).await;
     });

@@ -76,7 +76,7 @@ pub(super) enum InvalidJob {
     MountTarget,
     #[error("host: mounts of the host's file system need partition \"system\"")]
     HostMount,
-    #[error("host: a job needs a program: args is empty")]
+    #[error("host: a job needs a command: args is empty")]
     NoArgs,
 }
 

@@ -33,7 +33,7 @@ impl DiskWatch {
         let more = Bytes::mib((limit.0 >> 20).max(1).saturating_mul(4));
         let remedy = match job.meta("flynn-controller.type").filter(|kind| !kind.is_empty()) {
             Some(kind) => format!("`flynn limit set {kind} temp_disk={more}` raises the limit"),
-            None => "the limit temp_disk raises it".to_owned(),
+            None => "raise the temp_disk limit".to_owned(),
         };
         Self { mount_point, limit, remedy, next: Instant::now(), reported: false }
     }
@@ -52,7 +52,7 @@ impl DiskWatch {
         is_new.then(|| {
             if crate::scratch::is_held(&self.mount_point) {
                 return "the host's disk is nearly full: files outside of volumes, also in /tmp, \
-                        cannot grow until there is room"
+                        cannot grow until space is freed"
                     .to_owned();
             }
             format!(

@@ -38,13 +38,13 @@ pub(super) fn reason(exit: &ExitRecord, terms: ExitContext) -> Option<String> {
         }
         (libc::SIGKILL, Some(KillCause::Ordered)) if terms.stop_asked => {
             let seconds = terms.grace.as_secs();
-            Some(format!("killed: it had not ended {seconds} s after SIGTERM"))
+            Some(format!("killed: it had not exited {seconds} s after SIGTERM"))
         }
         (libc::SIGKILL, None) if out_of_memory.is_some() => {
             out_of_memory.map(|reason| format!("killed: {reason}"))
         }
         (libc::SIGKILL, _) => Some(format!("killed by signal {}", named(signal))),
-        (signal, _) => Some(format!("ended by signal {}", named(signal))),
+        (signal, _) => Some(format!("terminated by signal {}", named(signal))),
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
             oom_kills,
             memory_peak: None,
             error: None,
-            last_words: None,
+            exit_message_offset: None,
             started_at_unix_ns: Some(1),
             ended_at_unix_ns: 2,
         }
@@ -144,11 +144,11 @@ mod tests {
                 Some("exited with status 1 after a process was killed: out of memory (limit 1 GB)"),
             ),
             (exit(None, Some(9), 0), terms, Some("killed by signal 9 (SIGKILL)")),
-            (exit(None, Some(11), 0), terms, Some("ended by signal 11 (SIGSEGV)")),
-            (exit(None, Some(40), 0), terms, Some("ended by signal 40")),
+            (exit(None, Some(11), 0), terms, Some("terminated by signal 11 (SIGSEGV)")),
+            (exit(None, Some(40), 0), terms, Some("terminated by signal 40")),
             (exit(None, Some(15), 0), asked, None),
             (ordered.clone(), terms, Some("killed by signal 9 (SIGKILL)")),
-            (ordered, asked, Some("killed: it had not ended 30 s after SIGTERM")),
+            (ordered, asked, Some("killed: it had not exited 30 s after SIGTERM")),
             (
                 ExitRecord { killed: Some(down), ..exit(None, Some(9), 0) },
                 terms,

@@ -151,7 +151,7 @@ impl Follower<'_> {
         let mut pause = Backoff::new(RECONNECT_DELAY, RECONNECT_DELAY_MAX, rand::random());
         loop {
             if let Err(error) = self.follow_connection(supervisor).await {
-                tracing::warn!(job = %self.job, %error, "connection to the supervisor broke");
+                tracing::warn!(job = %self.job, %error, "lost the connection to the supervisor");
             }
             if self.exit.is_some() || read_exit(&dir).is_some() {
                 return;
@@ -208,7 +208,7 @@ impl Follower<'_> {
             SupervisorFrame::Notice(Notice::State(report)) => self.handle_state(*report).await,
             SupervisorFrame::Notice(Notice::Dropped { stream, bytes, .. }) => {
                 self.write_to_init_log(&format!(
-                    "{bytes} bytes of {} were dropped: nobody read them in time",
+                    "{bytes} bytes of {} were dropped: they were not read in time",
                     stream.name()
                 ));
             }
@@ -219,7 +219,7 @@ impl Follower<'_> {
                 tracing::warn!(job = %self.job, "{text}");
             }
             SupervisorFrame::Notice(Notice::Reply { error: Some(error), .. }) => {
-                tracing::warn!(job = %self.job, %error, "supervisor refused an order");
+                tracing::warn!(job = %self.job, %error, "the supervisor rejected a command");
             }
             SupervisorFrame::Notice(Notice::ServiceUp { service, addr }) => {
                 tracing::info!(job = %self.job, %service, %addr, "service up");
@@ -387,7 +387,7 @@ async fn read_leftovers(
 /// The record of the job's end, if there is one.
 pub(super) fn read_exit(job_dir: &Path) -> Option<ExitRecord> {
     host_container::client::read_exit(job_dir).unwrap_or_else(|error| {
-        tracing::warn!(dir = %job_dir.display(), %error, "cannot read the record of a job's end");
+        tracing::warn!(dir = %job_dir.display(), %error, "cannot read a job's exit record");
         None
     })
 }
@@ -396,8 +396,9 @@ pub(super) fn read_exit(job_dir: &Path) -> Option<ExitRecord> {
 /// the program, the end.
 fn drain(host: &Host, job: &JobId, pump: &mut Option<Pump>) {
     let Some(pump) = pump else { return };
-    let last_words = read_exit(&host.job_dir(job)).and_then(|exit| exit.last_words);
-    drain_stream(host, job, pump, SupervisorStream::Init, last_words.unwrap_or(0));
+    let exit_message_offset =
+        read_exit(&host.job_dir(job)).and_then(|exit| exit.exit_message_offset);
+    drain_stream(host, job, pump, SupervisorStream::Init, exit_message_offset.unwrap_or(0));
     for stream in SupervisorStream::ALL {
         drain_stream(host, job, pump, stream, u64::MAX);
         pump.end(host, wire_stream(stream));

@@ -39,11 +39,11 @@ pub(super) enum PrepareError {
     Fetch(#[from] host_image::FetchError),
     #[error(transparent)]
     Mount(#[from] host_image::MountError),
-    #[error("cannot make the scratch disk")]
+    #[error("cannot create the scratch disk")]
     Scratch(#[from] crate::scratch::ScratchError),
     #[error(transparent)]
     Range(#[from] crate::uid_ranges::RangeError),
-    #[error("cannot make the network")]
+    #[error("cannot create the network")]
     Network(#[from] NetworkError),
     #[error("cannot {action}")]
     Io { action: &'static str, source: std::io::Error },
@@ -204,7 +204,7 @@ fn image_storage(scratch_dir: &Path) -> Result<BindMount, PrepareError> {
     use std::os::unix::fs::DirBuilderExt as _;
     let source = scratch_dir.join("images");
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&source);
-    made.map_err(|source| PrepareError::Io { action: "make the storage for images", source })?;
+    made.map_err(|source| PrepareError::Io { action: "create the storage for images", source })?;
     Ok(BindMount { source, target: IMAGE_STORAGE.to_owned(), writeable: true })
 }
 
@@ -320,7 +320,7 @@ async fn reap(mut child: std::process::Child) {
     let pidfd = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty());
     match pidfd.map_err(std::io::Error::from).and_then(watched) {
         Ok(pidfd) => drop(pidfd.readable().await),
-        Err(error) => tracing::warn!(%error, "cannot watch for the end of a supervisor"),
+        Err(error) => tracing::warn!(%error, "cannot watch for a supervisor's exit"),
     }
     if let Err(error) = child.try_wait() {
         tracing::warn!(%error, "cannot reap a supervisor");

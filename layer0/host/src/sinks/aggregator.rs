@@ -52,7 +52,7 @@ struct Cursor {
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 enum SendError {
-    #[error("the aggregator does not say which line it has last")]
+    #[error("cannot get the aggregator's cursor")]
     Cursor(#[from] ClientError),
     #[error("cannot read or send lines")]
     Io(#[from] io::Error),

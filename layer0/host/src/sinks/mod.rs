@@ -128,7 +128,7 @@ impl Sinks {
             }
         };
         if tokio::time::timeout(FLUSH_TIMEOUT, all).await.is_err() {
-            tracing::debug!("a job ended before all its lines were sent");
+            tracing::debug!("a job exited before all its lines were sent");
         }
     }
 

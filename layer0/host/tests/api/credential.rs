@@ -91,6 +91,6 @@ async fn hosts_agree_on_a_credential_and_then_refuse_callers_without_it() {
     }
     second.stop().await;
     let refused = first.client.change_credential(order(CredentialChange::Rotate)).await;
-    assert!(refused.unwrap_err().to_string().contains("127.0.1.2 does not answer"));
+    assert!(refused.unwrap_err().to_string().contains("127.0.1.2 is not responding"));
     first.stop().await;
 }

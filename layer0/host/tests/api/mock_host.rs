@@ -199,7 +199,7 @@ impl Supervisor {
             oom_kills: 0,
             memory_peak: None,
             error: None,
-            last_words: None,
+            exit_message_offset: None,
             started_at_unix_ns: Some(self.started),
             ended_at_unix_ns: unix_now(),
         }

@@ -17,10 +17,10 @@ pub struct Block {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
     /// Not `a.b.c.d/len` or `a.b.c.d-len`.
-    #[error("{0:?} is no network: write an address and a prefix length, such as 10.3.0.0/16")]
+    #[error("invalid network {0:?}: expected an address and a prefix length, such as 10.3.0.0/16")]
     Syntax(String),
     /// A prefix length above 32.
-    #[error("{0} is no prefix length: it is at most 32")]
+    #[error("invalid prefix length {0}: the maximum is 32")]
     Length(u8),
 }
 

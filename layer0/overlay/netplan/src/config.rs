@@ -41,9 +41,7 @@ pub enum ConfigError {
     #[error("SubnetLen {0} leaves no address for a job: it is at most 30")]
     TooSmall(u8),
     /// The first subnet is not used, and there is no second one.
-    #[error(
-        "Network {0} has room for no more than one host subnet: make it larger or SubnetLen longer"
-    )]
+    #[error("Network {0} holds at most one host subnet: make it larger or SubnetLen longer")]
     NoRoom(Block),
     /// A bound is outside of the network.
     #[error("{field} is not in the range of the Network: {ip} is not in {network}")]
@@ -63,7 +61,7 @@ pub enum ConfigError {
         len: u8,
     },
     /// The first subnet is after the last one.
-    #[error("SubnetMin {min} is behind SubnetMax {max}")]
+    #[error("SubnetMin {min} is greater than SubnetMax {max}")]
     Reversed { min: Ipv4Addr, max: Ipv4Addr },
 }
 
@@ -193,7 +191,7 @@ mod tests {
             ),
             (
                 input("10.3.7.0/24", "", "", 24),
-                "Network 10.3.7.0/24 has room for no more than one host subnet: make it larger or SubnetLen longer",
+                "Network 10.3.7.0/24 holds at most one host subnet: make it larger or SubnetLen longer",
             ),
             (
                 input("10.3.0.0/16", "10.4.5.0", "", 0),
@@ -209,7 +207,7 @@ mod tests {
             ),
             (
                 input("10.3.0.0/16", "10.3.9.0", "10.3.8.0", 0),
-                "SubnetMin 10.3.9.0 is behind SubnetMax 10.3.8.0",
+                "SubnetMin 10.3.9.0 is greater than SubnetMax 10.3.8.0",
             ),
         ] {
             assert_eq!(Config::new(given).unwrap_err().to_string(), message);

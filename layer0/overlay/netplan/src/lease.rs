@@ -108,7 +108,7 @@ impl BackendKind {
 
 /// A backend that this version does not have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no backend: there are alloc, host-gw and vxlan")]
+#[error("unknown backend {0:?}: expected alloc, host-gw or vxlan")]
 pub struct BackendError(String);
 
 impl FromStr for BackendKind {
@@ -134,7 +134,7 @@ impl Mac {
 
 /// A text that is no MAC address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no MAC address: write six hex bytes, such as b6:bf:4c:3d:de:01")]
+#[error("invalid MAC address {0:?}: expected six hex bytes, such as b6:bf:4c:3d:de:01")]
 pub struct MacError(String);
 
 impl FromStr for Mac {

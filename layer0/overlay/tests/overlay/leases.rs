@@ -201,7 +201,7 @@ async fn a_host_is_unhealthy_if_no_other_host_answers() {
     until("the lease", || host.configured().into_iter().next()).await;
     let text = loop {
         let (_, text) = get(&running, "/.well-known/status").await;
-        if text.contains("none of 1 neighbours answers") {
+        if text.contains("none of 1 neighbours responds") {
             break text;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -180,7 +180,7 @@ fn hosts_on_one_link_only_need_routes_and_unreachable_ones_are_reported() {
                 break text;
             }
         };
-        assert!(status.contains("on no link of this host"), "{status}");
+        assert!(status.contains("share no link with this host"), "{status}");
         assert!(status.contains("198.51.100.7") && status.contains("vxlan"), "{status}");
         arrives(&jobs[1], &jobs[0], 1500 - 28).await;
         meta["config"]["Backend"]["Type"] = "vxlan".into();
@@ -199,7 +199,10 @@ fn a_device_of_another_program_is_not_changed() {
         let client = kit_http::Client::new(&format!("http://{}:5002", host.ip)).unwrap();
         let answer = client.send_raw(kit_http::Request::get("/.well-known/status")).await.unwrap();
         let text = String::from_utf8(answer.bytes().await.unwrap().to_vec()).unwrap();
-        assert!(text.contains("link flannel.1 exists and was made by another program"), "{text}");
+        assert!(
+            text.contains("link flannel.1 exists and was created by another program"),
+            "{text}"
+        );
         assert!(host.has_tunnel());
     });
 }

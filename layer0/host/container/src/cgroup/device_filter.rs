@@ -149,9 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn the_program_lets_through_what_the_rules_say() {
+    fn filter_allows_only_the_listed_devices() {
         load(&rules(&[])).unwrap();
-        let Some(unified) = crate::cgroup::Cgroups::detect().unwrap().unified else { return };
+        let Some(unified) = crate::cgroup::Cgroups::detect().unwrap().unified else {
+            let line = b"skipped: filter_allows_only_the_listed_devices: no cgroup v2\n";
+            return std::io::Write::write_all(&mut std::io::stdout(), line).unwrap();
+        };
         let dir = unified.join(format!("flynn-t-container-devices-{}", std::process::id()));
         std::fs::create_dir(&dir).unwrap();
         let allowed = DeviceRule { access: "r".to_owned(), ..rules(&[])[1].clone() };

@@ -88,6 +88,6 @@ fn attributes(writeable: bool) -> u64 {
 
 fn kind_of(source: &Path) -> Result<Kind, SetupError> {
     let meta =
-        std::fs::metadata(source).step_with(|| format!("looking at {}", source.display()))?;
+        std::fs::metadata(source).step_with(|| format!("inspecting {}", source.display()))?;
     Ok(if meta.is_dir() { Kind::Dir } else { Kind::File })
 }

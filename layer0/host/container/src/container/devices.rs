@@ -88,7 +88,7 @@ fn extra_node(dev: &Path, device: &Device, ids: IdMap<'_>) -> Result<(), SetupEr
 }
 
 fn node(path: &Path, kind: FileType, number: (u32, u32), mode: u32) -> Result<(), SetupError> {
-    let step = || format!("making device {}", path.display());
+    let step = || format!("creating device {}", path.display());
     mknodat(CWD, path, kind, Mode::from_raw_mode(mode), makedev(number.0, number.1))
         .step_with(step)?;
     // The umask applied to the mode above.

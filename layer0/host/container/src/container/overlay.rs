@@ -47,7 +47,8 @@ pub(crate) fn mount_overlay(overlay: &Overlay<'_>) -> Result<PathBuf, SetupError
             Err(error) => failure = failure.or(Some(error)),
         }
     }
-    Err(failure.unwrap_or_else(|| SetupError::because("mounting the root", "no way to do it")))
+    Err(failure
+        .unwrap_or_else(|| SetupError::because("mounting the root", "no supported mount method")))
 }
 
 impl Overlay<'_> {

@@ -51,7 +51,7 @@ impl<'a> InRoot<'a> {
                 ));
             }
             Err(Errno::NOENT) => drop(self.make(self.root.as_fd(), OsStr::new(name), Kind::Dir)?),
-            Err(error) => return Err(SetupError::new(format!("looking at /{name}"), error.into())),
+            Err(error) => return Err(SetupError::new(format!("inspecting /{name}"), error.into())),
         }
         Ok(self.path.join(name))
     }
@@ -90,7 +90,7 @@ impl<'a> InRoot<'a> {
     }
 
     fn find_or_make(&self, place: &Path, kind: Kind, depth: usize) -> Result<OwnedFd, SetupError> {
-        let step = || format!("making {} in the root", place.display());
+        let step = || format!("creating {} in the root", place.display());
         match self.find(place, kind) {
             Ok(found) => return Ok(found),
             Err(Errno::NOENT) if depth > 0 => {}
@@ -128,7 +128,7 @@ impl<'a> InRoot<'a> {
         name: &OsStr,
         kind: Kind,
     ) -> Result<OwnedFd, SetupError> {
-        let step = || format!("making {} in the root", name.display());
+        let step = || format!("creating {} in the root", name.display());
         let made = self.make_once(parent, name, kind);
         let made = match made {
             Err(Errno::EXIST) if is_link(parent, name) => {

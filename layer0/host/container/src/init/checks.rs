@@ -12,7 +12,7 @@ use crate::sys;
 
 /// Starts the process; the answer is the supervisor's end of its channel.
 pub(super) fn start(config: &InitConfig) -> Result<OwnedFd, SetupError> {
-    let (supervisor, ours) = Channel::pair().step("making a channel for health checks")?;
+    let (supervisor, ours) = Channel::pair().step("creating a channel for health checks")?;
     if sys::fork().step("starting the health checks")? == 0 {
         // The supervisor notices a failure by the end of the channel.
         let _ = run_checks(config, ours);

@@ -72,7 +72,7 @@ fn serve(channel: &mut Channel) -> Result<(), SetupError> {
     drop(checks);
     let Some(program) = start(channel, &config, stdio)? else { return Ok(()) };
     // Init must be able to signal a program that runs as another user.
-    Capabilities::KILL.confine_self().step("giving up capabilities")?;
+    Capabilities::KILL.confine_self().step("dropping capabilities")?;
     watch(channel, signals.as_fd(), &program)
 }
 

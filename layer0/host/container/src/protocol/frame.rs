@@ -23,7 +23,7 @@ pub enum DecodeError {
     #[error("unknown stream {0}")]
     UnknownStream(u8),
     /// The payload is too short for its kind.
-    #[error("frame is cut short")]
+    #[error("frame is truncated")]
     Cut,
     /// The payload is not the expected JSON.
     #[error("malformed message")]

@@ -117,8 +117,8 @@ pub struct ExitRecord {
     pub error: Option<String>,
     /// Offset in the init log of the message about the job's end, which comes after all output of
     /// the program.
-    #[serde(default)]
-    pub last_words: Option<u64>,
+    #[serde(default, rename = "last_words")]
+    pub exit_message_offset: Option<u64>,
     /// Wall clock of the program's start, nanoseconds since the epoch.
     pub started_at_unix_ns: Option<u64>,
     /// Wall clock of the end, nanoseconds since the epoch.
@@ -143,7 +143,7 @@ mod tests {
     fn what_a_supervisor_of_an_earlier_release_says_is_understood() {
         let record = r#"{"job_id":"host1-a","state":"exited","code":null,"signal":9,"oom_kills":1,"memory_peak":7,"error":null,"started_at_unix_ns":1,"ended_at_unix_ns":2}"#;
         let exit: ExitRecord = serde_json::from_str(record).unwrap();
-        assert_eq!((exit.exit_status(), exit.killed, exit.last_words), (137, None, None));
+        assert_eq!((exit.exit_status(), exit.killed, exit.exit_message_offset), (137, None, None));
         let service = r#"{"name":"web","addr":"10.0.0.2:80","up":false,"registered":false}"#;
         let service: ServiceReport = serde_json::from_str(service).unwrap();
         assert_eq!(service.problem, None);

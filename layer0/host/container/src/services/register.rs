@@ -241,7 +241,7 @@ impl Registration {
                 if status < 500 && self.backoff.attempts() == 0 {
                     let said = String::from_utf8_lossy(&answer.body);
                     events.push(ServiceEvent::Log(format!(
-                        "discoverd answered {status} to {step:?} of service {}: {}",
+                        "discoverd returned {status} to {step:?} of service {}: {}",
                         self.spec.name,
                         said.trim()
                     )));

@@ -106,17 +106,17 @@ impl Clients {
     }
 
     /// Fills buffers from the spools, sends them, and drops closed connections. The init log from
-    /// `last_words` on is sent after all output of the program.
+    /// `exit_message_offset` on is sent after all output of the program.
     pub(super) fn pump(
         &mut self,
         spools: &[Spool; 3],
         closed: [bool; 3],
-        last_words: u64,
+        exit_message_offset: u64,
         room: bool,
         now: Instant,
     ) {
         for client in &mut self.all {
-            client.pump(spools, closed, last_words, now);
+            client.pump(spools, closed, exit_message_offset, now);
         }
         // A closed connection stays until its remaining input was taken.
         let waits = |client: &Client| client.sends_stdin && !room && client.decoder.buffered() > 0;
@@ -252,10 +252,16 @@ impl Client {
         flags
     }
 
-    fn pump(&mut self, spools: &[Spool; 3], closed: [bool; 3], last_words: u64, now: Instant) {
+    fn pump(
+        &mut self,
+        spools: &[Spool; 3],
+        closed: [bool; 3],
+        exit_message_offset: u64,
+        now: Instant,
+    ) {
         // Repeats until the socket is full or nothing is left.
         while !self.dead {
-            let filled = self.fill(spools, closed, last_words);
+            let filled = self.fill(spools, closed, exit_message_offset);
             self.send(now);
             if !filled || self.pending() > 0 {
                 break;
@@ -267,7 +273,7 @@ impl Client {
     }
 
     /// Adds output of each stream to the buffer; false when there was none.
-    fn fill(&mut self, spools: &[Spool; 3], closed: [bool; 3], last_words: u64) -> bool {
+    fn fill(&mut self, spools: &[Spool; 3], closed: [bool; 3], exit_message_offset: u64) -> bool {
         let mut any = false;
         if self.follows.iter().all(|follow| follow.ended) || self.pending() >= BUFFER {
             return false;
@@ -281,7 +287,7 @@ impl Client {
             let number = usize::from(stream.number() - 1);
             let others_end = self.follows.iter().all(|other| other.ended || other.stream == stream);
             let room = match stream {
-                Stream::Init if !others_end => last_words.saturating_sub(from),
+                Stream::Init if !others_end => exit_message_offset.saturating_sub(from),
                 Stream::Stdout | Stream::Stderr | Stream::Init => u64::MAX,
             };
             if room == 0 {

@@ -50,7 +50,7 @@ pub(super) fn start(spec: &JobSpec) -> Result<Container, SetupError> {
         .map_err(|error| SetupError::because("reading capabilities", &error.to_string()))?;
     let trees = Cgroups::detect().step("finding control groups")?;
     let place = &spec.cgroup;
-    let cgroup = trees.create(place, &rules(&spec.devices)).step("making control groups");
+    let cgroup = trees.create(place, &rules(&spec.devices)).step("creating control groups");
     let started = cgroup.and_then(|cgroup| start_in(spec, capabilities, &trees, cgroup));
     if started.is_err()
         && let Ok(job) = trees.job(&place.prefix, &place.partition, &place.name)
@@ -70,7 +70,7 @@ fn start_in(
     // Must come before the mount namespace changes, because only mounts of the own namespace can be
     // copied.
     let program = own_program().step("opening init")?;
-    private_mounts().step("making a mount namespace")?;
+    private_mounts().step("creating a mount namespace")?;
     let (channel, theirs) = Channel::pair().step("making a channel")?;
     let groups = cgroup.join_handle().step("opening control groups")?;
     let network = HostNetwork::switch_to(&spec.network)?;
@@ -84,7 +84,7 @@ fn start_in(
         .channel
         .send(&ToInit::Config(Box::new(config)), &[root.as_fd()])
         .step("configuring init")?;
-    let oom = cgroup.oom_watch().step("watching for lack of memory")?;
+    let oom = cgroup.oom_watch().step("watching for OOM events")?;
     let redirect_error = spec.router.as_ref().and_then(|to| cgroup.redirect_to_router(to).err());
     let (channel, init_pid, pidfd) = first.release();
     let unlimited = trees.missing_limits();
@@ -180,8 +180,7 @@ impl FirstProcess {
                     namespace: None,
                     base: 0,
                 };
-                set_oom_score(pid, &spec.cgroup.partition)
-                    .step("setting the order of the OOM killer")?;
+                set_oom_score(pid, &spec.cgroup.partition).step("setting the OOM score")?;
                 if let Some(range) = spec.user_namespace {
                     write_maps(pid, range).step("writing the id maps")?;
                     let namespace = File::open(format!("/proc/{pid}/ns/user"));

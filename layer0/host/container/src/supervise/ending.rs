@@ -25,9 +25,9 @@ impl Supervisor {
         }
         let Some(container) = &mut self.container else { return };
         // Its last messages may still be in the channel.
-        let mut last_words = Vec::new();
+        let mut exit_messages = Vec::new();
         while let Ok(Some(message)) = container.channel.receive_now() {
-            last_words.push(message);
+            exit_messages.push(message);
         }
         let mut status = None;
         sys::wait_until_ended(&container.pidfd);
@@ -37,7 +37,7 @@ impl Supervisor {
             }
         }
         let _ = container.cgroup.kill();
-        for message in last_words {
+        for message in exit_messages {
             self.take_message(message);
         }
         self.judge(status.unwrap_or((None, None)));
@@ -58,7 +58,7 @@ impl Supervisor {
                 (_, Some(signal)) => format!("by signal {signal}"),
                 (code, None) => format!("with code {}", code.unwrap_or(0)),
             };
-            self.failure = Some(format!("init ended {how} before the program ran"));
+            self.failure = Some(format!("init exited {how} before the command started"));
         }
     }
 
@@ -92,7 +92,7 @@ impl Supervisor {
             return;
         }
         self.streams.close_all();
-        self.last_words = self.spools[2].end();
+        self.exit_message_offset = self.spools[2].end();
         self.stop_services("the job has ended", Instant::now());
         let record = self.record();
         self.log_end(&record);
@@ -128,7 +128,7 @@ impl Supervisor {
             oom_kills: self.oom_kills,
             memory_peak: memory.and_then(|memory| memory.peak),
             error: self.failure.clone(),
-            last_words: Some(self.last_words),
+            exit_message_offset: Some(self.exit_message_offset),
             started_at_unix_ns: self.started_at,
             ended_at_unix_ns: unix_now(),
         }
@@ -148,7 +148,7 @@ impl Supervisor {
     fn remove_groups(&mut self) {
         let Some(container) = &self.container else { return };
         if let Err(error) = container.cgroup.remove(REMOVE) {
-            let line = format!("control groups stay: {}", plain_error(&error));
+            let line = format!("cannot remove control groups: {}", plain_error(&error));
             log(&mut self.spools[2], "warn", &line);
         }
     }

@@ -66,7 +66,7 @@ struct Supervisor {
     started_at: Option<u64>,
     /// The program's id inside the job.
     program: Option<i32>,
-    /// Set when the job was told to end, with the time of the next check whether its shells
+    /// Set when the job was asked to stop, with the time of the next check whether its shells
     /// continue.
     ending: Option<(Shutdown, Instant)>,
     oom_kills: u64,
@@ -81,7 +81,7 @@ struct Supervisor {
     init_ended: Option<Instant>,
     exit: Option<ExitRecord>,
     /// Offset in the init log of the message about the job's end.
-    last_words: u64,
+    exit_message_offset: u64,
     /// When the record was written.
     finished: Option<Instant>,
     /// A signal for the program that waits until its services are deregistered, and the latest time
@@ -140,7 +140,7 @@ impl Supervisor {
             reasons_logged: 0,
             init_ended: None,
             exit: None,
-            last_words: u64::MAX,
+            exit_message_offset: u64::MAX,
             finished: None,
             held_signal: None,
             stepped_at: now,
@@ -194,12 +194,12 @@ impl Supervisor {
         let stderr = outputs_closed
             || (self.state == State::Running && self.streams.output(Stream::Stderr).is_none());
         let room = self.streams.has_room();
-        let last_words = self.last_words;
-        self.clients.pump(&self.spools, [stdout, stderr, ended], last_words, room, now);
+        let exit_message_offset = self.exit_message_offset;
+        self.clients.pump(&self.spools, [stdout, stderr, ended], exit_message_offset, room, now);
         if ended {
             let report = Notice::State(Box::new(self.report()));
             self.clients.notify_end(&report);
-            self.clients.pump(&self.spools, [true; 3], last_words, room, now);
+            self.clients.pump(&self.spools, [true; 3], exit_message_offset, room, now);
         }
     }
 

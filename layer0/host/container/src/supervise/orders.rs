@@ -45,7 +45,7 @@ impl Supervisor {
             }
             Order::Signal { signal } => {
                 if !(1..=64).contains(&signal) {
-                    return Err(format!("{signal} is no signal"));
+                    return Err(format!("invalid signal {signal}"));
                 }
                 if self.is_starting() {
                     self.held_signal = Some((signal, now));

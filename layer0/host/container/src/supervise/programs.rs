@@ -36,7 +36,7 @@ impl Supervisor {
         true
     }
 
-    /// Ends programs that a shell has started since the job was told to end.
+    /// Ends programs that a shell has started since the job was asked to stop.
     pub(super) fn follow_ending(&mut self, now: Instant) {
         let Some((mut ending, _)) = self.ending.take_if(|(_, at)| now >= *at) else { return };
         if self.init_ended.is_some() {

@@ -67,13 +67,13 @@ fn problem_of(
     };
     match failure {
         Failure::Refused => nearest_miss(&listeners(), wanted, &variable(spec, port)),
-        Failure::Silent => Some(format!("{request} on port {port} is not answered in time")),
+        Failure::Silent => Some(format!("{request} on port {port} timed out")),
         Failure::Status(status) => Some(format!(
-            "{request} on port {port} is answered with status {status}; expected {}",
+            "{request} on port {port} returned status {status}; expected {}",
             check.expect_status
         )),
         Failure::Text => Some(format!(
-            "the answer to {request} on port {port} does not contain {:?}",
+            "the response to {request} on port {port} does not contain {:?}",
             check.expect_text
         )),
         Failure::Other => Some(format!("{request} on port {port} fails")),
@@ -94,12 +94,13 @@ fn nearest_miss(
         return None;
     }
     if listeners.is_empty() {
-        return Some(format!("nothing listens on port {port} yet; the program runs"));
+        return Some(format!("nothing listens on port {port} yet; the process is running"));
     }
     // The right port on a wrong address comes first.
     let mut named: Vec<_> = listeners.iter().collect();
     named.sort_by_key(|at| at.port() != port);
     let named: Vec<_> = named.iter().take(MAX_ADDRESSES_NAMED).map(ToString::to_string).collect();
+    // The controller recognizes this error by its beginning, `host_api::WRONG_ADDRESS_PREFIX`.
     Some(format!("listens on {}; expected 0.0.0.0:{port}{variable}", named.join(", ")))
 }
 
@@ -184,9 +185,16 @@ mod tests {
     }
 
     #[test]
+    fn wrong_address_has_the_prefix_that_the_controller_expects() {
+        let listeners = ["127.0.0.1:3000".parse().unwrap()].into();
+        let text = nearest_miss(&listeners, "100.100.1.2:8080".parse().unwrap(), "").unwrap();
+        assert!(text.starts_with(host_api::WRONG_ADDRESS_PREFIX), "{text}");
+    }
+
+    #[test]
     fn the_nearest_miss_is_named_first() {
         for (listeners, want) in [
-            (&[][..], Some("nothing listens on port 8080 yet; the program runs")),
+            (&[][..], Some("nothing listens on port 8080 yet; the process is running")),
             (&["127.0.0.1:3000"], Some("listens on 127.0.0.1:3000; expected 0.0.0.0:8080 ($PORT)")),
             (&["[::1]:8080"], Some("listens on [::1]:8080; expected 0.0.0.0:8080 ($PORT)")),
             (

@@ -12,7 +12,7 @@ impl Supervisor {
     /// Deregisters the services first, so that no client is sent to a program that is ending.
     pub(super) fn signal_after_deregistering(&mut self, signal: i32) {
         let now = Instant::now();
-        self.stop_services("the job was told to end", now);
+        self.stop_services("the job was asked to stop", now);
         self.held_signal = Some((signal, now + DEREGISTER_TIMEOUT));
     }
 
