@@ -29,7 +29,7 @@ pub enum PgError {
         message: String,
     },
     /// The transaction conflicts with another one. It can be repeated as a whole.
-    #[error("the transaction was in conflict with another one")]
+    #[error("the transaction conflicted with another one")]
     Conflict(#[source] tokio_postgres::Error),
     /// A value cannot be stored, for example because it is out of range.
     #[error("a value cannot be stored: {message}")]
@@ -81,7 +81,7 @@ impl From<tokio_postgres::Error> for PgError {
             "22" => Self::Data { message },
             "40" => Self::Conflict(error),
             _ if *code == SqlState::QUERY_CANCELED || *code == SqlState::LOCK_NOT_AVAILABLE => {
-                Self::Timeout { what: "the end of a statement" }
+                Self::Timeout { what: "a statement to finish" }
             }
             // Connection errors, missing resources, a shutdown, a wrong password, a missing
             // database, or a primary that became a standby.

@@ -45,7 +45,7 @@ pub fn listen(tasks: &Tasks, settings: &Settings, channel: &str) -> Listener {
             Backoff::new(Duration::from_millis(100), Duration::from_secs(5), rand::random());
         loop {
             let ended = listen_once(&settings, &command, &wake, &mut pause).await;
-            tracing::info!(error = %ended, "the connection for notifications ended, reconnecting");
+            tracing::info!(error = %ended, "the notification connection was closed, reconnecting");
             tokio::time::sleep(pause.next_delay()).await;
         }
     });
@@ -105,7 +105,7 @@ where
         tokio::select! {
             answer = &mut asked => return match answer {
                 Ok(answer) => answer.map(drop).map_err(PgError::from),
-                Err(_) => Err(PgError::Timeout { what: "a check of the connection" }),
+                Err(_) => Err(PgError::Timeout { what: "a connection check" }),
             },
             message = messages.next() => match message {
                 Some(Ok(_)) => wake.send_modify(|count| *count += 1),

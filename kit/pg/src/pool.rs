@@ -134,7 +134,7 @@ fn primary_only() -> Hook {
             if !is_refused {
                 *refused_before.lock() = Some(Instant::now());
             }
-            Err(HookError::message("the server is no primary"))
+            Err(HookError::message("the server is not a primary"))
         })
     })
 }

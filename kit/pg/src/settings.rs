@@ -31,7 +31,7 @@ pub enum SettingsError {
     #[error("no database is configured: set DATABASE_URL or PGHOST")]
     Missing,
     /// `PGPORT` is not a port.
-    #[error("PGPORT is {0:?}, which is not a port")]
+    #[error("invalid PGPORT {0:?}: expected a port number")]
     Port(String),
 }
 

@@ -126,9 +126,9 @@ fn guardian(bin: &Path, dir: &Path, owner: Option<(u32, u32)>) -> Child {
     command.spawn().expect("a shell")
 }
 
-/// The directory of `initdb` and `postgres`.
-fn programs() -> PathBuf {
-    if let Some(dir) = std::env::var_os("FLYNN_TEST_PG_BIN") {
+/// The directory of PostgreSQL's programs: `FLYNN_TEST_POSTGRES_BIN`, or else the newest installed package.
+pub fn programs() -> PathBuf {
+    if let Some(dir) = std::env::var_os("FLYNN_TEST_POSTGRES_BIN").filter(|dir| !dir.is_empty()) {
         return dir.into();
     }
     let versions = std::fs::read_dir("/usr/lib/postgresql").map(|entries| {
@@ -143,8 +143,9 @@ fn programs() -> PathBuf {
             version.and_then(|version| version.parse::<u32>().ok())
         })
     });
-    newest
-        .expect("PostgreSQL's server programs: install package postgresql or set FLYNN_TEST_PG_BIN")
+    newest.expect(
+        "PostgreSQL's server programs: install package postgresql or set FLYNN_TEST_POSTGRES_BIN",
+    )
 }
 
 /// The user for the server, which refuses to run as root.

@@ -17,6 +17,10 @@ use crate::orphans;
 /// Timeout for a fast shutdown, and then for an immediate one.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(300);
 
+/// Overrides the directory of PostgreSQL's programs, so that tests use the version of the image. It has the form
+/// `ROOT/usr/lib/postgresql/VERSION/bin`.
+const TEST_BIN: &str = "FLYNN_TEST_POSTGRES_BIN";
+
 /// An installed version of PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Installation {
@@ -27,8 +31,8 @@ pub(crate) struct Installation {
 impl Installation {
     /// The newest version installed on a Debian system.
     pub(crate) fn newest() -> Result<Self, ServerError> {
-        let versions =
-            std::fs::read_dir("/usr/lib/postgresql").map_err(|_| ServerError::NotInstalled)?;
+        let versions = std::fs::read_dir(usr().join("lib/postgresql"));
+        let versions = versions.map_err(|_| ServerError::NotInstalled)?;
         let numbers =
             versions.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let version = numbers.max().ok_or(ServerError::NotInstalled)?;
@@ -37,21 +41,27 @@ impl Installation {
 
     /// The directory with the control files of extensions.
     pub(crate) fn extensions(self) -> PathBuf {
-        PathBuf::from(format!("/usr/share/postgresql/{}/extension", self.version))
+        usr().join(format!("share/postgresql/{}/extension", self.version))
     }
 
     /// One of PostgreSQL's programs, to be run as `account`.
     pub(crate) fn command(self, name: &str, account: Account) -> Program {
-        let path = PathBuf::from(format!("/usr/lib/postgresql/{}/bin/{name}", self.version));
+        let path = usr().join(format!("lib/postgresql/{}/bin/{name}", self.version));
         Program::new(name, &path, account)
     }
+}
+
+/// The prefix under which PostgreSQL is installed.
+fn usr() -> PathBuf {
+    let bin = std::env::var_os(TEST_BIN).map(PathBuf::from).unwrap_or_default();
+    bin.ancestors().nth(4).unwrap_or(Path::new("/usr")).to_owned()
 }
 
 /// Why a server does not run.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// PostgreSQL is not installed in the image.
-    #[error("no PostgreSQL below /usr/lib/postgresql: is its package in the image?")]
+    #[error("PostgreSQL not found in /usr/lib/postgresql: is its package in the image?")]
     NotInstalled,
     /// A file operation failed.
     #[error("cannot {doing} {path}")]
@@ -66,19 +76,19 @@ pub enum ServerError {
     #[error("cannot start {program}")]
     Start { program: String, source: std::io::Error },
     /// Processes of an earlier server still run.
-    #[error("processes of an earlier server still run")]
+    #[error("processes of a previous server are still running")]
     Orphans(#[source] std::io::Error),
     /// The certificate for encrypted connections cannot be created.
     #[error("cannot create the certificate of the server")]
     Certificate(#[source] kit_tls::TlsError),
     /// One of PostgreSQL's programs failed.
-    #[error("{program} failed ({status}): {said}")]
+    #[error("{program} failed ({status}): {stderr}")]
     Failed {
         program: String,
         /// The exit status of the program.
         status: ExitStatus,
         /// The end of its error output.
-        said: String,
+        stderr: String,
     },
 }
 
@@ -90,7 +100,7 @@ pub(crate) struct Program {
 }
 
 /// How much of a failed program's error output is kept.
-const SAID: usize = 2000;
+const MAX_STDERR: usize = 2000;
 
 impl Program {
     pub(crate) fn new(name: &str, path: &Path, account: Account) -> Self {
@@ -123,10 +133,10 @@ impl Program {
         if done.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&done.stderr);
-        let start = said.floor_char_boundary(said.len().saturating_sub(SAID));
-        let said = said[start..].trim().to_owned();
-        Err(ServerError::Failed { program: self.name, status: done.status, said })
+        let stderr = String::from_utf8_lossy(&done.stderr);
+        let start = stderr.floor_char_boundary(stderr.len().saturating_sub(MAX_STDERR));
+        let stderr = stderr[start..].trim().to_owned();
+        Err(ServerError::Failed { program: self.name, status: done.status, stderr })
     }
 
     fn start_error(&self, source: std::io::Error) -> ServerError {

@@ -59,7 +59,7 @@ pub(super) async fn run(context: Arc<Context>) {
             let ended = archiver.follow_primary().await;
             if ended.as_ref().is_err_and(is_gap) && !archiver.has_gap {
                 tracing::warn!(
-                    "the primary lacks the WAL that follows the archive: a new base backup is needed"
+                    "the primary no longer has the WAL that follows the archive: a new base backup is needed"
                 );
                 archiver.has_gap = true;
             } else {
@@ -74,7 +74,7 @@ pub(super) async fn run(context: Arc<Context>) {
     }
     context.report(TASK, &archiver.store_spool().await);
     if let Err(error) = drop_slot(&context).await {
-        tracing::warn!(%error, "the primary keeps the replication slot of the backup");
+        tracing::warn!(%error, "cannot drop the backup's replication slot on the primary");
     }
 }
 
@@ -189,8 +189,8 @@ async fn heartbeat(primary: &Client) -> Result<DateTime<Utc>, BackupError> {
 }
 
 fn is_gap(error: &BackupError) -> bool {
-    let BackupError::Server(ServerError::Failed { said, .. }) = error else { return false };
-    GAP_MESSAGES.iter().any(|message| said.contains(message))
+    let BackupError::Server(ServerError::Failed { stderr, .. }) = error else { return false };
+    GAP_MESSAGES.iter().any(|message| stderr.contains(message))
 }
 
 /// Without a receiver, the primary would keep WAL for nobody.

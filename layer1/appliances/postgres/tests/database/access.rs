@@ -55,11 +55,12 @@ struct Extensions {
 
 impl Extensions {
     fn with(files: &[(&str, &str)]) -> Self {
-        let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
-        let version = versions.map(|entry| entry.file_name()).max().unwrap();
-        let (path, copy) =
-            (Path::new("/usr/share/postgresql").join(version).join("extension"), volume());
-        for entry in std::fs::read_dir(&path).unwrap().flatten() {
+        let bin = kit_pg::test_server::programs();
+        let version = bin.parent().and_then(Path::file_name).unwrap();
+        let share = bin.ancestors().nth(4).unwrap().join("share/postgresql");
+        let (path, copy) = (share.join(version).join("extension"), volume());
+        // An unpacked image has dangling links to /etc/alternatives.
+        for entry in std::fs::read_dir(&path).unwrap().flatten().filter(|it| it.path().is_file()) {
             std::fs::copy(entry.path(), copy.path().join(entry.file_name())).unwrap();
         }
         for (name, text) in files {

@@ -76,6 +76,7 @@ async fn a_format_1_backup_restores_despite_problems_in_app_databases() {
     let mut dump = tokio::process::Command::new("bash");
     dump.args(["-c", include_str!("format_1.sh"), "backup"]).args(&platform);
     dump.envs([("PGHOST", "127.0.0.1"), ("PGUSER", "flynn"), ("PGPASSWORD", PASSWORD)]);
+    dump.env("PATH", format!("{}:/usr/bin:/bin", kit_pg::test_server::programs().display()));
     dump.env("PGDATABASE", "postgres").env("PGPORT", port.to_string());
     let dump = dump.output().await.unwrap();
     assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
