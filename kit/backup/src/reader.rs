@@ -22,16 +22,16 @@ pub enum BackupError {
     #[error("cannot read {}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} is no backup of `flynn cluster backup`, or is packed or encrypted: unpack or decrypt it first",
+        "{} is not a cluster backup, or is compressed or encrypted: decompress or decrypt it first",
         .0.display()
     )]
     NoTar(PathBuf),
     /// An entry differs from its checksum.
     #[error("the backup is damaged at {0}: use another copy of it")]
     Damaged(String),
-    #[error("the backup is not whole, it ends at {0}: use another copy of it")]
+    #[error("the backup is truncated at {0}: use another copy of it")]
     Truncated(String),
-    #[error("the backup lacks {0}")]
+    #[error("the backup does not contain {0}")]
     Missing(String),
     #[error(
         "the backup was made by the original Flynn or by its `flynn` client, whose file has no checksums and lacks \
@@ -322,7 +322,10 @@ mod tests {
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
         assert_eq!((text.as_str(), stream.size()), ("first second", 12));
-        assert_eq!(backup.stream("blobs").unwrap_err().to_string(), "the backup lacks blobs");
+        assert_eq!(
+            backup.stream("blobs").unwrap_err().to_string(),
+            "the backup does not contain blobs"
+        );
         std::fs::remove_file(&backup.path).unwrap();
     }
 
@@ -360,7 +363,7 @@ mod tests {
         let error = open(&bytes).unwrap_err().to_string();
         assert!(error.contains("damaged at postgres.sql.gz.0002"), "{error}");
         let error = open(&good[..at]).unwrap_err().to_string();
-        assert!(error.contains("ends at postgres.sql.gz.0002"), "{error}");
+        assert!(error.contains("truncated at postgres.sql.gz.0002"), "{error}");
     }
 
     #[test]

@@ -1,1 +1,27 @@
 //! Wire types of database drivers and providers.
+#![forbid(unsafe_code)]
+
+mod backup;
+mod cluster;
+pub mod driver;
+pub mod provider;
+
+pub use backup::{
+    BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, RestoreDrill,
+};
+pub use cluster::{DatabaseChange, DatabaseCluster, DatabaseServer};
+pub use host_api::Timestamp;
+use serde::{Deserialize, Deserializer};
+
+/// Reads `null` as the type's default value.
+fn nullable<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Default + Deserialize<'de>,
+{
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

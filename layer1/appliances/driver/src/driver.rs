@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use appliance_api::driver::ClusterState;
 use discoverd_api::{Client, Event as Change, EventKind, Heartbeat, Instance, LeaderType};
 use discoverd_api::{ServiceConfig, ServiceMeta, Watch};
 use kit_clock::{Clock as _, SystemClock};
@@ -19,7 +20,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::engine::{Engine, Following, Leadership, Neighbour, Position};
 use crate::neighbours::{self, Watched};
 use crate::server::{self, Condition, Order, Task};
-use crate::state::{Instances, StoredState, host, member};
+use crate::state::{Instances, decode, encode, host, member};
 use crate::status::{self, Snapshot};
 use crate::volume::Volume;
 
@@ -155,7 +156,7 @@ struct Driver {
     known: Instances,
     /// Whether the first list of instances is complete.
     is_listed: bool,
-    stored: Option<StoredState>,
+    stored: Option<ClusterState>,
     answers: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     requests: mpsc::Receiver<Asked>,
     orders: watch::Sender<Option<Order>>,
@@ -250,16 +251,16 @@ impl Driver {
 
     /// The event for a state from discoverd. `None` if nobody can read it: then the known one stays.
     fn read(&mut self, meta: &ServiceMeta) -> Option<Event> {
-        let stored = match meta.parse::<StoredState>() {
+        let stored = match meta.parse::<ClusterState>() {
             Ok(stored) => stored,
             Err(error) => {
-                tracing::error!(%error, "the state of the cluster in discoverd cannot be read");
+                tracing::error!(%error, "cannot parse the cluster state in discoverd");
                 return None;
             }
         };
-        let state = stored.decode(self.config.id_key, self.codec.parse);
+        let state = decode(&stored, self.config.id_key, self.codec.parse);
         if state.is_none() {
-            tracing::error!("the state of the cluster in discoverd has no primary");
+            tracing::error!("the cluster state in discoverd is incomplete");
         }
         for instance in stored.instances() {
             self.known.entry(instance.id.to_string()).or_insert_with(|| instance.clone());
@@ -278,7 +279,7 @@ impl Driver {
         let in_state: BTreeSet<_> = self
             .stored
             .iter()
-            .flat_map(StoredState::instances)
+            .flat_map(ClusterState::instances)
             .map(|one| one.id.to_string())
             .collect();
         self.known.retain(|id, _| in_state.contains(id));
@@ -327,7 +328,7 @@ impl Driver {
             match effect {
                 Effect::Configure(configuration) => {
                     let order = self.order(&configuration);
-                    tracing::info!(generation = order.generation, task = ?order.task, "the database has to change");
+                    tracing::info!(generation = order.generation, task = ?order.task, "reconfiguring the database");
                     self.orders.send_replace(Some(order));
                 }
                 Effect::WriteState { expected, state } => self.write(expected, &state),
@@ -367,7 +368,7 @@ impl Driver {
 
     /// Writes the state in a task, whose answer is an event.
     fn write(&self, expected: u64, state: &State) {
-        let stored = StoredState::encode(state, self.config.id_key, &self.known, self.codec.text);
+        let stored = encode(state, self.config.id_key, &self.known, self.codec.text);
         let leader = state.primary.instance.as_str().into();
         let (discoverd, service) = (self.discoverd.clone(), self.config.service.clone());
         let answers = self.answers.0.clone();
@@ -377,12 +378,12 @@ impl Driver {
                     Ok(written) => Event::StateWritten { index: written.index },
                     Err(error) if is_refusal(error.code()) => Event::WriteRefused,
                     Err(error) => {
-                        tracing::warn!(%error, "no answer to a change of the cluster's state");
+                        tracing::warn!(%error, "no response to an update of the cluster state");
                         Event::WriteLost
                     }
                 },
                 Err(error) => {
-                    tracing::error!(%error, "the cluster's state cannot be written");
+                    tracing::error!(%error, "cannot write the cluster state");
                     Event::WriteRefused
                 }
             };
@@ -399,8 +400,8 @@ impl Driver {
             let event = loop {
                 match discoverd.meta(&service).await {
                     Ok(Some(meta)) => {
-                        let stored = meta.parse::<StoredState>().ok();
-                        let state = stored.and_then(|stored| stored.decode(id_key, parse));
+                        let stored = meta.parse::<ClusterState>().ok();
+                        let state = stored.and_then(|stored| decode(&stored, id_key, parse));
                         break state.map(|state| (meta.index, Some(state)));
                     }
                     Ok(None) => break Some((0, None)),
@@ -433,9 +434,10 @@ impl Driver {
         peers.sort_by_key(|instance| instance.index);
         self.snapshots.send_replace(Snapshot {
             id: self.id.clone(),
-            stored: view.state.as_ref().map(|state| {
-                StoredState::encode(state, self.config.id_key, &self.known, self.codec.text)
-            }),
+            stored: view
+                .state
+                .as_ref()
+                .map(|state| encode(state, self.config.id_key, &self.known, self.codec.text)),
             peers: self.is_listed.then_some(peers),
             position_text: Some(self.codec.text),
             condition,

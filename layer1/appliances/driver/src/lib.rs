@@ -14,5 +14,4 @@ mod volume;
 pub use driver::{Config, start};
 pub use engine::{Engine, Following, Leadership, Neighbour, Position, Report};
 pub use sirenia::Setup;
-pub use state::{StoredChange, StoredFreeze, StoredState};
 pub use volume::Volume;

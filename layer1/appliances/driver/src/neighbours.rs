@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use appliance_api::driver::{Status, api_url};
 use discoverd_api::Instance;
 use futures_util::future::join_all;
-use serde::Deserialize;
 use tokio::sync::watch;
 
 /// The time between two questions to each peer.
@@ -32,16 +32,6 @@ struct Record {
     failures: u32,
     ran: bool,
     client: Option<kit_http::Client>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Status {
-    database: Database,
-}
-
-#[derive(Debug, Deserialize)]
-struct Database {
-    running: bool,
 }
 
 /// Asks all peers again and again, and publishes the ids of the silent ones.
@@ -90,8 +80,7 @@ impl Record {
 
 /// A client of the peer's API, one port above its database.
 fn client(instance: &Instance) -> Option<kit_http::Client> {
-    let url = format!("http://{}:{}", instance.host()?, instance.port()?.checked_add(1)?);
-    kit_http::Client::new(&url).ok()
+    kit_http::Client::new(&api_url(instance)?).ok()
 }
 
 /// Whether the peer's database runs. `None` if the peer does not answer.

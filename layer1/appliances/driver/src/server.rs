@@ -94,7 +94,7 @@ impl<E: Engine> Work<'_, E> {
                 Ok(()) => with_causes(&self.watch(&order, &mut pause).await),
                 Err(problem) => problem,
             };
-            tracing::warn!(error = %problem, attempts = pause.attempts(), "the database server does not run as it should");
+            tracing::warn!(error = %problem, attempts = pause.attempts(), "the database server failed");
             self.conditions.send_modify(|condition| {
                 (condition.report, condition.problem) = (None, Some(problem));
             });

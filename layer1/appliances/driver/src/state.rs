@@ -1,143 +1,83 @@
-//! The cluster's state in the form in which discoverd stores it, as metadata of the service.
+//! Converts between the state machine's state and the form that discoverd stores.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use appliance_api::driver::{self as wire, ClusterState};
 use chrono::{DateTime, SecondsFormat, Utc};
 use discoverd_api::Instance;
 use kit_clock::Wall;
 use kit_ids::JobId;
-use serde::{Deserialize, Serialize};
 use sirenia::{Change, Freeze, Member, PeerId, State};
 
 use crate::engine::Position;
 
-/// Why the cluster's state must not change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredFreeze {
-    /// The time of the freeze, in RFC 3339.
-    pub frozen_at: String,
-    /// The reason in words for operators.
-    pub reason: String,
-}
-
-/// How a generation began.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredChange {
-    /// The time of the change, in RFC 3339.
-    pub at: String,
-    /// The reason in words for operators.
-    pub reason: String,
-    /// Whether another peer became the primary.
-    #[serde(default)]
-    pub failover: bool,
-}
-
-/// The peers of a cluster and their positions in the chain.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StoredState {
-    /// The number of changes of primary or sync, counted from 1.
-    pub generation: u64,
-    /// Set while the state must not change.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub freeze: Option<StoredFreeze>,
-    /// Set for a cluster with one copy, whose primary acknowledges writes by itself.
-    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
-    pub singleton: bool,
-    /// The primary's log position at the start of the generation.
-    pub init_wal: String,
-    /// The peer that accepts writes.
-    pub primary: Option<Instance>,
-    /// The peer that has every acknowledged write.
-    pub sync: Option<Instance>,
-    /// The peers that each replicate from the previous one.
-    pub r#async: Option<Vec<Instance>>,
-    /// Former primaries that did not return yet.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub deposed: Vec<Instance>,
-    /// Whether the sync may take over.
-    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
-    pub synced: bool,
-    /// The persistent id of the peer that an operator wants as the primary.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub successor: Option<String>,
-    /// How the generation began.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub change: Option<StoredChange>,
-}
-
 /// The registrations that are known by their id in discoverd.
 pub(crate) type Instances = BTreeMap<String, Instance>;
 
-impl StoredState {
-    /// The state that the machine decides with. `None` if it has no primary, or one without an id.
-    pub(crate) fn decode(
-        &self,
-        id_key: &str,
-        parse: fn(&str) -> Option<Position>,
-    ) -> Option<State> {
-        let member = |instance: &Instance| member(instance, id_key);
-        let members = |list: &[Instance]| list.iter().filter_map(member).collect();
-        let freeze = self.freeze.as_ref();
-        Some(State {
-            generation: self.generation,
-            freeze: freeze.map(|freeze| Freeze {
-                at: wall(&freeze.frozen_at),
-                reason: freeze.reason.clone(),
-            }),
-            singleton: self.singleton,
-            init_wal: parse(&self.init_wal)?.0,
-            primary: self.primary.as_ref().and_then(member)?,
-            sync: self.sync.as_ref().and_then(member),
-            asyncs: members(self.r#async.as_deref().unwrap_or_default()),
-            deposed: members(&self.deposed),
-            synced: self.synced,
-            successor: self.successor.clone().map(PeerId::new),
-            change: self.change.as_ref().map(|change| Change {
-                at: wall(&change.at),
-                reason: change.reason.clone(),
-                failover: change.failover,
-            }),
-        })
+/// The state that the machine decides with. `None` if it has no primary, or one without an id.
+pub(crate) fn decode(
+    stored: &ClusterState,
+    id_key: &str,
+    parse: fn(&str) -> Option<Position>,
+) -> Option<State> {
+    let member = |instance: &Instance| member(instance, id_key);
+    let members = |list: &[Instance]| list.iter().filter_map(member).collect();
+    let freeze = stored.freeze.as_ref();
+    // Generations start at 1, so 0 means that the field is missing.
+    if stored.generation == 0 {
+        return None;
     }
+    Some(State {
+        generation: stored.generation,
+        freeze: freeze
+            .map(|freeze| Freeze { at: wall(&freeze.frozen_at), reason: freeze.reason.clone() }),
+        singleton: stored.singleton,
+        init_wal: parse(&stored.init_wal)?.0,
+        primary: stored.primary.as_ref().and_then(member)?,
+        sync: stored.sync.as_ref().and_then(member),
+        asyncs: members(stored.r#async.as_deref().unwrap_or_default()),
+        deposed: members(&stored.deposed),
+        synced: stored.synced,
+        successor: stored.successor.clone().map(PeerId::new),
+        change: stored.change.as_ref().map(|change| Change {
+            at: wall(&change.at),
+            reason: change.reason.clone(),
+            failover: change.failover,
+        }),
+    })
+}
 
-    /// The form for discoverd. Its peers are described by their registrations in `known`.
-    pub(crate) fn encode(
-        state: &State,
-        id_key: &str,
-        known: &Instances,
-        position_text: fn(Position) -> String,
-    ) -> Self {
-        let instance = |member: &Member| instance(member, id_key, known);
-        let members = |list: &[Member]| list.iter().map(instance).collect::<Vec<_>>();
-        // A cluster of one has no list, as in the original.
-        let is_single = state.singleton && state.asyncs.is_empty();
-        Self {
-            generation: state.generation,
-            freeze: state.freeze.as_ref().map(|freeze| StoredFreeze {
-                frozen_at: text(freeze.at),
-                reason: freeze.reason.clone(),
-            }),
-            singleton: state.singleton,
-            init_wal: position_text(Position(state.init_wal)),
-            primary: Some(instance(&state.primary)),
-            sync: state.sync.as_ref().map(instance),
-            r#async: (!is_single).then(|| members(&state.asyncs)),
-            deposed: members(&state.deposed),
-            synced: state.synced,
-            successor: state.successor.as_ref().map(|peer| peer.as_str().to_owned()),
-            change: state.change.as_ref().map(|change| StoredChange {
-                at: text(change.at),
-                reason: change.reason.clone(),
-                failover: change.failover,
-            }),
-        }
-    }
-
-    /// All registrations in the state.
-    pub(crate) fn instances(&self) -> impl Iterator<Item = &Instance> {
-        let asyncs = self.r#async.iter().flatten();
-        self.primary.iter().chain(&self.sync).chain(asyncs).chain(&self.deposed)
+/// The form for discoverd. Its peers are described by their registrations in `known`.
+pub(crate) fn encode(
+    state: &State,
+    id_key: &str,
+    known: &Instances,
+    position_text: fn(Position) -> String,
+) -> ClusterState {
+    let instance = |member: &Member| instance(member, id_key, known);
+    let members = |list: &[Member]| list.iter().map(instance).collect::<Vec<_>>();
+    // A cluster of one has no list, as in the original.
+    let is_single = state.singleton && state.asyncs.is_empty();
+    ClusterState {
+        generation: state.generation,
+        freeze: state.freeze.as_ref().map(|freeze| wire::Freeze {
+            frozen_at: text(freeze.at),
+            reason: freeze.reason.clone(),
+        }),
+        singleton: state.singleton,
+        init_wal: position_text(Position(state.init_wal)),
+        primary: Some(instance(&state.primary)),
+        sync: state.sync.as_ref().map(instance),
+        r#async: (!is_single).then(|| members(&state.asyncs)),
+        deposed: members(&state.deposed),
+        synced: state.synced,
+        successor: state.successor.as_ref().map(|peer| peer.as_str().to_owned()),
+        change: state.change.as_ref().map(|change| wire::Change {
+            at: text(change.at),
+            reason: change.reason.clone(),
+            failover: change.failover,
+        }),
     }
 }
 
@@ -184,9 +124,9 @@ mod tests {
         text.parse().ok().map(Position)
     }
 
-    fn encode(state: &State, stored: &StoredState) -> StoredState {
+    fn encode(state: &State, stored: &ClusterState) -> ClusterState {
         let known = stored.instances().map(|one| (one.id.to_string(), one.clone())).collect();
-        StoredState::encode(state, KEY, &known, |position| position.0.to_string())
+        super::encode(state, KEY, &known, |position| position.0.to_string())
     }
 
     fn peer(addr: &str, id: &str) -> Instance {
@@ -203,8 +143,8 @@ mod tests {
 
     #[test]
     fn a_cluster_of_one_keeps_the_form_of_the_original() {
-        let stored: StoredState = serde_json::from_str(&singleton()).unwrap();
-        let state = stored.decode(KEY, parse).unwrap();
+        let stored: ClusterState = serde_json::from_str(&singleton()).unwrap();
+        let state = decode(&stored, KEY, parse).unwrap();
         assert!(state.singleton && state.primary.peer.as_str() == "p1" && !state.synced);
         assert_eq!(serde_json::to_string(&encode(&state, &stored)).unwrap(), singleton());
     }
@@ -218,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_chain_survives_being_stored() {
-        let stored = StoredState {
+        let stored = ClusterState {
             generation: 3,
             freeze: None,
             singleton: false,
@@ -229,13 +169,13 @@ mod tests {
             deposed: vec![peer("d:1", "p4")],
             synced: true,
             successor: Some("p2".to_owned()),
-            change: Some(StoredChange {
+            change: Some(wire::Change {
                 at: "2026-01-01T00:00:00.000000000Z".to_owned(),
                 reason: "the primary was gone".to_owned(),
                 failover: true,
             }),
         };
-        let state = stored.decode(KEY, parse).unwrap();
+        let state = decode(&stored, KEY, parse).unwrap();
         assert_eq!(encode(&state, &stored), stored);
     }
 
@@ -245,10 +185,10 @@ mod tests {
             let text = format!(
                 r#"{{"generation":2,"init_wal":"5","primary":null,"sync":null,"async":{list}}}"#
             );
-            let mut stored: StoredState = serde_json::from_str(&text).unwrap();
-            assert_eq!(stored.decode(KEY, parse), None);
+            let mut stored: ClusterState = serde_json::from_str(&text).unwrap();
+            assert_eq!(decode(&stored, KEY, parse), None);
             stored.primary = Some(peer("a:1", "p1"));
-            assert!(stored.decode(KEY, parse).unwrap().asyncs.is_empty());
+            assert!(decode(&stored, KEY, parse).unwrap().asyncs.is_empty());
         }
     }
 }

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use appliance_api::driver::{
+    AloneRequest, ClusterState, DatabaseConfig, DatabaseStatus, FailoverRequest, PeerStatus,
+    Status as StatusBody,
+};
 use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
@@ -9,7 +13,6 @@ use axum::routing::{get, post};
 use discoverd_api::Instance;
 use kit_http::{ApiError, Json, Status, finish, status_router};
 use kit_tasks::{Running, Tasks};
-use serde::{Deserialize, Serialize};
 use sirenia::{PeerId, Request, Role, View};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -17,7 +20,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::driver::Asked;
 use crate::engine::Position;
 use crate::server::Condition;
-use crate::state::{Instances, StoredState};
+use crate::state::Instances;
 
 /// Longer than a server may take for all ways of stopping.
 const STOP_GRACE: Duration = Duration::from_secs(1000);
@@ -29,48 +32,10 @@ pub(crate) struct Snapshot {
     pub id: String,
     pub view: Option<View>,
     /// The state of the cluster, with the registrations of its peers.
-    pub stored: Option<StoredState>,
+    pub stored: Option<ClusterState>,
     pub peers: Option<Vec<Instance>>,
     pub condition: Condition,
     pub position_text: Option<fn(Position) -> String>,
-}
-
-#[derive(Debug, Serialize)]
-struct StatusBody {
-    peer: PeerStatus,
-    database: DatabaseStatus,
-}
-
-#[derive(Debug, Serialize)]
-struct PeerStatus {
-    id: String,
-    role: &'static str,
-    /// Why the database does not run as it should.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<String>,
-    /// What this peer or its cluster waits for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    waiting: Option<String>,
-    state: Option<StoredState>,
-    peers: Option<Vec<Instance>>,
-}
-
-#[derive(Debug, Serialize)]
-struct DatabaseStatus {
-    config: Option<DatabaseConfig>,
-    running: bool,
-    synced_downstream: Option<Instance>,
-    xlog: String,
-    user_exists: bool,
-    read_write: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct DatabaseConfig {
-    role: &'static str,
-    upstream: Option<Instance>,
-    downstream: Option<Instance>,
-    state: Option<StoredState>,
 }
 
 /// What the handlers use.
@@ -104,7 +69,7 @@ pub(crate) fn serve(
 }
 
 async fn status(State(api): State<Api>) -> Json<StatusBody> {
-    Json(StatusBody::of(api.snapshot.borrow().clone()))
+    Json(status_body(api.snapshot.borrow().clone()))
 }
 
 /// Stops the server and answers after its end.
@@ -112,24 +77,11 @@ async fn stop(State(api): State<Api>) -> impl IntoResponse {
     api.server.shutdown(STOP_GRACE).await;
 }
 
-#[derive(Debug, Deserialize)]
-struct FailoverRequest {
-    /// The persistent id of the next primary. By default it is the sync.
-    to: Option<String>,
-}
-
 async fn failover(
     State(api): State<Api>,
     Json(FailoverRequest { to }): Json<FailoverRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
     api.ask(Request::Failover { to: to.map(PeerId::new) }).await
-}
-
-#[derive(Debug, Deserialize)]
-struct AloneRequest {
-    /// Also if acknowledged writes may be lost.
-    #[serde(default)]
-    accept_loss: bool,
 }
 
 async fn alone(
@@ -166,56 +118,53 @@ fn health(snapshot: &Snapshot) -> Status {
     Status::unhealthy(reason.unwrap_or_else(|| "starting".to_owned()))
 }
 
-impl StatusBody {
-    fn of(snapshot: Snapshot) -> Self {
-        let Snapshot { id, view, stored, peers, condition, position_text } = snapshot;
-        let config = view.as_ref().and_then(|view| DatabaseConfig::of(view, stored.as_ref()));
-        let downstream = config.as_ref().and_then(|config| config.downstream.clone());
-        let is_synced = view.as_ref().is_some_and(|view| {
-            let state = view.state.as_ref();
-            let next = state.and_then(|state| state.downstream(view.role));
-            next.is_some_and(|member| condition.copies.contains(&member.peer))
-        });
-        let report = condition.report.filter(|report| report.is_answering);
-        let position = report.as_ref().map(|report| report.position);
-        let database = DatabaseStatus {
-            config,
-            running: report.is_some(),
-            synced_downstream: downstream.filter(|_| is_synced),
-            xlog: position.zip(position_text).map(|(at, text)| text(at)).unwrap_or_default(),
-            user_exists: report.as_ref().is_some_and(|report| report.has_account),
-            read_write: report.as_ref().is_some_and(|report| report.is_writable),
-        };
-        let peer = PeerStatus {
-            id,
-            role: view.as_ref().map_or(Role::Unknown, |view| view.role).as_str(),
-            problem: condition.problem,
-            waiting: view.and_then(|view| view.waiting).map(|waiting| waiting.to_string()),
-            state: stored,
-            peers,
-        };
-        Self { peer, database }
-    }
+fn status_body(snapshot: Snapshot) -> StatusBody {
+    let Snapshot { id, view, stored, peers, condition, position_text } = snapshot;
+    let config = view.as_ref().and_then(|view| database_config(view, stored.as_ref()));
+    let downstream = config.as_ref().and_then(|config| config.downstream.clone());
+    let is_synced = view.as_ref().is_some_and(|view| {
+        let state = view.state.as_ref();
+        let next = state.and_then(|state| state.downstream(view.role));
+        next.is_some_and(|member| condition.copies.contains(&member.peer))
+    });
+    let report = condition.report.filter(|report| report.is_answering);
+    let position = report.as_ref().map(|report| report.position);
+    let database = DatabaseStatus {
+        config,
+        running: report.is_some(),
+        synced_downstream: downstream.filter(|_| is_synced),
+        xlog: position.zip(position_text).map(|(at, text)| text(at)).unwrap_or_default(),
+        user_exists: report.as_ref().is_some_and(|report| report.has_account),
+        read_write: report.as_ref().is_some_and(|report| report.is_writable),
+    };
+    let peer = PeerStatus {
+        id,
+        role: view.as_ref().map_or(Role::Unknown, |view| view.role).as_str().to_owned(),
+        problem: condition.problem,
+        waiting: view.and_then(|view| view.waiting).map(|waiting| waiting.to_string()),
+        state: stored,
+        peers,
+    };
+    StatusBody { peer, database }
 }
 
-impl DatabaseConfig {
-    /// `None` before the first decision.
-    fn of(view: &View, stored: Option<&StoredState>) -> Option<Self> {
-        view.configuration.as_ref()?;
-        let known = stored.into_iter().flat_map(StoredState::instances);
-        let known: Instances = known.map(|one| (one.id.to_string(), one.clone())).collect();
-        let registration = |member: Option<&sirenia::Member>| known.get(&member?.instance).cloned();
-        let state = view.state.as_ref();
-        Some(Self {
-            role: match view.role {
-                Role::Primary | Role::Sync | Role::Async(_) => view.role.as_str(),
-                Role::Unknown | Role::Unassigned | Role::Deposed => "none",
-            },
-            upstream: registration(state.and_then(|state| state.upstream(view.role))),
-            downstream: registration(state.and_then(|state| state.downstream(view.role))),
-            state: stored.cloned(),
-        })
-    }
+/// `None` before the first decision.
+fn database_config(view: &View, stored: Option<&ClusterState>) -> Option<DatabaseConfig> {
+    view.configuration.as_ref()?;
+    let known = stored.into_iter().flat_map(ClusterState::instances);
+    let known: Instances = known.map(|one| (one.id.to_string(), one.clone())).collect();
+    let registration = |member: Option<&sirenia::Member>| known.get(&member?.instance).cloned();
+    let state = view.state.as_ref();
+    Some(DatabaseConfig {
+        role: match view.role {
+            Role::Primary | Role::Sync | Role::Async(_) => view.role.as_str(),
+            Role::Unknown | Role::Unassigned | Role::Deposed => "none",
+        }
+        .to_owned(),
+        upstream: registration(state.and_then(|state| state.upstream(view.role))),
+        downstream: registration(state.and_then(|state| state.downstream(view.role))),
+        state: stored.cloned(),
+    })
 }
 
 #[cfg(test)]
@@ -224,7 +173,7 @@ mod tests {
 
     #[test]
     fn before_the_first_decision_everything_is_unknown() {
-        let text = serde_json::to_string(&StatusBody::of(Snapshot::default())).unwrap();
+        let text = serde_json::to_string(&status_body(Snapshot::default())).unwrap();
         assert_eq!(
             text,
             r#"{"peer":{"id":"","role":"unknown","state":null,"peers":null},"database":{"config":null,"running":false,"synced_downstream":null,"xlog":"","user_exists":false,"read_write":false}}"#

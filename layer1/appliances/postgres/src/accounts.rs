@@ -22,7 +22,7 @@ pub enum AccountError {
         source: std::io::Error,
     },
     /// The user does not exist.
-    #[error("there is no user {name:?} in {file}: is the server's package installed?")]
+    #[error("user {name:?} not found in {file}: is the server's package installed?")]
     Unknown {
         /// The name of the user.
         name: String,

@@ -12,12 +12,12 @@ mod schedule;
 
 use std::sync::Arc;
 
+use appliance_api::{
+    BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Timestamp,
+};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::{get, post};
-use controller_api::{
-    BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Timestamp,
-};
 use kit_diagnostics::with_causes;
 use kit_http::{ApiError, Json, finish, serve};
 use kit_tasks::{Running, Tasks};
@@ -74,7 +74,7 @@ async fn begin_restore(
         name.ok_or_else(|| ApiError::validation("database", "is not a valid database name"))?
     } else {
         let id = request.into.get("PGDATABASE").cloned();
-        id.ok_or_else(|| ApiError::validation("into", "names no database"))?
+        id.ok_or_else(|| ApiError::validation("into", "does not name a database"))?
     };
     let restores = &mut context.status.lock().restores;
     if let Some(known) = restores.iter().find(|restore| restore.id == id) {
@@ -82,7 +82,9 @@ async fn begin_restore(
     }
     if restores.len() >= RESTORES {
         let oldest = restores.iter().position(|restore| restore.is_finished);
-        let busy = || ApiError::conflict(format!("{RESTORES} restores wait already: try later"));
+        let busy = || {
+            ApiError::conflict(format!("{RESTORES} restores are already queued: try again later"))
+        };
         restores.remove(oldest.ok_or_else(busy)?);
     }
     let begun =
@@ -96,7 +98,7 @@ async fn begin_restore(
             recovery::restore(&owned, &request).await
         };
         let error = result.as_ref().err().map(|error| with_causes(error));
-        tracing::info!(database = %request.database, into = %id, error, "a restore has ended");
+        tracing::info!(database = %request.database, into = %id, error, "restore finished");
         let restores = &mut owned.status.lock().restores;
         if let Some(restore) = restores.iter_mut().find(|restore| restore.id == id) {
             (restore.is_finished, restore.error) = (true, error);

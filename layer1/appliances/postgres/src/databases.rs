@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::ResourceUsage;
+use appliance_api::provider::ResourceUsage;
 use kit_http::ApiError;
 use kit_tasks::Tasks;
 use rand::RngCore as _;
@@ -172,8 +172,8 @@ pub(crate) async fn usage(client: &Client, name: &str) -> Result<ResourceUsage, 
     );
     let found = rows(client, &question, &[&name]).await?;
     let row = found.first().ok_or_else(|| ApiError::not_found("database not found"))?;
-    let stopped = "it is read-only, because it grew while the server's disk was nearly full. Make room on the \
-                   host, or drop or truncate tables after BEGIN READ WRITE";
+    let stopped = "it is read-only, because it grew while the server's disk was nearly full. Free disk space on \
+         the host, or drop or truncate tables after BEGIN READ WRITE";
     let closed = "it refuses connections, because it kept growing after it was made read-only. Free disk \
                   space on the host, or drop or truncate tables from flynn -a postgres pg psql";
     let problem =
@@ -237,7 +237,7 @@ pub(crate) async fn connect(tasks: &Tasks, to: &Connection) -> Result<Client, Ap
     let (client, connection) = with_timeout(config.connect(NoTls)).await?;
     tasks.spawn_until_stop("provision-connection", async move {
         if let Err(error) = connection.await {
-            tracing::debug!(%error, "connection for provisioning ended");
+            tracing::debug!(%error, "provisioning connection closed");
         }
     });
     Ok(client)
@@ -266,7 +266,7 @@ async fn with_timeout<T>(
             tracing::warn!(%error, source = ?std::error::Error::source(&error), "the server returned an error");
             Err(ApiError::service_unavailable("the database server is not available"))
         }
-        Err(_) => Err(ApiError::service_unavailable("the database server did not answer in time")),
+        Err(_) => Err(ApiError::service_unavailable("the database server did not respond in time")),
     }
 }
 

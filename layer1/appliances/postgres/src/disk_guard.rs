@@ -65,7 +65,7 @@ pub(crate) async fn run(tasks: Tasks, volume: PathBuf, socket_dir: String, port:
             check(&sql::connect_local(&tasks, &socket_dir, port).await?, space, &mut sizes).await
         };
         if let Err(error) = checked.await {
-            tracing::debug!(%error, "the sizes of databases cannot be checked");
+            tracing::debug!(%error, "cannot check database sizes");
         }
     }
 }
@@ -97,12 +97,15 @@ async fn check(
             tracing::warn!(
                 database = name,
                 size,
-                "the disk is nearly full: a database that grows becomes read-only"
+                "the disk is nearly full: making a growing database read-only"
             );
             alter(client, &name, &set_read_only(&name, "on")).await?;
             sizes.insert(name, None);
         } else if !is_full && is_stopped {
-            tracing::info!(database = name, "the disk has room: a database accepts writes again");
+            tracing::info!(
+                database = name,
+                "the disk has free space again: making a database writable"
+            );
             let mut statements = set_read_only(&name, "DEFAULT");
             if row.get(3) {
                 statements += &format!("; ALTER DATABASE {name} CONNECTION LIMIT -1");

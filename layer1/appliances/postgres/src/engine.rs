@@ -65,17 +65,17 @@ pub struct Config {
 pub enum PostgresError {
     #[error("the server cannot start")]
     Server(#[from] ServerError),
-    #[error("the account of the server cannot be determined")]
+    #[error("cannot look up the server's system user")]
     Account(#[from] AccountError),
-    #[error("a file of the installation cannot be changed")]
+    #[error("cannot modify a file of the PostgreSQL installation")]
     Installation(#[from] std::io::Error),
-    #[error("the server does not answer")]
+    #[error("the server is not responding")]
     Sql(#[from] SqlError),
-    #[error("the upstream {host} does not answer")]
+    #[error("the upstream {host} is not responding")]
     Upstream { host: String, source: SqlError },
-    #[error("the server ended: {0}")]
+    #[error("the server exited: {0}")]
     Ended(std::process::ExitStatus),
-    #[error("the server did not read its new configuration within {RELOAD_TIMEOUT:?}")]
+    #[error("the server did not reload its configuration within {RELOAD_TIMEOUT:?}")]
     Reload,
     #[error("the replica was not promoted in time")]
     Promotion,
@@ -83,7 +83,7 @@ pub enum PostgresError {
         "the volume has an incomplete copy of the database: it has to be copied from another peer"
     )]
     Incomplete,
-    #[error("the replica cannot follow its upstream, so its data is compared with it again")]
+    #[error("the replica cannot follow its upstream, so it will be resynchronized")]
     Diverged,
     #[error(
         "not enough disk space to copy the database: {} needed including the reserve, {} available; free up space \
@@ -93,7 +93,7 @@ pub enum PostgresError {
     )]
     NoSpace { needed: Bytes, available: Bytes },
     #[error(
-        "the copy of the database was abandoned because the disk is nearly full; free up space on this host"
+        "copying the database was aborted because the disk is nearly full; free up space on this host"
     )]
     SpaceExhausted,
     #[error("cannot read the free space of the volume")]
@@ -343,13 +343,13 @@ impl Postgres {
             (self.approach, self.tried) = (Approach::Copy, Approach::Copy);
         }
         if self.approach == Approach::Rewind {
-            tracing::info!(upstream = %upstream.server.host, "undoing the writes that the upstream does not have");
+            tracing::info!(upstream = %upstream.server.host, "rewinding writes that the upstream does not have");
             sql::ensure_slot(&client, &upstream.slot).await.map_err(unreachable)?;
             sql::checkpoint(&client).await.map_err(unreachable)?;
             match upstream.rewind(installation, &data).await {
                 Ok(()) => return self.prepared(&data),
                 Err(error) => {
-                    tracing::warn!(error = %kit_diagnostics::with_causes(&error), "cannot undo them: copying all data");
+                    tracing::warn!(error = %kit_diagnostics::with_causes(&error), "rewind failed: copying all data");
                     (self.approach, self.tried) = (Approach::Copy, Approach::Copy);
                 }
             }

@@ -30,8 +30,7 @@ pub(crate) async fn end_all() -> io::Result<()> {
             return Ok(());
         }
         if started.elapsed() > EXIT_TIMEOUT {
-            let text =
-                format!("{} processes of a server that was killed do not end", orphans.len());
+            let text = format!("{} processes of a killed server did not exit", orphans.len());
             return Err(io::Error::other(text));
         }
         for orphan in orphans {

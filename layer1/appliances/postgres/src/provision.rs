@@ -1,25 +1,26 @@
 //! The API that creates databases for apps, service `postgres-api`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appliance_api::provider::{
+    IDEMPOTENCY_KEY, ProvisionRequest, Provisioned, RemovedResource, ResourceUsage,
+};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use controller_api::ResourceUsage;
 use kit_http::{ApiError, Json, Query, Status, finish, serve, status_router};
 use kit_tasks::{Running, Tasks};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::net::TcpListener;
 use tokio_postgres::Client;
 
 use crate::databases::{self, ConnectionLimit, Database};
 pub use crate::databases::{Connection, Secret};
-use crate::removed::{self, RemovedDatabase};
+use crate::removed;
 
 /// The settings of the provisioner.
 #[derive(Clone, Debug)]
@@ -43,13 +44,6 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(3600);
 /// The same interval while the server does not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A created database, in the form that the controller expects.
-#[derive(Debug, Serialize)]
-struct Resource {
-    id: String,
-    env: BTreeMap<&'static str, String>,
-}
-
 #[derive(Debug, Default, Deserialize)]
 struct DeleteQuery {
     #[serde(default)]
@@ -57,16 +51,6 @@ struct DeleteQuery {
     /// Deletes the data at once, without the time to restore it.
     #[serde(default)]
     now: bool,
-}
-
-/// The body of a request for a new database.
-#[derive(Debug, Default, Deserialize)]
-struct CreateRequest {
-    /// Whether the database is for the platform itself.
-    #[serde(default)]
-    platform: bool,
-    /// The id of a removed database to restore instead.
-    restore: Option<String>,
 }
 
 #[derive(Debug)]
@@ -126,46 +110,44 @@ impl Provisioner {
         databases::connect(&self.tasks, &self.config.connection).await
     }
 
-    async fn restore(&self, id: &str) -> Result<Json<Resource>, ApiError> {
+    async fn restore(&self, id: &str) -> Result<Json<Provisioned>, ApiError> {
         let (user, name) = databases::parse_id(id)?;
         let database = removed::restore(&self.connect().await?, &user, &name).await?;
         Ok(Json(self.resource(&database)))
     }
 
-    fn resource(&self, database: &Database) -> Resource {
+    fn resource(&self, database: &Database) -> Provisioned {
         let Connection { host, port, .. } = &self.config.connection;
         let Database { user, password, name } = database;
         let url = format!("postgres://{user}:{}@{host}:{port}/{name}", password.0);
-        let env = BTreeMap::from([
+        let env = [
             ("FLYNN_POSTGRES", self.config.service.clone()),
             ("PGHOST", host.clone()),
             ("PGUSER", user.clone()),
             ("PGPASSWORD", password.0.clone()),
             ("PGDATABASE", name.clone()),
             ("DATABASE_URL", url),
-        ]);
-        Resource { id: database.id(), env }
+        ];
+        let env = env.map(|(name, value)| (name.to_owned(), value)).into();
+        Provisioned { id: database.id(), env }
     }
 }
-
-/// The header that identifies a request, so that repeating it creates no second database.
-const ORDER_KEY: &str = "idempotency-key";
 
 /// Old clients send no body, or an arbitrary one.
 async fn create(
     State(state): State<Arc<Provisioner>>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Json<Resource>, ApiError> {
-    let order: CreateRequest = serde_json::from_slice(&body).unwrap_or_default();
-    if let Some(id) = order.restore {
+) -> Result<Json<Provisioned>, ApiError> {
+    let request: ProvisionRequest = serde_json::from_slice(&body).unwrap_or_default();
+    if let Some(id) = request.restore {
         return state.restore(&id).await;
     }
-    let connection_limit = match order.platform {
+    let connection_limit = match request.platform {
         true => ConnectionLimit::Platform,
         false => ConnectionLimit::AtMost(state.config.app_connections),
     };
-    let key = headers.get(ORDER_KEY).and_then(|key| key.to_str().ok());
+    let key = headers.get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
     let database = key.map_or_else(Database::random, Database::of_key);
     databases::create(&state.tasks, &state.config.connection, &database, connection_limit).await?;
     Ok(Json(state.resource(&database)))
@@ -186,7 +168,7 @@ async fn delete(
 
 async fn removed(
     State(state): State<Arc<Provisioner>>,
-) -> Result<Json<Vec<RemovedDatabase>>, ApiError> {
+) -> Result<Json<Vec<RemovedResource>>, ApiError> {
     removed::list(&state.connect().await?, state.config.keep_removed).await.map(Json)
 }
 
@@ -198,7 +180,7 @@ struct ResourceId {
 async fn restore(
     State(state): State<Arc<Provisioner>>,
     Json(ResourceId { id }): Json<ResourceId>,
-) -> Result<Json<Resource>, ApiError> {
+) -> Result<Json<Provisioned>, ApiError> {
     state.restore(&id).await
 }
 
@@ -214,7 +196,7 @@ async fn usage(
 async fn rotate_credentials(
     State(state): State<Arc<Provisioner>>,
     Query(ResourceId { id }): Query<ResourceId>,
-) -> Result<Json<Resource>, ApiError> {
+) -> Result<Json<Provisioned>, ApiError> {
     let (user, name) = databases::parse_id(&id)?;
     let database = Database { user, password: Database::random_password(), name };
     databases::set_password(&state.connect().await?, &database).await?;

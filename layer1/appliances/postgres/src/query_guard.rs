@@ -25,7 +25,7 @@ pub(crate) async fn run(tasks: Tasks, account: Account, socket_dir: String, port
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         if let Err(error) = watch(&tasks, account, &socket_dir, port).await {
-            tracing::debug!(%error, "long queries cannot be listed");
+            tracing::debug!(%error, "cannot list long-running queries");
         }
     }
 }
@@ -58,7 +58,7 @@ async fn lower_priority(pids: &[i32], account: Account) {
     renice.arg(LOWEST_PRIORITY.to_string()).args(pids.iter().map(i32::to_string));
     renice.env_clear().uid(account.uid).gid(account.gid).stdout(Stdio::null());
     match renice.status().await {
-        Ok(_) => tracing::info!(?pids, "connections with long queries get the lowest priority"),
+        Ok(_) => tracing::info!(?pids, "lowered the CPU priority of long-running queries"),
         Err(error) => tracing::warn!(%error, "cannot start renice for long queries"),
     }
 }

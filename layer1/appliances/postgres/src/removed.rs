@@ -3,29 +3,19 @@
 
 use std::time::Duration;
 
+use appliance_api::Timestamp;
+use appliance_api::provider::RemovedResource;
 use chrono::{DateTime, SecondsFormat, Utc};
 use kit_http::ApiError;
-use serde::Serialize;
 use tokio_postgres::{Client, Row};
 
 use crate::databases::{Database, destroy, order, rows};
 use crate::sql::literal;
 
 const MARK: &str = "flynn: removed ";
-const QUESTION: &str = "SELECT datname::text, pg_get_userbyid(datdba)::text, \
+const LIST_QUERY: &str = "SELECT datname::text, pg_get_userbyid(datdba)::text, \
      shobj_description(oid, 'pg_database'), pg_database_size(oid) FROM pg_database \
      WHERE NOT datallowconn AND shobj_description(oid, 'pg_database') LIKE 'flynn: removed %'";
-
-/// A removed database in the form of the API.
-#[derive(Debug, Serialize)]
-pub(crate) struct RemovedDatabase {
-    /// The id of the removed resource.
-    id: String,
-    removed_at: String,
-    /// When the data will be deleted.
-    destroyed_at: String,
-    bytes: i64,
-}
 
 /// Closes a database to all connections. The time of the first removal is kept.
 pub(crate) async fn remove(client: &Client, user: &str, name: &str) -> Result<(), ApiError> {
@@ -48,10 +38,10 @@ pub(crate) async fn remove(client: &Client, user: &str, name: &str) -> Result<()
 
 /// Opens a removed database again, with a new password for its owner.
 pub(crate) async fn restore(client: &Client, user: &str, name: &str) -> Result<Database, ApiError> {
-    let found = rows(client, QUESTION, &[]).await?;
+    let found = rows(client, LIST_QUERY, &[]).await?;
     if !found.iter().any(|row| row.get::<_, &str>(0) == name && row.get::<_, &str>(1) == user) {
         let text =
-            "there is no removed database with this id: it was restored already, or destroyed";
+            "there is no removed database with this id: it was already restored or destroyed";
         return Err(ApiError::validation("restore", text));
     }
     let password = Database::random_password();
@@ -69,35 +59,35 @@ pub(crate) async fn restore(client: &Client, user: &str, name: &str) -> Result<D
 pub(crate) async fn list(
     client: &Client,
     keep: Duration,
-) -> Result<Vec<RemovedDatabase>, ApiError> {
-    let found = rows(client, QUESTION, &[]).await?;
+) -> Result<Vec<RemovedResource>, ApiError> {
+    let found = rows(client, LIST_QUERY, &[]).await?;
     let mut removed: Vec<_> = found.iter().filter_map(|row| describe(row, keep)).collect();
-    removed.sort_by(|one, other| other.removed_at.cmp(&one.removed_at));
+    removed.sort_by_key(|database| std::cmp::Reverse(database.removed_at));
     Ok(removed)
 }
 
 /// Deletes removed databases that have expired.
 pub(crate) async fn expire(client: &Client, keep: Duration) -> Result<(), ApiError> {
-    for row in rows(client, QUESTION, &[]).await? {
+    for row in rows(client, LIST_QUERY, &[]).await? {
         let is_over = removed_at(row.get(2)).is_some_and(|at| Utc::now() >= at + keep);
         if is_over {
             let (name, user): (String, String) = (row.get(0), row.get(1));
             destroy(client, &user, &name).await?;
-            tracing::info!(database = %name, "a removed database was destroyed after its time");
+            tracing::info!(database = %name, "destroyed a removed database after its retention period");
         }
     }
     Ok(())
 }
 
-fn describe(row: &Row, keep: Duration) -> Option<RemovedDatabase> {
+fn describe(row: &Row, keep: Duration) -> Option<RemovedResource> {
     let (name, user, comment): (String, String, String) = (row.get(0), row.get(1), row.get(2));
     let at = removed_at(&comment)?;
-    let text = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true);
-    Some(RemovedDatabase {
+    Some(RemovedResource {
         id: format!("/databases/{user}:{name}"),
-        removed_at: text(at),
-        destroyed_at: text(at + keep),
+        removed_at: Some(Timestamp(at)),
+        destroyed_at: Some(Timestamp(at + keep)),
         bytes: row.get(3),
+        apps: Vec::new(),
     })
 }
 

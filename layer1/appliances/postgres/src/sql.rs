@@ -18,7 +18,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug, thiserror::Error)]
 pub enum SqlError {
     /// The server did not answer in time.
-    #[error("no answer within {TIMEOUT:?}")]
+    #[error("no response within {TIMEOUT:?}")]
     Timeout,
     /// The server returned an error.
     #[error("the server returned an error")]
@@ -43,7 +43,7 @@ pub(crate) async fn connect(tasks: &Tasks, mut config: Config) -> Result<Client,
     let (client, connection) = with_timeout(config.connect(NoTls)).await?;
     tasks.spawn_until_stop("postgres-connection", async move {
         if let Err(error) = connection.await {
-            tracing::debug!(%error, "a connection to the database server ended");
+            tracing::debug!(%error, "a connection to the database server was closed");
         }
     });
     Ok(client)

@@ -18,16 +18,18 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The peer has not read the state yet, or there is none.
-    #[error("this peer does not know the cluster's state yet; try again in a few seconds")]
+    #[error("this peer has not read the cluster state yet; try again in a few seconds")]
     NoState,
     /// The state must not change.
     #[error("the cluster is frozen: {0}")]
     Frozen(String),
     /// The state is being changed.
-    #[error("the cluster is changing already; see `flynn pg status`, and try again if necessary")]
+    #[error(
+        "the cluster is already being reconfigured; see `flynn pg status`, and try again if necessary"
+    )]
     Busy,
     /// Another peer takes this request.
-    #[error("this peer is not the primary; ask {0}")]
+    #[error("this peer is not the primary; send the request to {0}")]
     NotPrimary(PeerId),
     /// The primary acknowledges writes alone.
     #[error("no other peer has every write: a failover needs peers on three hosts")]
@@ -39,12 +41,12 @@ pub enum Refusal {
     #[error("peer {0} is on the primary's host: fail over to a peer on another host first")]
     SameHost(PeerId),
     /// The peer is the primary already.
-    #[error("peer {0} is the primary already")]
+    #[error("peer {0} is already the primary")]
     IsPrimary(PeerId),
     /// The chain works, so nobody has to go on alone.
     #[error("the cluster has other peers: use a failover")]
     NotAlone,
     /// The peer may lack acknowledged writes.
-    #[error("this peer may lack writes that were acknowledged; accept their loss to go on with it")]
+    #[error("this peer may be missing acknowledged writes; pass --accept-loss to continue with it")]
     MayLoseWrites,
 }

@@ -146,13 +146,18 @@ fn next_generation(state: &State, situation: &Situation<'_>) -> Option<State> {
         }
         let copied = |member: &&Member| situation.database.copies.contains(&member.peer);
         let sync = ready.find(copied)?;
-        return Some(with_sync(state, sync, "another peer has a copy now".to_owned(), situation));
+        return Some(with_sync(
+            state,
+            sync,
+            "another peer finished copying the data".to_owned(),
+            situation,
+        ));
     }
     let old = state.sync.as_ref()?;
     if let Some(wanted) = state.successor.as_ref().filter(|wanted| **wanted != old.peer)
         && let Some(sync) = ready.clone().find(|member| member.peer == *wanted)
     {
-        let reason = "an operator wants this sync as the next primary".to_owned();
+        let reason = "an operator requested this sync as the next primary".to_owned();
         return Some(with_sync(state, sync, reason, situation));
     }
     let reason = match situation.present(&old.peer) {
@@ -242,7 +247,7 @@ pub(crate) fn takeover(state: &State, situation: &Situation<'_>) -> Option<State
     let old = situation.present(&state.primary.peer).map(|there| &there.member);
     let reason = match old {
         None => format!("the primary {} was gone", state.primary.peer),
-        Some(_) if wanted => "an operator asked for it".to_owned(),
+        Some(_) if wanted => "requested by an operator".to_owned(),
         Some(_) => return None,
     };
     let ready = state.asyncs.iter().find_map(|member| situation.ready_elsewhere(&member.peer));
@@ -257,7 +262,7 @@ pub(crate) fn takeover(state: &State, situation: &Situation<'_>) -> Option<State
 
 /// The state in which this peer goes on as the only one.
 pub(crate) fn alone(state: &State, situation: &Situation<'_>) -> State {
-    let reason = "an operator let this peer go on alone".to_owned();
+    let reason = "an operator let this peer continue alone".to_owned();
     State { singleton: true, ..lead(state, situation, reason) }
 }
 

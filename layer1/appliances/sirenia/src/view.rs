@@ -21,23 +21,23 @@ pub struct View {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Waiting {
     /// The driver did not report everything yet.
-    #[error("the state of the cluster was not read yet")]
+    #[error("the cluster state has not been read yet")]
     Discoverd,
     /// There is no cluster yet.
-    #[error("the cluster begins once a second peer is there")]
+    #[error("waiting for a second peer to form the cluster")]
     SecondPeer,
     /// Another peer begins the cluster.
-    #[error("peer {0} has to begin the cluster")]
+    #[error("waiting for peer {0} to initialize the cluster")]
     FirstPeer(PeerId),
     /// The volume was in a newer generation than the state in discoverd.
     #[error(
-        "discoverd's state is of generation {read}, but this peer's data is of generation {own}: the state was lost \
-         or replaced, and this peer keeps its data as it is. To continue with this peer's data, run \
+        "the state in discoverd has generation {read}, but this peer's data has generation {own}: the state was lost \
+         or replaced, and this peer's data is left unchanged. To continue with this peer's data, run \
          `flynn pg failover --alone --accept-loss --to SERVER`"
     )]
     OlderState { read: u64, own: u64 },
     /// The primary does not list it yet.
-    #[error("the primary has to add this peer to the chain")]
+    #[error("waiting for the primary to add this peer to the chain")]
     Place,
     /// The state is frozen.
     #[error("the cluster is frozen: {0}")]
@@ -47,14 +47,14 @@ pub enum Waiting {
     Sync,
     /// A primary without any other peer.
     #[error(
-        "no peer on another host has a copy, so writes are not accepted: start another peer, or go on without one with \
-         `flynn pg failover --alone`"
+        "no peer on another host has a copy, so writes are not accepted: start another peer, or \
+         continue without one with `flynn pg failover --alone`"
     )]
     OtherPeer,
     /// A sync without a primary, which has no third peer.
     #[error(
-        "the primary is gone and no peer on another host is ready, so the database is read-only: start another peer, or go on \
-         without one with `flynn pg failover --alone`"
+        "the primary is gone and no peer on another host is ready, so the database is read-only: start another peer, or \
+         continue without one with `flynn pg failover --alone`"
     )]
     ThirdPeer,
     /// The primary is gone, and this peer may lack writes that it acknowledged.

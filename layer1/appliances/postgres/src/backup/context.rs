@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use appliance_api::{DatabaseRestore, RestoreDrill};
 use chrono::{DateTime, Utc};
-use controller_api::{DatabaseRestore, RestoreDrill};
 use kit_storage::{Storage, StorageError};
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
@@ -52,23 +52,23 @@ pub enum BackupError {
     Server(#[from] ServerError),
     #[error(transparent)]
     Account(#[from] AccountError),
-    #[error("the database does not answer")]
+    #[error("the database is not responding")]
     Sql(#[from] SqlError),
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("the primary does not send its WAL")]
+    #[error("cannot stream WAL from the primary")]
     NoStream,
-    #[error("the newest writes are not archived yet: `flynn pg backups` says why")]
+    #[error("the newest writes are not archived yet: see `flynn pg backups` for the cause")]
     NotArchived,
-    #[error("the disk of the backup service's host has no room for a copy of all databases")]
+    #[error("not enough disk space on the backup service's host for a copy of all databases")]
     DiskFull,
-    #[error("no backup is as old as {0}: `flynn pg backups` lists them")]
+    #[error("no backup reaches back to {0}: `flynn pg backups` lists them")]
     TooEarly(DateTime<Utc>),
     #[error("{0} is in the future")]
     Future(DateTime<Utc>),
     #[error(
-        "the backup cannot be replayed up to {0}: WAL is missing or damaged. `flynn -a postgres-backup log` has the \
-         time of the last transaction that is there"
+        "the backup cannot be replayed up to {0}: WAL is missing or damaged. `flynn -a postgres-backup log` shows the \
+         time of the last recoverable transaction"
     )]
     Replay(DateTime<Utc>),
     #[error("the database did not exist at {0}, or had been removed")]

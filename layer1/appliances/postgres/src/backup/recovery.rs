@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use appliance_api::DatabaseRestoreRequest;
 use chrono::{DateTime, Utc};
-use controller_api::DatabaseRestoreRequest;
 use tokio_postgres::Client;
 
 use super::context::{BackupError, Context};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use controller_api::{RestoreDrill, Timestamp};
+use appliance_api::{RestoreDrill, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Base;
@@ -69,7 +69,7 @@ async fn take_base(context: &Context, dir: PathBuf) -> Result<(), BackupError> {
     let base = Base { finished: context.head().await?.time, start };
     context.wait_for_archive(base.finished).await?;
     context.config.storage.store(&base.stored_name(), &dir.join("base.tar.gz")).await?;
-    tracing::info!(file = base.stored_name(), "a base backup is stored");
+    tracing::info!(file = base.stored_name(), "base backup stored");
     Ok(())
 }
 
@@ -94,8 +94,8 @@ async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
     let read =
         recovery::drill(context, now).await.map_err(|error| kit_diagnostics::with_causes(&error));
     match &read {
-        Ok(databases) => tracing::info!(databases, "the restore drill has passed"),
-        Err(error) => tracing::error!(error, "the restore drill has failed"),
+        Ok(databases) => tracing::info!(databases, "restore drill passed"),
+        Err(error) => tracing::error!(error, "restore drill failed"),
     }
     let drill = RestoreDrill {
         at: Timestamp(now),

@@ -83,7 +83,10 @@ impl Script {
 }
 
 fn truncated() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the dump ends in the middle of a statement")
+    io::Error::new(
+        io::ErrorKind::UnexpectedEof,
+        "the dump is truncated in the middle of a statement",
+    )
 }
 
 /// Finds the semicolon that ends a statement.

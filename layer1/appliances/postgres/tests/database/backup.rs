@@ -66,7 +66,7 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     let status = service.until(|status| status["problems"] == json!([])).await;
     assert_eq!(status["bases"].as_array().unwrap().len(), 1, "the archive has no gap");
     for (source, time, reason) in [
-        (&shop, too_early, "no backup is as old as"),
+        (&shop, too_early, "no backup reaches back to"),
         (&shop, Utc::now() + 2 * TIMEOUT, "is in the future"),
         (&copy, before_mistake, "did not exist"),
     ] {

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use appliance_driver::StoredState;
+use appliance_api::driver::ClusterState;
 use appliance_postgres::peer;
 use discoverd_api::{Client, Instance, LeaderType, Servers, ServiceConfig, ServiceMeta};
 use kit_tasks::Tasks;
@@ -138,7 +138,7 @@ impl Cluster {
         }
     }
 
-    async fn state(&self) -> Option<StoredState> {
+    async fn state(&self) -> Option<ClusterState> {
         self.discoverd.meta(SERVICE).await.unwrap()?.parse().ok()
     }
 
@@ -151,7 +151,7 @@ impl Cluster {
                 are_well &= peer.is_well().await;
             }
             let state = self.state().await;
-            let is_chain = |state: &StoredState| {
+            let is_chain = |state: &ClusterState| {
                 let asyncs = state.r#async.iter().flatten().count();
                 state.synced && state.sync.is_some() && asyncs == 1
             };

@@ -1,0 +1,64 @@
+//! Continuous backups and point-in-time restores.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// The state of a database's continuous backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DatabaseBackups {
+    /// The base backups, the oldest first.
+    pub bases: Vec<BaseBackup>,
+    /// The size of the WAL archive.
+    pub wal_bytes: u64,
+    /// Every write before this time is in the WAL archive.
+    pub archived_until: Option<Timestamp>,
+    /// The last restore drill.
+    pub drill: Option<RestoreDrill>,
+    /// The errors that currently affect backups.
+    pub problems: Vec<String>,
+}
+
+/// A copy of all databases' files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BaseBackup {
+    /// The earliest point in time that can be restored from it.
+    pub finished_at: Timestamp,
+    pub bytes: u64,
+}
+
+/// A test restore of all databases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreDrill {
+    pub at: Timestamp,
+    pub seconds: u64,
+    /// How many databases were read completely.
+    pub databases: usize,
+    pub error: Option<String>,
+}
+
+/// A request for a point-in-time restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseRestoreRequest {
+    /// The name of the database in the backup.
+    pub database: String,
+    pub at: Timestamp,
+    /// The variables of the empty resource to restore into. If there are none, the dump is stored as a file
+    /// beside the backups, and the restore's id is the file's name.
+    pub into: BTreeMap<String, String>,
+}
+
+/// The status of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseRestore {
+    /// The name of the target database.
+    pub id: String,
+    pub is_finished: bool,
+    pub error: Option<String>,
+    /// Constraints that were restored as NOT VALID, and objects without data that were not restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
