@@ -1,4 +1,4 @@
-//! The platform that a backup was made of: what the new one takes over from it before its database is there.
+//! The settings that a restored platform inherits from a backup before its database is loaded.
 //!
 //! Keys, domain and certificate are those of the old platform, as if an operator had given them in the environment;
 //! its apps keep their ids and their settings.
@@ -12,32 +12,31 @@ use serde::{Deserialize, Serialize};
 use crate::options::Options;
 use crate::record::{Record, RecordError};
 
-/// Where the record has what was taken over.
+/// The record's entry for the inherited settings.
 const STEP: &str = "backup";
 /// The step that needs the file itself.
 pub(crate) const RESTORE: &str = "restore";
 
-/// Why a platform cannot be made from a backup.
+/// Why a platform cannot be restored from a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum FromBackupError {
-    /// The file cannot be used.
     #[error(transparent)]
     File(#[from] BackupError),
     #[error(transparent)]
     Record(#[from] RecordError),
-    #[error("the backup's flynn.json is not readable")]
+    #[error("cannot parse the backup's flynn.json")]
     Apps(#[source] serde_json::Error),
-    #[error("the backup lacks {variable} of app {app}")]
+    #[error("the backup does not contain {variable} of app {app}")]
     Variable { app: &'static str, variable: &'static str },
     /// Its data would be mixed with that of the backup.
     #[error(
-        "{} belongs to a platform that was not made from a backup: restore on hosts that have none",
+        "{} belongs to a platform that was not restored from a backup: restore on empty hosts",
         .0.display()
     )]
     Occupied(std::path::PathBuf),
 }
 
-/// What a restore could not bring back as it was.
+/// What was not restored exactly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreProblems {
     /// No data is missing, but a constraint is NOT VALID or an index was not created, for example.
@@ -53,14 +52,14 @@ impl RestoreProblems {
     }
 }
 
-/// An app of the old platform's own.
+/// A system app in the backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OldApp {
     pub(crate) id: AppId,
     pub(crate) env: BTreeMap<String, String>,
 }
 
-/// The old platform's own apps by name.
+/// The backup's system apps by name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct OldPlatform {
     apps: BTreeMap<String, OldApp>,
@@ -73,7 +72,7 @@ struct Entry {
     release: controller_api::Release,
 }
 
-/// The backup of a run: what the record has of it, and the file if one was given and is needed still.
+/// The backup being restored: its recorded settings, and the file if it is still needed.
 #[derive(Debug)]
 pub(crate) struct Source {
     platform: OldPlatform,
@@ -81,7 +80,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// The backup that the options name, or that an earlier run began with. None for a new platform.
+    /// The backup in the options, or the one that an earlier run started to restore. `None` for a new platform.
     pub(crate) fn find(
         options: &Options,
         record: &mut Record,
@@ -102,11 +101,11 @@ impl Source {
         let platform = OldPlatform::read(&file.read("flynn.json")?)?;
         // Checked before anything is started.
         platform.environment()?;
-        record.keep(STEP, &platform)?;
+        record.store(STEP, &platform)?;
         Ok(Some(Self { platform, file: Some(file) }))
     }
 
-    /// The options with what the old platform had.
+    /// Adds the old platform's settings to the options.
     pub(crate) fn apply(&self, options: &Options) -> Result<Options, FromBackupError> {
         let mut options = options.clone();
         options.env.extend(self.platform.environment()?);
@@ -133,7 +132,7 @@ impl OldPlatform {
         Ok(Self { apps: apps.collect() })
     }
 
-    /// What a bootstrap makes unless its environment has it.
+    /// The values that a bootstrap generates unless they are in its environment.
     fn environment(&self) -> Result<[(String, String); 8], FromBackupError> {
         let of = |variable: &str, app: &'static str, name: &'static str| {
             let value = self.apps.get(app).and_then(|app| app.env.get(name));
@@ -156,7 +155,7 @@ impl OldPlatform {
         ])
     }
 
-    /// The old platform's app of this name, if this one was made from a backup.
+    /// The backup's app with this name, if the platform is being restored.
     pub(crate) fn app(record: &Record, name: &str) -> Result<Option<OldApp>, RecordError> {
         let platform: Option<Self> = record.data(STEP)?;
         Ok(platform.and_then(|mut platform| platform.apps.remove(name)))
@@ -164,7 +163,7 @@ impl OldPlatform {
 }
 
 impl OldApp {
-    /// The new release's environment: what an operator had set and the new platform does not state stays.
+    /// The new release's environment. Old variables are kept unless the new platform overrides them.
     pub(crate) fn merge(self, env: BTreeMap<String, String>) -> BTreeMap<String, String> {
         let keys = self.env.get("AUTH_KEY").cloned();
         let mut merged = self.env;
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_platform_has_domain_keys_and_ports_of_the_old_one_in_every_run() {
+    fn restore_keeps_domain_keys_and_ports_across_runs() {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path());
         write(&dir.path().join("backup.tar"), "nothing");
@@ -247,15 +246,15 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_not_mixed_with_another_platform_and_must_have_its_keys() {
+    fn restore_rejects_missing_keys_and_an_existing_platform() {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path());
         write(&dir.path().join("backup.tar"), "postgres");
         let mut record = Record::open(dir.path()).unwrap();
         let error = Source::find(&options, &mut record).unwrap_err().to_string();
-        assert_eq!(error, "the backup lacks PGPASSWORD of app postgres");
+        assert_eq!(error, "the backup does not contain PGPASSWORD of app postgres");
         record.finish("discoverd").unwrap();
         let error = Source::find(&options, &mut record).unwrap_err().to_string();
-        assert!(error.contains("restore on hosts that have none"), "{error}");
+        assert!(error.contains("restore on empty hosts"), "{error}");
     }
 }

@@ -9,11 +9,10 @@ use kit_http::ClientError;
 use kit_ids::HostId;
 use tokio::time::Instant;
 
-/// Between two looks at hosts that are not there yet.
-const PAUSE: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A host whose daemon answers.
+/// A host whose daemon responds.
 #[derive(Clone, Debug)]
 pub struct Host {
     pub id: HostId,
@@ -21,7 +20,7 @@ pub struct Host {
     pub client: HostClient,
 }
 
-/// Not enough hosts in time.
+/// Too few hosts came online before the timeout.
 #[derive(Debug, thiserror::Error)]
 #[error("timed out waiting for {wanted} hosts to come online (currently {online} online){}", list(.missing))]
 pub struct HostsMissing {
@@ -30,20 +29,20 @@ pub struct HostsMissing {
     missing: Vec<String>,
 }
 
-/// Waits until `wanted` of the hosts at `urls` answer; sorted by address.
+/// Waits until `wanted` of the hosts at `urls` respond, and returns them sorted by address.
 pub(crate) async fn online(
     urls: &[String],
     wanted: usize,
     timeout: Duration,
 ) -> Result<Vec<Host>, HostsMissing> {
-    let give_up = Instant::now() + timeout;
-    let mut pauses = Backoff::new(PAUSE, PAUSE_MAX, rand::random());
+    let deadline = Instant::now() + timeout;
+    let mut pauses = Backoff::new(POLL_INTERVAL, MAX_POLL_INTERVAL, rand::random());
     loop {
-        let answers = join_all(urls.iter().map(|url| ask(url))).await;
+        let results = join_all(urls.iter().map(|url| connect(url))).await;
         let mut hosts = Vec::new();
         let mut missing = Vec::new();
-        for (url, answer) in urls.iter().zip(answers) {
-            match answer {
+        for (url, result) in urls.iter().zip(results) {
+            match result {
                 Ok(host) => hosts.push(host),
                 Err(error) => missing.push(format!("{url}: {error}")),
             }
@@ -54,34 +53,34 @@ pub(crate) async fn online(
             return Ok(hosts);
         }
         let pause = pauses.next_delay();
-        if Instant::now() + pause >= give_up {
+        if Instant::now() + pause >= deadline {
             return Err(HostsMissing { wanted, online: hosts.len(), missing });
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-pub(crate) async fn ask(url: &str) -> Result<Host, ClientError> {
+pub(crate) async fn connect(url: &str) -> Result<Host, ClientError> {
     let client = HostClient::new(url)?;
     let status = client.status().await?;
-    let ip = external_ip(&status).unwrap_or_else(|| host_of(url).to_owned());
+    let ip = external_ip(&status).unwrap_or_else(|| url_host(url).to_owned());
     Ok(Host { id: status.id, ip, client })
 }
 
-/// The address a host says it has, unless it only knows that it listens.
+/// The address that a host advertises, if any.
 fn external_ip(status: &HostStatus) -> Option<String> {
-    let host = host_of(&status.url);
+    let host = url_host(&status.url);
     (!host.is_empty()).then(|| host.to_owned())
 }
 
 /// The host part of a URL.
-fn host_of(url: &str) -> &str {
+fn url_host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     authority.rsplit_once(':').map_or(authority, |(host, _)| host)
 }
 
-/// Addresses in their own order, names behind them.
+/// A sort key that orders IP addresses numerically.
 fn ip_order(text: &str) -> (Option<std::net::IpAddr>, &str) {
     (text.parse().ok(), text)
 }
@@ -102,7 +101,7 @@ mod tests {
             ("192.0.2.1:1113", "192.0.2.1"),
             ("", ""),
         ] {
-            assert_eq!(host_of(url), host, "{url}");
+            assert_eq!(url_host(url), host, "{url}");
         }
     }
 }

@@ -56,7 +56,7 @@ impl Members {
                 continue;
             }
             let url = format!("http://{ip}:{}", options.host_port);
-            match timeout(REQUEST_TIMEOUT, cluster::ask(&url)).await {
+            match timeout(REQUEST_TIMEOUT, cluster::connect(&url)).await {
                 Ok(Ok(host)) if online.iter().any(|known| known.id == host.id) => {}
                 Ok(Ok(host)) => online.push(host),
                 Ok(Err(_)) | Err(_) => offline.push(ip),
@@ -75,7 +75,7 @@ impl Members {
             step: "update-lock",
             source: source.into(),
         };
-        // Runs on one host share a registration, so a file keeps them apart.
+        // Runs on one host share a registration, so they also need a file lock.
         let _local: File = record::lock(&options.data_dir.join("cluster-update.lock"))?;
         let client = discoverd(&self.online).map_err(failed)?;
         let own = Instance::new("tcp", &format!("{}:{}", self.online[0].ip, options.host_port));

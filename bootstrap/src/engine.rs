@@ -1,4 +1,4 @@
-//! Runs the steps in order and tells what happens. A step that is done stays done.
+//! Runs the steps in order and reports progress. Completed steps are not repeated.
 
 mod update;
 
@@ -17,25 +17,22 @@ use crate::steps::{self, Step};
 
 pub use self::update::{UpdateMode, Updated, has_platform, update};
 
-/// What a run came to.
+/// The result of a successful run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// The hosts of the cluster, by address.
     pub host_ips: Vec<String>,
-    /// What a person types to use the cluster; none before there is a controller.
+    /// The `flynn cluster add` command, once the controller's key and certificate exist.
     pub cluster_add: Option<String>,
 }
 
-/// Why a run stopped. Another run goes on from there.
+/// Why a run failed. The next run resumes at the failed step.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
-    /// It did not begin.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// The record cannot be used.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// There is no starting from this backup.
     #[error(transparent)]
     FromBackup(#[from] FromBackupError),
     #[error(transparent)]
@@ -46,12 +43,12 @@ pub enum BootstrapError {
     Step { step: &'static str, source: ActionError },
 }
 
-/// The first step, which is not one of the list: it finds the hosts, each time.
+/// Finds the hosts at the start of every run. It is not in the list of steps.
 const ONLINE_HOSTS: &str = "online-hosts";
-/// Comes before it where there is a backup.
+/// Checks the backup, before any other step.
 const BACKUP: &str = "backup";
 
-/// Runs all steps, or those the options name.
+/// Runs all steps, or those selected in the options.
 pub async fn run(options: Options, sink: &mut dyn Sink) -> Result<Outcome, BootstrapError> {
     check(&steps::from_backup(), &options)?;
     let mut record = Record::open(&options.data_dir)?;
@@ -63,7 +60,7 @@ pub async fn run(options: Options, sink: &mut dyn Sink) -> Result<Outcome, Boots
     run_recorded(&steps::from_backup(), &options, &mut record, file, sink).await
 }
 
-/// [`run`] with steps of the caller.
+/// Like [`run`], with the caller's steps.
 pub async fn run_steps(
     all: &[Step],
     options: &Options,
@@ -87,9 +84,9 @@ async fn run_recorded(
     sink: &mut dyn Sink,
 ) -> Result<Outcome, BootstrapError> {
     let hosts = find_hosts(options, sink).await?;
-    let asked =
+    let is_selected =
         |step: &&Step| options.steps.is_empty() || options.steps.iter().any(|s| s == step.id);
-    for step in all.iter().filter(asked) {
+    for step in all.iter().filter(is_selected) {
         run_step(step, (&hosts, backup), options, record, sink).await?;
     }
     let host_ips = hosts.into_iter().map(|host| host.ip).collect();
@@ -105,29 +102,29 @@ fn find_backup(
     if options.from_backup.is_none() {
         return Ok(Source::find(options, record)?);
     }
-    tell(sink, BACKUP, "check", StepState::Start, None);
+    emit(sink, BACKUP, "check", StepState::Start, None);
     match Source::find(options, record) {
         Ok(source) => {
-            tell(sink, BACKUP, "check", StepState::Done, None);
+            emit(sink, BACKUP, "check", StepState::Done, None);
             Ok(source)
         }
         Err(error) => {
-            tell(sink, BACKUP, "check", StepState::Error, Some(with_causes(&error).into()));
+            emit(sink, BACKUP, "check", StepState::Error, Some(with_causes(&error).into()));
             Err(error.into())
         }
     }
 }
 
 async fn find_hosts(options: &Options, sink: &mut dyn Sink) -> Result<Vec<Host>, BootstrapError> {
-    tell(sink, ONLINE_HOSTS, "check", StepState::Start, None);
+    emit(sink, ONLINE_HOSTS, "check", StepState::Start, None);
     let wanted = options.hosts_wanted();
     match cluster::online(&options.host_urls(), wanted, options.timeout).await {
         Ok(hosts) => {
-            tell(sink, ONLINE_HOSTS, "check", StepState::Done, None);
+            emit(sink, ONLINE_HOSTS, "check", StepState::Done, None);
             Ok(hosts)
         }
         Err(error) => {
-            tell(sink, ONLINE_HOSTS, "check", StepState::Error, Some(error.to_string().into()));
+            emit(sink, ONLINE_HOSTS, "check", StepState::Error, Some(error.to_string().into()));
             Err(error.into())
         }
     }
@@ -142,26 +139,26 @@ async fn run_step(
 ) -> Result<(), BootstrapError> {
     let action = step.action.name();
     if record.is_done(step.id) {
-        tell(sink, step.id, action, StepState::Start, Some(DONE_BEFORE.into()));
-        tell(sink, step.id, action, StepState::Done, Some(DONE_BEFORE.into()));
+        emit(sink, step.id, action, StepState::Start, Some(DONE_BEFORE.into()));
+        emit(sink, step.id, action, StepState::Done, Some(DONE_BEFORE.into()));
         return Ok(());
     }
-    tell(sink, step.id, action, StepState::Start, None);
+    emit(sink, step.id, action, StepState::Start, None);
     let context = Context { step: step.id, hosts, options, record, backup };
     match actions::perform(&step.action, context).await {
         Ok(result) => {
             record.finish(step.id)?;
-            tell(sink, step.id, action, StepState::Done, result.map(Json::String));
+            emit(sink, step.id, action, StepState::Done, result.map(Json::String));
             Ok(())
         }
         Err(source) => {
-            tell(sink, step.id, action, StepState::Error, Some(with_causes(&source).into()));
+            emit(sink, step.id, action, StepState::Error, Some(with_causes(&source).into()));
             Err(BootstrapError::Step { step: step.id, source })
         }
     }
 }
 
-/// The line that scripts read, once certificate and key were made.
+/// The command that scripts parse from the output.
 fn cluster_add(record: &Record, options: &Options) -> Option<String> {
     let pin = record.field("controller-cert", "Pin")?;
     let key = record.field("controller-key", "Data")?;
@@ -169,7 +166,7 @@ fn cluster_add(record: &Record, options: &Options) -> Option<String> {
     Some(format!("flynn cluster add -p {pin} default {domain} {key}"))
 }
 
-fn tell(sink: &mut dyn Sink, id: &str, action: &str, state: StepState, what: Option<Json>) {
+fn emit(sink: &mut dyn Sink, id: &str, action: &str, state: StepState, what: Option<Json>) {
     let is_error = state == StepState::Error;
     let error = what.as_ref().filter(|_| is_error).and_then(Json::as_str).map(str::to_owned);
     let data = what.filter(|_| !is_error);

@@ -1,8 +1,8 @@
-//! From nothing to a running platform, as steps: what is done in which order, and the engine that
-//! does it once, however often it is interrupted.
+//! Bootstraps, restores and updates the platform: an ordered list of steps, and an engine that resumes them after an
+//! interruption.
 //!
-//! It needs no controller and no scheduler; those are among the things it starts. Secrets it makes
-//! are on disk before anybody uses them, and never in its output.
+//! It runs without a controller or scheduler, because it starts them. Generated secrets are written to disk before they
+//! are used and never appear in step events.
 #![forbid(unsafe_code)]
 
 mod actions;
@@ -17,6 +17,8 @@ mod output;
 mod platform;
 mod record;
 mod steps;
+#[cfg(test)]
+mod test_host;
 mod values;
 
 pub use actions::ActionError;

@@ -1,20 +1,20 @@
-//! What the operator asked for, checked before anything is touched.
+//! The options of a bootstrap, validated before anything is changed.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What the operator asked for.
+/// The options of a bootstrap or an update.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Where `bootstrap.json` is kept.
     pub data_dir: PathBuf,
     /// How many hosts there must be; as many as `peer_ips` by default, else 1.
     pub min_hosts: Option<usize>,
-    /// The hosts; none means the one this runs on.
+    /// The hosts' addresses; empty means only the local host.
     pub peer_ips: Vec<Ipv4Addr>,
-    /// The daemon of the host this runs on.
+    /// The URL of the local host's daemon.
     pub local_host_url: String,
     /// The port of the other hosts' daemons.
     pub host_port: u16,
@@ -28,39 +28,30 @@ pub struct Options {
     pub steps: Vec<String>,
     /// The environment: `CLUSTER_DOMAIN` and the others of the documentation.
     pub env: BTreeMap<String, String>,
-    /// A manifest that was named on the command line. There is only ours.
+    /// A manifest passed on the command line, which is always rejected.
     pub manifest: Option<PathBuf>,
     /// A backup to start from.
     pub from_backup: Option<PathBuf>,
-    /// Whether an update may restart a database that has no server to go on meanwhile.
+    /// Whether an update may restart a database even if that causes downtime.
     pub restart_database: bool,
 }
 
-/// Why the options cannot be followed.
+/// Why the options are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
-    /// No hosts at all.
     #[error("invalid --min-hosts value")]
     MinHosts,
-    /// Two hosts can have no majority without both.
+    /// Two hosts lose their quorum when either fails.
     #[error("the minimum number of hosts for a multi-node cluster is 3, min-hosts=2 is invalid")]
     TwoHosts,
-    /// A manifest of somebody else.
-    #[error(
-        "{0}: manifests cannot be given: the steps belong to this version, choose among them with --steps"
-    )]
+    #[error("{0}: custom manifests are not supported: select built-in steps with --steps")]
     Manifest(String),
-    /// A step that does not exist.
-    #[error("there is no step {name:?}: there are {known}")]
-    UnknownStep {
-        /// What was asked for.
-        name: String,
-        known: String,
-    },
+    #[error("unknown step {name:?}: expected one of {known}")]
+    UnknownStep { name: String, known: String },
 }
 
 impl Options {
-    /// One host, this one, with all defaults and no environment.
+    /// The defaults: only the local host, and an empty environment.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -84,7 +75,7 @@ impl Options {
         self.min_hosts.unwrap_or(self.peer_ips.len().max(1))
     }
 
-    /// Whether databases and the like run once instead of several times.
+    /// Whether components run without replicas.
     pub fn is_singleton(&self) -> bool {
         match self.env.get("SINGLETON").filter(|value| !value.is_empty()) {
             Some(value) => value == "true",
@@ -92,7 +83,7 @@ impl Options {
         }
     }
 
-    /// Where the hosts' daemons are.
+    /// The URLs of the hosts' daemons.
     pub(crate) fn host_urls(&self) -> Vec<String> {
         if self.peer_ips.is_empty() {
             return vec![self.local_host_url.clone()];
@@ -100,7 +91,6 @@ impl Options {
         self.peer_ips.iter().map(|ip| format!("http://{ip}:{}", self.host_port)).collect()
     }
 
-    /// Refuses what cannot be followed.
     pub(crate) fn check(&self, known: &[&str]) -> Result<(), OptionsError> {
         if let Some(path) = &self.manifest {
             return Err(OptionsError::Manifest(path.display().to_string()));
@@ -127,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_hosts_is_stated_or_counted() {
+    fn host_count_defaults_to_the_number_of_peers() {
         for (options, wanted, singleton) in [
             (with_hosts(None, 0), 1, true),
             (with_hosts(None, 3), 3, false),
@@ -141,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_followed_is_refused_with_the_known_texts() {
+    fn invalid_options_are_rejected() {
         let known = ["discoverd", "flannel"];
         let message = |options: Options| options.check(&known).unwrap_err().to_string();
         assert_eq!(
@@ -152,7 +142,7 @@ mod tests {
         let steps = vec!["flannel".to_owned(), "nothing".to_owned()];
         assert_eq!(
             message(Options { steps, ..with_hosts(None, 0) }),
-            "there is no step \"nothing\": there are discoverd, flannel"
+            "unknown step \"nothing\": expected one of discoverd, flannel"
         );
         let manifest = Some(PathBuf::from("/etc/flynn/bootstrap-manifest.json"));
         assert!(message(Options { manifest, ..with_hosts(None, 0) }).contains("--steps"));

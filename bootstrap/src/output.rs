@@ -10,7 +10,7 @@ pub enum StepState {
     Start,
     Info,
     Done,
-    /// It failed, and with it the run.
+    /// The step failed, which aborts the run.
     Error,
 }
 
@@ -20,7 +20,7 @@ pub struct StepEvent {
     pub id: String,
     /// The kind of step.
     pub action: String,
-    /// What it found or made.
+    /// The step's result, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<serde_json::Value>,
     pub state: StepState,
@@ -29,10 +29,10 @@ pub struct StepEvent {
     pub ts: DateTime<Utc>,
 }
 
-/// What is said of a step that an earlier run has done.
+/// The data of a step that an earlier run completed.
 pub(crate) const DONE_BEFORE: &str = "done before";
 
-/// Whoever wants to see events.
+/// Receives the events of a run.
 pub trait Sink {
     fn event(&mut self, event: &StepEvent);
 }
@@ -44,7 +44,7 @@ impl<F: FnMut(&StepEvent)> Sink for F {
 }
 
 impl StepEvent {
-    /// The line for people.
+    /// Formats the event for humans.
     pub fn text_line(&self) -> String {
         let Self { id, action, .. } = self;
         let what = match (self.state, &self.error, self.data.as_ref().and_then(|d| d.as_str())) {
@@ -60,20 +60,19 @@ impl StepEvent {
         format!("{} {what}", self.ts.format("%H:%M:%S%.6f"))
     }
 
-    /// The line for programs.
+    /// Formats the event as JSON.
     pub fn json_line(&self) -> String {
-        // Texts and a checked value: there is nothing in it that JSON cannot say.
+        // Serializing strings and a JSON value cannot fail.
         serde_json::to_string(&Line { event: self }).unwrap_or_default()
     }
 
-    /// Whether a person should see it: the end of a step without a result says nothing new, nor does a
-    /// step that was done before.
+    /// Whether the text output shows it. Steps completed earlier, and completions without a result, are hidden.
     pub fn is_news(&self) -> bool {
         let has_text = self.data.as_ref().is_some_and(serde_json::Value::is_string);
         !self.was_done_before() && (self.state != StepState::Done || has_text)
     }
 
-    /// Whether an earlier run has done the step.
+    /// Whether an earlier run completed the step.
     pub fn was_done_before(&self) -> bool {
         self.data.as_ref().and_then(|data| data.as_str()) == Some(DONE_BEFORE)
     }

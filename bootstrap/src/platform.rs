@@ -1,7 +1,7 @@
-//! The steps of layer 1, as data: database, controller, scheduler, router, and what else people need.
+//! The steps of layer 1 as data: database, controller, scheduler, router and the other components.
 //!
-//! PostgreSQL and the controller are run without a controller, because there is none yet, and told to
-//! it afterwards; from then on the scheduler keeps them like every other app.
+//! PostgreSQL and the controller are started directly and registered with the controller afterwards. From then on the
+//! scheduler manages them like any other app.
 
 use controller_api::{HealthCheck, Nanoseconds, Port, ProcessType, Resources, Service, Strategy};
 use host_api::ResourceKind;
@@ -16,11 +16,11 @@ use crate::values::Value;
 const POSTGRES_PROVIDER: &str = "http://postgres-api.discoverd/databases";
 /// One on a single host, several otherwise.
 const ONE_OR_TWO: Count = Count::Jobs { singleton: 1, cluster: 2 };
-/// Where gitreceive works on repositories: several pushes at a time, each with what it unpacks.
+/// Scratch space for gitreceive, enough for several concurrent pushes.
 const GIT_SCRATCH: i64 = 16 << 30;
-/// Where the registry has images while they are pushed and converted.
+/// Scratch space for images while they are pushed and converted.
 const IMAGE_SCRATCH: i64 = 24 << 30;
-/// Two layers are converted at a time, each by a program that knows all its files.
+/// Two layers are converted at a time, and each conversion keeps its file list in memory.
 const IMAGE_NEEDS: i64 = 128 << 20;
 const IMAGE_LIMIT: i64 = 2 << 30;
 const ROUTER_FILES: i64 = 65_536;
@@ -33,7 +33,7 @@ const DATABASE_STOP: i64 = 300 * 1_000_000_000;
 /// One on any number of hosts.
 const ONE: Count = Count::Jobs { singleton: 1, cluster: 1 };
 
-/// All of them, in order.
+/// All steps of layer 1, in order.
 pub(crate) fn steps() -> Vec<Step> {
     let mut steps = database();
     steps.extend(controller());
@@ -111,7 +111,7 @@ fn edge() -> Vec<Step> {
     ]
 }
 
-/// What takes a push to a running release: the images builds and slugs run in, git, and the registry of images.
+/// The deployment pipeline: build and run images, the git server and the image registry.
 fn pushes() -> Vec<Step> {
     vec![
         Step { id: "slugbuilder-image", action: Action::CreateArtifact { image: "stack-build" } },
@@ -172,7 +172,7 @@ fn process(name: &'static str, count: Count, process: ProcessType) -> ProcessSpe
     ProcessSpec { name, count, env: Vec::new(), process }
 }
 
-/// A port whose service the host registers once it answers connections.
+/// A port whose service the host registers once it accepts connections.
 fn served(port: u16, service: &str) -> Port {
     let check = HealthCheck { kind: "tcp".to_owned(), ..HealthCheck::default() };
     let service = Service { name: service.to_owned(), create: true, check: Some(check) };
@@ -207,7 +207,7 @@ fn postgres() -> AppSpec {
                     args: args(&["/bin/flynn-core", "postgres"]),
                     ports: vec![tcp(5432)],
                     resources,
-                    // A server that writes much needs its time; one that is killed starts with a recovery.
+                    // A busy server needs time to shut down; a killed one starts with crash recovery.
                     stop_timeout: Nanoseconds(DATABASE_STOP),
                     volumes: vec![data_volume()],
                     service: "postgres".to_owned(),
@@ -290,8 +290,7 @@ fn controller_app() -> AppSpec {
     }
 }
 
-/// Not a process type of the controller's app, as in the original: the first scheduler is run like the
-/// database, before there is one to start it, and an app of its own has one origin.
+/// A separate app, unlike in the original: the first scheduler has to be started directly, like the database.
 fn scheduler_app() -> AppSpec {
     AppSpec {
         meta: critical(),
@@ -326,7 +325,7 @@ fn router() -> AppSpec {
             ("DEFAULT_HTTPS_PORT", https_port()),
             ("PROXY_PROTOCOL", Value::Env("PROXY_PROTOCOL")),
             ("TRUSTED_PROXIES", Value::Env("TRUSTED_PROXIES")),
-            // Loopback too: names below .localhost lead there.
+            // Also on loopback, to which `.localhost` names resolve.
             ("LISTEN_IP", Value::text("0.0.0.0")),
         ],
         processes: vec![process(
@@ -380,8 +379,8 @@ pub(crate) fn blobstore() -> AppSpec {
 }
 
 fn gitreceive() -> AppSpec {
-    // Repositories are worked on here and kept in the blob store. Scratch space, not a volume: it is
-    // bounded, and whoever restarts the job finds it empty.
+    // Repositories are stored in the blob store and checked out here. This is bounded scratch space, not a volume, and
+    // is empty after a restart.
     let mut resources = Resources::default();
     resources.set(ResourceKind::TempDisk, Some(GIT_SCRATCH), Some(GIT_SCRATCH));
     AppSpec {
@@ -410,7 +409,7 @@ fn gitreceive() -> AppSpec {
 }
 
 fn registry() -> AppSpec {
-    // Uploads and conversions are on its disk; an upload is gone on with where it began, so there is one job.
+    // Uploads are stored on its disk and must resume there, so there is only one job.
     let mut resources = Resources::default();
     resources.set(ResourceKind::TempDisk, Some(IMAGE_SCRATCH), Some(IMAGE_SCRATCH));
     resources.set(ResourceKind::Memory, Some(IMAGE_NEEDS), Some(IMAGE_LIMIT));

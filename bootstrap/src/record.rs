@@ -1,5 +1,5 @@
-//! `bootstrap.json`: what was decided and made so far. Written and synced before it is used, private
-//! because it holds the cluster's secrets.
+//! `bootstrap.json`: the plans and results of the steps so far. It is synced to disk before its values are used, and
+//! private because it holds the cluster's secrets.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -11,27 +11,26 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The version of the file's form.
+/// The version of the file format.
 const VERSION: u32 = 1;
 
 /// The record of a bootstrap, open for one run at a time.
 #[derive(Debug)]
 pub(crate) struct Record {
     path: PathBuf,
-    form: Form,
+    contents: Contents,
     /// Whether changes stay in memory.
     is_read_only: bool,
-    /// Held as long as the record: the lock goes with the file.
+    /// Closing the file releases the lock.
     _lock: File,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Form {
+struct Contents {
     version: u32,
     steps: BTreeMap<String, StepRecord>,
 }
 
-/// What is known of a step.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct StepRecord {
     done: bool,
@@ -42,22 +41,13 @@ struct StepRecord {
 /// Why the record cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Two runs at the same time.
-    #[error("another bootstrap is running, or an update: {} is locked", .0.display())]
+    #[error("another bootstrap or update is running: {} is locked", .0.display())]
     Locked(PathBuf),
-    /// A file operation failed.
     #[error("cannot {action} {}", path.display())]
-    Io {
-        action: &'static str,
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The file is not one of ours.
+    Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error("{} is damaged: repair it, or remove it to start over", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
-    /// The file is of another version.
-    #[error("{} was written by another version: finish with that one", .0.display())]
+    #[error("{} was written by another version: finish the bootstrap with that version", .0.display())]
     Version(PathBuf),
 }
 
@@ -65,60 +55,60 @@ impl Record {
     /// Opens the record in a directory; an empty one if there is none yet.
     pub(crate) fn open(dir: &Path) -> Result<Self, RecordError> {
         let make = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        make.map_err(io_error("make", dir))?;
+        make.map_err(io_error("create", dir))?;
         let lock = lock(&dir.join("bootstrap.lock"))?;
         let path = dir.join("bootstrap.json");
-        let form = match fs::read(&path) {
+        let contents = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|source| RecordError::Damaged { path: path.clone(), source })?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Form { version: VERSION, steps: BTreeMap::new() }
+                Contents { version: VERSION, steps: BTreeMap::new() }
             }
             Err(source) => return Err(RecordError::Io { action: "read", path, source }),
         };
-        if form.version != VERSION {
+        if contents.version != VERSION {
             return Err(RecordError::Version(path));
         }
-        Ok(Self { path, form, is_read_only: false, _lock: lock })
+        Ok(Self { path, contents, is_read_only: false, _lock: lock })
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether no step has begun.
+    /// Whether no step has started.
     pub(crate) fn is_new(&self) -> bool {
-        self.form.steps.is_empty()
+        self.contents.steps.is_empty()
     }
 
-    /// Whether a step is done.
     pub(crate) fn is_done(&self, step: &str) -> bool {
-        self.form.steps.get(step).is_some_and(|record| record.done)
+        self.contents.steps.get(step).is_some_and(|record| record.done)
     }
 
-    /// What a step decided or made.
+    /// The stored plan or result of a step.
     pub(crate) fn data<T: DeserializeOwned>(&self, step: &str) -> Result<Option<T>, RecordError> {
-        let Some(record) = self.form.steps.get(step).filter(|record| !record.data.is_null()) else {
+        let Some(record) = self.contents.steps.get(step).filter(|record| !record.data.is_null())
+        else {
             return Ok(None);
         };
         let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
         T::deserialize(&record.data).map(Some).map_err(damaged)
     }
 
-    /// One text of what a step made.
+    /// One string field of a step's result.
     pub(crate) fn field(&self, step: &str, field: &str) -> Option<&str> {
-        self.form.steps.get(step)?.data.get(field)?.as_str()
+        self.contents.steps.get(step)?.data.get(field)?.as_str()
     }
 
-    /// Writes down what a step is about to use. When this returns, a power cut does not take it back.
-    pub(crate) fn keep<T: Serialize>(&mut self, step: &str, data: &T) -> Result<(), RecordError> {
+    /// Durably stores a step's data before the step uses it.
+    pub(crate) fn store<T: Serialize>(&mut self, step: &str, data: &T) -> Result<(), RecordError> {
         let damaged = |source| RecordError::Damaged { path: self.path.clone(), source };
         let data = serde_json::to_value(data).map_err(damaged)?;
-        self.form.steps.entry(step.to_owned()).or_default().data = data;
+        self.contents.steps.entry(step.to_owned()).or_default().data = data;
         self.save()
     }
 
-    /// Sets one text of a step's result.
+    /// Sets one string field of a step's result.
     pub(crate) fn set_field(
         &mut self,
         step: &str,
@@ -127,7 +117,7 @@ impl Record {
     ) -> Result<(), RecordError> {
         let mut data: BTreeMap<String, Value> = self.data(step)?.unwrap_or_default();
         data.insert(field.to_owned(), text.into());
-        self.keep(step, &data)
+        self.store(step, &data)
     }
 
     /// Keeps later changes in memory, until it is called with `false`.
@@ -135,9 +125,9 @@ impl Record {
         self.is_read_only = is_read_only;
     }
 
-    /// Writes down that a step is done.
+    /// Marks a step as done.
     pub(crate) fn finish(&mut self, step: &str) -> Result<(), RecordError> {
-        self.form.steps.entry(step.to_owned()).or_default().done = true;
+        self.contents.steps.entry(step.to_owned()).or_default().done = true;
         self.save()
     }
 
@@ -145,7 +135,7 @@ impl Record {
         if self.is_read_only {
             return Ok(());
         }
-        let text = serde_json::to_vec_pretty(&self.form).map_err(io::Error::from);
+        let text = serde_json::to_vec_pretty(&self.contents).map_err(io::Error::from);
         let written = text.and_then(|text| kit_atomic_file::replace(&self.path, &text, 0o600));
         written.map_err(io_error("write", &self.path))
     }
@@ -173,10 +163,10 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
-    fn what_was_kept_is_there_for_the_next_run_and_private() {
+    fn saved_data_is_persistent_and_private() {
         let dir = tempfile::tempdir().unwrap();
         let mut record = Record::open(dir.path()).unwrap();
-        record.keep("key", &serde_json::json!({ "Data": "secret" })).unwrap();
+        record.store("key", &serde_json::json!({ "Data": "secret" })).unwrap();
         assert!(!record.is_done("key"));
         record.finish("key").unwrap();
         assert!(matches!(Record::open(dir.path()), Err(RecordError::Locked(_))));
@@ -189,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_ours_is_not_overwritten() {
+    fn invalid_file_is_not_overwritten() {
         for (text, want) in [("{", "damaged"), (r#"{"version":9,"steps":{}}"#, "another version")] {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join("bootstrap.json"), text).unwrap();

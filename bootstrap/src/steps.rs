@@ -1,4 +1,4 @@
-//! The steps, as data: what is done, in which order, with what. How is `actions`' business.
+//! The steps as data. The `actions` module implements them.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::values::Value;
 
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// Its name, for `--steps` and for later steps that use what it made.
+    /// Its name, for `--steps` and for later steps that use its result.
     pub id: &'static str,
     pub action: Action,
 }
@@ -23,16 +23,16 @@ pub enum Action {
     ResourceCheck(Vec<Value>),
     /// Runs an app's jobs without a controller.
     RunApp(Box<AppSpec>),
-    /// Puts the databases of a backup into the new server.
+    /// Loads a backup's databases into the new server.
     Restore,
-    /// All hosts have a subnet, know discoverd and are in it.
+    /// Waits until all hosts have a subnet and are registered in discoverd.
     WaitHosts,
     GenRandom(RandomSpec),
     GenTlsCert(CertificateSpec),
     Wait(WaitSpec),
-    /// Tells the controller of an app that an earlier step runs.
+    /// Registers an app that an earlier step started.
     AddApp(&'static str),
-    /// Has the controller run an app.
+    /// Deploys an app through the controller.
     DeployApp(Box<AppSpec>),
     /// Sets the counts of an app of an earlier step.
     ScaleApp {
@@ -40,22 +40,21 @@ pub enum Action {
         /// Counts by process type.
         counts: Vec<(&'static str, Count)>,
     },
-    /// Makes a provider of resources known.
+    /// Registers a resource provider with the controller.
     AddProvider {
         name: &'static str,
-        /// Where it is asked.
         url: &'static str,
     },
-    /// Leads a domain to a service.
+    /// Routes a domain to a service.
     AddRoute(RouteSpec),
-    /// Makes an image known that jobs of others run in.
+    /// Registers an image for the jobs of user apps.
     CreateArtifact {
         image: &'static str,
     },
 }
 
 impl Action {
-    /// The word in the output.
+    /// The action's name in the output.
     pub fn name(&self) -> &'static str {
         match self {
             Self::RequireEnv(_) => "require-env",
@@ -82,7 +81,7 @@ pub struct AppSpec {
     pub name: &'static str,
     /// The image its processes run in.
     pub image: &'static str,
-    /// Metadata beside the mark of a system app.
+    /// Metadata in addition to the system app marker.
     pub meta: BTreeMap<String, String>,
     /// How it is deployed later.
     pub strategy: Strategy,
@@ -90,10 +89,10 @@ pub struct AppSpec {
     pub deploy_timeout: i32,
     /// Environment of all processes.
     pub env: Vec<(&'static str, Value)>,
-    /// Variables of the bootstrap's environment whose name begins so are the app's, too.
+    /// The app inherits the bootstrap's environment variables with this prefix.
     pub env_prefix: Option<&'static str>,
     pub processes: Vec<ProcessSpec>,
-    /// What it needs of providers; their variables go into the environment.
+    /// Resources to provision; their variables are added to the environment.
     pub resources: Vec<ResourceSpec>,
 }
 
@@ -112,7 +111,7 @@ pub struct ProcessSpec {
 pub enum Count {
     /// One on every host.
     EveryHost,
-    /// So many in all.
+    /// A fixed total for the cluster.
     Jobs {
         /// On a single host.
         singleton: u32,
@@ -121,7 +120,7 @@ pub enum Count {
 }
 
 impl Count {
-    /// The count of a formation: of process types that run on every host it is 1.
+    /// The formation's count, which is 1 for omni process types.
     pub(crate) fn per_formation(self, is_singleton: bool) -> u32 {
         match self {
             Self::EveryHost => 1,
@@ -142,11 +141,11 @@ pub struct RouteSpec {
     pub drain_backends: bool,
 }
 
-/// Something a provider makes.
+/// A resource to request from a provider.
 #[derive(Clone, Debug)]
 pub struct ResourceSpec {
     pub name: &'static str,
-    /// Where it is asked; the host may be a name below `.discoverd`.
+    /// The provider's URL, which may have a `.discoverd` name.
     pub url: &'static str,
 }
 
@@ -154,16 +153,14 @@ pub struct ResourceSpec {
 pub struct RandomSpec {
     /// How many random bytes.
     pub length: usize,
-    /// How they are written.
     pub encoding: Encoding,
     /// Used instead when it is not empty.
     pub given: Value,
 }
 
-/// How random bytes are written.
+/// The text encoding of random bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Two digits a byte.
     Hex,
     /// The standard alphabet, with padding.
     Base64,
@@ -173,24 +170,22 @@ pub enum Encoding {
     Uuid,
 }
 
-/// A certificate: the given one if all three are given, else one of an authority made for it.
+/// A certificate: the given one if all three parts are set, otherwise issued by a new CA.
 #[derive(Clone, Debug)]
 pub struct CertificateSpec {
-    /// The names it is for.
+    /// The domain names to certify.
     pub hosts: Vec<Value>,
     pub ca_cert: Value,
     pub cert: Value,
     pub key: Value,
 }
 
-/// Something that must answer.
+/// A readiness check to wait for.
 #[derive(Clone, Debug)]
 pub struct WaitSpec {
-    /// Where, and what is an answer.
     pub target: WaitTarget,
 }
 
-/// What is waited for.
 #[derive(Clone, Debug)]
 pub enum WaitTarget {
     /// A connection to `host:port`.
@@ -210,7 +205,7 @@ pub fn all() -> Vec<Step> {
     steps
 }
 
-/// The steps from a backup. The blob store runs before the scheduler, which starts people's apps at once.
+/// The steps of a restore. The blob store starts before the scheduler, which starts user apps immediately.
 pub(crate) fn from_backup() -> Vec<Step> {
     let mut steps = all();
     steps.retain(|step| step.id != "blobstore");
@@ -228,7 +223,7 @@ fn insert<const N: usize>(steps: &mut Vec<Step>, before: &str, new: [Step; N]) {
     steps.splice(at..at, new);
 }
 
-/// Hosts with discovery and a network.
+/// Starts service discovery and the overlay network.
 fn layer0() -> Vec<Step> {
     vec![
         Step { id: "require-env", action: Action::RequireEnv(vec!["CLUSTER_DOMAIN"]) },
@@ -261,7 +256,7 @@ fn discoverd() -> AppSpec {
         env: vec![
             ("DISCOVERD", Value::text("none")),
             ("DISCOVERD_PEERS", Value::Peers(1111)),
-            // DNS is answered on the bridge, which is there once the overlay ran.
+            // DNS is served on the bridge, which the overlay creates.
             ("DISCOVERD_WAIT_NET_DNS", Value::text("true")),
             ("CLUSTER_DOMAIN", Value::Env("CLUSTER_DOMAIN")),
             ("DEBUG", Value::Env("DEBUG")),
@@ -283,10 +278,10 @@ fn discoverd() -> AppSpec {
     }
 }
 
-/// The overlay; the seeds and every client know it as flannel.
+/// The overlay network, which clients know as flannel.
 fn flannel() -> AppSpec {
     AppSpec {
-        // Two overlays cannot listen on one port; packets need none.
+        // Two overlay daemons cannot share a port, and packets are forwarded without one.
         strategy: Strategy::OneDownOneUp,
         env: vec![
             ("DISCOVERD", Value::text("none")),
@@ -330,7 +325,7 @@ pub(crate) fn app(name: &'static str, image: &'static str) -> AppSpec {
     }
 }
 
-/// A process that is part of its host: in its network, restarted by it.
+/// A process that uses the host's network and is restarted by the host.
 pub(crate) fn host_process() -> ProcessType {
     ProcessType { omni: true, host_network: true, resurrect: true, ..ProcessType::default() }
 }

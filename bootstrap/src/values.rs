@@ -1,50 +1,43 @@
-//! Values of steps that are known only when the step runs: from the environment, from the hosts, from
-//! earlier steps.
+//! Values that are resolved when a step runs: from the environment, the hosts or earlier steps.
 
 use std::collections::BTreeMap;
 
 use crate::record::Record;
 
-/// A text to be worked out when its step runs.
+/// A string that is resolved when its step runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     Text(String),
     /// A variable of the bootstrap's environment; empty where it is not set.
     Env(&'static str),
-    /// A variable of the bootstrap's environment, and what holds where it is not set.
+    /// A variable of the bootstrap's environment, with a default.
     EnvOr(&'static str, &'static str),
-    /// What an earlier step made.
+    /// A field of an earlier step's result.
     Made {
         step: &'static str,
-        /// Which of its results.
         field: &'static str,
     },
-    /// The hosts whose discoverd votes as `ip:port,`, sorted: all of a small cluster, five of a large one.
-    /// The number is odd, because an even one bears no more losses.
+    /// The discoverd voters as `ip:port,`, sorted, at most five. The number is odd, because an even number tolerates no
+    /// more failures.
     Peers(u16),
     /// `true` on a single host, else `false`.
     Singleton,
     /// `CLUSTER_DOMAIN` without the port it may carry.
     Domain,
-    /// Several, one behind the other.
+    /// The concatenation of several values.
     Joined(Vec<Value>),
 }
 
-/// A value that cannot be worked out.
+/// A value that cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// The step it comes from was not run.
-    #[error("it needs {field} of step {step}, which was not run yet")]
-    NotMade {
-        step: &'static str,
-        /// Which of its results.
-        field: &'static str,
-    },
+    #[error("requires {field} from step {step}, which has not run yet")]
+    NotMade { step: &'static str, field: &'static str },
 }
 
-/// What values are worked out from.
+/// The sources from which values are resolved.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts<'a> {
+pub(crate) struct Inputs<'a> {
     pub(crate) env: &'a BTreeMap<String, String>,
     pub(crate) host_ips: &'a [String],
     pub(crate) singleton: bool,
@@ -56,35 +49,35 @@ impl Value {
         Self::Text(text.to_owned())
     }
 
-    pub(crate) fn resolve(&self, facts: Facts<'_>) -> Result<String, ValueError> {
+    pub(crate) fn resolve(&self, inputs: Inputs<'_>) -> Result<String, ValueError> {
         match self {
             Self::Text(text) => Ok(text.clone()),
-            Self::Env(name) => Ok(facts.env.get(*name).cloned().unwrap_or_default()),
+            Self::Env(name) => Ok(inputs.env.get(*name).cloned().unwrap_or_default()),
             Self::EnvOr(name, default) => {
-                let given = facts.env.get(*name).filter(|value| !value.is_empty());
+                let given = inputs.env.get(*name).filter(|value| !value.is_empty());
                 Ok(given.map_or(*default, String::as_str).to_owned())
             }
             Self::Made { step, field } => {
-                let made = facts.record.field(step, field).map(str::to_owned);
+                let made = inputs.record.field(step, field).map(str::to_owned);
                 made.ok_or(ValueError::NotMade { step, field })
             }
             Self::Peers(port) => {
-                let voters = voters(facts.host_ips.len());
-                let first = facts.host_ips.iter().take(voters);
+                let voters = voters(inputs.host_ips.len());
+                let first = inputs.host_ips.iter().take(voters);
                 Ok(first.map(|ip| format!("{ip}:{port},")).collect())
             }
-            Self::Singleton => Ok(facts.singleton.to_string()),
+            Self::Singleton => Ok(inputs.singleton.to_string()),
             Self::Domain => {
                 let domain =
-                    facts.env.get("CLUSTER_DOMAIN").map(String::as_str).unwrap_or_default();
+                    inputs.env.get("CLUSTER_DOMAIN").map(String::as_str).unwrap_or_default();
                 Ok(domain.split(':').next().unwrap_or_default().to_owned())
             }
-            Self::Joined(parts) => parts.iter().map(|part| part.resolve(facts)).collect(),
+            Self::Joined(parts) => parts.iter().map(|part| part.resolve(inputs)).collect(),
         }
     }
 }
 
-/// How many of so many hosts vote.
+/// The number of voters in a cluster of this size.
 fn voters(hosts: usize) -> usize {
     match hosts.min(5) {
         4 => 3,
@@ -92,14 +85,14 @@ fn voters(hosts: usize) -> usize {
     }
 }
 
-/// Works out an environment. Variables that come out empty are left out.
+/// Resolves an environment, omitting empty variables.
 pub(crate) fn resolve_env(
     env: &[(&'static str, Value)],
-    facts: Facts<'_>,
+    inputs: Inputs<'_>,
 ) -> Result<BTreeMap<String, String>, ValueError> {
     let mut resolved = BTreeMap::new();
     for (name, value) in env {
-        let value = value.resolve(facts)?;
+        let value = value.resolve(inputs)?;
         if !value.is_empty() {
             resolved.insert((*name).to_owned(), value);
         }
@@ -115,10 +108,10 @@ mod tests {
     fn values_come_from_environment_hosts_and_steps() {
         let dir = tempfile::tempdir().unwrap();
         let mut record = Record::open(dir.path()).unwrap();
-        record.keep("key", &serde_json::json!({ "Data": "secret" })).unwrap();
+        record.store("key", &serde_json::json!({ "Data": "secret" })).unwrap();
         let env = BTreeMap::from([("CLUSTER_DOMAIN".to_owned(), "x.test".to_owned())]);
         let host_ips = [1, 2, 3, 4].map(|n| format!("192.0.2.{n}"));
-        let facts = Facts { env: &env, host_ips: &host_ips, singleton: false, record: &record };
+        let inputs = Inputs { env: &env, host_ips: &host_ips, singleton: false, record: &record };
         let made = |step| Value::Made { step, field: "Data" };
         let joined = Value::Joined(vec![Value::text("*."), Value::Env("CLUSTER_DOMAIN")]);
         let resolved = resolve_env(
@@ -129,7 +122,7 @@ mod tests {
                 ("SINGLETON", Value::Singleton),
                 ("NAMES", joined),
             ],
-            facts,
+            inputs,
         );
         let expected = [
             ("DISCOVERD_PEERS", "192.0.2.1:1111,192.0.2.2:1111,192.0.2.3:1111,"),
@@ -139,7 +132,7 @@ mod tests {
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(resolved, Ok(BTreeMap::from(expected)));
-        let missing = made("later").resolve(facts).unwrap_err();
-        assert_eq!(missing.to_string(), "it needs Data of step later, which was not run yet");
+        let missing = made("later").resolve(inputs).unwrap_err();
+        assert_eq!(missing.to_string(), "requires Data from step later, which has not run yet");
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster's certificate: the given one, or one of an authority made for it.
+//! The cluster's certificate: provided by the operator, or issued by a newly generated CA.
 
 use std::time::Duration;
 
@@ -9,11 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::{ActionError, Context};
 use crate::steps::CertificateSpec;
 
-/// How long the cluster's own certificates hold. Renewing them is an operator's decision, because
-/// clients hold the pin.
+/// Renewal is an operator's decision, because clients pin the certificate.
 const VALID_FOR: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 
-/// What later steps use. The key is a secret.
+/// The result that later steps read. The key is a secret.
 #[derive(Serialize, Deserialize)]
 struct Certificate {
     #[serde(rename = "CACert")]
@@ -26,8 +25,8 @@ struct Certificate {
     pin: String,
 }
 
-/// Makes a certificate, unless an interrupted run made it already; says its pin.
-pub(super) fn make(
+/// Creates a certificate unless an interrupted run already did, and returns its pin.
+pub(super) fn generate(
     spec: &CertificateSpec,
     context: &mut Context<'_>,
 ) -> Result<String, ActionError> {
@@ -35,7 +34,7 @@ pub(super) fn make(
         Some(certificate) => certificate,
         None => {
             let certificate = given_or_new(spec, context)?;
-            context.record.keep(context.step, &certificate)?;
+            context.record.store(context.step, &certificate)?;
             certificate
         }
     };
@@ -46,7 +45,7 @@ fn given_or_new(spec: &CertificateSpec, context: &Context<'_>) -> Result<Certifi
     let ca_cert = context.resolve(&spec.ca_cert)?;
     let (cert, key) = (context.resolve(&spec.cert)?, context.resolve(&spec.key)?);
     if [&ca_cert, &cert, &key].iter().all(|text| !text.is_empty()) {
-        return Ok(written(ca_cert, &Identity::from_pem(&cert, &key)?));
+        return Ok(to_record(ca_cert, &Identity::from_pem(&cert, &key)?));
     }
     let validity = Validity::starting(SystemClock::start().wall(), VALID_FOR);
     let authority = Authority::generate("Flynn", validity)?;
@@ -54,10 +53,10 @@ fn given_or_new(spec: &CertificateSpec, context: &Context<'_>) -> Result<Certifi
         spec.hosts.iter().map(|host| context.resolve(host)).collect::<Result<_, _>>()?;
     let names: Vec<_> = hosts.iter().map(String::as_str).collect();
     let identity = authority.issue(&names, validity)?;
-    Ok(written(authority.cert_pem().to_owned(), &identity))
+    Ok(to_record(authority.cert_pem().to_owned(), &identity))
 }
 
-fn written(ca_cert: String, identity: &Identity) -> Certificate {
+fn to_record(ca_cert: String, identity: &Identity) -> Certificate {
     Certificate {
         ca_cert,
         cert: identity.chain_pem().to_owned(),

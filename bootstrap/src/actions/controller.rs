@@ -1,5 +1,5 @@
-//! Steps that are done through the controller: telling it of apps that run already, having it run the
-//! others, routes to them. Each may be done again: what exists already is taken as it is.
+//! Steps that use the controller: registering running apps, deploying the others, and adding routes. Objects that
+//! already exist are left unchanged.
 
 pub(super) mod baseline;
 mod in_place;
@@ -24,19 +24,17 @@ pub(crate) use self::in_place::{recover, recover_local};
 pub(crate) use self::running::{controller_key, read_platform, require_images};
 pub(crate) use self::update::{Change, refresh};
 
-/// Where the controller is, as discoverd knows it.
 const CONTROLLER: &str = "http://controller.discoverd";
-/// Between two looks at an app's jobs.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tells the controller of an app that an earlier step runs.
+/// Registers an app that an earlier step started.
 pub(super) async fn add_app(from: &'static str, context: &Context<'_>) -> Result<(), ActionError> {
     let plan: Plan = context.record.data(from)?.ok_or(ActionError::NotRun(from))?;
     let client = client(context).await?;
     register(&plan, &client).await
 }
 
-/// Has the controller run an app, and waits until it does.
+/// Deploys an app through the controller and waits for its jobs.
 pub(super) async fn deploy_app(
     spec: &AppSpec,
     context: &mut Context<'_>,
@@ -49,7 +47,7 @@ pub(super) async fn deploy_app(
         plan.app.id = app.id;
     }
     register(&plan, &client).await?;
-    until_up(&plan, plan.processes.clone(), &client, context).await
+    wait_for_jobs(&plan, plan.processes.clone(), &client, context).await
 }
 
 /// Sets an app's counts, and waits until its jobs run.
@@ -66,10 +64,10 @@ pub(super) async fn scale_app(
     let counts: BTreeMap<_, _> = counts.iter().map(count).collect();
     let client = client(context).await?;
     formation(&plan, counts.clone(), &client).await?;
-    until_up(&plan, counts, &client, context).await
+    wait_for_jobs(&plan, counts, &client, context).await
 }
 
-/// Makes a provider of resources known.
+/// Registers a resource provider with the controller.
 pub(super) async fn add_provider(
     name: &str,
     url: &str,
@@ -88,19 +86,19 @@ pub(super) async fn add_route(spec: &RouteSpec, context: &Context<'_>) -> Result
     let mut route = Route::http(&domain, spec.service);
     route.drain_backends = spec.drain_backends;
     match client.create_route(&plan.app.name, &route).await {
-        Err(error) if !is_there(&error) => Err(adding()(error)),
+        Err(error) if !already_exists(&error) => Err(adding()(error)),
         _ => Ok(()),
     }
 }
 
-/// What later steps use.
+/// The result that later steps read.
 #[derive(Serialize)]
 struct Created {
     #[serde(rename = "ID")]
     id: String,
 }
 
-/// Makes an image known that jobs of others run in. A second run gets the same artifact.
+/// Registers an image for the jobs of user apps. A second run gets the same artifact.
 pub(super) async fn create_artifact(
     name: &str,
     context: &mut Context<'_>,
@@ -108,34 +106,34 @@ pub(super) async fn create_artifact(
     let client = client(context).await?;
     let mut artifact = image(name, context.hosts).await?;
     artifact.meta.insert(META_SYSTEM_IMAGE.to_owned(), "true".to_owned());
-    let telling = || call(format!("telling the controller of image {name}"));
-    let known = client.create_artifact(&artifact).await.map_err(telling())?;
+    let failed = || call(format!("registering image {name} with the controller"));
+    let known = client.create_artifact(&artifact).await.map_err(failed())?;
     let id = known.id.ok_or(ActionError::NotRun("artifact"))?.to_string();
-    Ok(context.record.keep(context.step, &Created { id })?)
+    Ok(context.record.store(context.step, &Created { id })?)
 }
 
-/// A client of the controller with the key an earlier step made.
+/// A controller client with the key that an earlier step generated.
 async fn client(context: &Context<'_>) -> Result<Client, ActionError> {
     let key = context.record.field("controller-key", "Data");
     let key = key.ok_or(ActionError::NotRun("controller-key"))?.to_owned();
     let http = context
         .http_with(CONTROLLER, |builder| builder.key(key).retry_for(Duration::from_secs(30)));
-    Ok(Client::from_http(http.await.map_err(call("reaching the controller"))?))
+    Ok(Client::from_http(http.await.map_err(call("connecting to the controller"))?))
 }
 
-/// Artifacts, app, release, resources, formation, current release: in the order they need each other.
+/// Creates artifacts, app, release, resources and formation in dependency order, and activates the release.
 async fn register(plan: &Plan, client: &Client) -> Result<(), ActionError> {
     let name = &plan.app.name;
-    let telling = |what: &str| call(format!("telling the controller of the {what} of {name}"));
+    let failed = |what: &str| call(format!("registering the {what} of {name} with the controller"));
     let mut release = plan.release.clone();
     release.artifacts.clear();
     for artifact in &plan.artifacts {
         // Apps of one image share the first one's artifact.
-        let known = client.create_artifact(artifact).await.map_err(telling("image"))?;
+        let known = client.create_artifact(artifact).await.map_err(failed("image"))?;
         release.artifacts.extend(known.id);
     }
-    accepted(client.create_app(&plan.app).await).map_err(telling("app"))?;
-    accepted(client.create_release(&release).await).map_err(telling("release"))?;
+    ignore_exists(client.create_app(&plan.app).await).map_err(failed("app"))?;
+    ignore_exists(client.create_release(&release).await).map_err(failed("release"))?;
     for (provider, resource) in &plan.resources {
         let known = ensure_provider(&provider.name, &provider.url, client).await?;
         let resource = Resource {
@@ -144,11 +142,11 @@ async fn register(plan: &Plan, client: &Client) -> Result<(), ActionError> {
             ..resource.clone()
         };
         let put = client.put_resource(&provider.name, &resource).await;
-        accepted(put).map_err(telling("resource"))?;
+        ignore_exists(put).map_err(failed("resource"))?;
     }
     formation(plan, plan.processes.clone(), client).await?;
     let release = plan.release.id.as_ref().ok_or(ActionError::NotRun("release"))?;
-    client.set_app_release(name, release).await.map_err(telling("release"))?;
+    client.set_app_release(name, release).await.map_err(failed("release"))?;
     Ok(())
 }
 
@@ -168,26 +166,25 @@ async fn ensure_provider(
     url: &str,
     client: &Client,
 ) -> Result<ProviderId, ActionError> {
-    let asking = || call(format!("adding provider {name}"));
-    let all = client.providers().await.map_err(asking())?;
+    let failed = || call(format!("adding provider {name}"));
+    let all = client.providers().await.map_err(failed())?;
     if let Some(id) = all.into_iter().find(|known| known.name == name).and_then(|found| found.id) {
         return Ok(id);
     }
     let provider = Provider { name: name.to_owned(), url: url.to_owned(), ..Provider::default() };
-    let made = client.create_provider(&provider).await.map_err(asking())?;
+    let made = client.create_provider(&provider).await.map_err(failed())?;
     made.id.ok_or(ActionError::NotRun("provider"))
 }
 
-/// Waits until as many jobs of each type are up as wanted; a formation's count of types that run on every
-/// host is per host.
-async fn until_up(
+/// Waits until the requested number of jobs of each type is up. For omni types the count is per host.
+async fn wait_for_jobs(
     plan: &Plan,
     counts: BTreeMap<String, u32>,
     client: &Client,
     context: &Context<'_>,
 ) -> Result<(), ActionError> {
-    let within = context.options.wait_timeout;
-    let give_up = Instant::now() + within;
+    let limit = context.options.wait_timeout;
+    let deadline = Instant::now() + limit;
     let app = &plan.app.name;
     let hosts = u32::try_from(context.hosts.len()).unwrap_or(u32::MAX);
     let per_host = |name: &str| plan.release.processes.get(name).is_some_and(|kind| kind.omni);
@@ -214,24 +211,24 @@ async fn until_up(
         if missing.is_empty() {
             return Ok(());
         }
-        if Instant::now() + PAUSE >= give_up {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             let what = format!("jobs of {app}: {missing:?}");
             let last = jobs.iter().filter_map(|job| job.host_error.clone()).next_back();
-            let last = last.unwrap_or_else(|| format!("{} jobs are known", jobs.len()));
-            return Err(ActionError::TimedOut { what, seconds: within.as_secs(), last });
+            let last = last.unwrap_or_else(|| format!("the controller lists {} jobs", jobs.len()));
+            return Err(ActionError::TimedOut { what, seconds: limit.as_secs(), last });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// A call whose object was there already succeeded before.
-fn accepted<T>(result: Result<T, ClientError>) -> Result<(), ClientError> {
+/// Treats "already exists" as success.
+fn ignore_exists<T>(result: Result<T, ClientError>) -> Result<(), ClientError> {
     match result {
-        Err(error) if !is_there(&error) => Err(error),
+        Err(error) if !already_exists(&error) => Err(error),
         _ => Ok(()),
     }
 }
 
-fn is_there(error: &ClientError) -> bool {
+fn already_exists(error: &ClientError) -> bool {
     matches!(error.api_code(), Some(ErrorCode::ObjectExists | ErrorCode::Conflict))
 }

@@ -1,4 +1,4 @@
-//! How steps are done. Each is safe to do again: what was decided before is taken from the record.
+//! Step implementations. Each is idempotent: earlier decisions are read from the record.
 
 mod certificate;
 mod controller;
@@ -21,9 +21,9 @@ use crate::cluster::Host;
 use crate::options::Options;
 use crate::record::{Record, RecordError};
 use crate::steps::Action;
-use crate::values::{Facts, Value, ValueError};
+use crate::values::{Inputs, Value, ValueError};
 
-/// What a step works with.
+/// The inputs of a step.
 pub(crate) struct Context<'a> {
     pub(crate) step: &'static str,
     pub(crate) hosts: &'a [Host],
@@ -36,35 +36,25 @@ pub(crate) struct Context<'a> {
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ActionError {
-    /// The environment lacks something.
     #[error("Missing required environment variable(s): {}", .0.join(", "))]
     MissingEnv(Vec<String>),
     #[error("conflicts detected!{}", .0.iter().map(|line| format!("\n  {line}")).collect::<String>())]
     Conflicts(Vec<String>),
-    /// A port of the platform is no port.
-    #[error("{0:?} is no port: give a number from 1 to 65535")]
+    #[error("invalid port {0:?}: expected a number from 1 to 65535")]
     NoPort(String),
-    /// A value is not known.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// The record cannot be used.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// A host or another service refused or did not answer.
+    /// A request to a host or another service failed.
     #[error("{action} failed")]
-    Call {
-        /// What was to be done.
-        action: String,
-        source: ClientError,
-    },
-    /// discoverd refused or did not answer.
-    #[error("asking discoverd failed")]
+    Call { action: String, source: ClientError },
+    #[error("request to discoverd failed")]
     Discoverd(#[from] discoverd_api::DiscoverdError),
-    /// No host has such an image.
     #[error("no host has image {0:?}: import it with `flynn-host image import {0} DIR`")]
     NoImage(String),
     #[error(
-        "this host lacks the system image {0:?}: install the package here, or pass --images DIR"
+        "this host does not have the system image {0:?}: install the package here, or pass --images DIR"
     )]
     NoLocalImage(String),
     #[error(
@@ -79,63 +69,51 @@ pub enum ActionError {
     VersionMismatch { host: String, version: String, own: String },
     #[error("the stored state of the update is invalid")]
     UpdateState(#[source] serde_json::Error),
-    /// A host's image is not what it should be.
-    #[error("image {image:?} of host {host} is not an artifact")]
+    #[error("image {image:?} of host {host} is not a valid artifact")]
     BadImage { image: String, host: String, source: serde_json::Error },
-    /// A release cannot be run.
     #[error(transparent)]
     Job(#[from] controller_api::BuildJobError),
-    /// A job ended instead of starting.
+    /// A job exited during startup.
     #[error("job {job} of {process} did not start: {reason}")]
     JobEnded {
         job: String,
         /// App and process type.
         process: String,
-        /// What the host says.
         reason: String,
     },
-    /// Something took too long.
     #[error("timed out after {seconds} s waiting for {what}: {last}")]
     TimedOut {
-        /// What was waited for.
         what: String,
         seconds: u64,
-        /// What was seen last.
+        /// The last observed error.
         last: String,
     },
-    /// A step this one builds on was left out.
-    #[error("it needs step {0}, which was not run yet")]
+    /// A prerequisite step was skipped.
+    #[error("requires step {0}, which has not run yet")]
     NotRun(&'static str),
-    /// A new release did not work.
-    #[error("{app} was returned to its old release: {reason}")]
-    RolledBack {
-        app: String,
-        /// What the controller says.
-        reason: String,
-    },
-    /// A certificate cannot be made or used.
+    #[error("{app} was rolled back to its previous release: {reason}")]
+    RolledBack { app: String, reason: String },
     #[error(transparent)]
     Tls(#[from] kit_tls::TlsError),
-    /// A later run has to restore, and has nothing to restore from.
-    #[error("it needs the backup again: name it by --from-backup")]
+    /// A restore was resumed without the backup file.
+    #[error("the restore is incomplete: pass the backup again with --from-backup")]
     NoBackup,
     #[error(transparent)]
     Backup(#[from] kit_backup::BackupError),
     #[error("the backup does not name the database of app {0}")]
     NoDatabase(&'static str),
-    #[error("the backup could not be read to its end")]
+    #[error("cannot read the backup")]
     Input(#[source] std::io::Error),
-    #[error("a job that restores could not be followed")]
+    #[error("cannot attach to the restore job")]
     Attach(#[from] host_api::AttachError),
-    /// The database refused something of the backup.
-    #[error("a job that restores ended with status {status}: {said}")]
-    Script { status: u32, said: String },
-    /// A host of the record is not there.
+    /// A restore job exited with an error.
+    #[error("the restore job exited with status {status}: {stderr}")]
+    Script { status: u32, stderr: String },
     #[error("host {0}, which this step was planned for, is not online")]
     HostGone(String),
 }
 
-/// Does a step; gives what a person should see of it. Never a secret.
+/// Runs a step and returns its result for the output, which never contains a secret.
 pub(crate) async fn perform(
     action: &Action,
     mut context: Context<'_>,
@@ -146,8 +124,8 @@ pub(crate) async fn perform(
         Action::Restore => restore::run(&mut context).await.map(|()| None),
         Action::RunApp(app) => run_app::run(app, context).await.map(|()| None),
         Action::WaitHosts => wait_hosts::wait(&context).await.map(|()| None),
-        Action::GenRandom(spec) => random::make(spec, &mut context).map(|()| None),
-        Action::GenTlsCert(spec) => certificate::make(spec, &mut context).map(Some),
+        Action::GenRandom(spec) => random::generate(spec, &mut context).map(|()| None),
+        Action::GenTlsCert(spec) => certificate::generate(spec, &mut context).map(Some),
         Action::Wait(spec) => wait::wait(spec, &context).await.map(|()| None),
         Action::AddApp(from) => controller::add_app(from, &context).await.map(|()| None),
         Action::DeployApp(app) => controller::deploy_app(app, &mut context).await.map(|()| None),
@@ -172,32 +150,31 @@ fn require_env(names: &[&str], options: &Options) -> Result<(), ActionError> {
 }
 
 impl Context<'_> {
-    /// Works out a value.
     fn resolve(&self, value: &Value) -> Result<String, ActionError> {
         let host_ips = self.host_ips();
-        Ok(value.resolve(self.facts(&host_ips))?)
+        Ok(value.resolve(self.inputs(&host_ips))?)
     }
 
     fn host_ips(&self) -> Vec<String> {
         self.hosts.iter().map(|host| host.ip.clone()).collect()
     }
 
-    fn facts<'b>(&'b self, host_ips: &'b [String]) -> Facts<'b> {
+    fn inputs<'b>(&'b self, host_ips: &'b [String]) -> Inputs<'b> {
         let singleton = self.options.is_singleton();
-        Facts { env: &self.options.env, host_ips, singleton, record: self.record }
+        Inputs { env: &self.options.env, host_ips, singleton, record: self.record }
     }
 
-    /// A client of discoverd, as the first host knows it; none while it knows none.
+    /// A client for the first host's discoverd; `None` until that host has its address.
     async fn discoverd(&self) -> Result<Option<discoverd_api::Client>, ActionError> {
         let Some(host) = self.hosts.first() else { return Ok(None) };
         let status =
-            host.client.status().await.map_err(call(format!("asking host {}", host.id)))?;
+            host.client.status().await.map_err(call(format!("querying host {}", host.id)))?;
         let url = status.discoverd.map(|discoverd| discoverd.url).filter(|url| !url.is_empty());
         let client = url.map(|url| discoverd_api::Client::new(&Servers::parse(&url)));
         Ok(client.transpose()?)
     }
 
-    /// An HTTP client that knows names below `.discoverd` as soon as there is one.
+    /// An HTTP client that resolves `.discoverd` names once discoverd is running.
     async fn http(&self, url: &str) -> Result<kit_http::Client, ClientError> {
         self.http_with(url, |builder| builder).await
     }

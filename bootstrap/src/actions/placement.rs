@@ -1,12 +1,11 @@
-//! Which job runs on which host: all hosts in turn, starting anywhere. The scheduler, once there is
-//! one, does better.
+//! Round-robin placement from a random host, used until the scheduler is running.
 
 use kit_ids::HostId;
 
 use crate::steps::Count;
 
 /// The hosts of a process type's jobs.
-pub(super) fn hosts_of(
+pub(super) fn assign_hosts(
     count: Count,
     hosts: &[HostId],
     singleton: bool,
@@ -26,10 +25,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_go_round_the_hosts() {
+    fn jobs_are_assigned_round_robin() {
         let hosts: Vec<HostId> = ["a", "b", "c"].map(|id| id.parse().unwrap()).to_vec();
         let ids = |count, singleton, start| {
-            let chosen = hosts_of(count, &hosts, singleton, start);
+            let chosen = assign_hosts(count, &hosts, singleton, start);
             chosen.iter().map(|id| id.as_str().to_owned()).collect::<Vec<_>>().join("")
         };
         let two = Count::Jobs { singleton: 1, cluster: 2 };
@@ -37,6 +36,6 @@ mod tests {
         assert_eq!(ids(two, false, 2), "ca");
         assert_eq!(ids(two, true, 4), "b");
         assert_eq!(ids(Count::Jobs { singleton: 1, cluster: 5 }, false, 0), "abcab");
-        assert_eq!(hosts_of(two, &[], false, 1), []);
+        assert_eq!(assign_hosts(two, &[], false, 1), []);
     }
 }

@@ -1,4 +1,4 @@
-//! Are the platform's ports free on every host?
+//! Checks that the platform's ports are free on every host.
 
 use host_api::{HostPort, ResourceCheck};
 use kit_http::ErrorCode;
@@ -6,7 +6,7 @@ use kit_http::ErrorCode;
 use super::{ActionError, Context, call};
 use crate::values::Value;
 
-/// Asks every host; all conflicts are told at once.
+/// Reports the conflicts of all hosts together.
 pub(super) async fn check(ports: &[Value], context: &Context<'_>) -> Result<(), ActionError> {
     let ports = ports.iter().map(|port| number(port, context)).collect::<Result<Vec<_>, _>>()?;
     let mut conflicts = Vec::new();

@@ -1,4 +1,4 @@
-//! Secrets: the given one, or random bytes of the system.
+//! Secrets: provided by the operator, or randomly generated.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -7,24 +7,24 @@ use serde::{Deserialize, Serialize};
 use super::{ActionError, Context};
 use crate::steps::{Encoding, RandomSpec};
 
-/// What later steps use.
+/// The result that later steps read.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Secret {
     data: String,
 }
 
-/// Makes a secret, unless an interrupted run made it already.
-pub(super) fn make(spec: &RandomSpec, context: &mut Context<'_>) -> Result<(), ActionError> {
+/// Generates a secret unless an interrupted run already did.
+pub(super) fn generate(spec: &RandomSpec, context: &mut Context<'_>) -> Result<(), ActionError> {
     if context.record.data::<Secret>(context.step)?.is_some() {
         return Ok(());
     }
     let given = context.resolve(&spec.given)?;
-    let data = if given.is_empty() { draw(spec.length, spec.encoding) } else { given };
-    Ok(context.record.keep(context.step, &Secret { data })?)
+    let data = if given.is_empty() { random_text(spec.length, spec.encoding) } else { given };
+    Ok(context.record.store(context.step, &Secret { data })?)
 }
 
-fn draw(length: usize, encoding: Encoding) -> String {
+fn random_text(length: usize, encoding: Encoding) -> String {
     let mut bytes = vec![0_u8; length];
     rand::fill(&mut bytes[..]);
     match encoding {
@@ -40,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_have_the_asked_form_and_are_never_the_same() {
+    fn secrets_are_unique_and_encoded_as_requested() {
         for (encoding, length, characters) in [
             (Encoding::Hex, 16, 32),
             (Encoding::Base64, 32, 44),
             (Encoding::Base64Safe, 32, 43),
             (Encoding::Uuid, 16, 36),
         ] {
-            let (one, two) = (draw(length, encoding), draw(length, encoding));
+            let (one, two) = (random_text(length, encoding), random_text(length, encoding));
             assert_eq!(one.len(), characters, "{encoding:?}");
             assert_ne!(one, two);
         }

@@ -1,5 +1,5 @@
-//! Puts the databases of a backup into the new cluster's server, by jobs of the database's image, and makes the
-//! controller's records fit the new hosts.
+//! Loads a backup's databases into the new cluster with jobs of the PostgreSQL image, and adapts the controller's
+//! records to the new hosts.
 
 mod databases;
 mod volumes;
@@ -22,14 +22,13 @@ use crate::cluster::Host;
 const BLOBS: &str = include_str!("restore/blobs.sh");
 const CONTROLLER: &str = include_str!("restore/controller.sh");
 const RECORDS: &str = include_str!("restore/controller.sql");
-/// Bytes of one frame.
-const PIECE: usize = 64 << 10;
-/// Bytes that are kept of what a job says.
-const SAID: usize = 2000;
+const CHUNK_SIZE: usize = 64 << 10;
+/// How many trailing bytes of a job's standard error are kept.
+const MAX_STDERR: usize = 2000;
 /// The most that a job may write to standard output.
 const MAX_OUTPUT: usize = 64 << 20;
 
-/// All of it, also after an attempt that was interrupted anywhere.
+/// Restores everything. It can be repeated after an interruption at any point.
 pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let backup = context.backup.ok_or(ActionError::NoBackup)?;
     let plan: Plan = context.record.data("postgres")?.ok_or(ActionError::NotRun("postgres"))?;
@@ -43,11 +42,18 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let contents = backup.stream("blobs.pgcopy")?;
     let mut problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
     psql(&plan, &[BLOBS, "blobs", &blobs], contents, context).await?;
-    let volumes = volumes::restore(backup, context.hosts).await?;
+    let volumes = match volumes::restore(backup, context.hosts).await? {
+        Some(volumes) => volumes,
+        None => {
+            let script = [databases::QUERY, "volumes", &controller];
+            let list = psql(&plan, &script, Cursor::new(volumes::PERSISTENT), context).await?;
+            volumes::none_saved(&String::from_utf8_lossy(&list))
+        }
+    };
     problems.errors.extend(volumes.errors);
     let records = records + &volumes.records;
     psql(&plan, &[CONTROLLER, "controller", &controller], Cursor::new(records), context).await?;
-    Ok(context.record.keep(RESTORE, &problems)?)
+    Ok(context.record.store(RESTORE, &problems)?)
 }
 
 /// The script for the controller's records, with the images of the new hosts.
@@ -56,7 +62,7 @@ fn records(images: &BTreeMap<String, Value>) -> String {
     format!("CREATE TEMPORARY TABLE given AS SELECT '{images}'::jsonb AS images;\n{RECORDS}")
 }
 
-/// The images by name, each as the first host that has it serves it.
+/// The images by name, each from the first host that has it.
 async fn images(hosts: &[Host]) -> Result<BTreeMap<String, Value>, ActionError> {
     let mut all = BTreeMap::new();
     for host in hosts {
@@ -102,42 +108,42 @@ async fn run_job(
     let attaching = || format!("attaching to job {} on host {}", job.id, host.id);
     let attached = host.client.attach(&AttachReq::new(&job.id, flags)).await;
     let mut attachment = attached.map_err(call(attaching()))?;
-    // The host answers first, so that the job waits for its input.
+    // Attach before starting the job, so that it waits for its input.
     let greeting = attachment.greeting().await?;
     add(&job, host, context.options.job_timeout).await?;
     if greeting != Greeting::Attached {
         attachment = attachment.established().await?;
     }
-    pass(attachment, input).await
+    pipe(attachment, input).await
 }
 
-async fn pass(attachment: Attachment, input: impl Read) -> Result<Vec<u8>, ActionError> {
+async fn pipe(attachment: Attachment, input: impl Read) -> Result<Vec<u8>, ActionError> {
     let (reader, writer) = attachment.split();
     tokio::select! {
-        ended = until_end(reader) => ended,
+        ended = read_until_exit(reader) => ended,
         unreadable = send(writer, input) => Err(ActionError::Input(unreadable)),
     }
 }
 
 /// Sends all of the input; returns only if it cannot be read.
 async fn send(mut writer: FrameWriter, mut input: impl Read) -> std::io::Error {
-    let mut piece = vec![0; PIECE];
+    let mut chunk = vec![0; CHUNK_SIZE];
     loop {
-        // A short read of a local file.
-        let count = match input.read(&mut piece) {
+        // This blocks briefly, on a local file.
+        let count = match input.read(&mut chunk) {
             Ok(count) => count,
             Err(error) => return error,
         };
-        let frame = ClientFrame::Stdin(Bytes::copy_from_slice(&piece[..count]));
-        // A job that does not take it has ended, which the other direction tells.
+        let frame = ClientFrame::Stdin(Bytes::copy_from_slice(&chunk[..count]));
+        // A failed send means that the job exited, which the reader reports.
         if writer.send(&frame).await.is_err() || count == 0 {
             return std::future::pending().await;
         }
     }
 }
 
-async fn until_end(mut reader: FrameReader) -> Result<Vec<u8>, ActionError> {
-    let (mut output, mut said) = (Vec::new(), Vec::new());
+async fn read_until_exit(mut reader: FrameReader) -> Result<Vec<u8>, ActionError> {
+    let (mut output, mut stderr) = (Vec::new(), Vec::new());
     loop {
         match reader.next_frame().await? {
             Some(ServerFrame::Data(Stream::Stdout, bytes)) => {
@@ -145,15 +151,17 @@ async fn until_end(mut reader: FrameReader) -> Result<Vec<u8>, ActionError> {
                 output.truncate(MAX_OUTPUT);
             }
             Some(ServerFrame::Data(Stream::Stderr | Stream::Init, bytes)) => {
-                said.extend_from_slice(&bytes);
-                said.drain(..said.len().saturating_sub(SAID));
+                stderr.extend_from_slice(&bytes);
+                stderr.drain(..stderr.len().saturating_sub(MAX_STDERR));
             }
             Some(ServerFrame::Exit(0)) => return Ok(output),
             Some(ServerFrame::Exit(status)) => {
-                let said = String::from_utf8_lossy(&said).trim().to_owned();
-                return Err(ActionError::Script { status, said });
+                let stderr = String::from_utf8_lossy(&stderr).trim().to_owned();
+                return Err(ActionError::Script { status, stderr });
             }
-            Some(ServerFrame::Error(said)) => return Err(ActionError::Script { status: 1, said }),
+            Some(ServerFrame::Error(stderr)) => {
+                return Err(ActionError::Script { status: 1, stderr });
+            }
             None => {
                 let closed = std::io::ErrorKind::UnexpectedEof.into();
                 return Err(host_api::AttachError::Connection(closed).into());
@@ -167,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_cannot_end_the_text_they_are_in() {
+    fn image_names_are_escaped_in_sql() {
         let images = BTreeMap::from([("it's".to_owned(), Value::Null)]);
         let script = records(&images);
         assert!(script.starts_with(

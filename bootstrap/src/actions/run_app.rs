@@ -1,12 +1,12 @@
-//! Runs an app's jobs without a controller: plan, write the plan down, make it true.
+//! Runs an app's jobs without a controller: creates a plan, stores it, and executes it.
 //!
-//! The plan (ids, environment with its secrets, hosts, volumes) is on disk before any host hears of
-//! it, so an interrupted run finds its jobs again instead of starting others beside them. Later
-//! steps register the app in the controller from the same plan.
+//! The plan (ids, environment with secrets, hosts, volumes) is on disk before any host is called, so an interrupted run
+//! finds its jobs instead of starting duplicates. Later steps register the app with the controller from the same plan.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use appliance_api::provider::{ProvisionRequest, Provisioned};
 use controller_api::{App, Artifact, JobBuilder, META_SYSTEM_APP, ProcessType, Release, Resource};
 use host_api::{
     ActiveJob, HostClient, Job, JobStatus, META_PREDECESSOR, VolumeBinding, VolumeInfo,
@@ -17,20 +17,19 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::controller::baseline::Baseline;
-use super::placement::hosts_of;
+use super::placement::assign_hosts;
 use super::{ActionError, Context, call};
 use crate::backup::OldPlatform;
 use crate::cluster::Host;
 use crate::steps::{AppSpec, ProcessSpec, ResourceSpec};
 use crate::values::resolve_env;
 
-/// How often a host is asked whether a job runs yet.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The volume provider every host has.
 const PROVIDER: &str = "default";
 
-/// What was decided; later steps read it too.
+/// The ids, release and placement chosen for an app. Later steps read it too.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) app: App,
@@ -49,19 +48,11 @@ impl Plan {
     }
 }
 
-/// Who made a resource.
+/// The provider of a resource.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ProviderRef {
     pub(super) name: String,
     pub(super) url: String,
-}
-
-/// What a provider answers: the id is its own, not the controller's.
-#[derive(Debug, Deserialize)]
-struct Provisioned {
-    id: String,
-    #[serde(default)]
-    env: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -88,14 +79,14 @@ pub(super) async fn run(spec: &AppSpec, mut context: Context<'_>) -> Result<(), 
         let host = host.ok_or_else(|| ActionError::HostGone(job.host.to_string()))?;
         if let Presence::Ended = presence(&host.client, job).await? {
             plan.jobs[at].id = JobId::random(&host.id);
-            context.record.keep(context.step, &plan)?;
+            context.record.store(context.step, &plan)?;
         }
         start(&plan, &plan.jobs[at], host, context.options.job_timeout).await?;
     }
     Ok(())
 }
 
-/// The plan of this step, made and written down at the first asking.
+/// This step's plan, created and stored on first use.
 pub(super) async fn planned(
     spec: &AppSpec,
     context: &mut Context<'_>,
@@ -103,13 +94,13 @@ pub(super) async fn planned(
     if let Some(plan) = context.record.data::<Plan>(context.step)? {
         return Ok(plan);
     }
-    let plan = make_plan(spec, context).await?;
-    context.record.keep(context.step, &plan)?;
+    let plan = create_plan(spec, context).await?;
+    context.record.store(context.step, &plan)?;
     Ok(plan)
 }
 
 /// Decides everything that a second run must not decide again.
-async fn make_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, ActionError> {
+async fn create_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, ActionError> {
     let artifact = image(spec.image, context.hosts).await?;
     let old = OldPlatform::app(context.record, spec.name)?;
     let resources = match &old {
@@ -118,7 +109,7 @@ async fn make_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Action
         Some(_) => Vec::new(),
     };
     let host_ips = context.host_ips();
-    let facts = context.facts(&host_ips);
+    let inputs = context.inputs(&host_ips);
     let app = App {
         id: Some(old.as_ref().map_or_else(AppId::random, |old| old.id.clone())),
         meta: app_meta(spec),
@@ -128,8 +119,8 @@ async fn make_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Action
     };
     let mut env = BTreeMap::new();
     resources.iter().for_each(|(_, resource)| env.extend(resource.env.clone()));
-    env.extend(passed_on(spec, context));
-    env.extend(resolve_env(&spec.env, facts)?);
+    env.extend(inherited_env(spec, context));
+    env.extend(resolve_env(&spec.env, inputs)?);
     let env = match old {
         None => env,
         Some(old) => old.merge(env),
@@ -143,7 +134,7 @@ async fn make_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Action
     };
     let (mut jobs, mut processes) = (Vec::new(), BTreeMap::new());
     for process in &spec.processes {
-        let env = resolve_env(&process.env, facts)?;
+        let env = resolve_env(&process.env, inputs)?;
         let process_type = ProcessType { env, ..process.process.clone() };
         release.processes.insert(process.name.to_owned(), process_type);
         let planned = plan_jobs(process, context);
@@ -154,16 +145,16 @@ async fn make_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Action
     Ok(Plan { app, release, artifacts: vec![artifact], resources, processes, jobs })
 }
 
-/// What the app gets of the bootstrap's own environment.
-fn passed_on(spec: &AppSpec, context: &Context<'_>) -> BTreeMap<String, String> {
+/// The variables that the app inherits from the bootstrap's environment.
+fn inherited_env(spec: &AppSpec, context: &Context<'_>) -> BTreeMap<String, String> {
     let Some(prefix) = spec.env_prefix else { return BTreeMap::new() };
-    let is_meant =
+    let is_inherited =
         |(name, value): &(&String, &String)| name.starts_with(prefix) && !value.is_empty();
-    let all = context.options.env.iter().filter(is_meant);
+    let all = context.options.env.iter().filter(is_inherited);
     all.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// The formation's count: that of omni process types is per host.
+/// The formation's count, which is per host for omni process types.
 fn count(process: &ProcessSpec, jobs: usize) -> u32 {
     if process.process.omni { 1 } else { u32::try_from(jobs).unwrap_or(u32::MAX) }
 }
@@ -171,7 +162,7 @@ fn count(process: &ProcessSpec, jobs: usize) -> u32 {
 fn plan_jobs(process: &ProcessSpec, context: &Context<'_>) -> Vec<PlannedJob> {
     let hosts: Vec<_> = context.hosts.iter().map(|host| host.id.clone()).collect();
     let start = usize::from(rand::random::<u16>());
-    let hosts = hosts_of(process.count, &hosts, context.options.is_singleton(), start);
+    let hosts = assign_hosts(process.count, &hosts, context.options.is_singleton(), start);
     let volume = |request: &controller_api::VolumeReq| PlannedVolume {
         id: VolumeId::random(),
         path: request.path.clone(),
@@ -192,7 +183,7 @@ fn app_meta(spec: &AppSpec) -> BTreeMap<String, String> {
     meta
 }
 
-/// The image as the first host that has it knows it; the others fetch its layers from there.
+/// The image from the first host that has it; the others fetch its layers from there.
 pub(super) async fn image(name: &str, hosts: &[Host]) -> Result<Artifact, ActionError> {
     for host in hosts {
         let images = host.client.images().await;
@@ -207,17 +198,17 @@ pub(super) async fn image(name: &str, hosts: &[Host]) -> Result<Artifact, Action
     Err(ActionError::NoImage(name.to_owned()))
 }
 
-/// Asks the providers. An interrupted run may ask twice: a resource nobody uses is harmless.
+/// Provisions resources. An interrupted run may do so twice; an unused resource is harmless.
 async fn provision(
     specs: &[ResourceSpec],
     context: &Context<'_>,
 ) -> Result<Vec<(ProviderRef, Resource)>, ActionError> {
     let mut resources = Vec::new();
     for spec in specs {
-        let asking = || call(format!("asking provider {} for a resource", spec.name));
-        let client = context.http(spec.url).await.map_err(asking())?;
-        let body = serde_json::json!({ "platform": true });
-        let made: Provisioned = client.post_json(spec.url, &body).await.map_err(asking())?;
+        let failed = || call(format!("requesting a resource from provider {}", spec.name));
+        let client = context.http(spec.url).await.map_err(failed())?;
+        let body = ProvisionRequest { platform: true, restore: None };
+        let made: Provisioned = client.post_json(spec.url, &body).await.map_err(failed())?;
         let resource = Resource {
             id: Some(ResourceId::random()),
             external_id: made.id,
@@ -232,30 +223,30 @@ async fn provision(
 
 /// Whether a host has a planned job.
 enum Presence {
-    /// It never heard of it.
+    /// The host does not know the job.
     Absent,
-    /// It runs, or something the host restarted in its place does.
+    /// The job, or its restarted successor, is running.
     Alive,
-    /// It ended and nothing took its place.
+    /// The job exited and was not restarted.
     Ended,
 }
 
 async fn presence(client: &HostClient, job: &PlannedJob) -> Result<Presence, ActionError> {
-    let asking = || call(format!("asking host {} for job {}", job.host, job.id));
+    let failed = || call(format!("querying host {} for job {}", job.host, job.id));
     let found = match client.job(&job.id).await {
         Ok(found) => found,
         Err(error) if error.is_not_found() => return Ok(Presence::Absent),
-        Err(error) => return Err(asking()(error)),
+        Err(error) => return Err(failed()(error)),
     };
     if !found.status.has_ended() {
         return Ok(Presence::Alive);
     }
-    let others = client.active_jobs().await.map_err(asking())?;
+    let others = client.active_jobs().await.map_err(failed())?;
     let succeeds = |other: &ActiveJob| other.job.meta(META_PREDECESSOR) == Some(job.id.as_str());
     Ok(if others.values().any(succeeds) { Presence::Alive } else { Presence::Ended })
 }
 
-/// Starts a planned job, unless it is there, and waits until it runs.
+/// Starts a planned job unless it exists, and waits until it is running.
 async fn start(
     plan: &Plan,
     planned: &PlannedJob,
@@ -266,21 +257,21 @@ async fn start(
         Presence::Alive if !is_planned_running(host, planned).await? => return Ok(()),
         Presence::Alive => {}
         Presence::Absent | Presence::Ended => {
-            make_volumes(plan, planned, &host.client).await?;
-            add(&job_of(plan, planned)?, host, timeout).await?;
+            create_volumes(plan, planned, &host.client).await?;
+            add(&build_job(plan, planned)?, host, timeout).await?;
         }
     }
-    until_running(plan, planned, host, timeout).await
+    wait_until_running(plan, planned, host, timeout).await
 }
 
-/// Whether what lives is the planned job itself and not its successor.
+/// Whether the planned job itself is running, rather than its successor.
 async fn is_planned_running(host: &Host, planned: &PlannedJob) -> Result<bool, ActionError> {
     let active = host.client.active_jobs().await;
     let active = active.map_err(call(format!("listing the jobs of host {}", host.id)))?;
     Ok(active.contains_key(&planned.id))
 }
 
-fn job_of(plan: &Plan, planned: &PlannedJob) -> Result<Job, ActionError> {
+fn build_job(plan: &Plan, planned: &PlannedJob) -> Result<Job, ActionError> {
     let builder = JobBuilder::new(&plan.app, &plan.release, &plan.artifacts)?;
     let binding = |volume: &PlannedVolume| VolumeBinding {
         target: volume.path.clone(),
@@ -292,24 +283,24 @@ fn job_of(plan: &Plan, planned: &PlannedJob) -> Result<Job, ActionError> {
     Ok(builder.formation_job(planned.id.clone(), &planned.process_type, volumes)?)
 }
 
-async fn make_volumes(
+async fn create_volumes(
     plan: &Plan,
     planned: &PlannedJob,
     client: &HostClient,
 ) -> Result<(), ActionError> {
     for volume in &planned.volumes {
-        let making = || call(format!("making volume {} on host {}", volume.id, planned.host));
+        let failed = || call(format!("creating volume {} on host {}", volume.id, planned.host));
         match client.volume(volume.id.as_str()).await {
             Ok(_) => continue,
             Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(making()(error)),
+            Err(error) => return Err(failed()(error)),
         }
         let info = VolumeInfo {
             id: volume.id.to_string(),
             meta: volume_meta(plan, planned, volume),
             ..VolumeInfo::default()
         };
-        client.create_volume(PROVIDER, &info).await.map_err(making())?;
+        client.create_volume(PROVIDER, &info).await.map_err(failed())?;
     }
     Ok(())
 }
@@ -331,31 +322,31 @@ fn volume_meta(
     .into()
 }
 
-/// Adds a job; a host that is busy starting others is asked again.
+/// Adds a job, retrying while the host is busy.
 pub(super) async fn add(job: &Job, host: &Host, timeout: Duration) -> Result<(), ActionError> {
-    let give_up = Instant::now() + timeout;
-    let mut pauses = Backoff::new(PAUSE, PAUSE_MAX, rand::random());
+    let deadline = Instant::now() + timeout;
+    let mut pauses = Backoff::new(POLL_INTERVAL, MAX_POLL_INTERVAL, rand::random());
     loop {
         let error = match host.client.add_job(job).await {
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
         let pause = pauses.next_delay();
-        if !error.is_retryable() || Instant::now() + pause >= give_up {
+        if !error.is_retryable() || Instant::now() + pause >= deadline {
             return Err(call(format!("adding job {} to host {}", job.id, host.id))(error));
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-async fn until_running(
+async fn wait_until_running(
     plan: &Plan,
     planned: &PlannedJob,
     host: &Host,
     timeout: Duration,
 ) -> Result<(), ActionError> {
-    let give_up = Instant::now() + timeout;
-    let mut pauses = Backoff::new(PAUSE, PAUSE_MAX, rand::random());
+    let deadline = Instant::now() + timeout;
+    let mut pauses = Backoff::new(POLL_INTERVAL, MAX_POLL_INTERVAL, rand::random());
     let process = || format!("{} {}", plan.app.name, planned.process_type);
     loop {
         let found = host.client.job(&planned.id).await;
@@ -371,7 +362,7 @@ async fn until_running(
             Err(error) => error.to_string(),
         };
         let pause = pauses.next_delay();
-        if Instant::now() + pause >= give_up {
+        if Instant::now() + pause >= deadline {
             let what = format!("job {} of {} to start", planned.id, process());
             return Err(ActionError::TimedOut { what, seconds: timeout.as_secs(), last });
         }
@@ -382,7 +373,7 @@ async fn until_running(
 pub(super) fn reason(active: &ActiveJob) -> String {
     match (&active.error, active.exit_status) {
         (Some(error), _) => error.clone(),
-        (None, Some(status)) => format!("its program ended with status {status}"),
+        (None, Some(status)) => format!("its process exited with status {status}"),
         (None, None) => format!("it is {}", active.status.as_str()),
     }
 }

@@ -1,4 +1,4 @@
-//! Waits until something answers as it should.
+//! Waits until a TCP port or URL responds as expected.
 
 use std::time::Duration;
 
@@ -9,34 +9,34 @@ use tokio::time::Instant;
 use super::{ActionError, Context};
 use crate::steps::{WaitSpec, WaitTarget};
 
-const PAUSE: Duration = Duration::from_millis(500);
-const ATTEMPT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A target with its values worked out.
+/// A target whose values are resolved.
 enum Target {
     Tcp(String),
     Http { url: String, host: Option<String>, status: u16 },
 }
 
-/// Tries until it answers or the time is over.
+/// Retries until the target responds or the timeout expires.
 pub(super) async fn wait(spec: &WaitSpec, context: &Context<'_>) -> Result<(), ActionError> {
     let target = resolve(&spec.target, context)?;
-    let within = context.options.wait_timeout;
-    let give_up = Instant::now() + within;
+    let limit = context.options.wait_timeout;
+    let deadline = Instant::now() + limit;
     loop {
-        let attempt = tokio::time::timeout(ATTEMPT, answer(&target, context)).await;
-        let last = match attempt.unwrap_or_else(|_| Err("no answer".to_owned())) {
+        let attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, probe(&target, context)).await;
+        let last = match attempt.unwrap_or_else(|_| Err("no response".to_owned())) {
             Ok(()) => return Ok(()),
             Err(last) => last,
         };
-        if Instant::now() + PAUSE >= give_up {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             let what = match target {
                 Target::Tcp(addr) => addr,
                 Target::Http { url, .. } => url,
             };
-            return Err(ActionError::TimedOut { what, seconds: within.as_secs(), last });
+            return Err(ActionError::TimedOut { what, seconds: limit.as_secs(), last });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -50,8 +50,8 @@ fn resolve(target: &WaitTarget, context: &Context<'_>) -> Result<Target, ActionE
     }
 }
 
-/// Whether it answers as it should; if not, what it does instead.
-async fn answer(target: &Target, context: &Context<'_>) -> Result<(), String> {
+/// Makes one attempt; the error describes the unexpected response.
+async fn probe(target: &Target, context: &Context<'_>) -> Result<(), String> {
     match target {
         Target::Tcp(addr) => TcpStream::connect(addr).await.map(drop).map_err(|e| e.to_string()),
         Target::Http { url, host, status } => {
@@ -61,8 +61,8 @@ async fn answer(target: &Target, context: &Context<'_>) -> Result<(), String> {
                 let header = request.header(http::header::HOST, host);
                 request = header.map_err(|error| error.to_string())?;
             }
-            let answer = client.send_raw(request).await.map_err(|error| error.to_string())?;
-            let found = answer.status().as_u16();
+            let response = client.send_raw(request).await.map_err(|error| error.to_string())?;
+            let found = response.status().as_u16();
             if found == *status {
                 Ok(())
             } else {

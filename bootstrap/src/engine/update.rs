@@ -1,10 +1,9 @@
-//! From a platform of an earlier version to this one, by the same steps as a bootstrap. Steps that
-//! the earlier version did not have are done. Apps that it made are deployed again where this version has another image,
-//! other processes or other variables for them.
+//! Updates a platform with the same steps as a bootstrap. Steps that the previous version did not have are run, and
+//! apps are redeployed if their image, processes or variables changed.
 
 use kit_diagnostics::with_causes;
 
-use super::{BootstrapError, run_step, tell};
+use super::{BootstrapError, emit, run_step};
 use crate::actions::{self, ActionError, Change, Context};
 use crate::cluster::Host;
 use crate::coordination::{self, Members};
@@ -13,7 +12,7 @@ use crate::output::{Sink, StepState};
 use crate::record::Record;
 use crate::steps::{self, Action, Step};
 
-/// The name in errors from before the first component is changed.
+/// The step name for errors that occur before any component is changed.
 const PREPARE: &str = "prepare-update";
 /// Their update needs the scheduler and the worker of this version.
 const LAST: [&str; 2] = ["discoverd", "postgres"];
@@ -21,19 +20,18 @@ const LAST: [&str; 2] = ["discoverd", "postgres"];
 /// Whether a run changes anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateMode {
-    /// Deploys what differs, one component after the other. The first one that fails ends the run; the controller
-    /// has then returned it to its old release.
+    /// Deploys outdated components one by one. The first failure rolls that component back and aborts the run.
     Apply,
-    /// Only finds out what differs.
+    /// Only lists the outdated components.
     Check,
 }
 
-/// What a run found.
+/// The result of an update or a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Updated {
-    /// Steps whose result is of this version now, or would be.
+    /// The steps that were updated, or would be.
     pub changed: Vec<String>,
-    /// Components that keep their release, and why.
+    /// Components left on their old release, with the reason.
     pub kept: Vec<(String, String)>,
     /// Addresses of hosts that did not respond.
     pub offline: Vec<String>,
@@ -119,7 +117,7 @@ async fn update_components(
     }
     // Later steps need the platform's ports, which the controller has.
     let before_scheduler = all.iter().take_while(|step| step.id != "scheduler");
-    until_it_answers(before_scheduler, hosts, options, context.record).await?;
+    run_wait_steps(before_scheduler, hosts, options, context.record).await?;
     // A partial copy would look like an incomplete bootstrap.
     context.record.set_read_only(true);
     let settings = actions::read_platform(&all, &mut context).await.map_err(failed)?;
@@ -128,7 +126,7 @@ async fn update_components(
     let mut options = options.clone();
     options.env.extend(settings);
     let options = &options;
-    until_it_answers(all.iter(), hosts, options, &mut record).await?;
+    run_wait_steps(all.iter(), hosts, options, &mut record).await?;
     all.sort_by_key(|step| LAST.contains(&step.id));
     for step in &all {
         if !record.is_done(step.id) {
@@ -149,11 +147,11 @@ async fn update_components(
             }
             Ok(Change::Kept(reason)) => updated.kept.push((id.to_owned(), reason)),
             Ok(Change::Made) => {
-                tell(sink, id, "update", StepState::Done, Some("is updated".into()));
+                emit(sink, id, "update", StepState::Done, Some("updated".into()));
                 updated.changed.push(id.to_owned());
             }
             Err(source) => {
-                tell(sink, id, "update", StepState::Error, Some(with_causes(&source).into()));
+                emit(sink, id, "update", StepState::Error, Some(with_causes(&source).into()));
                 return Err(BootstrapError::Step { step: id, source });
             }
         }
@@ -161,8 +159,8 @@ async fn update_components(
     Ok(updated)
 }
 
-/// After a boot, database, controller and router take a moment to answer.
-async fn until_it_answers(
+/// After a boot, the database, controller and router take a moment to respond.
+async fn run_wait_steps(
     steps: impl Iterator<Item = &Step>,
     hosts: &[Host],
     options: &Options,
@@ -176,7 +174,7 @@ async fn until_it_answers(
     Ok(())
 }
 
-/// Whether a platform was made from this data directory that people can push to.
+/// Whether a bootstrap from this data directory got far enough to accept pushes.
 pub fn has_platform(options: &Options) -> Result<bool, BootstrapError> {
     Ok(Record::open(&options.data_dir)?.is_done("gitreceive"))
 }

@@ -1,5 +1,4 @@
-//! A host daemon as far as a bootstrap sees it, with the discoverd and the overlay that its jobs would
-//! be: once their jobs run, the host knows discoverd and has a subnet.
+//! A mock host daemon. It reports a discoverd address and a subnet once the respective jobs are running.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,7 +27,7 @@ pub(crate) struct FakeHost {
     addr: SocketAddr,
 }
 
-/// What can be looked at and changed by tests.
+/// The state that tests inspect and change.
 pub(crate) struct Inner {
     id: String,
     pub(crate) jobs: BTreeMap<JobId, ActiveJob>,
@@ -37,11 +36,11 @@ pub(crate) struct Inner {
     pub(crate) volumes: BTreeMap<String, VolumeInfo>,
     pub(crate) images: BTreeMap<String, Value>,
     pub(crate) taken_ports: Vec<u16>,
-    /// How the next added jobs end instead of running.
+    /// The error with which the next added job fails.
     pub(crate) fail_with: Option<&'static str>,
-    /// How many additions are put off.
+    /// How many requests to add a job are rate-limited.
     pub(crate) busy: u32,
-    /// How many additions break without a word of ours.
+    /// How many requests to add a job fail with an unknown error.
     pub(crate) broken: u32,
     /// Whether it never gets a subnet.
     pub(crate) without_network: bool,
@@ -70,7 +69,7 @@ impl FakeHost {
         Ok(host)
     }
 
-    /// The only host there is.
+    /// The host of a single-host cluster.
     pub(crate) async fn alone(tasks: &Tasks) -> Self {
         Self::start(tasks, "host1", ([127, 0, 0, 1], 0).into()).await.unwrap()
     }
@@ -135,7 +134,7 @@ fn router(host: FakeHost) -> Router {
         .route("/host/resource-check", post(check_ports))
         .route("/host/jobs", get(list_jobs))
         .route("/host/jobs/{id}", put(add_job).get(read_job))
-        .route("/storage/providers/default/volumes", post(make_volume))
+        .route("/storage/providers/default/volumes", post(create_volume))
         .route("/storage/volumes/{id}", get(read_volume))
         .route("/services/flynn-host/instances", get(instances))
         .with_state(host)
@@ -230,7 +229,7 @@ async fn add_job(
     Ok(Json(json!({})))
 }
 
-async fn make_volume(
+async fn create_volume(
     State(host): State<FakeHost>,
     Json(info): Json<VolumeInfo>,
 ) -> Json<VolumeInfo> {
@@ -246,7 +245,7 @@ async fn read_volume(
     found.map(Json).ok_or_else(|| ApiError::object_not_found(format!("no volume with id {id:?}")))
 }
 
-/// What discoverd would say: every host of the tests is registered.
+/// discoverd's response, in which every test host is registered.
 async fn instances() -> Json<Vec<Instance>> {
     let one = |n: u8| {
         Instance::new("tcp", &format!("127.0.0.{n}:1113")).with_meta("id", &format!("host{n}"))

@@ -1,4 +1,4 @@
-//! From nothing to a cluster of hosts.
+//! Bootstrapping layer 0 on mock hosts.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -28,7 +28,7 @@ fn redacted(mut value: Value) -> Value {
 }
 
 #[tokio::test]
-async fn one_host_gets_discovery_and_a_network() {
+async fn single_host_starts_discoverd_and_overlay() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     let (outcome, lines) = run(host.options(dir.path())).await.succeed();
@@ -111,7 +111,7 @@ async fn a_second_run_starts_nothing_again() {
 }
 
 #[tokio::test]
-async fn a_job_that_did_not_start_is_told_and_tried_anew() {
+async fn failed_job_is_reported_and_retried() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     host.lock().fail_with = Some("host: no space left");
@@ -128,7 +128,7 @@ async fn a_job_that_did_not_start_is_told_and_tried_anew() {
     for same in ["flynn-controller.app", "flynn-controller.release"] {
         assert_eq!(jobs[0].meta(same), jobs[1].meta(same));
     }
-    assert_eq!(jobs[0].config.volumes, jobs[1].config.volumes, "the data are not left behind");
+    assert_eq!(jobs[0].config.volumes, jobs[1].config.volumes, "the volume is reused");
     assert_eq!(jobs[1].config.env["FLYNN_JOB_ID"], jobs[1].id.as_str());
 }
 
@@ -149,7 +149,7 @@ async fn an_interrupted_run_finds_its_jobs_again() {
     assert!(volumes.keys().all(|id| host.lock().volumes.contains_key(id)));
     assert_eq!(host.lock().volumes.len(), 2);
 
-    // The run ended after its job was restarted by the host, before it could say that it was done.
+    // The run was interrupted before it recorded the step as done, and the host restarted the job.
     let path = dir.path().join("bootstrap.json");
     let mut record: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     record["steps"]["flannel"]["done"] = json!(false);
@@ -170,7 +170,7 @@ async fn an_interrupted_run_finds_its_jobs_again() {
 }
 
 #[tokio::test]
-async fn a_busy_host_is_asked_again() {
+async fn busy_host_is_retried() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     host.lock().busy = 3;
@@ -179,7 +179,7 @@ async fn a_busy_host_is_asked_again() {
 }
 
 #[tokio::test]
-async fn what_stands_in_the_way_is_said() {
+async fn failed_preconditions_are_reported() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     let options = || host.options(dir.path());
@@ -219,7 +219,7 @@ async fn what_stands_in_the_way_is_said() {
 }
 
 #[tokio::test]
-async fn chosen_steps_are_run_alone() {
+async fn only_selected_steps_run() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     let steps = vec!["discoverd".to_owned()];
@@ -234,7 +234,7 @@ async fn three_hosts(tasks: &Tasks) -> Vec<FakeHost> {
         let mut hosts = vec![first];
         for number in 2..=3_u8 {
             let addr = SocketAddr::from(([127, 0, 0, number], hosts[0].port()));
-            // Somebody else may have the port there: then another one is tried.
+            // Retry with another port if this one is in use.
             let Ok(host) = FakeHost::start(tasks, &format!("host{number}"), addr).await else {
                 break;
             };

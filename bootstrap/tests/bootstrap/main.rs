@@ -1,6 +1,5 @@
-//! The bootstrap against hosts of cardboard: what is asked of them, in which order, and what a second
-//! run does.
-#![expect(clippy::unwrap_used, reason = "a test's helpers fail where they stand")]
+//! Bootstraps against mock hosts: the requests, their order, and repeated runs.
+#![expect(clippy::unwrap_used, reason = "test helpers panic on errors")]
 
 mod fake_host;
 mod layer0;
@@ -8,7 +7,7 @@ mod secrets;
 
 use bootstrap::{BootstrapError, Options, Outcome, Step, StepEvent};
 
-/// A run and what it said.
+/// A run and its output.
 pub(crate) struct Run {
     pub(crate) result: Result<Outcome, BootstrapError>,
     /// `state action id text` of every event.

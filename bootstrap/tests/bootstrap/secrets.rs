@@ -1,4 +1,4 @@
-//! Secrets, certificates and waits: the kinds of steps that the later ones are made of.
+//! Steps that generate secrets and certificates, or wait for services.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -40,7 +40,7 @@ fn record(dir: &tempfile::TempDir) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn secrets_are_kept_shown_to_nobody_and_made_once() {
+async fn secrets_are_generated_once_and_never_printed() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     let first = run_these(&controller_steps(), host.options(dir.path())).await;
@@ -111,7 +111,7 @@ fn http(addr: SocketAddr, host: Option<&str>, status: u16) -> WaitTarget {
 }
 
 #[tokio::test]
-async fn answers_are_waited_for_by_status_host_and_port() {
+async fn wait_checks_status_host_header_and_port() {
     let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
     let host = FakeHost::alone(&tasks).await;
     let addr = service(&tasks).await;
@@ -126,8 +126,8 @@ async fn answers_are_waited_for_by_status_host_and_port() {
         let dir = dir.path().join(number.to_string());
         run_these(&wait(target), host.options(&dir)).await.succeed();
     }
-    let impatient = Options { wait_timeout: Duration::ZERO, ..host.options(dir.path()) };
-    let failed = run_these(&wait(http(addr, None, 404)), impatient).await;
+    let zero_timeout = Options { wait_timeout: Duration::ZERO, ..host.options(dir.path()) };
+    let failed = run_these(&wait(http(addr, None, 404)), zero_timeout).await;
     let expected = format!(
         "error wait controller-wait timed out after 0 s waiting for http://{addr}/: status 200 instead of 404"
     );

@@ -49,7 +49,7 @@ pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(),
     Ok(())
 }
 
-/// Updates the record to match the platform. Returns the platform's settings as variables of a bootstrap.
+/// Updates the record to match the platform. Returns the platform's settings as bootstrap variables.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others leave nothing in the controller")]
 pub(crate) async fn read_platform(
     steps: &[Step],
@@ -88,7 +88,7 @@ pub(crate) async fn read_platform(
             }
         }
         let release = Release { env: baseline.env, processes: baseline.processes, ..current };
-        context.record.keep(step.id, &Plan::from_release(app.clone(), release))?;
+        context.record.store(step.id, &Plan::from_release(app.clone(), release))?;
     }
     for ((step, field), text) in results.iter().filter(|((step, _), _)| *step != KEY_STEP) {
         context.record.set_field(step, field, text)?;

@@ -1,6 +1,5 @@
-//! Brings one component of an earlier version to this one. What this version plans differently is changed in the current
-//! release, so that an operator's own changes stay. The controller deploys the result, and returns to the old release
-//! when the new one does not work.
+//! Updates one component. Only what changed between the versions is applied to the current release, so an operator's
+//! changes are preserved. The controller deploys the result and rolls back if it fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,35 +15,35 @@ use tokio::time::Instant;
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
 use super::baseline::{Baseline, depends_on_version};
-use super::{client, create_artifact, formation, in_place, until_up};
+use super::{client, create_artifact, formation, in_place, wait_for_jobs};
 use crate::cluster::Host;
 use crate::engine::UpdateMode;
 use crate::steps::{Action, AppSpec};
 use crate::values::resolve_env;
 
-/// Between two looks at a deployment.
-const PAUSE: Duration = Duration::from_millis(500);
-/// How long a deployment that is under way may take before another one begins.
-const OTHERS: Duration = Duration::from_secs(600);
-/// Database servers of which one can be replaced while the others go on.
-const CHAIN: u32 = 3;
-const NEEDS_RESTART: &str = "with servers on fewer than three hosts, all databases are unavailable for some seconds \
-     during its update. At a quiet time, run: flynn-host update --restart-database";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for a deployment that is already in progress.
+const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(600);
+/// With this many database servers, one can be replaced without downtime.
+const MIN_CHAIN_SERVERS: u32 = 3;
+const NEEDS_RESTART: &str = "PostgreSQL was not updated and still runs the old version. With servers on fewer than \
+     three hosts, updating it makes all databases unavailable for a few seconds. At a quiet time, run: \
+     flynn-host update --restart-database";
 
-/// What came of a step that an earlier run has done.
+/// The result of refreshing a completed step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// This version would do it in the same way.
+    /// It is up to date.
     None,
-    /// This version would do it differently, and only that was asked.
+    /// It is outdated, and this run is only a check.
     Differs,
-    /// It was done as this version does it.
+    /// It was updated by this run.
     Made,
-    /// It was left as it is, for this reason.
+    /// It was left outdated, for this reason.
     Kept(String),
 }
 
-/// Does a step again if its result depends on the version.
+/// Repeats a step if its result depends on the version.
 pub(crate) async fn refresh(
     action: &Action,
     context: Context<'_>,
@@ -67,15 +66,15 @@ pub(crate) async fn refresh(
     }
 }
 
-/// The image of this version is on this host; others may still have an older one.
+/// The local host has this version's images; others may still have older ones.
 async fn this_host(context: &Context<'_>) -> Result<[Host; 1], ActionError> {
     let client = HostClient::new(&context.options.local_host_url);
-    let client = client.map_err(call("reaching this host"))?;
-    let status = client.status().await.map_err(call("asking this host"))?;
+    let client = client.map_err(call("connecting to this host"))?;
+    let status = client.status().await.map_err(call("querying this host"))?;
     Ok([Host { id: status.id, ip: String::new(), client }])
 }
 
-/// Builds and slugs that begin from now on get the new image.
+/// Future builds and slugs use the new image.
 async fn refresh_image(
     name: &'static str,
     mut context: Context<'_>,
@@ -106,13 +105,13 @@ async fn refresh_app(
     let mut plan: Plan =
         context.record.data(context.step)?.ok_or(ActionError::NotRun(context.step))?;
     let client = client(&context).await?;
-    let asking = || call(format!("asking the controller about {}", spec.name));
+    let failed = || call(format!("querying the controller for {}", spec.name));
     if mode == UpdateMode::Apply {
         // The deployment of an interrupted update continues in the controller.
-        let deadline = Instant::now() + OTHERS;
-        client.wait_for_running_deployment(spec.name, deadline).await.map_err(asking())?;
+        let deadline = Instant::now() + DEPLOYMENT_TIMEOUT;
+        client.wait_for_running_deployment(spec.name, deadline).await.map_err(failed())?;
     }
-    let current = client.app_release(spec.name).await.map_err(asking())?;
+    let current = client.app_release(spec.name).await.map_err(failed())?;
     let artifact = image(spec.image, &this_host(&context).await?).await?;
     let env = own_env(spec, (&plan.release, &current), &context)?;
     let processes = processes(spec, &context)?;
@@ -122,18 +121,19 @@ async fn refresh_app(
     if next == current && runs_image(&current, &artifact, &client).await? {
         if mode == UpdateMode::Apply {
             in_place::finish(spec.name, &client).await?;
+            start_skipped_types(spec, &mut plan, &current, &client, &context).await?;
         }
         return Ok(Change::None);
     }
     let restarts_database = has_too_few_servers(spec, &current, &client).await?;
-    let was_begun = client.app(spec.name).await.map_err(asking())?.is_updating();
-    if restarts_database && !context.options.restart_database && !was_begun {
+    let is_resuming = client.app(spec.name).await.map_err(failed())?.is_updating();
+    if restarts_database && !context.options.restart_database && !is_resuming {
         return Ok(Change::Kept(NEEDS_RESTART.to_owned()));
     }
     if mode == UpdateMode::Check {
         return Ok(Change::Differs);
     }
-    let known = client.create_artifact(&artifact).await.map_err(asking())?;
+    let known = client.create_artifact(&artifact).await.map_err(failed())?;
     next.artifacts = known.id.iter().cloned().collect();
     (next.id, next.artifact, next.created_at) = (Some(ReleaseId::random()), None, None);
     // This is what the next version compares with.
@@ -141,7 +141,7 @@ async fn refresh_app(
     plan.release.processes = processes;
     Baseline::new(spec, &plan.release).write(&mut next)?;
     let strategy = AppUpdate { strategy: Some(spec.strategy), ..AppUpdate::default() };
-    client.update_app(spec.name, &strategy).await.map_err(asking())?;
+    client.update_app(spec.name, &strategy).await.map_err(failed())?;
     if restarts_database || spec.strategy == Strategy::DiscoverdMeta {
         in_place::deploy(spec.name, (&current, &next), &[known], &client, &mut context).await?;
     } else {
@@ -149,12 +149,13 @@ async fn refresh_app(
     }
     plan.release.id.clone_from(&next.id);
     plan.artifacts = vec![artifact];
-    start_new_types(spec, &mut plan, (&current, &next), &client, &context).await?;
-    context.record.keep(context.step, &plan)?;
+    let new = new_types(spec, &current, context.options.is_singleton());
+    start_types(spec, &mut plan, new, &client, &context).await?;
+    context.record.store(context.step, &plan)?;
     Ok(Change::Made)
 }
 
-/// Whether the app is a database that has no server to go on while another one is replaced.
+/// Whether the app is a database that would be unavailable while a server is replaced.
 async fn has_too_few_servers(
     spec: &AppSpec,
     current: &Release,
@@ -164,7 +165,11 @@ async fn has_too_few_servers(
         return Ok(false);
     }
     let servers = current.env.get("SIRENIA_PROCESS").cloned().unwrap_or_default();
-    if counts(spec.name, current, client).await?.get(&servers).is_none_or(|count| *count < CHAIN) {
+    if counts(spec.name, current, client)
+        .await?
+        .get(&servers)
+        .is_none_or(|count| *count < MIN_CHAIN_SERVERS)
+    {
         return Ok(true);
     }
     let database = client.database_cluster(spec.name).await;
@@ -179,7 +184,7 @@ async fn counts(
 ) -> Result<BTreeMap<String, u32>, ActionError> {
     let id = release.id.as_ref().ok_or(ActionError::NotRun("release"))?;
     let formation = client.formation(app, id).await;
-    let formation = formation.map_err(call(format!("asking how {app} is scaled")))?;
+    let formation = formation.map_err(call(format!("reading the formation of {app}")))?;
     Ok(formation.processes.unwrap_or_default())
 }
 
@@ -189,7 +194,7 @@ async fn runs_image(
     client: &Client,
 ) -> Result<bool, ActionError> {
     let Some(id) = release.artifacts.first() else { return Ok(false) };
-    let known = client.artifact(id).await.map_err(call("asking the controller for an image"))?;
+    let known = client.artifact(id).await.map_err(call("reading an image from the controller"))?;
     Ok(known.hashes == wanted.hashes)
 }
 
@@ -203,7 +208,7 @@ fn own_env(
     let mut own = spec.env.clone();
     own.retain(|(name, value)| depends_on_version(value) || is_new(name));
     let host_ips = context.host_ips();
-    Ok(resolve_env(&own, context.facts(&host_ips))?)
+    Ok(resolve_env(&own, context.inputs(&host_ips))?)
 }
 
 fn processes(
@@ -213,13 +218,13 @@ fn processes(
     let host_ips = context.host_ips();
     let mut all = BTreeMap::new();
     for process in &spec.processes {
-        let env = resolve_env(&process.env, context.facts(&host_ips))?;
+        let env = resolve_env(&process.env, context.inputs(&host_ips))?;
         all.insert(process.name.to_owned(), ProcessType { env, ..process.process.clone() });
     }
     Ok(all)
 }
 
-/// Sets the variables that this version sets to something else than the earlier one.
+/// Applies the variables whose planned value changed between the versions.
 fn change_env(
     env: &mut BTreeMap<String, String>,
     before: &BTreeMap<String, String>,
@@ -229,7 +234,7 @@ fn change_env(
     env.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-/// Replaces the process types that this version describes differently; an operator's limits and mounts stay.
+/// Replaces the process types whose definition changed, preserving an operator's limits and mounts.
 fn change_processes(
     processes: &mut BTreeMap<String, ProcessType>,
     before: &BTreeMap<String, ProcessType>,
@@ -268,7 +273,7 @@ async fn deploy(
     let deployment = client.deploy_from(app, &id, current.id.as_ref(), &counts).await;
     let mut deployment = deployment.map_err(deploying())?;
     while deployment.finished_at.is_none() {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let id = deployment.id.as_ref().ok_or(ActionError::NotRun("deployment"))?;
         deployment = client.deployment(id).await.map_err(deploying())?;
     }
@@ -279,37 +284,58 @@ async fn deploy(
     Err(ActionError::RolledBack { app: app.to_owned(), reason })
 }
 
-/// What the controller says of a failed deployment.
+/// The error of a failed deployment, from the controller's events.
 async fn reason(app: &str, deployment: &Deployment, client: &Client) -> String {
     let id = deployment.id.as_ref().map(ToString::to_string).unwrap_or_default();
     let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(&id);
     let events = client.events(&filter, Some(10)).await.unwrap_or_default();
     let errors = events.iter().filter_map(|event| event.data_as::<DeploymentEvent>().ok());
     let reason = errors.map(|event| event.error).find(|error| !error.is_empty());
-    reason.unwrap_or_else(|| format!("flynn -a {app} deployment says more"))
+    reason.unwrap_or_else(|| format!("see `flynn -a {app} deployment` for details"))
 }
 
-/// Starts the process types that the earlier version did not have.
-async fn start_new_types(
+/// The planned counts of the process types that `previous` does not have.
+fn new_types(spec: &AppSpec, previous: &Release, singleton: bool) -> BTreeMap<String, u32> {
+    let new = spec.processes.iter().filter(|it| !previous.processes.contains_key(it.name));
+    new.map(|process| (process.name.to_owned(), process.count.per_formation(singleton))).collect()
+}
+
+/// Starts new process types that a run left unscaled because it was killed during the deployment.
+async fn start_skipped_types(
     spec: &AppSpec,
     plan: &mut Plan,
-    (before, now): (&Release, &Release),
+    current: &Release,
     client: &Client,
     context: &Context<'_>,
 ) -> Result<(), ActionError> {
-    let singleton = context.options.is_singleton();
-    let new = spec.processes.iter().filter(|process| !before.processes.contains_key(process.name));
-    let new: BTreeMap<_, _> = new
-        .map(|process| (process.name.to_owned(), process.count.per_formation(singleton)))
-        .collect();
+    let releases = client.app_releases(spec.name).await;
+    let releases = releases.map_err(call(format!("listing the releases of {}", spec.name)))?;
+    let mut older = releases.iter().skip_while(|release| release.id != current.id);
+    let Some(previous) = older.nth(1) else { return Ok(()) };
+    let mut new = new_types(spec, previous, context.options.is_singleton());
+    if !new.is_empty() {
+        let scaled = counts(spec.name, current, client).await?;
+        new.retain(|name, count| *count > 0 && !scaled.contains_key(name));
+    }
+    start_types(spec, plan, new, client, context).await
+}
+
+/// Adds process types to the formation of the plan's release, and waits for their jobs.
+async fn start_types(
+    spec: &AppSpec,
+    plan: &mut Plan,
+    new: BTreeMap<String, u32>,
+    client: &Client,
+    context: &Context<'_>,
+) -> Result<(), ActionError> {
     if new.is_empty() {
         return Ok(());
     }
-    let mut counts = counts(spec.name, now, client).await?;
+    let mut counts = counts(spec.name, &plan.release, client).await?;
     counts.extend(new.clone());
     plan.processes.extend(new.clone());
     formation(plan, counts, client).await?;
-    until_up(plan, new, client, context).await
+    wait_for_jobs(plan, new, client, context).await
 }
 
 #[cfg(test)]
@@ -324,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_the_version_changes_are_changed_and_no_others() {
+    fn only_variables_changed_by_the_version_are_updated() {
         let before = texts(&[("IMAGE", "one"), ("LISTEN_IP", "0.0.0.0")]);
         let now = texts(&[("IMAGE", "two"), ("LISTEN_IP", "0.0.0.0"), ("NEW", "yes")]);
         let mut env = texts(&[("IMAGE", "one"), ("LISTEN_IP", "192.0.2.1"), ("DEBUG", "1")]);
@@ -334,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_limits_stay_when_a_process_changes() {
+    fn operator_limits_survive_a_process_change() {
         let process = |arg: &str, memory: i64| {
             let mut resources = Resources::default();
             resources.set(ResourceKind::Memory, Some(memory), Some(memory));

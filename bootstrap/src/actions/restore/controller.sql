@@ -1,4 +1,4 @@
--- Makes the records of a backup fit the new cluster. The table `given` has the images of its hosts by name.
+-- Adapts the records of a backup to the new cluster. The table `given` has the images of its hosts by name.
 
 -- The old cluster's hosts are gone, and with them their jobs.
 UPDATE jobs SET state = 'down' WHERE state NOT IN ('down', 'crashed', 'failed');

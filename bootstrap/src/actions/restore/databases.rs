@@ -12,7 +12,7 @@ use super::{ActionError, Context, Plan, psql, run_job};
 use crate::backup::RestoreProblems;
 
 const LOADER: [&str; 2] = ["/bin/flynn-core", "postgres-load"];
-const QUERY: &str = r#"psql -v ON_ERROR_STOP=1 -AtX --dbname="$1" --file=-"#;
+pub(super) const QUERY: &str = r#"psql -v ON_ERROR_STOP=1 -AtX --dbname="$1" --file=-"#;
 /// The apps of each database, as JSON.
 const APPS: &str = "SELECT coalesce(json_object_agg(name, apps), '{}') FROM (\
      SELECT resources.env ->> 'PGDATABASE' AS name, array_agg(DISTINCT apps.name) AS apps FROM resources \
@@ -45,9 +45,7 @@ pub(super) async fn load(
     for database in backup.databases()? {
         output.extend(if let Some(error) = &database.error {
             let which = describe_database(&database.name, &database.apps);
-            problems
-                .errors
-                .push(format!("{which} is empty, because its backup had failed: {error}"));
+            problems.errors.push(format!("{which} is empty, because its backup failed: {error}"));
             run_job(plan, &LOADER, Cursor::new(empty_database(&database)), context).await?
         } else {
             match run_job(plan, &LOADER, backup.stream(&database.entry)?, context).await {

@@ -13,11 +13,16 @@ use kit_diagnostics::with_causes;
 use kit_ids::HostId;
 use serde_json::json;
 
-use super::PIECE;
+use super::CHUNK_SIZE;
 use crate::actions::{ActionError, call};
 use crate::cluster::Host;
 
 const RECORDS: &str = include_str!("volumes.sql");
+/// The persistent volumes of user apps in the restored controller database, one per line.
+pub(super) const PERSISTENT: &str = "SELECT DISTINCT format('volume %s:%s of app %s', job_type, path, apps.name) \
+     FROM volumes JOIN apps ON apps.id = app_id \
+     WHERE type = 'data' AND state = 'created' AND NOT delete_on_stop AND decommissioned_at IS NULL \
+     AND apps.deleted_at IS NULL AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true' ORDER BY 1";
 
 /// The result of restoring volumes.
 pub(super) struct Restored {
@@ -36,16 +41,13 @@ struct Target<'a> {
     placed: Vec<&'a SavedVolume>,
 }
 
-/// A volume that cannot be restored does not stop the others.
-pub(super) async fn restore(backup: &Backup, hosts: &[Host]) -> Result<Restored, ActionError> {
+/// A volume that cannot be restored does not stop the others. `None` for an older backup that has no volumes.
+pub(super) async fn restore(
+    backup: &Backup,
+    hosts: &[Host],
+) -> Result<Option<Restored>, ActionError> {
     let volumes: Vec<SavedVolume> = match backup.read(SavedVolume::LIST) {
-        // Older versions did not save volumes.
-        Err(BackupError::Missing(_)) => {
-            return Ok(Restored {
-                records: "DELETE FROM volumes;\n".to_owned(),
-                errors: Vec::new(),
-            });
-        }
+        Err(BackupError::Missing(_)) => return Ok(None),
         list => serde_json::from_slice(&list?)
             .map_err(|_| BackupError::Damaged(SavedVolume::LIST.to_owned()))?,
     };
@@ -78,7 +80,19 @@ pub(super) async fn restore(backup: &Backup, hosts: &[Host]) -> Result<Restored,
     let rows = serde_json::Value::from_iter(rows).to_string().replace('\'', "''");
     let records =
         format!("CREATE TEMPORARY TABLE saved AS SELECT '{rows}'::jsonb AS list;\n{RECORDS}");
-    Ok(Restored { records, errors })
+    Ok(Some(Restored { records, errors }))
+}
+
+/// The result for a backup without volumes. `persistent` is the output of [`PERSISTENT`].
+pub(super) fn none_saved(persistent: &str) -> Restored {
+    let error = |volume| {
+        format!(
+            "{volume} was not restored: the backup is from a version that did not save volumes. Its job starts with \
+             an empty volume"
+        )
+    };
+    let errors = persistent.lines().map(error).collect();
+    Restored { records: "DELETE FROM volumes;\n".to_owned(), errors }
 }
 
 /// The scheduler places a job by its first volume only, so only that one makes it wait.
@@ -86,7 +100,7 @@ fn not_restored(saved: &SavedVolume, cause: &str) -> String {
     let (app, id) = (&saved.app_name, saved.id());
     format!(
         "{saved} was not restored: {cause}. If it is the first volume of its process type, the job waits until you \
-         run `flynn -a {app} volume decommission {id}`; otherwise the job starts with an empty volume there"
+         run `flynn -a {app} volume decommission {id}`; otherwise the job starts with an empty volume at that path"
     )
 }
 
@@ -142,7 +156,8 @@ impl Target<'_> {
             let Err(mut cause) = self.upload(backup, saved).await else { continue };
             for created in &missing[..count] {
                 if let Err(error) = self.host.client.destroy_volume(created.id()).await {
-                    cause += &format!(", and volume {} is left there: {error}", created.id());
+                    cause +=
+                        &format!(", and volume {} could not be removed: {error}", created.id());
                 }
             }
             return Err(cause);
@@ -158,11 +173,113 @@ impl Target<'_> {
     }
 }
 
-/// Short reads of a local file.
+/// Streams a local file with short blocking reads.
 fn chunks(mut input: impl Read) -> impl Stream<Item = io::Result<Bytes>> {
     stream::iter(std::iter::from_fn(move || {
-        let mut chunk = Vec::with_capacity(PIECE);
-        let read = input.by_ref().take(PIECE as u64).read_to_end(&mut chunk);
+        let mut chunk = Vec::with_capacity(CHUNK_SIZE);
+        let read = input.by_ref().take(CHUNK_SIZE as u64).read_to_end(&mut chunk);
         read.map(|length| (length > 0).then(|| chunk.into())).transpose()
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use controller_api::Volume;
+    use kit_ids::VolumeId;
+    use kit_tasks::Tasks;
+
+    use super::*;
+    use crate::test_host::TestHost;
+
+    /// A volume that no job uses.
+    fn saved(path: &str) -> SavedVolume {
+        let volume = Volume {
+            id: Some(VolumeId::random()),
+            host_id: Some("old".parse().unwrap()),
+            job_type: "web".to_owned(),
+            path: path.to_owned(),
+            ..Volume::default()
+        };
+        SavedVolume { volume, app_name: "shop".to_owned(), ..SavedVolume::default() }
+    }
+
+    /// Restores a backup in which the archive of each volume is its path.
+    async fn restore_saved(volumes: &[SavedVolume], hosts: &[Host]) -> Restored {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut writer = kit_backup::Writer::begin(file.as_file(), "x", 0, "1").unwrap();
+        for saved in volumes.iter().filter(|saved| saved.error.is_none()) {
+            let mut parts = kit_backup::Splitter::new(&saved.entry());
+            let (name, content) = parts.push(saved.volume.path.as_bytes()).or(parts.end()).unwrap();
+            writer.add(&name, &content).unwrap();
+        }
+        writer.add(SavedVolume::LIST, &serde_json::to_vec(volumes).unwrap()).unwrap();
+        writer.finish().unwrap();
+        restore(&Backup::open(file.path()).unwrap(), hosts).await.unwrap().unwrap()
+    }
+
+    async fn two_hosts(tasks: &Tasks) -> ([TestHost; 2], [Host; 2]) {
+        let one = TestHost::start(tasks, "host1", "127.0.0.1:0").await;
+        let two = TestHost::start(tasks, "host2", "127.0.0.1:0").await;
+        ([one.0, two.0], [one.1, two.1])
+    }
+
+    fn is_recorded(restored: &Restored, saved: &SavedVolume, host: Option<&str>) -> bool {
+        restored.records.contains(&json!({"id": saved.id(), "host": host}).to_string())
+    }
+
+    #[tokio::test]
+    async fn volume_of_an_app_scaled_to_zero_is_restored_once_on_a_host_with_its_tags() {
+        let tasks = Tasks::root("test");
+        let (mocks, hosts) = two_hosts(&tasks).await;
+        let tags = BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]);
+        let volumes = [SavedVolume { tags: tags.clone(), ..saved("/data") }];
+        mocks[1].lock().tags = tags;
+        for _ in 0..2 {
+            let restored = restore_saved(&volumes, &hosts).await;
+            assert_eq!(restored.errors, Vec::<String>::new());
+            assert!(is_recorded(&restored, &volumes[0], Some("host2")));
+            assert_eq!(mocks[1].lock().volumes[volumes[0].id()], "/data");
+            // A repeated restore must find the volume instead of importing it again.
+            mocks[1].lock().too_large = volumes[0].id().to_owned();
+        }
+        assert!(mocks[0].lock().volumes.is_empty());
+    }
+
+    #[tokio::test]
+    async fn volumes_of_one_job_go_to_the_host_that_fits_both() {
+        let tasks = Tasks::root("test");
+        let (mocks, hosts) = two_hosts(&tasks).await;
+        let volumes = [saved("/data"), saved("/uploads")];
+        mocks[0].lock().too_large = volumes[1].id().to_owned();
+        let restored = restore_saved(&volumes, &hosts).await;
+        assert_eq!(restored.errors, Vec::<String>::new());
+        assert!(mocks[0].lock().volumes.is_empty());
+        for saved in &volumes {
+            assert!(is_recorded(&restored, saved, Some("host2")));
+            assert_eq!(mocks[1].lock().volumes[saved.id()], saved.volume.path);
+        }
+    }
+
+    #[test]
+    fn volumes_missing_from_an_older_backup_are_reported() {
+        assert!(none_saved("").errors.is_empty());
+        let errors = none_saved("volume web:/a of app shop\nvolume web:/b of app shop\n").errors;
+        assert_eq!(errors.len(), 2);
+        assert!(errors[1].starts_with("volume web:/b of app shop was not restored"), "{errors:?}");
+    }
+
+    #[tokio::test]
+    async fn missing_second_volume_is_reported() {
+        let tasks = Tasks::root("test");
+        let (_mocks, hosts) = two_hosts(&tasks).await;
+        let missing = SavedVolume { error: Some("host down".to_owned()), ..saved("/uploads") };
+        let volumes = [saved("/data"), missing];
+        let restored = restore_saved(&volumes, &hosts).await;
+        assert!(is_recorded(&restored, &volumes[0], Some("host1")));
+        assert!(is_recorded(&restored, &volumes[1], None));
+        let [error] = &restored.errors[..] else { panic!("{:?}", restored.errors) };
+        for part in ["web:/uploads", "shop", "was not restored", "host down", "empty volume"] {
+            assert!(error.contains(part), "{error}");
+        }
+    }
 }
