@@ -133,7 +133,7 @@ impl Recovered {
             Kind::Truncate => {
                 let from = data.try_into().map(u64::from_le_bytes);
                 self.index
-                    .truncate(from.map_err(|_| StoreError::Damaged("a segment is truncated"))?);
+                    .truncate(from.map_err(|_| StoreError::Damaged("a frame is incomplete"))?);
             }
             Kind::Purge => self.index.purge(read("purged log id", data)?),
             Kind::Committed => self.committed = Some(read("committed log id", data)?),
