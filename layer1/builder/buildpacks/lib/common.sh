@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What buildpacks share: messages, the app's environment, versions, runtimes. Sourced by bin/compile.
-# The folder is no buildpack itself.
+# Shared by the buildpacks: messages, the app's environment, versions and runtimes. Sourced by bin/compile. This
+# directory is not a buildpack.
 packs=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 step() { printf -- '-----> %s\n' "$1"; }
@@ -10,7 +10,7 @@ fail() {
   exit 1
 }
 
-# Build scripts see the app's environment, but for what would break the build itself.
+# Exports the app's environment, except variables that would break the build.
 export_env() {
   local file name
   [ -d "$1" ] || return 0
@@ -24,12 +24,12 @@ export_env() {
   done
 }
 
-# Takes the operator's ssh key away from this build for good. To be called when the dependencies are fetched,
-# before install scripts and the app's own code run.
+# Removes the deploy key from the ssh-agent. Call this after fetching dependencies, before install scripts and the app's
+# own code run.
 forget_key() { [ -z "${SSH_AUTH_SOCK:-}" ] || ssh-add -q -D 2>/dev/null || true; }
 
-# The runtime or tool NAME VERSION: its folder, in $place. Succeeds when it is there from the build before.
-# The kind is `used` (the app runs on it) or `tools` (only builds need it).
+# Usage: runtime KIND NAME VERSION. Registers a runtime and sets $place to its directory. Succeeds if it is already
+# installed. KIND is `used` (the app runs on it) or `tools` (only builds need it).
 runtime() {
   local kind=$1 name=$2 version=$3
   place=$FLYNN_RUNTIMES/$name/$version
@@ -37,43 +37,43 @@ runtime() {
   [ -d "$place" ]
 }
 
-# Moves a folder to where `runtime` said that it belongs: all of it or nothing.
+# Atomically moves a directory to $place.
 put_runtime() {
   mkdir -p "$(dirname "$place")"
-  # In its layer it belongs to root, and the next build has to read it.
+  # In its layer it belongs to root, and the next build must be able to read it.
   chmod -R a+rX "$1"
   mv -T "$1" "$place"
 }
 
-# Gets URL into FILE; names host and step when it does not answer.
+# Downloads URL to FILE. Returns 22 for an HTTP error, and fails the build on any other.
 download() {
   local url=$1 file=$2 status=0
   curl -fsSL --retry 2 --connect-timeout 15 --speed-limit 1000 --speed-time 30 -o "$file" "$url" || status=$?
   case $status in
     0) return 0 ;;
     22) return 22 ;;
-    *) fail "cannot download from $(host_of "$url") (curl ended with status $status): $url" ;;
+    *) fail "cannot download from $(host_of "$url") (curl exited with status $status): $url" ;;
   esac
 }
 
-# Prints what `COMMAND…` answers to a question about versions, or what it answered in the day before this build.
-# Usage: daily NAME QUESTION COMMAND…
+# Usage: daily NAME KEY COMMAND…
+# Prints the output of a version query, cached for one day under KEY.
 daily() {
-  local file=$cache/daily/$1 question=$2 answer
+  local file=$cache/daily/$1 key=$2 output
   shift 2
-  if [ -n "$(find "$file" -mmin -1440 2>/dev/null)" ] && [ "$(head -n 1 "$file")" = "$question" ]; then
+  if [ -n "$(find "$file" -mmin -1440 2>/dev/null)" ] && [ "$(head -n 1 "$file")" = "$key" ]; then
     tail -n +2 "$file"
     return
   fi
-  answer=$("$@") || return
-  [ -n "$answer" ] || return 0
+  output=$("$@") || return
+  [ -n "$output" ] || return 0
   mkdir -p "$cache/daily"
-  printf '%s\n' "$question" "$answer" | tee "$file" | tail -n +2
+  printf '%s\n' "$key" "$output" | tee "$file" | tail -n +2
 }
 
 host_of() { sed -E 's,^[a-z]+://([^/]*@)?([^/:]+).*,\2,' <<<"$1"; }
 
-# The newest of the versions on standard input that begins with $1, as 3.1 does for 3.1.9 and not for 3.10.
+# Prints the newest version on stdin with the prefix $1. The prefix 3.1 matches 3.1.9 but not 3.10.
 newest_of() {
   local line
   while read -r line; do
@@ -81,11 +81,11 @@ newest_of() {
   done | sort -V | tail -n 1
 }
 
-# Unpacks Debian packages of a suite into a folder, without what they depend on. Needs no root.
+# Unpacks Debian packages of a suite into a directory, without dependencies. Does not need root.
 debs_into() { fetch_debs download "$@"; }
 
-# The same with what they depend on and the build image lacks.
-debs_with_needs_into() { fetch_debs install "$@"; }
+# Like `debs_into`, with the dependencies that the build image lacks.
+debs_with_dependencies_into() { fetch_debs install "$@"; }
 
 fetch_debs() {
   local how=$1 into=$2 suite=$3 mirror apt work deb
@@ -100,9 +100,9 @@ fetch_debs() {
     -o "Dir::State=$work/state" -o Dir::State::status=/var/lib/dpkg/status -o "Dir::Cache=$work/cache"
     -o APT::Sandbox::User= -o Debug::NoLocking=1 -o APT::Install-Recommends=0
     -o Acquire::Languages=none -o Acquire::Retries=2 -o Acquire::http::Timeout=20
-    # Lists of a mirror that is not often renewed are signed all the same.
+    # Accept the expired but signed lists of a mirror that is rarely updated.
     -o Acquire::Check-Valid-Until=false)
-  "${apt[@]}" update || fail "cannot read the list of Debian's packages ($suite)"
+  "${apt[@]}" update || fail "cannot fetch the Debian package list ($suite)"
   if [ "$how" = download ]; then
     (cd "$work/cache/archives" && "${apt[@]}" download "$@")
   else
@@ -113,10 +113,10 @@ fetch_debs() {
   rm -rf "$work"
 }
 
-# Ends the build with the line and column where a file is not the JSON it should be.
+# Fails the build, with line and column, if a file is not a JSON object.
 need_json_object() {
   local reason
-  if ! reason=$(jq -es '(length == 1 and (.[0] | type) == "object") or error("the whole of it must stand in braces")' "$1" 2>&1 >/dev/null); then
+  if ! reason=$(jq -es '(length == 1 and (.[0] | type) == "object") or error("the top level must be a single object")' "$1" 2>&1 >/dev/null); then
     fail "$1 is not a JSON object: $(sed -E 's/^(jq: )?(error \(at [^)]*\): |parse error: )//; q' <<<"$reason")"
   fi
 }
@@ -126,7 +126,7 @@ has() { command -v "$1" >/dev/null; }
 # The process type web of the Procfile, if there is one.
 web_command() { sed -n 's/^[Ww]eb:[[:space:]]*//p' "$1/Procfile" 2>/dev/null | head -n 1; }
 
-# Whether package.json is the app, and not only its assets. A buildpack that the app names builds it in any case.
+# Whether package.json describes the app rather than just its assets. An explicitly selected buildpack never defers.
 is_node_app() {
   [ "${FLYNN_SELECTED:-}" != true ] || return 1
   [ -f "$1/package.json" ] || return 1
@@ -137,7 +137,7 @@ is_node_app() {
   jq -e '(.scripts.start // "") | length > 0' "$1/package.json" >/dev/null 2>&1
 }
 
-# Builds the assets of an app that has a package.json beside its own language.
+# Builds the Node.js assets of an app in another language.
 build_assets() {
   if [ -f package.json ] && jq -e '(.scripts.build // .scripts["heroku-postbuild"] // "") | length > 0' package.json >/dev/null 2>&1; then
     "$packs/10-nodejs/bin/compile" "$build" "$cache" "${env_dir:-}"
@@ -146,7 +146,7 @@ build_assets() {
   fi
 }
 
-# What bin/release prints: how web is started where the Procfile does not say it.
+# Prints the output of bin/release for a default web command.
 print_release() {
   if [ -n "$1" ]; then
     printf -- '---\ndefault_process_types:\n  web: %s\n' "$(jq -n --arg command "$1" '$command')"
@@ -155,7 +155,7 @@ print_release() {
   fi
 }
 
-# The command of web among the programs that a build put into /app/bin and listed in a file.
+# Picks the web command among the binaries in /app/bin, which are listed in the file $2.
 choose_program() {
   local all name program
   mapfile -t all <"$2"
@@ -166,5 +166,5 @@ choose_program() {
     done
   done
   [ -f "$1/Procfile" ] ||
-    echo "There are several programs (${all[*]}): say in a Procfile which one is web, as in 'web: bin/${all[0]}'" >&2
+    echo "Found several binaries (${all[*]}): select the web process in a Procfile, for example 'web: bin/${all[0]}'" >&2
 }

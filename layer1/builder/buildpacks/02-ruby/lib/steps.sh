@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The steps of building a Ruby app, sourced by bin/compile.
 
-# The version that the project states: exact, or the beginning of one.
-asked_ruby() {
+# The Ruby version that the project requests: a full version or a prefix.
+requested_ruby() {
   local text
   text=$(sed -nE '/^RUBY VERSION/{n;s/^ *ruby ([0-9.]+).*/\1/p}' Gemfile.lock 2>/dev/null)
   [ -n "$text" ] || text=$(sed -nE "s/^ruby +[\"']([0-9.]+)[\"'].*/\1/p" Gemfile | head -n 1)
@@ -11,41 +11,41 @@ asked_ruby() {
   echo "$text"
 }
 
-# The stack's own Ruby where it fits. Any other release is compiled once from its official source.
+# Uses the stack's Ruby if it matches. Any other version is compiled once from the official source.
 choose_ruby() {
-  local asked own
-  asked=$(asked_ruby)
+  local requested own
+  requested=$(requested_ruby)
   own=$(/usr/bin/ruby -e 'print RUBY_VERSION')
-  if [ -z "$asked" ] || [ -n "$(newest_of "$asked" <<<"$own")" ]; then
+  if [ -z "$requested" ] || [ -n "$(newest_of "$requested" <<<"$own")" ]; then
     ruby_bin=/usr/bin
   else
-    compile_ruby "$asked" "$own"
+    compile_ruby "$requested" "$own"
     ruby_bin=$place/bin
   fi
   export PATH=$ruby_bin:$PATH
-  echo "Ruby $(ruby -e 'print RUBY_VERSION')$([ -z "$asked" ] || echo " (asked for: $asked)")"
+  echo "Ruby $(ruby -e 'print RUBY_VERSION')$([ -z "$requested" ] || echo " (requested: $requested)")"
 }
 
 compile_ruby() {
-  local asked=$1 own=$2 version mirror work
+  local requested=$1 own=$2 version mirror work
   mirror=${RUBY_MIRROR:-https://cache.ruby-lang.org/pub/ruby}
-  version=$asked
-  if [[ $asked != *.*.* ]]; then
-    download "$mirror/index.txt" "$TMPDIR/ruby-versions" || fail "$(host_of "$mirror") has no list of Ruby's versions"
-    version=$(sed -nE 's/^ruby-([0-9.]+)[[:space:]].*/\1/p' "$TMPDIR/ruby-versions" | sort -u | newest_of "$asked")
-    [ -n "$version" ] || fail "there is no Ruby $asked: see the Gemfile"
+  version=$requested
+  if [[ $requested != *.*.* ]]; then
+    download "$mirror/index.txt" "$TMPDIR/ruby-versions" || fail "cannot fetch the list of Ruby versions from $(host_of "$mirror")"
+    version=$(sed -nE 's/^ruby-([0-9.]+)[[:space:]].*/\1/p' "$TMPDIR/ruby-versions" | sort -u | newest_of "$requested")
+    [ -n "$version" ] || fail "Ruby $requested not found: check the Gemfile"
   fi
   if runtime used ruby "$version"; then return 0; fi
   work=$(mktemp -d)
-  echo "Compiling Ruby $version, which takes some minutes the first time"
+  echo "Compiling Ruby $version, which takes a few minutes in the first build"
   (download "$mirror/${version%.*}/ruby-$version.tar.gz" "$work/ruby.tar.gz") ||
-    fail "Ruby $version cannot be had. This platform has Ruby $own without compiling: write  ruby \"~> ${own%.*}\"  into the Gemfile"
+    fail "cannot download Ruby $version. To use the preinstalled Ruby $own, put  ruby \"~> ${own%.*}\"  in the Gemfile"
   tar -xzf "$work/ruby.tar.gz" -C "$work"
   (cd "$work/ruby-$version" &&
     ./configure --prefix="$place" --disable-install-doc --enable-shared --with-rpath="$place/lib" &&
-    make -j"$(nproc)" && make install DESTDIR="$work/made") >"$work/log" 2>&1 ||
-    { tail -n 20 "$work/log" >&2; fail "Ruby $version cannot be compiled here (see above)"; }
-  put_runtime "$work/made$place"
+    make -j"$(nproc)" && make install DESTDIR="$work/staging") >"$work/log" 2>&1 ||
+    { tail -n 20 "$work/log" >&2; fail "cannot compile Ruby $version (see above)"; }
+  put_runtime "$work/staging$place"
   rm -rf "$work"
 }
 
@@ -54,7 +54,7 @@ install_gems() {
   # Each job may compile a native extension, and nproc reflects the memory limit.
   export BUNDLE_JOBS=$(($(nproc) < 4 ? $(nproc) : 4))
   export BUNDLE_APP_CONFIG=$TMPDIR/bundle-config BUNDLE_GLOBAL_GEM_CACHE=true BUNDLE_USER_CACHE=$cache/gems
-  # The installed Bundler reads lock files of all others; it need not be the one that wrote this one.
+  # The installed Bundler can read lock files written by any other version.
   export BUNDLE_VERSION=system BUNDLE_SILENCE_ROOT_WARNING=1
   if [ -f Gemfile.lock ]; then
     export BUNDLE_DEPLOYMENT=1
@@ -65,9 +65,9 @@ install_gems() {
     mkdir -p vendor
     cp -a "$cache/bundle" vendor/bundle
   fi
-  # Where the repository has all gems, no server is asked.
+  # Install offline if the repository vendors all gems.
   if ! compgen -G 'vendor/cache/*.gem' >/dev/null || ! bundle install --quiet --local 2>/dev/null; then
-    bundle install --quiet || fail 'the gems cannot be installed (see above)'
+    bundle install --quiet || fail 'cannot install the gems (see above)'
   fi
   bundle clean >/dev/null 2>&1 || true
   rm -rf "$cache/bundle" vendor/bundle/ruby/*/cache

@@ -4,7 +4,7 @@
 install_packages() {
   local flags=(--no-dev --no-interaction --no-progress --prefer-dist --optimize-autoloader)
   if [ ! -f composer.json ] || [ "$(jq -r 'length' composer.json 2>/dev/null)" = 0 ]; then
-    echo 'None: there is no composer.json'
+    echo 'Skipped: composer.json is missing or empty'
     return 0
   fi
   jq -e 'type == "object"' composer.json >/dev/null 2>&1 || fail 'composer.json is not a JSON object'
@@ -12,46 +12,45 @@ install_packages() {
   if [ -f composer.lock ]; then
     composer install "${flags[@]}" || explain_composer
   elif [ -f vendor/autoload.php ]; then
-    echo 'The packages are in the repository (vendor), and there is no composer.lock: they stay as they are'
+    echo 'Using the committed vendor directory, because there is no composer.lock'
   else
     composer update "${flags[@]}" || explain_composer
   fi
 }
 
 explain_composer() {
-  local asked
-  asked=$(jq -r '.require.php // empty' composer.json)
+  local requested
+  requested=$(jq -r '.require.php // empty' composer.json)
   fail 'Composer failed (see above)' \
-    "This platform has PHP $(php -r 'echo PHP_VERSION;')${asked:+, the project asks for $asked}"
+    "This platform has PHP $(php -r 'echo PHP_VERSION;')${requested:+, the project requires $requested}"
 }
 
-# Laravel keeps what it writes below storage, which repositories often leave out.
+# Laravel writes below storage/, which repositories often omit.
 prepare_framework() {
   if [ -f artisan ]; then
     mkdir -p storage/framework/{cache/data,sessions,views} storage/logs bootstrap/cache
   fi
 }
 
-# The folder that is served.
 document_root() {
-  local folder
-  for folder in public web; do
-    if [ -f "$folder/index.php" ]; then echo "$folder"; return; fi
+  local directory
+  for directory in public web; do
+    if [ -f "$directory/index.php" ]; then echo "$directory"; return; fi
   done
 }
 
 # `heroku-php-nginx public/` and `heroku-php-apache2 public/` in a Procfile work as they are.
 install_servers() {
-  local name folder
+  local name directory
   mkdir -p .flynn/php .profile.d
   cp "$(dirname "${BASH_SOURCE[0]}")/serve" .flynn/php/serve
   document_root >.flynn/php/root
   for name in heroku-php-nginx heroku-php-apache2; do
     ln -sfn serve ".flynn/php/$name"
-    for folder in vendor/bin; do
-      [ ! -d "$folder" ] || [ -e "$folder/$name" ] || ln -s ../../.flynn/php/serve "$folder/$name"
+    for directory in vendor/bin; do
+      [ ! -d "$directory" ] || [ -e "$directory/$name" ] || ln -s ../../.flynn/php/serve "$directory/$name"
     done
   done
   echo 'export PATH="/app/.flynn/php:/app/vendor/bin:$PATH"' >.profile.d/php.sh
-  [ -z "$(document_root)" ] || echo "The folder $(document_root) is served"
+  [ -z "$(document_root)" ] || echo "Document root: $(document_root)"
 }

@@ -1,33 +1,33 @@
 # shellcheck shell=bash
 # The steps of building a Python app, sourced by bin/compile. uv does the work for every kind of project.
 
-# Python by the suite of Debian that has it, the preferred one first. Each is unpacked into a runtime of its own.
+# Python versions and the Debian suites that provide them, the default first. Each becomes a separate runtime.
 available=(3.13:trixie 3.14:forky 3.11:bookworm 3.9:bullseye)
 
 install_uv() {
-  local month made
+  local month staging
   export UV_CACHE_DIR=$cache/uv UV_LINK_MODE=copy UV_NO_PROGRESS=1
-  # Python itself is chosen here. Where operators name a mirror of uv's builds, uv has all versions.
+  # This buildpack selects Python. uv downloads one only if the operator has configured a mirror.
   export UV_PYTHON_DOWNLOADS=never
-  # pip looks for the best version in all indexes, and is told of them by these names.
+  # Match pip: pick the best version across all indexes, and honour its index variables.
   export UV_INDEX_STRATEGY=unsafe-best-match
   [ -z "${PIP_INDEX_URL:-}" ] || export UV_DEFAULT_INDEX=${UV_DEFAULT_INDEX:-$PIP_INDEX_URL}
   [ -z "${PIP_EXTRA_INDEX_URL:-}" ] || export UV_INDEX=${UV_INDEX:-$PIP_EXTRA_INDEX_URL}
-  # A new one every month: a newer uv reads newer lock files.
+  # Update monthly, because newer lock files need a newer uv.
   month=$(date +%Y.%m)
   if ! runtime tools uv "$month"; then
-    made=$(mktemp -d)
-    python3 -m pip install --quiet --disable-pip-version-check --no-warn-script-location --target "$made" uv ||
-      fail 'cannot install uv, which installs the dependencies: does the Python package index answer?'
-    put_runtime "$made"
+    staging=$(mktemp -d)
+    python3 -m pip install --quiet --disable-pip-version-check --no-warn-script-location --target "$staging" uv ||
+      fail 'cannot install uv, which installs the dependencies: check that the Python package index is reachable'
+    put_runtime "$staging"
   fi
   export PATH=$place/bin:$PATH
-  # Where it was kept by earlier versions.
+  # Earlier versions cached uv here.
   rm -rf "$cache/python-tools"
 }
 
-# What the project says about its Python, the most exact source first.
-asked_python() {
+# The Python version that the project requests, from the most specific source.
+requested_python() {
   if [ -f .python-version ]; then
     grep -vE '^[[:space:]]*(#|$)' .python-version | head -n 1
   elif [ -f runtime.txt ]; then
@@ -48,26 +48,26 @@ PYTHON
 }
 
 choose_python() {
-  local asked minor
-  asked=$(asked_python)
-  minor=$(python3 "$here/lib/versions.py" "$asked" "${available[@]%%:*}")
+  local requested minor
+  requested=$(requested_python)
+  minor=$(python3 "$here/lib/versions.py" "$requested" "${available[@]%%:*}")
   if [ -n "$minor" ]; then
     install_from_debian "$minor"
   elif [ -n "${UV_PYTHON_INSTALL_MIRROR:-}" ]; then
-    install_with_uv "$asked"
+    install_with_uv "$requested"
   else
-    fail "there is no Python $asked on this platform; there are: $(printf '%s\n' "${available[@]%%:*}" | sort -V | paste -sd' ')." \
-      "Write one of them into a file named .python-version and push again."
+    fail "Python $requested is not available. Available versions: $(printf '%s\n' "${available[@]%%:*}" | sort -V | paste -sd' ')." \
+      "Put one of them in a file named .python-version and push again."
   fi
-  echo "Python $("$python" -c 'import platform; print(platform.python_version())')$([ -z "$asked" ] || echo " (asked for: $asked)")"
+  echo "Python $("$python" -c 'import platform; print(platform.python_version())')$([ -z "$requested" ] || echo " (requested: $requested)")"
   rm -rf .venv
   uv venv --quiet --no-config --seed --python "$python" .venv
   export VIRTUAL_ENV=$build/.venv PATH=$build/.venv/bin:$PATH
 }
 
-# Debian's packages lie one folder deeper than a runtime.
+# Debian installs below usr/, which becomes the root of the runtime.
 install_from_debian() {
-  local minor=$1 suite entry made packages name
+  local minor=$1 suite entry staging packages name
   for entry in "${available[@]}"; do [ "${entry%%:*}" != "$minor" ] || suite=${entry#*:}; done
   if ! runtime used python "$minor-$suite"; then
     echo "Downloading Python $minor"
@@ -77,17 +77,17 @@ install_from_debian() {
       bullseye) packages+=(python3-distutils python3-lib2to3 libssl1.1 libffi7 libmpdec3 libtirpc3 libnsl2) ;;
       bookworm) packages+=(python3-distutils python3-lib2to3 libtirpc3 libnsl2) ;;
     esac
-    made=$(mktemp -d)
-    debs_into "$made" "$suite" "${packages[@]}"
-    [ ! -d "$made/lib" ] || cp -a "$made/lib/." "$made/usr/lib/"
-    # Programs that contain Python are built with the shared library.
-    find "$made/usr" -name '*.a' -delete
-    rm -rf "$made/usr/share"
+    staging=$(mktemp -d)
+    debs_into "$staging" "$suite" "${packages[@]}"
+    [ ! -d "$staging/lib" ] || cp -a "$staging/lib/." "$staging/usr/lib/"
+    # Programs that embed Python link against the shared library.
+    find "$staging/usr" -name '*.a' -delete
+    rm -rf "$staging/usr/share"
     # Before 3.12 a part of the standard library is a package of its own.
-    [ ! -d "$made/usr/lib/python3/dist-packages" ] || cp -a "$made/usr/lib/python3/dist-packages/." "$made/usr/lib/python$minor/"
-    ln -sfn "python$minor" "$made/usr/bin/python3"
-    put_runtime "$made/usr"
-    rm -rf "$made"
+    [ ! -d "$staging/usr/lib/python3/dist-packages" ] || cp -a "$staging/usr/lib/python3/dist-packages/." "$staging/usr/lib/python$minor/"
+    ln -sfn "python$minor" "$staging/usr/bin/python3"
+    put_runtime "$staging/usr"
+    rm -rf "$staging"
   fi
   python=$place/bin/python3
   libraries=$place/lib/$(uname -m)-linux-gnu:$place/lib
@@ -95,15 +95,15 @@ install_from_debian() {
 }
 
 install_with_uv() {
-  local made said folder range
+  local staging output directory range
   range=$(tr -d '[:space:]' <<<"$1")
-  made=$(mktemp -d)
+  staging=$(mktemp -d)
   echo "Downloading Python $range"
-  said=$(UV_PYTHON_DOWNLOADS=manual uv python install --no-config --no-bin --install-dir "$made" "${range#python-}" 2>&1) ||
-    fail "this project asks for Python $1, which cannot be fetched: $(tail -n 1 <<<"$said")"
-  folder=$(find "$made" -mindepth 1 -maxdepth 1 -type d -name 'cpython-*' | head -n 1)
-  runtime used python "$(basename "$folder")" || put_runtime "$folder"
-  rm -rf "$made"
+  output=$(UV_PYTHON_DOWNLOADS=manual uv python install --no-config --no-bin --install-dir "$staging" "${range#python-}" 2>&1) ||
+    fail "cannot download Python $1: $(tail -n 1 <<<"$output")"
+  directory=$(find "$staging" -mindepth 1 -maxdepth 1 -type d -name 'cpython-*' | head -n 1)
+  runtime used python "$(basename "$directory")" || put_runtime "$directory"
+  rm -rf "$staging"
   python=$place/bin/python3 libraries=$place/lib
 }
 
@@ -112,7 +112,7 @@ dependency_source() {
   for name in uv.lock poetry.lock Pipfile.lock Pipfile requirements.txt pyproject.toml setup.py; do
     if [ -f "$name" ]; then echo "$name"; return; fi
   done
-  echo 'none stated'
+  echo 'none declared'
 }
 
 install_dependencies() {
@@ -121,7 +121,7 @@ install_dependencies() {
     uv.lock) uv sync --frozen --no-dev --python "$python" ;;
     poetry.lock)
       uv tool install --quiet --python "$python" 'poetry>=2'
-      # The app's own package is not installed: it is started from its folder.
+      # The app's own package is not installed: it is started from its directory.
       "$(uv tool dir --bin)/poetry" install --no-interaction --no-ansi --only main --no-root ;;
     Pipfile.lock | Pipfile)
       uv tool install --quiet --python "$python" pipenv
@@ -134,36 +134,36 @@ install_dependencies() {
     *) echo 'No dependencies' ;;
   esac
   forget_key
-  lead_to_app
+  relocate_venv
 }
 
 # Whether a dependency is fetched by ssh.
 needs_key() { grep -qsE 'git\+ssh://|ssh://|git@' requirements.txt pyproject.toml uv.lock poetry.lock Pipfile Pipfile.lock; }
 
-# Programs name their Python by its path, which in the build is another one than when the app runs.
-lead_to_app() {
-  local here_now
-  here_now=$(readlink -f "$build")
-  [ "$here_now" != "$build" ] || return 0
-  grep -lIrF "$here_now/.venv" .venv/bin .venv/lib/python*/site-packages/*.{pth,dist-info} 2>/dev/null |
-    xargs -r -d '\n' sed -i "s,$here_now/.venv,$build/.venv,g" || true
+# Shebangs contain the build's real path, which differs from the path at run time.
+relocate_venv() {
+  local real_build
+  real_build=$(readlink -f "$build")
+  [ "$real_build" != "$build" ] || return 0
+  grep -lIrF "$real_build/.venv" .venv/bin .venv/lib/python*/site-packages/*.{pth,dist-info} 2>/dev/null |
+    xargs -r -d '\n' sed -i "s,$real_build/.venv,$build/.venv,g" || true
 }
 
-# As the framework wants it in production. A project without a folder for them serves none.
+# Runs Django's collectstatic. Projects without STATIC_ROOT are skipped.
 collect_static_files() {
-  local manage said
+  local manage output
   [ -z "${DISABLE_COLLECTSTATIC:-}" ] || return 0
   manage=$(find . -maxdepth 3 -name manage.py -not -path './.venv/*' -not -path './node_modules/*' | head -n 1)
   [ -n "$manage" ] && python -c 'import django' 2>/dev/null || return 0
   step "Collecting static files ($manage collectstatic)"
-  if said=$(python "$manage" collectstatic --noinput 2>&1); then
-    tail -n 1 <<<"$said"
-  elif grep -qE "STATIC_ROOT setting|Unknown command: 'collectstatic'" <<<"$said"; then
-    echo 'None: the settings name no STATIC_ROOT'
+  if output=$(python "$manage" collectstatic --noinput 2>&1); then
+    tail -n 1 <<<"$output"
+  elif grep -qE "STATIC_ROOT setting|Unknown command: 'collectstatic'" <<<"$output"; then
+    echo 'Skipped: STATIC_ROOT is not set'
   else
-    tail -n 20 <<<"$said" >&2
+    tail -n 20 <<<"$output" >&2
     fail "$manage collectstatic failed (see above): set the variables that your settings need with 'flynn env set'," \
-      "or switch this step off with 'flynn env set DISABLE_COLLECTSTATIC=1'"
+      "or disable this step with 'flynn env set DISABLE_COLLECTSTATIC=1'"
   fi
 }
 

@@ -4,7 +4,7 @@ import java.security.KeyStore;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
 
-/** Makes a trust store of a file with certificates: Certificates.java BUNDLE STORE. */
+/** Converts a PEM bundle to a trust store: Certificates.java BUNDLE STORE. */
 class Certificates {
     public static void main(String[] files) throws Exception {
         // Java opens its own store without a password, which a PKCS12 store would not allow.

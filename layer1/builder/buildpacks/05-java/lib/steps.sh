@@ -1,13 +1,13 @@
 # shellcheck shell=bash
 # The steps of building a Java app, sourced by bin/compile.
 
-# Debian's releases of Java, and the suite that has each.
+# Java versions and the Debian suites that provide them.
 suites='17 bookworm
 21 trixie
 25 trixie'
 
-# What system.properties, Maven or Gradle state; a JDK builds for every older release.
-asked_java() {
+# The version that system.properties, Maven or Gradle requests. A JDK can also build for older versions.
+requested_java() {
   local text
   text=$(sed -nE 's/^java\.runtime\.version *= *(1\.)?([0-9]+).*/\2/p' system.properties 2>/dev/null | tail -n 1)
   [ -n "$text" ] || text=$(sed -nE 's/.*<(java\.version|maven\.compiler\.release|release)>(1\.)?([0-9]+)<.*/\3/p' pom.xml 2>/dev/null | sort -n | tail -n 1)
@@ -16,14 +16,14 @@ asked_java() {
 }
 
 install_java() {
-  local asked version suite work
-  asked=$(asked_java)
+  local requested version suite work
+  requested=$(requested_java)
   version=21
-  if [ -n "$asked" ]; then
-    if [ -f system.properties ] || [ "$asked" -gt 21 ] || [ ! -f pom.xml ]; then
-      version=$(awk -v asked="$asked" '$1 >= asked { print $1; exit }' <<<"$suites")
+  if [ -n "$requested" ]; then
+    if [ -f system.properties ] || [ "$requested" -gt 21 ] || [ ! -f pom.xml ]; then
+      version=$(awk -v requested="$requested" '$1 >= requested { print $1; exit }' <<<"$suites")
     fi
-    [ -n "$version" ] || fail "there is no Java $asked here; there are $(cut -d' ' -f1 <<<"$suites" | paste -sd' ')"
+    [ -n "$version" ] || fail "Java $requested is not available. Available versions: $(cut -d' ' -f1 <<<"$suites" | paste -sd' ')"
   fi
   suite=$(sed -n "s/^$version //p" <<<"$suites")
   if ! runtime used java "$version"; then
@@ -31,7 +31,7 @@ install_java() {
     work=$(mktemp -d)
     debs_into "$work/debs" "$suite" "openjdk-$version-jdk-headless" "openjdk-$version-jre-headless"
     relocate_jdk "$work/debs" "$version" "$work/jdk"
-    # Java needs these for fonts, sound and smart cards, and jobs do not have them.
+    # Java needs these for fonts, sound and smart cards, and the run image lacks them.
     debs_into "$work/libraries" trixie libharfbuzz0b libgraphite2-3 libasound2t64 libpcsclite1
     cp -a "$work"/libraries/usr/lib/x86_64-linux-gnu/*.so.* "$work/jdk/lib/"
     put_runtime "$work/jdk"
@@ -39,11 +39,11 @@ install_java() {
   fi
   export JAVA_HOME=$place PATH=$place/bin:$PATH
   java -version 2>&1 | head -n 1
-  [ -z "$asked" ] || [ "$asked" = "$version" ] || echo "The project is for Java $asked, which Java $version runs"
+  [ -z "$requested" ] || [ "$requested" = "$version" ] || echo "The project targets Java $requested; using the compatible Java $version"
   trust_certificates
 }
 
-# Debian's packages have their settings in /etc, and links to them.
+# Replaces the JDK's links into /etc with copies of the files.
 relocate_jdk() {
   local debs=$1 version=$2 into=$3 link target
   mv "$debs/usr/lib/jvm/java-$version-openjdk-amd64" "$into"
@@ -57,7 +57,7 @@ relocate_jdk() {
     /etc/ssl/certs/ca-certificates.crt "$into/lib/security/cacerts"
 }
 
-# Java reads no PEM files: what else this platform's builds trust goes into a store in the cache.
+# Java cannot read PEM files, so the operator's CA bundle is converted to a trust store in the cache.
 trust_certificates() {
   local bundle=${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}
   if [ "$bundle" != /etc/ssl/certs/ca-certificates.crt ]; then
@@ -96,7 +96,7 @@ install_maven() {
     echo "Downloading Maven $version"
     work=$(mktemp -d)
     download "https://repo1.maven.org/maven2/org/apache/maven/apache-maven/$version/apache-maven-$version-bin.tar.gz" "$work/maven.tar.gz" ||
-      fail "there is no Maven $version"
+      fail "Maven $version not found"
     tar -xzf "$work/maven.tar.gz" -C "$work"
     put_runtime "$work/apache-maven-$version"
     rm -rf "$work"
@@ -108,7 +108,7 @@ build_with_gradle() {
   local task
   export GRADLE_USER_HOME=$cache/gradle
   local properties=gradle/wrapper/gradle-wrapper.properties from
-  [ -f gradlew ] || fail 'this project has no Gradle wrapper: run  gradle wrapper  and commit what it makes'
+  [ -f gradlew ] || fail 'this project has no Gradle wrapper: run  gradle wrapper  and commit the generated files'
   chmod +x gradlew
   task=${GRADLE_TASK:-}
   if [ -z "$task" ]; then
@@ -123,7 +123,7 @@ build_with_gradle() {
   quietly ./gradlew --no-daemon --console=plain -x test "$task" && return 0
   if ! compgen -G "$cache/gradle/wrapper/dists/*/*/*/bin/gradle" >/dev/null; then
     from=$(sed -nE 's/^distributionUrl *= *//p' "$properties" | tr -d '\\')
-    fail "Gradle itself cannot be fetched from $(host_of "$from"), which $properties names (see above)"
+    fail "cannot download Gradle from $(host_of "$from"), as set in $properties (see above)"
   fi
   fail 'Gradle failed (see above)'
 }

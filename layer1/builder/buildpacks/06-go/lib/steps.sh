@@ -1,47 +1,47 @@
 # shellcheck shell=bash
 # The steps of building a Go app, sourced by bin/compile.
 
-# The line of go.mod that states the language, the toolchain, or the comment that Heroku reads.
-stated() { sed -nE "s/^$1[[:space:]]+(go)?([0-9][0-9A-Za-z.]*).*/\2/p" go.mod 2>/dev/null | head -n 1; }
+# Prints the version in a go.mod directive: `go`, `toolchain` or Heroku's comment.
+go_mod_version() { sed -nE "s/^$1[[:space:]]+(go)?([0-9][0-9A-Za-z.]*).*/\2/p" go.mod 2>/dev/null | head -n 1; }
 
-asked_go() {
-  local asked
-  asked=$(stated '\/\/ \+heroku goVersion')
-  asked=${asked:-$(stated toolchain)}
-  asked=${asked:-$(stated go)}
-  asked=${GOVERSION:-$asked}
-  echo "${asked#go}"
+requested_go() {
+  local requested
+  requested=$(go_mod_version '\/\/ \+heroku goVersion')
+  requested=${requested:-$(go_mod_version toolchain)}
+  requested=${requested:-$(go_mod_version go)}
+  requested=${GOVERSION:-$requested}
+  echo "${requested#go}"
 }
 
-# The releases that the module proxy has, one a line.
-releases_of_go() {
+# Lists the Go releases on the module proxy, one per line.
+go_releases() {
   "$1" list -m -versions golang.org/toolchain | tr ' ' '\n' | sed -nE "s/^v0\.0\.1-go([0-9.]+)\.$machine\$/\1/p" | sort -uV
 }
 
 # Older releases lack flags that builds use, and cannot fetch another release.
 oldest_go=1.21
 
-# Go runs programs of every older version, so the newest release of the stated minor version is right, and
-# the newest of all where the proxy does not have that version.
+# Go is backward compatible, so use the newest release of the requested minor version, or the newest overall if the
+# proxy lacks that version.
 choose_go() {
-  local go=$1 asked=$2 all newest found
-  all=$(daily go "$machine" releases_of_go "$go")
+  local go=$1 requested=$2 all newest found
+  all=$(daily go "$machine" go_releases "$go")
   newest=$(tail -n 1 <<<"$all")
-  [ -n "$newest" ] || fail 'the module proxy has no list of the releases of Go: does it answer?'
-  if [ -n "$asked" ] && ! printf '%s\n' "$oldest_go" "$asked" | sort -V -C; then
-    echo "This project asks for Go $asked. The oldest release here is $oldest_go, which builds older code too."
-    asked=$oldest_go
+  [ -n "$newest" ] || fail 'cannot list the Go releases: check that the module proxy is reachable'
+  if [ -n "$requested" ] && ! printf '%s\n' "$oldest_go" "$requested" | sort -V -C; then
+    echo "This project requests Go $requested. Using $oldest_go, the oldest supported release, which also builds older code."
+    requested=$oldest_go
   fi
-  found=$(newest_of "$(cut -d. -f1,2 <<<"$asked")" <<<"$all")
-  if [ -z "$found" ] && [ -n "$asked" ] && [ "$(printf '%s\n' "$asked" "$newest" | sort -V | tail -n 1)" = "$asked" ]; then
-    fail "there is no Go $asked; the newest is $newest: see go.mod"
+  found=$(newest_of "$(cut -d. -f1,2 <<<"$requested")" <<<"$all")
+  if [ -z "$found" ] && [ -n "$requested" ] && [ "$(printf '%s\n' "$requested" "$newest" | sort -V | tail -n 1)" = "$requested" ]; then
+    fail "Go $requested not found (the newest release is $newest): check go.mod"
   fi
   version=${found:-$newest}
 }
 
-# Releases of Go are modules: any go command fetches another one and checks it. The first is Debian's.
+# Go releases are modules, which any go command can download and verify. Debian's Go bootstraps the first.
 install_go() {
-  local go work asked
+  local go work requested
   case $(uname -m) in aarch64) machine=linux-arm64 ;; *) machine=linux-amd64 ;; esac
   export GOCACHE=$cache/go-build GOMODCACHE=$cache/go-mod GOPATH=$cache/go GOFLAGS="${GOFLAGS:-} -modcacherw -buildvcs=false"
   work=$(mktemp -d)
@@ -50,14 +50,14 @@ install_go() {
     debs_into "$work" trixie golang-1.24-go
     go=$work/usr/lib/go-1.24/bin/go
   fi
-  asked=$(asked_go)
-  # Where no go.mod asks for another release than the one that is called.
+  requested=$(requested_go)
+  # Leave the project, so that its go.mod does not switch the toolchain.
   cd "$work"
-  choose_go "$go" "$asked"
+  choose_go "$go" "$requested"
   if ! runtime tools go "$version"; then
     echo "Downloading Go $version"
-    GOTOOLCHAIN=go$version GOMODCACHE=$work/modules "$go" version >/dev/null || fail "Go $version cannot be fetched (see above)"
-    # Modules are closed to changes.
+    GOTOOLCHAIN=go$version GOMODCACHE=$work/modules "$go" version >/dev/null || fail "cannot download Go $version (see above)"
+    # The module cache is read-only.
     chmod -R u+w "$work/modules"
     rm -rf "$work"/modules/golang.org/toolchain@*/{test,api,doc}
     put_runtime "$(echo "$work"/modules/golang.org/toolchain@*)"
@@ -68,7 +68,7 @@ install_go() {
   go version | cut -d' ' -f3,4
 }
 
-# Trees from before modules are built where the old layout wants them.
+# Projects without modules are built in a GOPATH layout.
 prepare_source() {
   local path tree
   source=$build
@@ -76,7 +76,7 @@ prepare_source() {
   path=$(jq -r '.ImportPath // .rootPath // empty' Godeps/Godeps.json vendor/vendor.json 2>/dev/null | head -n 1 || true)
   path=${path:-${GO_INSTALL_PACKAGE:-app}}
   if [ ! -d vendor ] && [ ! -d Godeps/_workspace ]; then
-    step 'Making go.mod, which this project lacks'
+    step 'Creating the missing go.mod'
     go mod init "$path" && go mod tidy
     return 0
   fi
@@ -84,13 +84,13 @@ prepare_source() {
   # A copy: Go does not follow links there.
   mkdir -p "$tree/src/$path"
   cp -a "$build/." "$tree/src/$path/"
-  # Flags for modules are errors without them.
+  # Module flags are errors in GOPATH mode.
   export GO111MODULE=off GOPATH=$tree GOFLAGS=-buildvcs=false
   [ ! -d Godeps/_workspace ] || GOPATH=$GOPATH:$build/Godeps/_workspace
   source=$tree/src/$path
 }
 
-# The packages to build: those that the project names, else every program in it.
+# The packages to build: those that the project lists, or else every main package.
 programs() {
   local named
   named=$(sed -nE 's/^\/\/ \+heroku install (.*)/\1/p' go.mod 2>/dev/null || true)
@@ -103,21 +103,21 @@ programs() {
 }
 
 build_programs() {
-  local all made
-  made=$(mktemp -d)
+  local all staging
+  staging=$(mktemp -d)
   cd "$source"
   mapfile -t all < <(programs)
-  [ "${#all[@]}" -gt 0 ] || fail 'this project has no program: no package is named main'
+  [ "${#all[@]}" -gt 0 ] || fail 'nothing to build: the project has no main package'
   echo "go build ${all[*]}"
-  # Modules are fetched before any program that they bring can run.
+  # Download modules while the deploy key is available, before any of their code can run.
   [ -d vendor ] || [ ! -f go.sum ] || go mod download
   forget_key
-  go build -trimpath -ldflags='-s -w' -o "$made/" "${all[@]}"
+  go build -trimpath -ldflags='-s -w' -o "$staging/" "${all[@]}"
   cd "$build"
-  ls "$made" >"$cache/go-programs"
+  ls "$staging" >"$cache/go-programs"
   mkdir -p bin
-  mv "$made"/* bin/
-  rmdir "$made"
+  mv "$staging"/* bin/
+  rmdir "$staging"
 }
 
 write_profile() {

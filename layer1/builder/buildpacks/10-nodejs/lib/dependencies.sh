@@ -5,7 +5,7 @@ has_script() { jq -e --arg name "$1" '.scripts[$name] // empty | length > 0' pac
 
 depends_on() { jq -e --arg name "$1" '(.dependencies // {}) + (.devDependencies // {}) | has($name)' package.json >/dev/null; }
 
-# A script of the app. npm would complain of settings that are meant for the programs it starts.
+# Runs a package.json script. npm would warn about settings that are meant for its child processes.
 run() {
   local quiet=()
   [ "$1" != npm ] || quiet=(--loglevel=error)
@@ -16,7 +16,7 @@ install_dependencies() {
   local manager=$1 scripts=with
   export YARN_CACHE_FOLDER=$cache/yarn
   if has_script heroku-prebuild; then run npm heroku-prebuild; fi
-  # Options that load a package would stop every script until the package is there.
+  # Options that load a package would break every script until that package is installed.
   if [[ ! $app_node_options =~ (^|\ )(-r|--require|--import|--loader|--experimental-loader) ]]; then
     export npm_config_node_options=$app_node_options
   fi
@@ -60,16 +60,16 @@ install_with_yarn() {
     NODE_ENV=development yarn install "${options[@]}"
     return
   fi
-  settings_of_yarn
+  configure_yarn
   [ "$1" = with ] || export YARN_ENABLE_SCRIPTS=false
-  # Packages stay in the app's folder: without node_modules it runs from there.
+  # Packages stay in the app's directory: without node_modules it runs from there.
   [ -n "${YARN_ENABLE_GLOBAL_CACHE:-}" ] || export YARN_ENABLE_GLOBAL_CACHE=false
   unset YARN_CACHE_FOLDER
-  # Only the Yarn that wrote a lock file leaves it as it is.
+  # Only the Yarn version that wrote a lock file leaves it unchanged.
   if [ -n "$(exact_manager yarn)" ] || grep -qs '^yarnPath:' .yarnrc.yml; then
     yarn install --immutable
   else
-    # Yarn ran install scripts unless told otherwise until its lock files had version 9.
+    # Yarn ran install scripts by default before lock file version 9.
     if [[ $(yarn_of_lock) != '>=4' ]]; then export YARN_ENABLE_SCRIPTS=${YARN_ENABLE_SCRIPTS:-true}; fi
     yarn install --no-immutable
   fi
@@ -79,7 +79,7 @@ install_with_yarn() {
 yarn_is_classic() { [[ $(yarn --version) = [01].* ]]; }
 
 # Yarn from 2 on reads none of npm's settings.
-settings_of_yarn() {
+configure_yarn() {
   local registry proxy
   export YARN_ENABLE_TELEMETRY=0 YARN_ENABLE_PROGRESS_BARS=0 YARN_ENABLE_COLORS=0 YARN_ENABLE_INLINE_BUILDS=1
   registry=${npm_config_registry:-${NPM_CONFIG_REGISTRY:-}}
@@ -106,7 +106,7 @@ run_build_scripts() {
   [ -z "$app_node_options" ] || export NODE_OPTIONS=$app_node_options
   if has_script heroku-postbuild; then script=heroku-postbuild; else script=build; fi
   if has_script "$script"; then
-    # SvelteKit's adapter for every platform chooses that of Node.js servers when it sees this.
+    # This makes SvelteKit's adapter-auto select the Node.js adapter.
     if depends_on @sveltejs/adapter-auto; then export GCP_BUILDPACKS=1; fi
     restore_next_cache
     run "$1" "$script"
@@ -117,7 +117,7 @@ run_build_scripts() {
   unset NODE_OPTIONS
 }
 
-# What Next.js compiled before makes its next build faster, and is of no use to the app.
+# The Next.js cache speeds up the next build but is not needed at run time.
 restore_next_cache() {
   if depends_on next && [ -d "$cache/next" ] && [ ! -e .next ]; then
     mkdir .next
@@ -132,12 +132,11 @@ keep_next_cache() {
   rm -rf .next/cache/{swc,turbopack,webpack}
 }
 
-# Leaves what the app needs to run.
 prune() {
   local reason
   reason=$(why_not_prune "$1")
   if [ -n "$reason" ]; then
-    echo "Nothing: $reason"
+    echo "Skipped: $reason"
   elif [ -f .pnp.cjs ]; then
     prune_plug_and_play
   elif [ -d node_modules ]; then
@@ -153,19 +152,19 @@ why_not_prune() {
     pnpm) production= ;;
   esac
   if [ "$production" = false ]; then
-    echo "${1^^} is told that this is not production"
+    echo "production mode is disabled for $1"
   elif [ "${PNPM_SKIP_PRUNING:-}" = true ] || [ "${YARN2_SKIP_PRUNING:-}" = true ]; then
-    echo 'a variable of the app says so'
+    echo 'PNPM_SKIP_PRUNING or YARN2_SKIP_PRUNING is set'
   elif [ "$NODE_ENV" != production ]; then
     echo "NODE_ENV is $NODE_ENV"
   fi
 }
 
-# Without node_modules, one file says where packages are. Yarn writes it anew for production.
+# With Plug'n'Play, .pnp.cjs lists the packages. Yarn regenerates it for production.
 prune_plug_and_play() {
   local archive
   if [[ $(yarn --version) = [23].* ]]; then
-    echo 'Nothing: yarn before 4 cannot'
+    echo 'Skipped: pruning requires Yarn 4 or later'
     return
   fi
   yarn workspaces focus --all --production
@@ -174,8 +173,8 @@ prune_plug_and_play() {
   done
 }
 
-# Servers that take connections of their own machine only, unless a variable says otherwise.
-listen_everywhere() {
+# These servers listen only on localhost by default.
+listen_on_all_addresses() {
   local name
   if depends_on fastify-cli; then echo 'export FASTIFY_ADDRESS="${FASTIFY_ADDRESS:-0.0.0.0}"'; fi
   for name in astro nuxt @adonisjs/core; do
@@ -191,15 +190,15 @@ export NODE_ENV="\${NODE_ENV:-production}"
 export npm_config_update_notifier=false pnpm_config_verify_deps_before_run=false
 PROFILE
   if [ -f .pnp.cjs ]; then
-    # Programs that are started without yarn find their packages as well.
+    # Lets processes that are started without yarn resolve their packages too.
     cat >>.profile.d/nodejs.sh <<PROFILE
 export YARN_ENABLE_GLOBAL_CACHE=false YARN_ENABLE_TELEMETRY=0
 export NODE_OPTIONS="--require /app/.pnp.cjs$([ ! -f .pnp.loader.mjs ] || echo ' --experimental-loader /app/.pnp.loader.mjs') \${NODE_OPTIONS:-}"
 PROFILE
   fi
-  listen_everywhere >>.profile.d/nodejs.sh
+  listen_on_all_addresses >>.profile.d/nodejs.sh
   if depends_on @sveltejs/kit; then
-    # The app's own address is what the router was asked for.
+    # Derive the app's origin from the router's headers.
     echo 'export PROTOCOL_HEADER="${PROTOCOL_HEADER:-x-forwarded-proto}"' >>.profile.d/nodejs.sh
   fi
   if [ -n "${FLYNN_EXPORT:-}" ]; then

@@ -1,17 +1,17 @@
 #!/usr/bin/env node
-// Prints the newest version that `npm view --json PACKAGE version engines` listed on standard input: releases
-// before candidates, and only those that run on a version of Node.js where one is named.
+// Prints the newest version in the output of `npm view --json PACKAGE version engines`, read from stdin. Releases are
+// preferred to prereleases. If a Node.js version is given, only compatible versions count.
 const fs = require('fs')
 const path = require('path')
 
-// npm brings the rules of its version ranges along; Debian has them beside it.
+// npm bundles semver; Debian installs it separately.
 function rules () {
-  const npm = process.env.PATH.split(':').map(folder => path.join(folder, 'npm')).find(file => fs.existsSync(file))
+  const npm = process.env.PATH.split(':').map(directory => path.join(directory, 'npm')).find(file => fs.existsSync(file))
   const near = npm ? [path.join(fs.realpathSync(npm), '../../node_modules/semver')] : []
   for (const place of near.concat('semver', '/usr/share/nodejs/semver')) {
     try { return require(place) } catch (error) { if (error.code !== 'MODULE_NOT_FOUND') throw error }
   }
-  throw new Error('npm is not complete: semver is missing')
+  throw new Error('cannot find the semver module of npm')
 }
 
 const text = fs.readFileSync(0, 'utf8').trim()

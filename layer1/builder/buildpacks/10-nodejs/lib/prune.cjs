@@ -1,8 +1,7 @@
 #!/usr/bin/env node
-// Removes the packages from node_modules that only development needs, and nothing else: compiled add-ons,
-// generated code and patched files stay as the build left them. The package managers' own commands install
-// anew. Works on what every package manager lays out, because it follows the rules by which Node.js finds
-// packages. Usage: prune.cjs FOLDER
+// Removes development dependencies from node_modules and nothing else: compiled add-ons, generated code and patched
+// files stay, whereas the package managers' own commands would reinstall. It follows Node.js module resolution, so it
+// works with every package manager's layout. Usage: prune.cjs DIRECTORY
 const fs = require('fs')
 const path = require('path')
 
@@ -13,11 +12,11 @@ function json (file) {
   try { return JSON.parse(fs.readFileSync(file, 'utf8').replace(/^\uFEFF/, '')) } catch (error) { return {} }
 }
 
-function entries (folder) {
-  try { return fs.readdirSync(folder) } catch (error) { return [] }
+function entries (directory) {
+  try { return fs.readdirSync(directory) } catch (error) { return [] }
 }
 
-// The names of the packages in a node_modules folder, those of scopes included.
+// The names of the packages in a node_modules directory, those of scopes included.
 function packages (modules) {
   let names = []
   for (const name of entries(modules)) {
@@ -31,7 +30,7 @@ function real (place) {
   try { return fs.realpathSync(place) } catch (error) { return null }
 }
 
-// Where Node.js finds a package that the one in `from` asks for.
+// Resolves a package from `from` as Node.js does.
 function find (from, name) {
   for (let at = from; ; at = path.dirname(at)) {
     const found = path.basename(at) !== 'node_modules' && real(path.join(at, 'node_modules', name))
@@ -63,7 +62,7 @@ function remove (place) {
   erase(place)
 }
 
-// Node.js can do this by itself from version 14 on.
+// fs.rmSync requires Node.js 14 or later.
 function erase (place) {
   if (!fs.lstatSync(place).isDirectory()) return fs.unlinkSync(place)
   entries(place).forEach(name => erase(path.join(place, name)))
@@ -77,7 +76,7 @@ function sweep (modules) {
     if (!target || !needed.has(target)) remove(place)
     else if (target === place) sweep(path.join(place, 'node_modules'))
   }
-  // pnpm keeps each package in a folder of its own, with links to what it needs beside it.
+  // pnpm keeps each package in a directory of its own, with links to what it needs beside it.
   const store = path.join(modules, '.pnpm')
   for (const name of entries(store).filter(name => name !== 'node_modules')) {
     const inner = path.join(store, name, 'node_modules')
@@ -91,10 +90,10 @@ function sweep (modules) {
   dangling(path.join(modules, '.bin'))
 }
 
-// Links to what is gone.
-function dangling (folder) {
-  const names = path.basename(folder) === '.bin' ? entries(folder) : packages(folder)
-  names.map(name => path.join(folder, name)).filter(place => !real(place)).forEach(place => fs.unlinkSync(place))
+// Removes dangling symbolic links.
+function dangling (directory) {
+  const names = path.basename(directory) === '.bin' ? entries(directory) : packages(directory)
+  names.map(name => path.join(directory, name)).filter(place => !real(place)).forEach(place => fs.unlinkSync(place))
 }
 
 let removed = 0
@@ -102,6 +101,6 @@ mark()
 for (const place of Array.from(needed).concat(top)) {
   if (!inModules(place.slice(top.length))) sweep(path.join(place, 'node_modules'))
 }
-// npm's own list of what is there; npm makes it anew from the folders.
+// npm's hidden lock file is now stale; npm regenerates it.
 try { fs.unlinkSync(path.join(top, 'node_modules/.package-lock.json')) } catch (error) { if (error.code !== 'ENOENT') throw error }
 console.log(removed + ' packages removed')

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The command that starts a Node.js app, sourced by bin/release in the app's folder after the build.
+# The command that starts a Node.js app, sourced by bin/release in the app's directory after the build.
 
 script() { jq -r --arg name "$1" '.scripts[$name] // empty' package.json; }
 
@@ -19,14 +19,14 @@ start_command() {
   elif [ -n "$(script start)" ]; then
     echo 'npm start'
   elif [ -f server.js ]; then
-    # As npm itself does it.
+    # This is npm's own default.
     echo 'node server.js'
   elif [ -f index.html ]; then
     echo '/runner/static'
   fi
 }
 
-# Whether a start script calls a development server that is not there any more: `ng serve`, `nest start`.
+# Whether a start script calls a development server that was pruned, such as `ng serve` or `nest start`.
 is_for_development() {
   case ${1%% *} in
     ng | nest | vite | react-scripts | vue-cli-service | parcel | webpack | webpack-dev-server)
@@ -35,9 +35,9 @@ is_for_development() {
   esac
 }
 
-# What a framework's build left says how it is started. Static files are served by the run stack.
+# Derives the start command from a framework's build output. The run image serves static files.
 framework() {
-  local folder
+  local directory
   if depends_on @sveltejs/kit && [ -f build/index.js ]; then echo 'node build'
   elif depends_on nuxt && [ -f .output/server/index.mjs ]; then echo 'node .output/server/index.mjs'
   elif depends_on next && [ -f .next/BUILD_ID ]; then echo 'next start'
@@ -45,13 +45,13 @@ framework() {
   elif depends_on @react-router/serve && [ -f build/server/index.js ]; then echo 'react-router-serve build/server/index.js'
   elif depends_on @remix-run/serve && [ -f build/server/index.js ]; then echo 'remix-serve build/server/index.js'
   else
-    for folder in dist/*/browser dist build out .output/public public _site; do
-      if [ -f "$folder/index.html" ] && is_built "$folder"; then
-        # Apps of one page answer every path; sites have a page for each, and one for what is not there.
-        if [ -f "$folder/404.html" ] || [ -n "$(find "$folder" -mindepth 2 -name index.html -print -quit)" ]; then
-          echo "/runner/static $folder"
+    for directory in dist/*/browser dist build out .output/public public _site; do
+      if [ -f "$directory/index.html" ] && is_built "$directory"; then
+        # Single-page apps serve index.html for every path; other sites have their own pages and 404 page.
+        if [ -f "$directory/404.html" ] || [ -n "$(find "$directory" -mindepth 2 -name index.html -print -quit)" ]; then
+          echo "/runner/static $directory"
         else
-          echo "/runner/static $folder index.html"
+          echo "/runner/static $directory index.html"
         fi
         return
       fi
@@ -59,7 +59,7 @@ framework() {
   fi
 }
 
-# Whether a tool that makes static files made the folder, and not the app's author.
+# Whether a build tool generated the directory.
 is_built() {
   local name
   [ "$1" != public ] || { depends_on gatsby; return; }
