@@ -1,14 +1,14 @@
-//! A build job: one build, then the process ends with the status of the build.
+//! A build job: runs one build and exits with its status.
 
 use builder::{Config, Output};
 
-/// As a shell has it for SIGTERM.
+/// The shell's exit status for SIGTERM.
 const TERMINATED: i32 = 143;
 
-/// Builds what comes on standard input. Asked to end, it does so at once, with every program of the build.
+/// Builds the source on stdin. On SIGTERM, kills the build's processes and exits immediately.
 pub(crate) async fn run() -> anyhow::Result<()> {
     if std::env::var_os("FLYNN_LOG").is_some() {
-        // Otherwise the person who pushes would read our log between the lines of the build.
+        // Logging is off by default, because it would appear in the push output.
         kit_diagnostics::start_logging();
     }
     let config = Config::from_env(std::env::vars())?;
@@ -17,15 +17,15 @@ pub(crate) async fn run() -> anyhow::Result<()> {
         result = builder::build(&config, std::io::stdin(), &output) => match result {
             Ok(()) => 0,
             Err(error) => {
-                output.complaint(&error.report());
+                output.warning(&error.report());
                 i32::from(error.exit_code())
             }
         },
-        asked = kit_tasks::terminate_signal() => {
-            asked?;
+        signal = kit_tasks::terminate_signal() => {
+            signal?;
             TERMINATED
         }
     };
-    // Returning would wait for a thread that may read standard input for ever.
+    // Returning would wait for a thread that may block on stdin forever.
     std::process::exit(code)
 }

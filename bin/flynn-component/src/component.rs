@@ -1,5 +1,4 @@
-//! The components this program can be, and how each is started. All are configured by their
-//! environment, which is their job's.
+//! The subcommands, and how each component is started. Components are configured by environment variables.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -10,9 +9,9 @@ use clap::{Parser, Subcommand};
 use kit_clock::SystemClock;
 use kit_tasks::{Running, Tasks};
 
-use crate::file_job::FileOrder;
+use crate::file_job::FileCommand;
 
-/// One component of Flynn per process.
+/// Runs one Flynn component per process.
 #[derive(Debug, Parser)]
 #[command(name = "flynn-component", version)]
 pub(crate) struct Arguments {
@@ -20,17 +19,16 @@ pub(crate) struct Arguments {
     pub(crate) program: Program,
 }
 
-/// What this program can be.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Program {
     #[command(flatten)]
     Component(Component),
-    /// Builds the source on standard input into a slug, and ends
+    /// Builds the source on standard input into a slug
     Builder,
-    /// Hands on or takes one file of the blob store, and ends
+    /// Downloads or uploads one file of the blob store
     File {
         #[command(subcommand)]
-        order: FileOrder,
+        command: FileCommand,
     },
 }
 
@@ -38,17 +36,17 @@ pub(crate) enum Program {
 pub(crate) enum Component {
     /// Apps, releases, formations and their events
     Controller,
-    /// Deployments and what else is done in the background
+    /// Deployments and other background tasks
     Worker,
-    /// Keeps what runs equal to what is wanted
+    /// Starts and stops jobs to match formations
     Scheduler,
-    /// Files by name for builds and hosts
+    /// File storage for builds and hosts
     Blobstore,
-    /// Pushes with git
+    /// The server for git push
     Gitreceive,
     /// The newest log lines of every app
     Logaggregator,
-    /// Pushes of container images
+    /// The container image registry
     Registry,
 }
 
@@ -57,27 +55,27 @@ pub(crate) async fn start(component: Component, tasks: &Tasks) -> anyhow::Result
     let running = match component {
         Component::Controller => {
             let config = controller::Config::from_env(variable)?;
-            controller::start(config, tasks).await.context("the controller cannot start")?
+            controller::start(config, tasks).await.context("cannot start the controller")?
         }
         Component::Worker => {
             let config = controller::worker::Config::from_env(variable)?;
-            controller::worker::start(config, tasks).await.context("the worker cannot start")?
+            controller::worker::start(config, tasks).await.context("cannot start the worker")?
         }
         Component::Scheduler => scheduler::start(scheduler_config()?, tasks)
             .await
-            .context("the scheduler cannot start")?,
-        Component::Blobstore => blobstore(tasks).await.context("the blobstore cannot start")?,
+            .context("cannot start the scheduler")?,
+        Component::Blobstore => blobstore(tasks).await.context("cannot start the blobstore")?,
         Component::Gitreceive => {
             let config = gitreceive::Config::from_env(variables())?;
-            gitreceive::start(config, tasks).await.context("gitreceive cannot start")?
+            gitreceive::start(config, tasks).await.context("cannot start gitreceive")?
         }
         Component::Logaggregator => {
             let config = logaggregator::Config::from_env(variable)?;
-            logaggregator::start(config, tasks).await.context("the log aggregator cannot start")?
+            logaggregator::start(config, tasks).await.context("cannot start the log aggregator")?
         }
         Component::Registry => {
             let config = registry::Config::from_env(variable)?;
-            registry::start(config, tasks).await.context("the registry cannot start")?
+            registry::start(config, tasks).await.context("cannot start the registry")?
         }
     };
     tracing::info!(?component, addrs = ?running.addrs, "started");
@@ -89,14 +87,15 @@ async fn blobstore(tasks: &Tasks) -> anyhow::Result<Running> {
     Ok(blobstore::start(config, Arc::new(SystemClock::start()), tasks).await?)
 }
 
-/// Where the controller is, as discoverd knows it.
 const CONTROLLER: &str = "http://controller.discoverd";
-/// How long a host may be silent before its jobs are started elsewhere.
+/// How long a host may be unresponsive before its jobs are started elsewhere.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
 fn scheduler_config() -> anyhow::Result<scheduler::Config> {
     let port: u16 = match variable("PORT") {
-        Some(text) => text.parse().with_context(|| format!("PORT={text:?} is no port"))?,
+        Some(text) => text
+            .parse()
+            .with_context(|| format!("invalid PORT {text:?}: expected a port number"))?,
         None => 3000,
     };
     let ip = variable("EXTERNAL_IP").context("EXTERNAL_IP is not set")?;
@@ -120,7 +119,7 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// The environment, as far as it is text.
+/// The environment variables that are valid UTF-8.
 fn variables() -> impl Iterator<Item = (String, String)> {
     let text = |value: std::ffi::OsString| value.into_string().ok();
     std::env::vars_os().filter_map(move |(name, value)| Some((text(name)?, text(value)?)))

@@ -1,6 +1,6 @@
-//! The program of what costs nothing to restart: controller, scheduler, blobstore, gitreceive, registry, log
-//! aggregator, the builder of build jobs, and what hands files of the blob store on. It only chooses; each
-//! component is a library. Started as git's hook or as `flynn-receiver` it is those.
+//! The binary for components that can restart without interrupting apps: controller, scheduler, blobstore, gitreceive,
+//! registry, log aggregator, builder and file transfers. Each is a library. When invoked as `pre-receive` or
+//! `flynn-receiver`, it runs gitreceive's hook or receiver.
 
 mod builder_job;
 mod component;
@@ -12,7 +12,7 @@ use clap::Parser as _;
 use component::{Component, Program};
 use kit_tasks::Tasks;
 
-/// How long components have to end after the process was asked to.
+/// How long components may take to shut down.
 const GRACE: Duration = Duration::from_secs(20);
 
 #[tokio::main]
@@ -22,7 +22,7 @@ async fn main() -> anyhow::Result<()> {
     if let Some(role) = gitreceive::role(&name.to_string_lossy()) {
         kit_tls::install_provider();
         let status = gitreceive::play(role, args).await;
-        // A thread may still wait for input; nothing else is left to do.
+        // Returning would wait for a thread that may block on stdin.
         std::process::exit(status.into());
     }
     let arguments = component::Arguments::parse();
@@ -30,7 +30,9 @@ async fn main() -> anyhow::Result<()> {
     match arguments.program {
         Program::Component(component) => run(component).await,
         Program::Builder => builder_job::run().await,
-        Program::File { order } => file_job::run(order, std::env::var("CONTROLLER_KEY").ok()).await,
+        Program::File { command } => {
+            file_job::run(command, std::env::var("CONTROLLER_KEY").ok()).await
+        }
     }
 }
 
@@ -40,7 +42,7 @@ async fn run(component: Component) -> anyhow::Result<()> {
     let started = component::start(component, &tasks).await;
     if started.is_ok() {
         kit_tasks::terminate_signal().await?;
-        tracing::info!("asked to end");
+        tracing::info!("shutting down");
     }
     tasks.shutdown(GRACE).await;
     started

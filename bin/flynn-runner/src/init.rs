@@ -37,9 +37,9 @@ pub(crate) fn start_process(words: &[OsString]) -> anyhow::Result<ExitCode> {
     Err(shell.exec()).context("cannot start bash")
 }
 
-fn read_slug(folder: &Path) -> anyhow::Result<SlugInfo> {
-    let procfile = read(&folder.join("Procfile"))?.map(|text| Procfile::parse(&text));
-    let release = read(&folder.join(".release"))?.unwrap_or_default();
+fn read_slug(directory: &Path) -> anyhow::Result<SlugInfo> {
+    let procfile = read(&directory.join("Procfile"))?.map(|text| Procfile::parse(&text));
+    let release = read(&directory.join(".release"))?.unwrap_or_default();
     let release = Release::parse(&release).context(".release")?;
     Ok(SlugInfo::new(procfile, release))
 }
@@ -56,14 +56,14 @@ fn read(file: &Path) -> anyhow::Result<Option<String>> {
 fn command(info: &SlugInfo, words: &[OsString]) -> anyhow::Result<OsString> {
     let is_start = words.first().is_some_and(|word| word == "start");
     match words {
-        [] => bail!("nothing to start: give a process type (`start TYPE`) or a command"),
+        [] => bail!("missing arguments: expected `start TYPE` or a command"),
         [_, name] if is_start => {
             let name = name.to_string_lossy();
             match info.command(&name) {
                 Some(command) => Ok(OsString::from(command)),
                 None => {
                     bail!(
-                        "there is no process type {name:?}, only {}",
+                        "unknown process type {name:?}: expected one of {}",
                         info.process_types().join(", ")
                     )
                 }
@@ -111,7 +111,7 @@ mod tests {
         SlugInfo::new(Some(Procfile::parse("web: node server.js --port $PORT\n")), release)
     }
 
-    fn of(words: &[&str]) -> Result<String, String> {
+    fn command_for(words: &[&str]) -> Result<String, String> {
         let words: Vec<OsString> = words.iter().map(OsString::from).collect();
         let command = command(&info(), &words).map_err(|error| error.to_string())?;
         Ok(command.into_string().unwrap())
@@ -119,15 +119,15 @@ mod tests {
 
     #[test]
     fn process_types_and_commands_become_a_shell_command() {
-        assert_eq!(of(&["start", "web"]), Ok("node server.js --port $PORT".to_owned()));
-        let missing = Err("there is no process type \"x\", only web".to_owned());
-        assert_eq!(of(&["start", "x"]), missing);
+        assert_eq!(command_for(&["start", "web"]), Ok("node server.js --port $PORT".to_owned()));
+        let missing = Err("unknown process type \"x\": expected one of web".to_owned());
+        assert_eq!(command_for(&["start", "x"]), missing);
         assert_eq!(
-            of(&["bash", "-c", "echo \"it's\" $HOME"]),
+            command_for(&["bash", "-c", "echo \"it's\" $HOME"]),
             Ok("bash -c 'echo \"it'\\''s\" $HOME'".to_owned())
         );
-        assert_eq!(of(&["echo", ""]), Ok("echo ''".to_owned()));
-        assert!(of(&[]).is_err());
+        assert_eq!(command_for(&["echo", ""]), Ok("echo ''".to_owned()));
+        assert!(command_for(&[]).is_err());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The program of the run stack. Its name selects what it does: `init` starts a slug's process,
+//! The entry point of the run image. Its name selects the function: `init` starts a slug's process,
 //! `static` serves a static site.
 
 mod init;
@@ -22,7 +22,7 @@ fn main() -> anyhow::Result<ExitCode> {
     match name.to_str() {
         Some("init") => init::start_process(&words),
         Some("static") => serve(&words).map(|()| ExitCode::SUCCESS),
-        Some(_) | None => bail!("this program must be called by the name init or static"),
+        Some(_) | None => bail!("this program must be invoked as init or static"),
     }
 }
 
@@ -31,13 +31,15 @@ async fn serve(words: &[OsString]) -> anyhow::Result<()> {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let port = match variable("PORT").as_str() {
         "" => 8080,
-        text => text.parse().with_context(|| format!("PORT={text:?} is not a port"))?,
+        text => text
+            .parse()
+            .with_context(|| format!("invalid PORT {text:?}: expected a port number"))?,
     };
-    let mut settings = site::Settings::of_app(Path::new("."))?;
-    if let [folder, rest @ ..] = words
-        && !settings.is_stated
+    let mut settings = site::Settings::load(Path::new("."))?;
+    if let [directory, rest @ ..] = words
+        && !settings.is_configured
     {
-        settings.root = folder.into();
+        settings.root = directory.into();
         settings.fallback = rest.first().map(Into::into);
     }
     let tasks = Tasks::root("static");

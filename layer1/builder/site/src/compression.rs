@@ -1,4 +1,4 @@
-//! Texts in gzip for clients that take it. Files of a release never change, so each is compressed once.
+//! gzip compression of text responses. A release's files never change, so the results are cached.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -11,17 +11,17 @@ use axum::http::header::ACCEPT_ENCODING;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-/// Smaller files gain nothing, larger ones are sent as they are.
+/// Smaller files gain nothing, and larger ones are sent uncompressed.
 const SIZES: std::ops::Range<u64> = 1_000..8 << 20;
-/// How much is kept in memory; what comes after is compressed each time.
-const KEPT: usize = 16 << 20;
+/// The cache size in bytes. Files that do not fit are compressed for each request.
+const CACHE_SIZE: usize = 16 << 20;
 
-/// Files that were compressed.
+/// A cache of compressed files.
 #[derive(Debug, Default)]
 pub(crate) struct Compressed(Mutex<BTreeMap<PathBuf, Bytes>>);
 
-/// Whether a file of this kind and size is sent compressed to those who ask.
-pub(crate) fn is_worth_it(media_type: &str, length: u64) -> bool {
+/// Whether a file of this type and size is worth compressing.
+pub(crate) fn is_compressible(media_type: &str, length: u64) -> bool {
     let is_text = media_type.starts_with("text/")
         || media_type.ends_with("json")
         || media_type.ends_with("xml")
@@ -29,9 +29,8 @@ pub(crate) fn is_worth_it(media_type: &str, length: u64) -> bool {
     is_text && SIZES.contains(&length)
 }
 
-/// Whether a client takes gzip.
-pub(crate) fn is_wanted(asked: &HeaderMap) -> bool {
-    let texts = asked.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+pub(crate) fn accepts_gzip(request: &HeaderMap) -> bool {
+    let texts = request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     texts.flat_map(|text| text.split(',')).any(|entry| {
         let mut parts = entry.split(';').map(str::trim);
         let is_named = parts.next().is_some_and(|name| name == "gzip" || name == "*");
@@ -43,7 +42,7 @@ pub(crate) fn is_wanted(asked: &HeaderMap) -> bool {
 }
 
 impl Compressed {
-    /// A file in gzip.
+    /// Returns the gzip-compressed contents of a file.
     pub(crate) async fn file(&self, path: &Path) -> io::Result<Bytes> {
         if let Some(known) = self.files().get(path) {
             return Ok(known.clone());
@@ -56,7 +55,7 @@ impl Compressed {
         });
         let compressed = compressed.await.map_err(io::Error::other)??;
         let mut files = self.files();
-        if files.values().map(Bytes::len).sum::<usize>() + compressed.len() <= KEPT {
+        if files.values().map(Bytes::len).sum::<usize>() + compressed.len() <= CACHE_SIZE {
             files.insert(path.to_owned(), compressed.clone());
         }
         Ok(compressed)
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_say_whether_they_take_gzip() {
+    fn accept_encoding_is_parsed() {
         for (header, want) in [
             ("gzip, deflate, br", true),
             ("br;q=1.0, gzip;q=0.8", true),
@@ -82,10 +81,12 @@ mod tests {
             ("br", false),
         ] {
             let headers = HeaderMap::from_iter([(ACCEPT_ENCODING, header.parse().unwrap())]);
-            assert_eq!(is_wanted(&headers), want, "{header}");
+            assert_eq!(accepts_gzip(&headers), want, "{header}");
         }
-        assert!(!is_wanted(&HeaderMap::new()));
-        assert!(is_worth_it("text/css; charset=utf-8", 2000));
-        assert!(!is_worth_it("image/png", 2000) && !is_worth_it("text/css; charset=utf-8", 20));
+        assert!(!accepts_gzip(&HeaderMap::new()));
+        assert!(is_compressible("text/css; charset=utf-8", 2000));
+        assert!(
+            !is_compressible("image/png", 2000) && !is_compressible("text/css; charset=utf-8", 20)
+        );
     }
 }

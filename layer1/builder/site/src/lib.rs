@@ -1,5 +1,4 @@
-//! Serves the files of a static site over HTTP, as the slug of our static buildpack runs it. Not a web
-//! server for everything: TLS is the router's.
+//! Serves a static site over HTTP, for slugs of the static buildpack. TLS is terminated by the router.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 

@@ -1,49 +1,40 @@
-//! What kind of file a name says it is.
+//! Content types by file extension.
 
 use std::path::Path;
 
-/// Extensions and their media types; texts are UTF-8.
-const TYPES: [(&str, &str); 34] = [
-    ("avif", "image/avif"),
-    ("bmp", "image/bmp"),
-    ("css", "text/css; charset=utf-8"),
-    ("csv", "text/csv; charset=utf-8"),
-    ("gif", "image/gif"),
-    ("gz", "application/gzip"),
-    ("htm", "text/html; charset=utf-8"),
-    ("html", "text/html; charset=utf-8"),
-    ("ico", "image/x-icon"),
-    ("jpeg", "image/jpeg"),
-    ("jpg", "image/jpeg"),
-    ("js", "text/javascript; charset=utf-8"),
-    ("json", "application/json"),
+/// Extensions for which `mime_guess` has a different or obsolete type.
+const OVERRIDES: [(&str, &str); 5] = [
     ("map", "application/json"),
-    ("md", "text/markdown; charset=utf-8"),
-    ("mjs", "text/javascript; charset=utf-8"),
-    ("mp3", "audio/mpeg"),
-    ("mp4", "video/mp4"),
-    ("ogg", "audio/ogg"),
+    ("mjs", "text/javascript"),
     ("otf", "font/otf"),
-    ("pdf", "application/pdf"),
-    ("png", "image/png"),
-    ("rss", "application/rss+xml"),
-    ("svg", "image/svg+xml"),
-    ("ttf", "font/ttf"),
-    ("txt", "text/plain; charset=utf-8"),
-    ("wasm", "application/wasm"),
-    ("webm", "video/webm"),
-    ("webmanifest", "application/manifest+json"),
-    ("webp", "image/webp"),
     ("woff", "font/woff"),
-    ("woff2", "font/woff2"),
     ("xml", "application/xml"),
-    ("zip", "application/zip"),
 ];
 
-/// The media type of a file.
-pub(crate) fn of(path: &Path) -> &'static str {
+/// Text types are declared as UTF-8.
+pub(crate) fn content_type(path: &Path) -> String {
     let extension = path.extension().and_then(|text| text.to_str()).unwrap_or_default();
-    let extension = extension.to_ascii_lowercase();
-    let found = TYPES.iter().find(|(known, _)| *known == extension);
-    found.map_or("application/octet-stream", |(_, kind)| kind)
+    let own = OVERRIDES.iter().find(|(known, _)| known.eq_ignore_ascii_case(extension));
+    let kind = own.map(|(_, kind)| *kind).or_else(|| mime_guess::from_ext(extension).first_raw());
+    let kind = kind.unwrap_or("application/octet-stream");
+    let charset = if kind.starts_with("text/") { "; charset=utf-8" } else { "" };
+    format!("{kind}{charset}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_types_have_a_charset() {
+        for (name, want) in [
+            ("a.JS", "text/javascript; charset=utf-8"),
+            ("a.mjs", "text/javascript; charset=utf-8"),
+            ("a.xml", "application/xml"),
+            ("a.wasm", "application/wasm"),
+            ("a", "application/octet-stream"),
+        ] {
+            assert_eq!(content_type(Path::new(name)), want, "{name}");
+        }
+    }
 }

@@ -1,14 +1,14 @@
-//! Patterns of paths as static.json has them: `*` is any text within one part of a path, `**` any text.
+//! Path patterns of static.json: `*` matches within one path segment, `**` across segments. Unlike in a glob, `**` may
+//! be part of a segment, as in `/**.js`.
 
-/// Whether a path is meant.
 pub(crate) fn matches(pattern: &str, path: &str) -> bool {
     matches_bytes(pattern.as_bytes(), path.as_bytes())
 }
 
-/// Where the pattern goes on after a star, and the path.
+/// The positions in the pattern and the path to backtrack to.
 type Wildcard = Option<(usize, usize)>;
 
-/// Remembers the last star of each kind only, so that no pattern takes long.
+/// Backtracks only to the last wildcard of each kind, which avoids exponential running time.
 fn matches_bytes(pattern: &[u8], path: &[u8]) -> bool {
     let (mut at, mut here) = (0, 0);
     let (mut part, mut any): (Wildcard, Wildcard) = (None, None);
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_star_stays_in_its_part() {
+    fn a_single_star_stays_in_its_segment() {
         for (pattern, path, want) in [
             ("/**", "/any/where", true),
             ("/", "/", true),

@@ -1,4 +1,4 @@
-//! The server: which file a path means, and how it is sent.
+//! The HTTP server: maps request paths to files and sends them.
 
 use std::fs::Metadata;
 use std::io;
@@ -28,36 +28,33 @@ use crate::{media, pattern};
 
 /// The longest path that is looked up.
 const MAX_PATH: usize = 4096;
-/// Files of the app that are no part of the site.
-const OWN: [&str; 3] = ["Procfile", "Staticfile", "static.json"];
-/// The one hidden folder that is served, at the top.
+/// Configuration files that are never served.
+const CONFIG_FILES: [&str; 3] = ["Procfile", "Staticfile", "static.json"];
+/// The one hidden directory that is served, at the top.
 const WELL_KNOWN: &str = ".well-known";
 
-/// Why a site is not served.
+/// An error while starting the server.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address is not to be had.
     #[error("cannot listen on {0}")]
     Listen(SocketAddr, #[source] io::Error),
-    /// There is nothing to serve.
-    #[error("the folder {} is not there", .0.display())]
+    #[error("cannot open the directory {}", .0.display())]
     Root(PathBuf, #[source] io::Error),
 }
 
 #[derive(Debug)]
 struct Site {
     settings: Settings,
-    /// The folder without links in its path.
+    /// The canonical path of the root directory.
     root: PathBuf,
     release: String,
     compressed: Compressed,
 }
 
-/// Serves a site. `release` is what tells two versions of equally large files apart, because files of a
-/// slug have no times.
+/// Serves a site. `release` is part of each ETag, because files in a slug have no modification times.
 ///
 /// # Errors
-/// When the folder is not there or the address is taken.
+/// If the directory does not exist or the address is in use.
 pub async fn start(
     settings: Settings,
     listen: SocketAddr,
@@ -80,8 +77,8 @@ async fn handle(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    if let Some(elsewhere) = site.elsewhere(&uri, &headers) {
-        return elsewhere;
+    if let Some(find_redirect) = site.find_redirect(&uri, &headers) {
+        return find_redirect;
     }
     if method != Method::GET && method != Method::HEAD {
         return (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "GET, HEAD")]).into_response();
@@ -89,8 +86,8 @@ async fn handle(
     let request = FileRequest { headers: &headers, with_body: method == Method::GET };
     let mut response = match site.look_up(uri.path()) {
         Found::File(path) => site.send(&path, StatusCode::OK, &request).await,
-        Found::Folder => moved(&uri),
-        Found::Nothing => match site.page(site.settings.error_page.as_deref()) {
+        Found::Directory => moved(&uri),
+        Found::Missing => match site.page(site.settings.error_page.as_deref()) {
             Some(page) => site.send(&page, StatusCode::NOT_FOUND, &request).await,
             None => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
         },
@@ -99,26 +96,25 @@ async fn handle(
     response
 }
 
-/// What matters of a request for the answer with a file.
 #[derive(Debug)]
 struct FileRequest<'a> {
     headers: &'a HeaderMap,
     with_body: bool,
 }
 
-/// What a path means.
+/// The result of looking up a request path.
 #[derive(Debug, PartialEq, Eq)]
 enum Found {
     File(PathBuf),
-    /// A folder with an index, asked for without the slash its relative links need.
-    Folder,
-    Nothing,
+    /// A directory with an index, requested without the trailing slash that its relative links need.
+    Directory,
+    Missing,
 }
 
 impl Site {
-    /// The answer to a request that belongs to another address: HTTPS, the site's one name, or where a path
-    /// has moved to. The router says how the request came.
-    fn elsewhere(&self, uri: &Uri, request: &HeaderMap) -> Option<Response> {
+    /// Returns the redirect to HTTPS, to the canonical host or to a moved path, if one applies. The scheme comes from
+    /// the router's `X-Forwarded-Proto`.
+    fn find_redirect(&self, uri: &Uri, request: &HeaderMap) -> Option<Response> {
         let text = |name: &str| request.get(name).and_then(|value| value.to_str().ok());
         let scheme = text("x-forwarded-proto").unwrap_or("http");
         let host = text("host").unwrap_or_default();
@@ -127,7 +123,7 @@ impl Site {
         let is_insecure = *https_only && scheme == "http" && text("x-forwarded-proto").is_some();
         if !host.is_empty() && (is_insecure || name != host) {
             let scheme = if *https_only { "https" } else { scheme };
-            // The port is that of HTTP.
+            // Drop the port, which is the HTTP port.
             let name = if is_insecure { name.split(':').next().unwrap_or(name) } else { name };
             return Some(redirect(301, &format!("{scheme}://{name}{uri}")));
         }
@@ -138,7 +134,7 @@ impl Site {
         Some(redirect(*status, url))
     }
 
-    /// The headers that the app states for a path; they win over ours.
+    /// Adds the app's custom headers for a path. They override the defaults.
     fn add_headers(&self, path: &str, headers: &mut HeaderMap) {
         for (pattern, all) in &self.settings.headers {
             if pattern::matches(pattern, path) {
@@ -148,18 +144,18 @@ impl Site {
     }
 
     fn look_up(&self, path: &str) -> Found {
-        let Some(relative) = relative(path) else { return Found::Nothing };
-        let is_folder = path.ends_with('/');
+        let Some(relative) = relative(path) else { return Found::Missing };
+        let is_directory = path.ends_with('/');
         if let Some(found) = self.inside(&relative) {
-            if found.is_file() && !is_folder {
+            if found.is_file() && !is_directory {
                 return Found::File(found);
             }
             let index = relative.join("index.html");
             if let Some(index) = self.page(Some(&index)) {
-                return if is_folder { Found::File(index) } else { Found::Folder };
+                return if is_directory { Found::File(index) } else { Found::Directory };
             }
         }
-        let clean = self.settings.clean_urls && !is_folder;
+        let clean = self.settings.clean_urls && !is_directory;
         let page = clean.then(|| PathBuf::from(format!("{}.html", relative.display())));
         let page = self.page(page.as_deref());
         let route = || {
@@ -170,14 +166,14 @@ impl Site {
         };
         page.or_else(route)
             .or_else(|| self.page(self.settings.fallback.as_deref()))
-            .map_or(Found::Nothing, Found::File)
+            .map_or(Found::Missing, Found::File)
     }
 
     fn page(&self, relative: Option<&Path>) -> Option<PathBuf> {
         self.inside(relative?).filter(|page| page.is_file())
     }
 
-    /// What is there, links followed, if it lies in the folder.
+    /// Resolves a path, following links. Returns `None` if it is missing or outside the root.
     fn inside(&self, relative: &Path) -> Option<PathBuf> {
         let real = self.root.join(relative).canonicalize().ok()?;
         real.starts_with(&self.root).then_some(real)
@@ -192,13 +188,13 @@ impl Site {
         let Ok((file, metadata)) = opened.await else {
             return StatusCode::NOT_FOUND.into_response();
         };
-        let kind = media::of(path);
-        let may_compress = compression::is_worth_it(kind, metadata.len());
+        let kind = media::content_type(path);
+        let may_compress = compression::is_compressible(&kind, metadata.len());
         let part = self.part(status, &metadata, request);
         let compressed =
-            may_compress && part == Part::Whole && compression::is_wanted(request.headers);
+            may_compress && part == Part::Whole && compression::accepts_gzip(request.headers);
         let tag = self.tag(&metadata, compressed);
-        let mut response = if status == StatusCode::OK && is_known(request.headers, &tag) {
+        let mut response = if status == StatusCode::OK && etag_matches(request.headers, &tag) {
             StatusCode::NOT_MODIFIED.into_response()
         } else if compressed {
             match self.compressed.file(path).await {
@@ -210,13 +206,12 @@ impl Site {
         } else {
             match part {
                 Part::Whole => whole(status, metadata.len(), request, || stream(file)),
-                Part::Bytes { first, last } => piece(file, first, last, metadata.len()).await,
-                Part::Nothing => return not_satisfiable(metadata.len()),
+                Part::Bytes { first, last } => partial(file, first, last, metadata.len()).await,
+                Part::Unsatisfiable => return not_satisfiable(metadata.len()),
             }
         };
         let headers = response.headers_mut();
         let mut set = |name, value| drop(headers.insert(name, HeaderValue::from_static(value)));
-        set(CONTENT_TYPE, kind);
         set(CACHE_CONTROL, "no-cache");
         set(ACCEPT_RANGES, "bytes");
         if may_compress {
@@ -225,13 +220,15 @@ impl Site {
         if compressed {
             set(CONTENT_ENCODING, "gzip");
         }
-        if let Ok(tag) = HeaderValue::from_str(&tag) {
-            headers.insert(ETAG, tag);
+        for (name, value) in [(CONTENT_TYPE, kind), (ETAG, tag)] {
+            if let Ok(value) = HeaderValue::from_str(&value) {
+                headers.insert(name, value);
+            }
         }
         response
     }
 
-    /// The part of a file that is asked for. One of another version of the file is no use to anybody.
+    /// The requested range. It is ignored if `If-Range` names another version of the file.
     fn part(&self, status: StatusCode, metadata: &Metadata, request: &FileRequest<'_>) -> Part {
         let text = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
         let is_same = text(IF_RANGE).is_none_or(|tag| tag == self.tag(metadata, false));
@@ -264,7 +261,7 @@ fn stream(file: impl AsyncRead + Send + 'static) -> Body {
     Body::from_stream(ReaderStream::with_capacity(file, 64 << 10))
 }
 
-async fn piece(mut file: tokio::fs::File, first: u64, last: u64, length: u64) -> Response {
+async fn partial(mut file: tokio::fs::File, first: u64, last: u64, length: u64) -> Response {
     if file.seek(io::SeekFrom::Start(first)).await.is_err() {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     }
@@ -289,13 +286,13 @@ fn redirect(status: u16, to: &str) -> Response {
     }
 }
 
-fn is_known(request: &HeaderMap, tag: &str) -> bool {
+fn etag_matches(request: &HeaderMap, tag: &str) -> bool {
     let known = request.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     let mut tags = known.flat_map(|value| value.split(','));
     tags.any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*")
 }
 
-/// To the same path with a slash, on this host: two slashes in front would name another.
+/// Redirects to the path with a trailing slash. Leading slashes are collapsed, since `//` would name another host.
 fn moved(uri: &Uri) -> Response {
     let path = uri.path().trim_start_matches('/');
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -305,8 +302,7 @@ fn moved(uri: &Uri) -> Response {
     }
 }
 
-/// The file a path asks for, below the folder; None for what is never served: ways upwards, hidden
-/// files, the app's own.
+/// Converts a request path to a relative file path. Returns `None` for `..`, hidden files and configuration files.
 fn relative(path: &str) -> Option<PathBuf> {
     if path.len() > MAX_PATH {
         return None;
@@ -314,20 +310,20 @@ fn relative(path: &str) -> Option<PathBuf> {
     let mut relative = PathBuf::new();
     for part in path.split('/').filter(|part| !part.is_empty()) {
         let part = decode(part)?;
-        // Proofs for certificates, contacts and the like are public by their purpose.
+        // `.well-known` holds public files such as ACME challenges.
         let is_hidden =
             part.starts_with('.') && !(part == WELL_KNOWN && relative.as_os_str().is_empty());
-        let is_odd = is_hidden || part.contains(['/', '\0', '\\']);
-        if is_odd {
+        let is_forbidden = is_hidden || part.contains(['/', '\0', '\\']);
+        if is_forbidden {
             return None;
         }
         relative.push(part);
     }
-    let is_own = OWN.iter().any(|own| relative == Path::new(own));
+    let is_own = CONFIG_FILES.iter().any(|own| relative == Path::new(own));
     (!is_own).then_some(relative)
 }
 
-/// Percent-decoding; None for what is damaged.
+/// Decodes percent escapes. Returns `None` if they are malformed.
 fn decode(text: &str) -> Option<String> {
     let mut bytes = text.bytes();
     let mut decoded = Vec::with_capacity(text.len());
@@ -369,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_site_is_served_and_nothing_else() {
+    async fn only_public_files_are_served() {
         let dir = tempfile::tempdir().unwrap();
         files(dir.path());
         let settings = Settings {
@@ -395,9 +391,9 @@ mod tests {
             ("/empty/", 404, "this is 404.html"),
             ("/about.html/", 404, "this is 404.html"),
         ] {
-            let answer = client.send_raw(Request::get(path)).await.unwrap();
-            assert_eq!(answer.status().as_u16(), status, "{path}");
-            assert_eq!(answer.bytes().await.unwrap(), text, "{path}");
+            let response = client.send_raw(Request::get(path)).await.unwrap();
+            assert_eq!(response.status().as_u16(), status, "{path}");
+            assert_eq!(response.bytes().await.unwrap(), text, "{path}");
         }
         let first = client.send_raw(Request::get("/")).await.unwrap();
         assert_eq!(first.headers()["content-type"], "text/html; charset=utf-8");
@@ -412,7 +408,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_come_in_parts_compressed_and_with_the_apps_headers() {
+    async fn ranges_gzip_and_custom_headers_work() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("site/.well-known")).unwrap();
         let text = "body { color: red }\n".repeat(500);
@@ -429,7 +425,7 @@ mod tests {
         ] {
             fs::write(dir.path().join(name), text).unwrap();
         }
-        let settings = Settings::of_app(dir.path()).unwrap();
+        let settings = Settings::load(dir.path()).unwrap();
         let tasks = Tasks::root("test");
         let running = start(settings, ([127, 0, 0, 1], 0).into(), "r1", &tasks).await.unwrap();
         let client = Client::new(&format!("http://{}", running.addr())).unwrap();
@@ -468,12 +464,12 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_sent_to_where_the_site_is() {
+    fn requests_are_redirected() {
         let dir = tempfile::tempdir().unwrap();
         let json = r#"{"root": "/", "https_only": true, "canonical_host": "a.test",
             "redirects": {"/old": {"url": "/new", "status": 302}}}"#;
         fs::write(dir.path().join("static.json"), json).unwrap();
-        let settings = Settings::of_app(dir.path()).unwrap();
+        let settings = Settings::load(dir.path()).unwrap();
         let (root, compressed) = (dir.path().to_owned(), Compressed::default());
         let site = Site { settings, root, release: String::new(), compressed };
         for (path, scheme, host, want) in [
@@ -485,16 +481,17 @@ mod tests {
             let name = axum::http::HeaderName::from_static;
             let headers = [(name("x-forwarded-proto"), scheme), (name("host"), host)];
             let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
-            let answer = site.elsewhere(&path.parse().unwrap(), &HeaderMap::from_iter(headers));
-            let found = answer.as_ref().map(|answer| {
-                (answer.status().as_u16(), answer.headers()["location"].to_str().unwrap())
+            let response =
+                site.find_redirect(&path.parse().unwrap(), &HeaderMap::from_iter(headers));
+            let found = response.as_ref().map(|response| {
+                (response.status().as_u16(), response.headers()["location"].to_str().unwrap())
             });
             assert_eq!(found, want, "{path} {scheme} {host}");
         }
     }
 
     #[test]
-    fn a_fallback_answers_every_path() {
+    fn the_fallback_serves_unknown_paths() {
         let dir = tempfile::tempdir().unwrap();
         files(dir.path());
         let root = dir.path().canonicalize().unwrap();
@@ -504,12 +501,12 @@ mod tests {
         let site = Site { settings, root: root.clone(), release: String::new(), compressed };
         assert_eq!(site.look_up("/any/where"), Found::File(root.join("index.html")));
         assert_eq!(site.look_up("/about.html"), Found::File(root.join("about.html")));
-        assert_eq!(site.look_up("/.env"), Found::Nothing);
+        assert_eq!(site.look_up("/.env"), Found::Missing);
     }
 
     proptest! {
         #[test]
-        fn no_path_leads_out(path in "(/(\\.|\\.\\.|%2e|%2F|a|%00|%|%zz|\\\\)*){0,6}") {
+        fn no_path_escapes_the_root(path in "(/(\\.|\\.\\.|%2e|%2F|a|%00|%|%zz|\\\\)*){0,6}") {
             if let Some(relative) = relative(&path) {
                 let is_plain = |part| matches!(part, std::path::Component::Normal(_));
                 prop_assert!(relative.components().all(is_plain), "{path}");

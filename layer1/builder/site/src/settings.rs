@@ -1,5 +1,4 @@
-//! How an app wants to be served: `static.json` as Heroku's buildpack for static sites reads it, or
-//! `Staticfile` as Cloud Foundry's does.
+//! A site's settings, from Heroku's `static.json` or Cloud Foundry's `Staticfile`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,49 +9,45 @@ use axum::http::{HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde_norway::Value;
 
-/// What of an app is served, and how.
+/// The settings of a static site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub root: PathBuf,
     /// Whether `/about` finds `about.html`.
     pub clean_urls: bool,
-    /// The file, below the folder, that is sent with 404.
+    /// The body of 404 responses, relative to the root.
     pub error_page: Option<PathBuf>,
-    /// The file, below the folder, that is sent for every path that is no file.
+    /// The file to serve for paths that match no file, relative to the root.
     pub fallback: Option<PathBuf>,
-    /// Whether the app says so itself, by one of the two files.
-    pub is_stated: bool,
-    /// Files for patterns of paths that are no files; the longest patterns first.
+    /// Whether the app has a settings file.
+    pub is_configured: bool,
+    /// The files to serve for path patterns that match no file, longest pattern first.
     pub(crate) routes: Vec<(String, PathBuf)>,
-    /// Paths that lead elsewhere, with the status.
+    /// The target URL and status by path.
     pub(crate) redirects: BTreeMap<String, (String, u16)>,
-    /// Headers by patterns of paths.
+    /// Custom headers by path pattern.
     pub(crate) headers: Vec<(String, Vec<(HeaderName, HeaderValue)>)>,
-    /// Whether requests that came by HTTP are sent to HTTPS.
+    /// Whether HTTP requests are redirected to HTTPS.
     pub(crate) https_only: bool,
-    /// The one name that the site has; requests for others are sent there.
+    /// Requests for other hosts are redirected to this one.
     pub(crate) canonical_host: Option<String>,
 }
 
-/// Why an app cannot be served.
+/// An invalid or unreadable settings file.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// A settings file that cannot be read.
     #[error("cannot read {0}")]
     Read(&'static str, #[source] io::Error),
-    #[error("static.json is not the JSON it should be")]
+    #[error("invalid static.json")]
     Json(#[from] serde_json::Error),
-    #[error("Staticfile is not the YAML it should be")]
+    #[error("invalid Staticfile")]
     Yaml(#[from] serde_norway::Error),
-    /// A path that leads elsewhere.
-    #[error("{0:?} does not lie in the app")]
+    #[error("{0:?} is outside the app's directory")]
     Outside(String),
-    /// A header that no answer can have.
-    #[error("static.json: {0:?} is no header with a value of one line")]
+    #[error("static.json: invalid header {0:?}: expected a valid name and a single-line value")]
     Header(String),
-    /// A status that is none of a redirect.
     #[error(
-        "static.json: the redirect of {0:?} has the status {1}: it must be 301, 302, 303, 307 or 308"
+        "static.json: invalid status {1} for the redirect of {0:?}: expected 301, 302, 303, 307 or 308"
     )]
     Status(String, u16),
 }
@@ -77,16 +72,16 @@ struct Redirect {
 }
 
 impl Settings {
-    /// Reads the settings of the app in a folder.
+    /// Reads the settings of the app in a directory.
     ///
     /// # Errors
-    /// When a settings file cannot be read, or names something outside of the app.
-    pub fn of_app(app: &Path) -> Result<Self, SettingsError> {
+    /// If a settings file is invalid or names a path outside the app.
+    pub fn load(app: &Path) -> Result<Self, SettingsError> {
         if let Some(text) = read(app, "static.json")? {
-            return Self::of_static_json(app, serde_json::from_str(&text)?);
+            return Self::from_static_json(app, serde_json::from_str(&text)?);
         }
         let staticfile = read(app, "Staticfile")?;
-        let is_stated = staticfile.is_some();
+        let is_configured = staticfile.is_some();
         let found: Option<BTreeMap<String, Value>> =
             serde_norway::from_str(&staticfile.unwrap_or_default())?;
         let found = found.unwrap_or_default();
@@ -97,12 +92,12 @@ impl Settings {
             error_page: Some(PathBuf::from("404.html")),
             fallback: is_set("pushstate").then(|| PathBuf::from("index.html")),
             https_only: is_set("force_https"),
-            is_stated,
+            is_configured,
             ..Self::default()
         })
     }
 
-    fn of_static_json(app: &Path, found: StaticJson) -> Result<Self, SettingsError> {
+    fn from_static_json(app: &Path, found: StaticJson) -> Result<Self, SettingsError> {
         let mut routes = Vec::new();
         for (pattern, file) in &found.routes {
             routes.push((rooted(pattern), inside(file)?));
@@ -126,7 +121,7 @@ impl Settings {
             clean_urls: found.clean_urls,
             error_page: found.error_page.as_deref().map(inside).transpose()?,
             fallback: None,
-            is_stated: true,
+            is_configured: true,
             routes,
             redirects,
             headers,
@@ -141,7 +136,7 @@ fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), Settings
     Ok((name.parse().map_err(|_| wrong())?, value.parse().map_err(|_| wrong())?))
 }
 
-/// With a slash before it, as requests have it.
+/// Adds a leading slash if it is missing.
 fn rooted(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
@@ -158,7 +153,7 @@ fn read(app: &Path, name: &'static str) -> Result<Option<String>, SettingsError>
     }
 }
 
-/// A path below a folder, with or without a slash before it.
+/// Parses a path relative to the root, with or without a leading slash.
 fn inside(text: &str) -> Result<PathBuf, SettingsError> {
     let path = PathBuf::from(text.trim_start_matches('/'));
     let is_plain = |part| matches!(part, Component::Normal(_) | Component::CurDir);
@@ -173,12 +168,12 @@ fn inside(text: &str) -> Result<PathBuf, SettingsError> {
 mod tests {
     use super::*;
 
-    fn of(files: &[(&str, &str)]) -> Result<Settings, String> {
+    fn load(files: &[(&str, &str)]) -> Result<Settings, String> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             fs::write(dir.path().join(name), text).unwrap();
         }
-        let found = Settings::of_app(dir.path()).map_err(|error| error.to_string())?;
+        let found = Settings::load(dir.path()).map_err(|error| error.to_string())?;
         let root = found.root.strip_prefix(dir.path()).unwrap().to_owned();
         Ok(Settings { root, ..found })
     }
@@ -186,30 +181,30 @@ mod tests {
     #[test]
     fn settings_come_from_either_file_or_none() {
         let path = |text: &str| Some(PathBuf::from(text));
-        let plain = of(&[]).unwrap();
+        let plain = load(&[]).unwrap();
         assert_eq!((plain.root, plain.fallback), (PathBuf::new(), None));
-        assert!(!plain.is_stated);
+        assert!(!plain.is_configured);
         let json = r#"{"root": "dist/", "clean_urls": true, "error_page": "/e.html",
             "routes": {"/**": "index.html", "/api/*": "api.html"}, "https_only": true,
             "headers": {"/": {"Cache-Control": "no-store"}}, "redirects": {"/old/": {"url": "/new"}}}"#;
-        let heroku = of(&[("static.json", json)]).unwrap();
+        let heroku = load(&[("static.json", json)]).unwrap();
         assert_eq!(heroku.root, PathBuf::from("dist/"));
-        assert!(heroku.clean_urls && heroku.https_only && heroku.is_stated);
+        assert!(heroku.clean_urls && heroku.https_only && heroku.is_configured);
         assert_eq!(heroku.error_page, path("e.html"));
         assert_eq!(heroku.routes[0], ("/api/*".to_owned(), "api.html".into()));
         assert_eq!(heroku.redirects["/old"], ("/new".to_owned(), 301));
         assert_eq!(heroku.headers[0].0, "/");
         assert_eq!(
-            of(&[("static.json", "\u{feff}{}")]).unwrap().root,
+            load(&[("static.json", "\u{feff}{}")]).unwrap().root,
             PathBuf::from("public_html")
         );
-        let cf = of(&[("Staticfile", "root: public\npushstate: enabled\nforce_https: true\n")]);
+        let cf = load(&[("Staticfile", "root: public\npushstate: enabled\nforce_https: true\n")]);
         let cf = cf.unwrap();
         assert_eq!((cf.root, cf.fallback), (PathBuf::from("public"), path("index.html")));
         assert!(cf.https_only);
-        assert_eq!(of(&[("Staticfile", "")]).unwrap().fallback, None);
+        assert_eq!(load(&[("Staticfile", "")]).unwrap().fallback, None);
         for bad in [("static.json", r#"{"root": "../x"}"#), ("Staticfile", "root: a/../../b")] {
-            assert!(of(&[bad]).unwrap_err().contains("does not lie in the app"));
+            assert!(load(&[bad]).unwrap_err().contains("is outside the app's directory"));
         }
         for bad in [
             "no",
@@ -217,7 +212,7 @@ mod tests {
             r#"{"headers": {"/": {"A": "b\nc"}}}"#,
             r#"{"redirects": {"/": {"url": "/", "status": 200}}}"#,
         ] {
-            assert!(of(&[("static.json", bad)]).is_err(), "{bad}");
+            assert!(load(&[("static.json", bad)]).is_err(), "{bad}");
         }
     }
 }
