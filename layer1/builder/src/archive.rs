@@ -1,5 +1,4 @@
-//! Unpacking untrusted tar streams: nothing is written outside the folder, nothing through a
-//! link, and not more than allowed.
+//! Unpacks untrusted tar streams: never outside the directory, never through a link, and within size limits.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -11,48 +10,45 @@ use std::time::{Duration, SystemTime};
 
 use tar::{Archive, Entry, EntryType};
 
-/// How much an archive may hold.
+/// Upper bounds on an archive's contents.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub bytes: u64,
     pub entries: u64,
 }
 
-/// Where symbolic links may point. They are never followed here, whatever they say.
+/// Where symbolic links may point. They are never followed while unpacking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Links {
-    /// Into the archive only: a source is complete by itself.
+    /// Only into the archive, as required of a source.
     Inside,
-    /// Anywhere, as in a cache: it has links into the system, such as an environment's interpreter, and
-    /// its files keep their times.
+    /// Anywhere: a cache links to system files such as an interpreter. Modification times are preserved too.
     Anywhere,
 }
 
-/// Why an archive is not unpacked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ArchiveError {
-    #[error("the archive cannot be read")]
+    #[error("cannot read the archive")]
     Read(#[source] io::Error),
     #[error("cannot write {}", .path.display())]
     Write { path: PathBuf, source: io::Error },
-    #[error("{} in the archive leads out of it", .0.display())]
+    #[error("{} is outside the archive", .0.display())]
     Outside(PathBuf),
-    #[error("{} points out of the archive, to {}", .path.display(), .target.display())]
+    #[error("{} links outside the archive, to {}", .path.display(), .target.display())]
     LinkOutside { path: PathBuf, target: PathBuf },
-    #[error("{} in the archive lies behind a link", .0.display())]
+    #[error("{} in the archive is not a directory", .0.display())]
     ThroughLink(PathBuf),
-    #[error("{} is there twice, as a folder and as something else", .0.display())]
-    Twice(PathBuf),
-    #[error("{} in the archive is a device or a pipe: an app has files, folders and links only", .0.display())]
+    #[error("{} is in the archive both as a directory and as a file", .0.display())]
+    TypeConflict(PathBuf),
+    #[error("{} in the archive is a device or a pipe: only files, directories and links are supported", .0.display())]
     Device(PathBuf),
-    #[error("the archive holds more than {0} bytes")]
+    #[error("the archive contains more than {0} bytes")]
     TooLarge(u64),
-    #[error("the archive holds more than {0} files")]
+    #[error("the archive contains more than {0} files")]
     TooMany(u64),
 }
 
-/// Unpacks a tar stream into `root`, an existing folder. Owners are not kept, times only those of a
-/// cache.
+/// Unpacks a tar stream into the existing directory `root`. Owners are not preserved.
 pub(crate) fn unpack(
     tar: impl Read,
     root: &Path,
@@ -69,7 +65,7 @@ pub(crate) fn unpack(
         }
         target.place(&mut entry.map_err(ArchiveError::Read)?)?;
     }
-    // What follows the end mark is read too, so that the writer meets no closed pipe.
+    // Drain the padding, so that the writer does not get a broken pipe.
     io::copy(&mut archive.into_inner().take(limits.bytes), &mut io::sink())
         .map_err(ArchiveError::Read)?;
     Ok(())
@@ -96,15 +92,15 @@ impl Target<'_> {
         if !is_entry && kind != EntryType::Continuous {
             return Ok(());
         }
-        let relative = cleaned(&path).ok_or_else(|| ArchiveError::Outside(path.clone()))?;
+        let relative = normalize(&path).ok_or_else(|| ArchiveError::Outside(path.clone()))?;
         if relative.as_os_str().is_empty() {
             return Ok(());
         }
         if kind.is_dir() {
-            return self.folder(&relative);
+            return self.directory(&relative);
         }
         if let Some(parent) = relative.parent() {
-            self.folder(parent)?;
+            self.directory(parent)?;
         }
         let at = self.clear(&relative)?;
         if kind.is_symlink() || kind.is_hard_link() {
@@ -118,13 +114,13 @@ impl Target<'_> {
         self.file(&at, entry)
     }
 
-    /// Makes sure that a folder and all above it are folders.
-    fn folder(&mut self, relative: &Path) -> Result<(), ArchiveError> {
+    /// Creates a directory and its parents, rejecting links.
+    fn directory(&mut self, relative: &Path) -> Result<(), ArchiveError> {
         if relative.as_os_str().is_empty() || self.known.contains(relative) {
             return Ok(());
         }
         if let Some(parent) = relative.parent() {
-            self.folder(parent)?;
+            self.directory(parent)?;
         }
         let at = self.root.join(relative);
         match fs::symlink_metadata(&at) {
@@ -140,11 +136,11 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// A free place for a file or link; what stood there before goes.
+    /// Removes any file or link at the path, and returns the absolute path.
     fn clear(&self, relative: &Path) -> Result<PathBuf, ArchiveError> {
         let at = self.root.join(relative);
         match fs::symlink_metadata(&at) {
-            Ok(found) if found.is_dir() => Err(ArchiveError::Twice(relative.to_owned())),
+            Ok(found) if found.is_dir() => Err(ArchiveError::TypeConflict(relative.to_owned())),
             Ok(_) => fs::remove_file(&at).map(|()| at.clone()).map_err(|e| write_error(&at, e)),
             Err(_) => Ok(at),
         }
@@ -163,7 +159,7 @@ impl Target<'_> {
         self.left -= written;
         if self.links == Links::Anywhere {
             let mtime = Duration::from_secs(entry.header().mtime().unwrap_or(0));
-            // Tools compare times of what they cached; a time out of range is no reason to fail.
+            // Build tools compare the times of cached files. An out-of-range time is ignored.
             drop(file.set_modified(SystemTime::UNIX_EPOCH + mtime));
         }
         // The requested mode, independent of this process's umask.
@@ -171,8 +167,8 @@ impl Target<'_> {
     }
 
     fn symbolic(&self, relative: &Path, at: &Path, to: &Path) -> Result<(), ArchiveError> {
-        let folder = relative.parent().unwrap_or(Path::new(""));
-        let is_inside = !to.is_absolute() && cleaned_below(folder, to).is_some();
+        let directory = relative.parent().unwrap_or(Path::new(""));
+        let is_inside = !to.is_absolute() && resolve_link(directory, to).is_some();
         if self.links == Links::Inside && !is_inside {
             let (path, target) = (relative.to_owned(), to.to_owned());
             return Err(ArchiveError::LinkOutside { path, target });
@@ -180,12 +176,12 @@ impl Target<'_> {
         symlink(to, at).map_err(|source| write_error(at, source))
     }
 
-    /// A second name for a file that came before.
+    /// Creates a hard link to an earlier file of the archive.
     fn hard(&mut self, path: &Path, at: &Path, to: &Path) -> Result<(), ArchiveError> {
         let outside = || ArchiveError::LinkOutside { path: path.to_owned(), target: to.to_owned() };
-        let original = cleaned(to).ok_or_else(outside)?;
+        let original = normalize(to).ok_or_else(outside)?;
         if let Some(parent) = original.parent() {
-            self.folder(parent)?;
+            self.directory(parent)?;
         }
         let original = self.root.join(original);
         let is_file = fs::symlink_metadata(&original).is_ok_and(|found| found.is_file());
@@ -225,8 +221,8 @@ fn write_error(path: &Path, source: io::Error) -> ArchiveError {
     ArchiveError::Write { path: path.to_owned(), source }
 }
 
-/// A relative path without `.` and `..`; None for what is absolute or leads upwards.
-fn cleaned(path: &Path) -> Option<PathBuf> {
+/// Normalizes a relative path. Returns `None` if it is absolute or contains `..`.
+fn normalize(path: &Path) -> Option<PathBuf> {
     let is_plain = |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
     let parts: Vec<_> = path.components().collect();
     let normal = |part: &Component<'_>| match part {
@@ -238,9 +234,9 @@ fn cleaned(path: &Path) -> Option<PathBuf> {
     parts.iter().all(is_plain).then(|| parts.iter().filter_map(normal).collect())
 }
 
-/// Where a link in `folder` leads, by its text alone; None when that is outside.
-fn cleaned_below(folder: &Path, to: &Path) -> Option<PathBuf> {
-    let mut at = folder.to_owned();
+/// Resolves a link in `directory` lexically. Returns `None` if it points outside the root.
+fn resolve_link(directory: &Path, to: &Path) -> Option<PathBuf> {
+    let mut at = directory.to_owned();
     for part in to.components() {
         match part {
             Component::Normal(name) => at.push(name),
@@ -262,14 +258,14 @@ mod tests {
 
     enum TestEntry<'a> {
         File(&'a str, &'a str),
-        Folder(&'a str),
+        Directory(&'a str),
         Link(&'a str, &'a str),
         Hard(&'a str, &'a str),
         Special(&'a str, EntryType),
     }
-    use TestEntry::{File as F, Folder as D, Hard as H, Link as L, Special as S};
+    use TestEntry::{Directory as D, File as F, Hard as H, Link as L, Special as S};
 
-    /// A tar whose names are written as they are, which the tar crate's own writer refuses.
+    /// Builds a tar without validating names, which the tar crate's writer would reject.
     fn tar(entries: &[TestEntry<'_>]) -> Vec<u8> {
         let mut builder = Builder::new(Vec::new());
         for entry in entries {
@@ -307,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_comes_out_as_it_went_in() {
+    fn unpacking_preserves_the_tree() {
         let entries = [
             D("./"),
             F("./a/b.txt", "one"),
@@ -327,20 +323,20 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leads_out() {
+    fn paths_outside_the_root_are_rejected() {
         for (entries, want) in [
-            (vec![F("/etc/x", "")], "/etc/x in the archive leads out of it"),
-            (vec![F("a/../../x", "")], "a/../../x in the archive leads out of it"),
-            (vec![L("a", "/etc")], "a points out of the archive, to /etc"),
-            (vec![L("d/a", "../../x")], "d/a points out of the archive, to ../../x"),
-            (vec![H("a", "../x")], "a points out of the archive, to ../x"),
-            (vec![H("a", "/etc/passwd")], "a points out of the archive, to /etc/passwd"),
-            (vec![H("a", "missing")], "a points out of the archive, to missing"),
-            (vec![D("d"), L("a", "d"), F("a/x", "")], "a in the archive lies behind a link"),
-            (vec![D("d"), L("a", "d"), D("a")], "a in the archive lies behind a link"),
-            (vec![F("d/x", ""), L("a", "d"), H("h", "a/x")], "a in the archive lies behind a link"),
-            (vec![L("a", "b"), H("h", "a")], "h points out of the archive, to a"),
-            (vec![D("d"), F("d", "")], "d is there twice, as a folder and as something else"),
+            (vec![F("/etc/x", "")], "/etc/x is outside the archive"),
+            (vec![F("a/../../x", "")], "a/../../x is outside the archive"),
+            (vec![L("a", "/etc")], "a links outside the archive, to /etc"),
+            (vec![L("d/a", "../../x")], "d/a links outside the archive, to ../../x"),
+            (vec![H("a", "../x")], "a links outside the archive, to ../x"),
+            (vec![H("a", "/etc/passwd")], "a links outside the archive, to /etc/passwd"),
+            (vec![H("a", "missing")], "a links outside the archive, to missing"),
+            (vec![D("d"), L("a", "d"), F("a/x", "")], "a in the archive is not a directory"),
+            (vec![D("d"), L("a", "d"), D("a")], "a in the archive is not a directory"),
+            (vec![F("d/x", ""), L("a", "d"), H("h", "a/x")], "a in the archive is not a directory"),
+            (vec![L("a", "b"), H("h", "a")], "h links outside the archive, to a"),
+            (vec![D("d"), F("d", "")], "d is in the archive both as a directory and as a file"),
         ] {
             assert_eq!(check(&entries, Links::Inside).unwrap_err(), want);
         }
@@ -372,15 +368,15 @@ mod tests {
             result.map_err(|error| error.to_string())
         };
         assert_eq!(run(20, 2), Ok(()));
-        assert_eq!(run(19, 2), Err("the archive holds more than 19 bytes".into()));
-        assert_eq!(run(20, 1), Err("the archive holds more than 1 files".into()));
+        assert_eq!(run(19, 2), Err("the archive contains more than 19 bytes".into()));
+        assert_eq!(run(20, 1), Err("the archive contains more than 1 files".into()));
         let cut = unpack(&archive[..700], dir.path(), LIMITS, Links::Inside);
-        assert_eq!(cut.unwrap_err().to_string(), "the archive cannot be read");
+        assert_eq!(cut.unwrap_err().to_string(), "cannot read the archive");
     }
 
     proptest! {
         #[test]
-        fn whatever_an_archive_holds_stays_inside(
+        fn no_archive_writes_outside_the_root(
             entries in proptest::collection::vec(
                 (0..4_u8, "(\\.\\.|a|b|\\.|/)(/(\\.\\.|a|b|c)){0,3}", "(/|\\.\\./){0,2}(a|b|c)(/(\\.\\.|a|b)){0,3}"),
                 1..12,

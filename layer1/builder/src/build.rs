@@ -1,17 +1,16 @@
 //! The steps of a build, in order.
 
 use std::io::Read;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use kit_units::format_iec_size;
 use slug::{Procfile, SlugInfo};
 
-use crate::agent::Agent;
-use crate::archive::{self, Limits, Links};
+use crate::agent;
 use crate::cache;
 use crate::config::{Config, User};
+use crate::context::{Build, BuildStage, blocking};
 use crate::disk;
 use crate::dockerfile;
-use crate::environment::{self, Variables};
 use crate::error::BuildError;
 use crate::image::Image;
 use crate::layout::{self, Layout};
@@ -23,19 +22,15 @@ use crate::runtime;
 use crate::select::{self, Compiled};
 use crate::slugignore;
 use crate::source;
-use crate::store::Store;
 
-/// The most a source may hold.
-const SOURCE_LIMITS: Limits = Limits { bytes: 4 << 30, entries: 500_000 };
-/// How many missing libraries are named.
+/// How many missing libraries are reported.
 const MAX_MISSING: usize = 5;
 
-/// Builds the source (a tar) into a slug, or its Dockerfile into an image, that the controller knows
-/// afterwards. Dropping the future ends every program of the build.
+/// Builds the source (a tar) into a slug, or its Dockerfile into an image, and registers the artifact with the
+/// controller. Dropping the future kills every process of the build.
 ///
 /// # Errors
-/// When there is no slug, or the cache could not be kept; [`BuildError::exit_code`] is what the job
-/// should end with.
+/// If the build fails or the cache cannot be saved. The job should exit with [`BuildError::exit_code`].
 pub async fn build(
     config: &Config,
     source: impl Read + Send + 'static,
@@ -51,32 +46,7 @@ pub async fn build(
     let steps = crate::memory_budget::within(output, Box::pin(steps));
     match tokio::time::timeout(config.timeout, steps).await {
         Ok(result) => result.map_err(|error| disk::explain(error, &config.directories.tmp)),
-        Err(_) => Err(BuildError::Timeout { step: stage.now(), after: config.timeout }),
-    }
-}
-
-/// What all steps share.
-#[derive(Debug)]
-pub(crate) struct Build<'a> {
-    pub config: &'a Config,
-    pub layout: &'a Layout,
-    pub output: Output,
-    pub stage: BuildStage,
-    pub store: Store,
-    pub env: Variables,
-}
-
-/// What the build is busy with, for the message when it takes too long.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BuildStage(Arc<Mutex<String>>);
-
-impl BuildStage {
-    pub(crate) fn at(&self, step: &str) {
-        step.clone_into(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-
-    fn now(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        Err(_) => Err(BuildError::Timeout { step: stage.get(), after: config.timeout }),
     }
 }
 
@@ -87,29 +57,23 @@ async fn steps(
     stage: &BuildStage,
 ) -> Result<(), BuildError> {
     let layout = Layout::prepare(config)?;
-    let (env, agent) = environment_with_agent(config, &layout, output).await?;
-    let build = Build {
-        env,
-        config,
-        layout: &layout,
-        output: output.clone(),
-        stage: stage.clone(),
-        store: Store::new(config).map_err(|error| BuildError::Store(Box::new(error)))?,
-    };
-    unpack_source(&build, source).await?;
+    let mut build = Build::new(config, &layout, output, stage)?;
+    let agent;
+    (build.env, agent) = agent::start_with_environment(&build).await?;
+    source::unpack(&build, source).await?;
     crate::submodules::fetch(&build, &build.env).await?;
     source::prepare(&build)?;
     cache::restore(&build).await;
     let known = runtime::restore(&build).await;
     ignore(&build)?;
     let compiled = select::compile(&build).await;
-    // Nothing fetches from here on.
+    // Nothing is fetched over ssh from here on.
     drop(agent);
-    end_build_code(&build).await?;
+    kill_build_code(&build).await?;
     let compiled = match compiled {
         Ok(compiled) => compiled,
         Err(error) => {
-            keep_fetched(&build, known).await;
+            save_failed_build(&build, known).await;
             return Err(error);
         }
     };
@@ -119,66 +83,18 @@ async fn steps(
     cache::save(&build).await
 }
 
-/// The environment of buildpacks and git, and the agent that it refers to.
-pub(crate) async fn environment_with_agent(
-    config: &Config,
-    layout: &Layout,
-    output: &Output,
-) -> Result<(Variables, Option<Agent>), BuildError> {
-    let env = environment::of_buildpacks(config, layout);
-    let mut env = env.map_err(BuildError::io("cannot write the CA bundle"))?;
-    let agent = agent(config, layout, &env, output).await;
-    if let Some(agent) = &agent {
-        env.insert("SSH_AUTH_SOCK".to_owned(), agent.socket.clone().into());
-    }
-    Ok((env, agent))
-}
-
-/// The app's deploy key, ready to be used. Most builds do without it.
-async fn agent(
-    config: &Config,
-    layout: &Layout,
-    env: &Variables,
-    output: &Output,
-) -> Option<Agent> {
-    match Agent::start(layout, env, config.ssh.as_ref()?).await {
-        Ok(agent) => Some(agent),
-        Err(error) => {
-            output.complaint(&format!(
-                "The deploy key cannot be used, so that nothing is fetched by ssh: {error}"
-            ));
-            None
-        }
-    }
-}
-
 /// After this, build code cannot change the files that the builder checks, reads and writes.
-async fn end_build_code(build: &Build<'_>) -> Result<(), BuildError> {
+async fn kill_build_code(build: &Build<'_>) -> Result<(), BuildError> {
     if let Some(user) = build.config.user.filter(|_| build.config.is_user_exclusive) {
-        let doing = "cannot stop the processes that the build left running";
-        blocking(move || leftovers::kill_all(user.uid).map_err(BuildError::io(doing))).await?;
+        let action = "cannot stop the processes that the build left running";
+        blocking(move || leftovers::kill_all(user.uid).map_err(BuildError::io(action))).await?;
     }
     build.layout.check_directories()
 }
 
-pub(crate) async fn unpack_source(
-    build: &Build<'_>,
-    source: impl Read + Send + 'static,
-) -> Result<(), BuildError> {
-    build.stage.at("reading the source");
-    let layout = build.layout.clone();
-    blocking(move || {
-        archive::unpack(source, &layout.app, SOURCE_LIMITS, Links::Inside)?;
-        layout.take_environment().map_err(BuildError::io("cannot read the app's environment"))?;
-        let source = layout.app.canonicalize().and_then(|source| layout.give_tree(&source));
-        source.map_err(BuildError::io("cannot hand the source to the build's user"))
-    })
-    .await
-}
-
 fn ignore(build: &Build<'_>) -> Result<(), BuildError> {
     let Some(text) = build.layout.app_text(".slugignore")? else { return Ok(()) };
-    let removing = BuildError::io("cannot delete what .slugignore names");
+    let removing = BuildError::io("cannot apply .slugignore");
     let count = slugignore::apply(&build.layout.app.join("."), &text).map_err(removing)?;
     build.output.title(&format!("Deleting {count} files matching .slugignore patterns."));
     Ok(())
@@ -191,10 +107,14 @@ fn process_types(build: &Build<'_>, compiled: &Compiled) -> Result<SlugInfo, Bui
         let types: Vec<_> = procfile.types().collect();
         build.output.note(&format!("Procfile declares types -> {}", types.join(", ")));
         for line in procfile.ignored() {
-            build.output.complaint(&format!("line {line} of the Procfile is not TYPE: COMMAND"));
+            build
+                .output
+                .warning(&format!("Ignoring line {line} of the Procfile: expected TYPE: COMMAND"));
         }
         if let Some(name) = procfile.respelled_web() {
-            build.output.complaint(&format!("{name} of the Procfile is taken for web: write web"));
+            build.output.warning(&format!(
+                "Treating process type {name} as web: rename it to web in the Procfile"
+            ));
         }
     }
     let defaults: Vec<_> =
@@ -205,16 +125,16 @@ fn process_types(build: &Build<'_>, compiled: &Compiled) -> Result<SlugInfo, Bui
     }
     let info = SlugInfo::new(procfile, compiled.release.clone());
     if !info.process_types().contains(&"web") {
-        build.output.complaint(
-            "There is no `web` process, so this app answers no requests. If it should, add a line\n\
-             `web: COMMAND` with the command that starts its server to a file named Procfile.",
+        build.output.warning(
+            "There is no `web` process, so this app will not serve HTTP requests. To start a server, add\n\
+             the line `web: COMMAND` to a file named Procfile.",
         );
     }
     Ok(info)
 }
 
-/// Keeps what a failed build has fetched, to save the next one time. It is no error if that fails.
-async fn keep_fetched(build: &Build<'_>, known: runtime::Known) {
+/// Saves the cache and runtimes of a failed build to speed up the next one. Best effort.
+async fn save_failed_build(build: &Build<'_>, known: runtime::Reusable) {
     let kept = async {
         let runtimes = runtime::pack_present(build, &known).await?;
         for packed in runtimes.to_store() {
@@ -225,25 +145,25 @@ async fn keep_fetched(build: &Build<'_>, known: runtime::Known) {
     };
     let kept: Result<(), BuildError> = kept.await;
     if let Err(error) = kept {
-        tracing::info!(error = error.report(), "what was fetched is not kept");
+        tracing::info!(error = error.report(), "cannot save the cache of a failed build");
     }
 }
 
-/// Packs the app and its runtimes, and stores what the blob store does not have; bottom to top.
+/// Packs the app and its runtimes, and uploads the layers that the blob store lacks.
 async fn store_layers(
     build: &Build<'_>,
-    known: runtime::Known,
+    known: runtime::Reusable,
 ) -> Result<StoredLayers, BuildError> {
     let runtimes = runtime::pack(build, &known).await?;
-    runtimes.record(build, &runtime::Known::default())?;
-    name_missing_libraries(build, &runtimes).await?;
-    build.stage.at("packing the slug");
+    runtimes.record(build, &runtime::Reusable::default())?;
+    warn_missing_libraries(build, &runtimes).await?;
+    build.stage.set("packing the slug");
     let app = pack_app(build).await?;
     build.output.title("Uploading slug to blobstore");
     for packed in runtimes.to_store().chain([&app]) {
         upload(build, packed).await?;
     }
-    build.output.title(&format!("Compiled slug size is {}", size(app.layer.length)));
+    build.output.title(&format!("Compiled slug size is {}", format_iec_size(app.layer.length)));
     for line in runtimes.lines() {
         build.output.note(&line);
     }
@@ -251,36 +171,36 @@ async fn store_layers(
     Ok(StoredLayers { slug: runtimes.layers().chain([app.layer]).collect(), tools })
 }
 
-/// Layers in the blob store: those of the slug, bottom to top, and those that only builds need.
+/// Uploaded layers: the slug's, bottom to top, and the build-only tools.
 struct StoredLayers {
     slug: Vec<kit_artifact::Layer>,
     tools: Vec<kit_artifact::Layer>,
 }
 
-/// Names libraries that the run image lacks: their programs work in the build and fail in the job.
-async fn name_missing_libraries(
+/// Warns about libraries that the run image lacks: executables that need them work in the build but fail in jobs.
+async fn warn_missing_libraries(
     build: &Build<'_>,
     runtimes: &runtime::Runtimes,
 ) -> Result<(), BuildError> {
     let Some(cache) = &build.config.directories.job_libraries else { return Ok(()) };
-    build.stage.at("looking for libraries that jobs do not have");
+    build.stage.set("checking for missing libraries");
     let (cache, layout) = (cache.clone(), build.layout.clone());
-    let (made, all) = (runtimes.made_folders(build), runtimes.folders(build));
+    let (made, all) = (runtimes.packed_directories(build), runtimes.directories(build));
     let missing = blocking(move || {
-        let mut known = libraries::of_cache(&cache)
-            .map_err(BuildError::io("cannot read which libraries jobs have"))?;
+        let mut known = libraries::from_ld_cache(&cache)
+            .map_err(BuildError::io("cannot read the run image's list of libraries"))?;
         let mut missing = libraries::Missing::new();
-        for folder in made {
-            missing.append(&mut libraries::missing(&folder, &known));
+        for directory in made {
+            missing.append(&mut libraries::missing(&directory, &known));
         }
-        known.extend(all.iter().flat_map(|folder| libraries::in_folder(folder)));
+        known.extend(all.iter().flat_map(|directory| libraries::in_directory(directory)));
         missing.append(&mut libraries::missing(&layout.app.join("."), &known));
         Ok(missing)
     });
     for (library, path) in missing.await?.iter().take(MAX_MISSING) {
-        let path = source::from_top(build.layout, path);
-        build.output.complaint(&format!(
-            "{} needs {library}, which jobs do not have: name the Debian package that has it in a file named Aptfile",
+        let path = source::relative_to_app(build.layout, path);
+        build.output.warning(&format!(
+            "{} needs {library}, which is missing at run time: add the Debian package that provides it to a file named Aptfile",
             path.display()
         ));
     }
@@ -292,7 +212,7 @@ async fn pack_app(build: &Build<'_>) -> Result<Packed, BuildError> {
     let generated = accounts(build)?;
     blocking(move || {
         let tree = Tree {
-            folder: &app,
+            directory: &app,
             name: "app",
             owner: User::FLYNN,
             timestamps: TimestampPolicy::Zero,
@@ -302,10 +222,10 @@ async fn pack_app(build: &Build<'_>) -> Result<Packed, BuildError> {
     .await
 }
 
-/// The system's accounts with the one that slugs run as.
+/// Generates `/etc/passwd` and `/etc/group` with the user that slugs run as.
 fn accounts(build: &Build<'_>) -> Result<Vec<GeneratedFile>, BuildError> {
     let read = |name: &str| match &build.config.directories.accounts {
-        Some(folder) => std::fs::read_to_string(folder.join(name))
+        Some(directory) => std::fs::read_to_string(directory.join(name))
             .map_err(BuildError::io(format!("cannot read /etc/{name}"))),
         None => Ok(String::new()),
     };
@@ -319,9 +239,9 @@ fn accounts(build: &Build<'_>) -> Result<Vec<GeneratedFile>, BuildError> {
 }
 
 async fn upload(build: &Build<'_>, packed: &Packed) -> Result<(), BuildError> {
-    build.stage.at("uploading the slug");
+    build.stage.set("uploading the slug");
     let stored = async {
-        let url = layer_url(build.config, &packed.layer.id);
+        let url = build.layer_url(&packed.layer.id);
         if !build.store.has(&url).await? {
             build.store.put_file(&url, &packed.file).await?;
         }
@@ -330,63 +250,16 @@ async fn upload(build: &Build<'_>, packed: &Packed) -> Result<(), BuildError> {
     stored.await.map_err(|error: crate::store::StoreError| BuildError::Store(Box::new(error)))
 }
 
-/// Where a layer is.
-pub(crate) fn layer_url(config: &Config, id: &kit_artifact::LayerId) -> String {
-    format!("{}/slugs/layers/{id}.squashfs", config.blobstore_url)
-}
-
 async fn publish(
     build: &Build<'_>,
     stored: StoredLayers,
     info: &SlugInfo,
 ) -> Result<(), BuildError> {
-    build.stage.at("telling the controller of the slug");
+    build.stage.set("registering the slug with the controller");
     let config = build.config;
     let StoredLayers { slug, tools } = stored;
     let types = info.process_types();
     let image = Image::new(&config.slug, &config.blobstore_url, slug, &types, &tools);
     let image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
     build.store.publish(image).await.map_err(|error| BuildError::Store(Box::new(error)))
-}
-
-/// As people read sizes: `20.3MiB`.
-pub(crate) fn size(bytes: u64) -> String {
-    let tenths = |unit: u64| (bytes * 10 + unit / 2) / unit;
-    let (tenths, unit) = match bytes {
-        0..1024 => return format!("{bytes}B"),
-        1024..0x10_0000 => (tenths(1 << 10), "KiB"),
-        0x10_0000..0x4000_0000 => (tenths(1 << 20), "MiB"),
-        0x4000_0000.. => (tenths(1 << 30), "GiB"),
-    };
-    format!("{}.{}{unit}", tenths / 10, tenths % 10)
-}
-
-/// Runs what waits for the disk or for another program beside the runtime's own threads.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, BuildError> + Send + 'static,
-) -> Result<T, BuildError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) => {
-            Err(BuildError::Io { doing: "a step ended early".to_owned(), source: error.into() })
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_read_as_people_write_them() {
-        for (bytes, want) in [
-            (0, "0B"),
-            (1023, "1023B"),
-            (1024, "1.0KiB"),
-            (21_286_093, "20.3MiB"),
-            (3 << 30, "3.0GiB"),
-        ] {
-            assert_eq!(size(bytes), want);
-        }
-    }
 }

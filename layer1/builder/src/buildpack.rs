@@ -1,5 +1,4 @@
-//! One buildpack: a folder with `bin/detect`, `bin/compile` and perhaps `bin/release`, run as the user of
-//! builds.
+//! One buildpack: a directory with `bin/detect`, `bin/compile` and optionally `bin/release`, run as the build user.
 
 use std::ffi::OsString;
 use std::fs;
@@ -7,71 +6,75 @@ use std::path::{Path, PathBuf};
 
 use slug::Release;
 
-use crate::build::Build;
+use crate::context::Build;
 use crate::error::BuildError;
 use crate::memory;
-use crate::process::{Ended, Program};
+use crate::process::{ExitInfo, Program};
 
-/// Sources a file, then becomes the rest of its arguments.
+/// Sources a file, then executes the remaining arguments.
 const WITH_EXPORT: &str = r#"source "$1" && shift && exec "$@""#;
 
-/// A buildpack on this disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Buildpack {
-    /// What people call it.
+    /// The name shown in messages.
     pub name: String,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// Where it writes variables for later buildpacks.
     export: PathBuf,
-    /// Whether the app asks for it by name. Ours then leave the app to no other one.
+    /// Whether the app selects it explicitly. A built-in buildpack then never defers to another one.
     is_selected: bool,
 }
 
 impl Buildpack {
-    /// Checks that the folder is a buildpack.
-    pub(crate) fn new(name: &str, folder: PathBuf) -> Result<Self, BuildError> {
+    /// Checks that the directory is a buildpack.
+    pub(crate) fn new(name: &str, directory: PathBuf) -> Result<Self, BuildError> {
         for script in ["bin/detect", "bin/compile"] {
-            if !folder.join(script).is_file() {
+            if !directory.join(script).is_file() {
                 return Err(BuildError::NotABuildpack { name: name.to_owned(), script });
             }
         }
-        let export = folder.join("export");
-        Ok(Self { name: name.to_owned(), folder, export, is_selected: true })
+        let export = directory.join("export");
+        Ok(Self { name: name.to_owned(), directory, export, is_selected: true })
     }
 
-    /// The same buildpack as one of several that may recognize the app.
+    /// Marks the buildpack as a candidate for automatic detection.
     pub(crate) fn into_candidate(self) -> Self {
         Self { is_selected: false, ..self }
     }
 
-    /// One of ours, which cannot write into its own folder: $FLYNN_EXPORT tells it the file.
-    pub(crate) fn ours(build: &Build<'_>, name: &str, folder: &str) -> Result<Self, BuildError> {
-        let buildpack = Self::new(name, build.config.directories.buildpacks.join(folder))?;
+    /// A built-in buildpack. Its directory is read-only, so `$FLYNN_EXPORT` names its export file.
+    pub(crate) fn built_in(
+        build: &Build<'_>,
+        name: &str,
+        directory: &str,
+    ) -> Result<Self, BuildError> {
+        let buildpack = Self::new(name, build.config.directories.buildpacks.join(directory))?;
         let export = build.layout.buildpacks.join(format!("{name}.export"));
         Ok(Self { export, ..buildpack })
     }
 
-    /// Runs `bin/detect`. Returns its name for the app, or how it ended if it does not recognize it.
+    /// Runs `bin/detect`. Returns the detected framework, or the exit status if the app is not recognized.
     pub(crate) async fn detect(
         &self,
         build: &Build<'_>,
-    ) -> Result<Result<String, Ended>, BuildError> {
+    ) -> Result<Result<String, ExitInfo>, BuildError> {
         let step = format!("bin/detect of {}", self.name);
-        build.stage.at(&step);
+        build.stage.set(&step);
         let detect = self.program(build, "bin/detect", &[&build.layout.app], &[]);
-        let (ended, text) = detect.captured(&build.output).await.map_err(BuildError::io(step))?;
+        let (status, text) =
+            detect.capture_stdout(&build.output).await.map_err(BuildError::io(step))?;
         let text = String::from_utf8_lossy(&text).trim().to_owned();
-        Ok(if ended.success() { Ok(text) } else { Err(ended) })
+        Ok(if status.success() { Ok(text) } else { Err(status) })
     }
 
-    /// Compiles the app; `exports` are files that buildpacks before this one wrote for it.
+    /// Compiles the app. `exports` are the export files of earlier buildpacks.
     pub(crate) async fn compile(
         &self,
         build: &Build<'_>,
         exports: &[PathBuf],
     ) -> Result<(), BuildError> {
         let step = format!("bin/compile of {}", self.name);
-        build.stage.at(&step);
+        build.stage.set(&step);
         let layout = build.layout;
         let mut arguments: Vec<&Path> = vec![&layout.app, &layout.cache];
         if layout.env.is_dir() {
@@ -79,27 +82,28 @@ impl Buildpack {
         }
         let compile = self.program(build, "bin/compile", &arguments, exports);
         let kills = memory::kills();
-        let ended = compile.shown(&build.output).await.map_err(BuildError::io(&step))?;
-        verdict(step, ended, kills)
+        let status = compile.run(&build.output).await.map_err(BuildError::io(&step))?;
+        check_status(step, status, kills)
     }
 
-    /// What the buildpack says about the slug, kept in it as `.release`.
+    /// Runs `bin/release` and saves its output in the slug as `.release`.
     pub(crate) async fn release(&self, build: &Build<'_>) -> Result<Release, BuildError> {
         let file = build.layout.app.join(".release");
         let writing = || BuildError::io("cannot write .release");
         // A file or link of the app with that name is replaced.
         drop(fs::remove_file(&file));
-        if !self.folder.join("bin/release").is_file() {
+        if !self.directory.join("bin/release").is_file() {
             build.layout.replace_file(&file, b"--- {}\n").map_err(writing())?;
             return Ok(Release::default());
         }
         let step = format!("bin/release of {}", self.name);
-        build.stage.at(&step);
+        build.stage.set(&step);
         let layout = build.layout;
         let release = self.program(build, "bin/release", &[&layout.app, &layout.cache], &[]);
         let kills = memory::kills();
-        let (ended, text) = release.captured(&build.output).await.map_err(BuildError::io(&step))?;
-        verdict(step, ended, kills)?;
+        let (status, text) =
+            release.capture_stdout(&build.output).await.map_err(BuildError::io(&step))?;
+        check_status(step, status, kills)?;
         layout.replace_file(&file, &text).map_err(writing())?;
         Release::parse(&String::from_utf8_lossy(&text))
             .map_err(|source| BuildError::Release { name: self.name.clone(), source })
@@ -122,9 +126,9 @@ impl Buildpack {
             argv.extend(["bash", "-c", WITH_EXPORT, "export"].map(OsString::from));
             argv.push(export.into());
         }
-        argv.push(self.folder.join(script).into());
+        argv.push(self.directory.join(script).into());
         argv.extend(arguments.iter().map(|argument| OsString::from(*argument)));
-        // A folder that every script may be in; scripts change to where they work.
+        // Scripts start in the home directory and change directory themselves.
         let mut env = build.env.clone();
         env.insert("FLYNN_EXPORT".to_owned(), self.export.clone().into());
         env.insert("FLYNN_SELECTED".to_owned(), self.is_selected.to_string().into());
@@ -132,12 +136,16 @@ impl Buildpack {
     }
 }
 
-pub(crate) fn verdict(step: String, ended: Ended, kills_before: u64) -> Result<(), BuildError> {
-    if ended.success() {
+pub(crate) fn check_status(
+    step: String,
+    status: ExitInfo,
+    kills_before: u64,
+) -> Result<(), BuildError> {
+    if status.success() {
         return Ok(());
     }
     if memory::kills() > kills_before {
         return Err(BuildError::OutOfMemory { step, limit: memory::limit() });
     }
-    Err(BuildError::Failed { step, ended })
+    Err(BuildError::Failed { step, status })
 }

@@ -1,5 +1,5 @@
-//! What buildpacks keep between the builds of an app: one compressed archive in the blob store. Losing
-//! it only costs time, so nothing that is wrong with it ends a build before the slug is there.
+//! The buildpacks' cache: one compressed archive per app in the blob store. Losing it only costs time, so a damaged
+//! cache never fails a build.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
@@ -7,20 +7,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::archive::{self, Limits, Links};
-use crate::build::{Build, blocking};
 use crate::config::User;
+use crate::context::{Build, blocking};
 use crate::error::BuildError;
 use crate::pack::{self, TimestampPolicy, Tree};
 
-/// The most a cache may hold.
 const LIMITS: Limits = Limits { bytes: 8 << 30, entries: 2_000_000 };
-/// The most that may stand behind an archive's end.
+/// The maximum padding after the end of an archive.
 const PADDING: u64 = 1 << 20;
 
-/// Brings the cache of the build before back, if there is one.
+/// Restores the previous build's cache, if there is one.
 pub(crate) async fn restore(build: &Build<'_>) {
     let Some(url) = &build.config.cache_url else { return };
-    build.stage.at("fetching the build cache");
+    build.stage.set("fetching the build cache");
     let file = build.layout.work.join("old-cache.tgz");
     match build.store.fetch(url, &file, LIMITS.bytes).await {
         Ok(true) => {}
@@ -44,15 +43,15 @@ pub(crate) async fn restore(build: &Build<'_>) {
         Err(error) => tracing::info!(%error, "the build cache is not usable"),
     }
     let layout = build.layout;
-    if let Err(error) = layout.give_tree(&layout.cache) {
-        tracing::info!(%error, "the build cache keeps its owner");
+    if let Err(error) = layout.chown_tree(&layout.cache) {
+        tracing::info!(%error, "cannot change the owner of the build cache");
     }
 }
 
-/// Keeps the cache for the next build.
+/// Saves the cache for the next build.
 pub(crate) async fn save(build: &Build<'_>) -> Result<(), BuildError> {
     let Some(url) = &build.config.cache_url else { return Ok(()) };
-    build.stage.at("storing the build cache");
+    build.stage.set("storing the build cache");
     let file = build.layout.work.join("new-cache.tgz");
     let (cache, to) = (build.layout.cache.clone(), file.clone());
     let packed =
@@ -64,7 +63,7 @@ pub(crate) async fn save(build: &Build<'_>) -> Result<(), BuildError> {
 fn unpack(file: &Path, cache: &Path) -> Result<(), String> {
     let run = || -> io::Result<Result<(), archive::ArchiveError>> {
         let mut archive = File::open(file)?;
-        let program = Compression::of(&mut archive)?.program();
+        let program = Compression::detect(&mut archive)?.program();
         let mut unpacking = filter(program, &["-dc"], archive.into(), Stdio::piped())?;
         let mut tar = unpacking.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let unpacked = archive::unpack(&mut tar, cache, LIMITS, Links::Anywhere);
@@ -73,10 +72,14 @@ fn unpack(file: &Path, cache: &Path) -> Result<(), String> {
             unpacking.wait()?;
             return Ok(unpacked);
         }
-        // What stands behind the archive's end is padding; only the program knows whether the file is whole.
+        // Drain the padding: only the decompressor's exit status shows whether the file is complete.
         io::copy(&mut tar.take(PADDING), &mut io::sink())?;
         let status = unpacking.wait()?;
-        if status.success() { Ok(unpacked) } else { Err(io::Error::other("it is damaged")) }
+        if status.success() {
+            Ok(unpacked)
+        } else {
+            Err(io::Error::other("the archive is corrupt"))
+        }
     };
     run().map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
@@ -86,7 +89,7 @@ fn pack(cache: &Path, to: &PathBuf) -> io::Result<()> {
     let options = ["-1", "-T0", "-q"];
     let mut packing = filter(program, &options, Stdio::piped(), File::create(to)?.into())?;
     let tree =
-        Tree { folder: cache, name: "", owner: User::FLYNN, timestamps: TimestampPolicy::Kept };
+        Tree { directory: cache, name: "", owner: User::FLYNN, timestamps: TimestampPolicy::Kept };
     let written = match packing.stdin.take() {
         Some(stdin) => pack::archive(&tree, &[], io::BufWriter::with_capacity(256 << 10, stdin)),
         None => Err(io::ErrorKind::BrokenPipe.into()),
@@ -108,8 +111,8 @@ enum Compression {
 }
 
 impl Compression {
-    /// By a file's first bytes.
-    fn of(file: &mut File) -> io::Result<Self> {
+    /// Detects the format from the magic bytes.
+    fn detect(file: &mut File) -> io::Result<Self> {
         let mut start = [0; 4];
         let read = file.read_exact(&mut start);
         file.rewind()?;
@@ -117,7 +120,7 @@ impl Compression {
         match start {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
             [0x28, 0xb5, 0x2f, 0xfd] => Ok(Self::Zstd),
-            _ => Err(io::Error::other("it is no compressed archive")),
+            _ => Err(io::Error::other("unknown compression format")),
         }
     }
 
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_comes_back_with_links_and_times() {
+    fn a_cache_preserves_links_and_times() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         fs::create_dir_all(from.join("bin")).unwrap();

@@ -1,4 +1,4 @@
-//! The environment of a build job, read into settings. All defaults stand here.
+//! The configuration of a build job, read from its environment, and all defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,9 +9,9 @@ use kit_ids::ArtifactId;
 
 use crate::dockerfile::Dockerfile;
 
-/// How long a build may take; its token is good for an hour.
+/// The default build timeout. The build token expires after an hour.
 const TIMEOUT: Duration = Duration::from_secs(1800);
-/// Stack names as buildpacks know them.
+/// Stack names as buildpacks expect them.
 const STACK: &str = "heroku-24";
 const CF_STACK: &str = "cflinuxfs3";
 const BLOBSTORE: &str = "http://blobstore.discoverd";
@@ -19,9 +19,8 @@ const CONTROLLER: &str = "http://controller.discoverd";
 const SYSTEM_CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 const JOB_LIBRARIES: &str = "/builder/run/ld.so.cache";
 
-/// Variables of the job that are meant for what runs in the build, beside `BUILD_ENV_*`: how registries
-/// and proxies are reached.
-const PASSED: [&str; 17] = [
+/// Registry and proxy variables of the job that are passed to build code, in addition to `BUILD_ENV_*`.
+const PASSED_VARIABLES: [&str; 17] = [
     "HTTP_PROXY",
     "HTTPS_PROXY",
     "NO_PROXY",
@@ -41,14 +40,14 @@ const PASSED: [&str; 17] = [
     "BUNDLE_MIRROR__ALL",
 ];
 
-/// What one build needs to know.
+/// The configuration of one build.
 #[derive(Clone)]
 pub struct Config {
-    /// The artifact to make.
+    /// The ID of the artifact to create.
     pub slug: ArtifactId,
-    /// The build's token, or the cluster's key. No buildpack sees it.
+    /// The build token or the cluster key. Never passed to buildpacks.
     pub key: String,
-    /// Where the build cache is; absent: no cache.
+    /// The URL of the build cache. `None` disables caching.
     pub cache_url: Option<String>,
     pub blobstore_url: String,
     pub controller_url: String,
@@ -56,48 +55,48 @@ pub struct Config {
     pub source_version: String,
     /// Stack names for buildpacks.
     pub stack: String,
-    /// The same as Cloud Foundry's buildpacks know it.
+    /// The stack name for Cloud Foundry buildpacks.
     pub cf_stack: String,
-    /// The buildpack to use in place of a detected one: a git URL, perhaps with `#BRANCH`.
+    /// Overrides buildpack detection: a git URL, optionally with `#BRANCH`.
     pub buildpack_url: Option<String>,
-    /// Set when the source's Dockerfile is built in place of a slug.
+    /// Set to build the source's Dockerfile instead of a slug.
     pub dockerfile: Option<Dockerfile>,
-    /// A private key for git over ssh, and the hosts known to it.
     pub ssh: Option<Ssh>,
-    /// What is fetched into the source before it is built.
+    /// The submodules to fetch before building.
     pub submodules: slug::Submodules,
-    /// Certificates (PEM) to trust beside the system's.
+    /// The IDs of the previous slug's runtime layers that are mounted in this job.
+    pub mounted_layers: Vec<String>,
+    /// Certificates (PEM) to trust in addition to the system's.
     pub extra_ca: Option<String>,
-    /// What operators set for all builds, such as the address of a registry.
+    /// Variables that the operator sets for all builds, such as a registry URL.
     pub build_env: BTreeMap<String, String>,
-    /// How long the build may take.
     pub timeout: Duration,
     pub directories: Directories,
-    /// The user that buildpacks run as; `None` for that of the builder.
+    /// The user that buildpacks run as. `None` keeps the builder's user.
     pub user: Option<User>,
     /// Whether all processes of `user` belong to this build, as in a job. They are killed before packing.
     pub is_user_exclusive: bool,
 }
 
-/// Where a builder works.
+/// The paths that the builder uses.
 #[derive(Clone, Debug)]
 pub struct Directories {
-    /// Everything that is written is below this folder.
+    /// The builder writes only below this directory.
     pub tmp: PathBuf,
-    /// Where the app will run, and is built: a link to a folder in `tmp`.
+    /// The path at which the app is built and later runs: a link into `tmp`.
     pub app: PathBuf,
-    /// Where language runtimes will be, and are installed: a link to a folder in `tmp`.
+    /// The path at which runtimes are installed and later run: a link into `tmp`.
     pub runtimes: PathBuf,
     pub buildpacks: PathBuf,
-    /// The system's accounts, to which the user of builds is added; absent: left alone.
+    /// The directory with `passwd` and `group`, to which the build user is added. `None` skips this.
     pub accounts: Option<PathBuf>,
     /// The system's CA bundle.
     pub ca_bundle: PathBuf,
-    /// The loader's cache of the image that jobs run in; absent: nobody looks for missing libraries.
+    /// The run image's `ld.so.cache`. `None` disables the check for missing libraries.
     pub job_libraries: Option<PathBuf>,
 }
 
-/// An account by numbers.
+/// A numeric user and group ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct User {
     pub uid: u32,
@@ -109,7 +108,7 @@ impl User {
     pub const FLYNN: Self = Self { uid: 5000, gid: 5000 };
 }
 
-/// What git needs for ssh. A secret.
+/// The private key and known hosts for git over ssh.
 #[derive(Clone)]
 pub struct Ssh {
     pub key: String,
@@ -117,25 +116,24 @@ pub struct Ssh {
     pub hosts: String,
 }
 
-/// What is wrong with the environment.
+/// An invalid or missing environment variable.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// A variable without which there is no build.
     #[error("{0} is not set: is this a build job?")]
     Missing(&'static str),
-    #[error("SLUG_IMAGE_ID is no id")]
+    #[error("invalid SLUG_IMAGE_ID")]
     Slug(#[source] kit_ids::ParseIdError),
-    #[error("BUILD_TIMEOUT={0:?} is not a number of seconds")]
+    #[error("invalid BUILD_TIMEOUT {0:?}: expected a positive number of seconds")]
     Timeout(String),
     #[error("GIT_SUBMODULES is not a valid list of submodules")]
     Submodules(#[source] serde_json::Error),
 }
 
 impl Config {
-    /// From the variables of a build job: SLUG_IMAGE_ID and CONTROLLER_KEY are needed.
+    /// Reads the variables of a build job. `SLUG_IMAGE_ID` and `CONTROLLER_KEY` are required.
     ///
     /// # Errors
-    /// When something is missing or malformed.
+    /// If a variable is missing or malformed.
     pub fn from_env(
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
@@ -151,8 +149,9 @@ impl Config {
             },
         };
         let submodules = get(slug::SUBMODULES_VARIABLE).map(|json| serde_json::from_str(&json));
+        let mounted = get(slug::MOUNTED_LAYERS_VARIABLE).unwrap_or_default();
         let dockerfile = get("DOCKERFILE_PATH").zip(get("IMAGE_DESTINATION"));
-        let dockerfile = dockerfile.map(|(path, to)| Dockerfile::of_a_job(path, to));
+        let dockerfile = dockerfile.map(|(path, to)| Dockerfile::for_job(path, to));
         Ok(Self {
             slug: need("SLUG_IMAGE_ID")?.parse().map_err(ConfigError::Slug)?,
             key: need("CONTROLLER_KEY")?,
@@ -169,11 +168,12 @@ impl Config {
                 .transpose()
                 .map_err(ConfigError::Submodules)?
                 .unwrap_or_default(),
+            mounted_layers: mounted.split_terminator(',').map(str::to_owned).collect(),
             extra_ca: get("BUILD_CA_BUNDLE"),
             build_env: build_env(&all),
             timeout,
-            directories: Directories::of_a_job(get("TMPDIR")),
-            // Files of an image have the owners that its Dockerfile states.
+            directories: Directories::for_job(get("TMPDIR")),
+            // Files in an image keep the owners that its Dockerfile sets.
             user: if dockerfile.is_none() { Some(User::FLYNN) } else { None },
             is_user_exclusive: true,
             dockerfile,
@@ -181,9 +181,9 @@ impl Config {
     }
 }
 
-/// The variables of `PASSED`, and those with the prefix `BUILD_ENV_`, which take precedence.
+/// The variables of `PASSED_VARIABLES`, and those with the prefix `BUILD_ENV_`, which take precedence.
 fn build_env(all: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let known = all.iter().filter(|(name, _)| PASSED.contains(&name.as_str()));
+    let known = all.iter().filter(|(name, _)| PASSED_VARIABLES.contains(&name.as_str()));
     let known = known.map(|(name, value)| (name.clone(), value.clone()));
     let prefixed = all.iter().filter_map(|(name, value)| {
         let name = name.strip_prefix("BUILD_ENV_").filter(|name| !name.is_empty())?;
@@ -193,7 +193,7 @@ fn build_env(all: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 }
 
 impl Directories {
-    fn of_a_job(tmp: Option<String>) -> Self {
+    fn for_job(tmp: Option<String>) -> Self {
         Self {
             tmp: PathBuf::from(tmp.unwrap_or_else(|| "/tmp".to_owned())),
             app: PathBuf::from("/app"),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_a_job() {
+    fn defaults_apply_and_debug_hides_the_key() {
         let config = config(&[("BUILDPACK_URL", "")]).unwrap();
         assert_eq!(config.stack, "heroku-24");
         assert_eq!(config.timeout, Duration::from_secs(1800));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_operators_set_for_builds_reaches_buildpacks() {
+    fn only_build_variables_reach_buildpacks() {
         let config = config(&[
             ("BUILD_ENV_npm_config_registry", "https://mirror"),
             ("npm_config_registry", "plain"),
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn missing_and_invalid_variables_are_errors() {
         let error = Config::from_env([]).unwrap_err();
         assert_eq!(error.to_string(), "SLUG_IMAGE_ID is not set: is this a build job?");
         for bad in ["0", "-1", "soon"] {

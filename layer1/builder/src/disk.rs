@@ -1,13 +1,13 @@
-//! Whether a build failed because its disk is full. Tools say so in many ways, or not at all.
+//! Detects builds that failed because the disk is full, which tools report inconsistently or not at all.
 
 use std::path::Path;
 
 use crate::error::BuildError;
 
-/// A disk with less free than this, in hundredths, is full: what did not fit is gone again.
+/// A disk with less than this percentage free counts as full, since tools delete partly written files.
 const FULL: u64 = 2;
 
-/// The error, with the full disk and the remedy where that may be the cause.
+/// Adds a hint to the error if a full disk may have caused it.
 pub(crate) fn explain(error: BuildError, tmp: &Path) -> BuildError {
     let may_be_cause = matches!(
         error,

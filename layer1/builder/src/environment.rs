@@ -1,4 +1,4 @@
-//! The environment that buildpacks and git see: nothing of the job's own but what is meant for them.
+//! The environment of buildpacks and git. The job's own variables are not inherited.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::layout::Layout;
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// What programs are told the CA bundle by; each knows one of them.
+/// The variables through which different tools find the CA bundle.
 pub(crate) const CA_VARIABLES: [&str; 7] = [
     "SSL_CERT_FILE",
     "PIP_CERT",
@@ -20,14 +20,12 @@ pub(crate) const CA_VARIABLES: [&str; 7] = [
     "GIT_SSL_CAINFO",
     "CARGO_HTTP_CAINFO",
 ];
-/// What of the app's environment matters for fetching a buildpack.
+/// The app's variables that apply when fetching a buildpack or submodule.
 const PROXIES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
-/// Variables of a program.
 pub(crate) type Variables = BTreeMap<String, OsString>;
 
-/// What a buildpack's scripts see.
-pub(crate) fn of_buildpacks(config: &Config, layout: &Layout) -> io::Result<Variables> {
+pub(crate) fn for_buildpacks(config: &Config, layout: &Layout) -> io::Result<Variables> {
     let mut all = Variables::new();
     let mut set = |name: &str, value: &str| {
         all.insert(name.to_owned(), OsString::from(value));
@@ -47,7 +45,7 @@ pub(crate) fn of_buildpacks(config: &Config, layout: &Layout) -> io::Result<Vari
     if let Some(limit) = crate::memory_budget::go_memory_limit() {
         set("GOMEMLIMIT", &limit);
     }
-    // A host that says nothing is given up.
+    // Abort transfers that have stalled.
     set("GIT_HTTP_LOW_SPEED_LIMIT", "1");
     set("GIT_HTTP_LOW_SPEED_TIME", "20");
     for (name, path) in
@@ -66,8 +64,8 @@ pub(crate) fn of_buildpacks(config: &Config, layout: &Layout) -> io::Result<Vari
     Ok(all)
 }
 
-/// What git sees while it fetches a buildpack.
-pub(crate) fn of_fetches(buildpacks: &Variables, layout: &Layout) -> Variables {
+/// The environment of git while it fetches a buildpack or submodule.
+pub(crate) fn for_fetches(buildpacks: &Variables, layout: &Layout) -> Variables {
     let mut all = buildpacks.clone();
     for name in PROXIES {
         if let Some(value) = layout.variable(name) {
@@ -77,7 +75,7 @@ pub(crate) fn of_fetches(buildpacks: &Variables, layout: &Layout) -> Variables {
     all
 }
 
-/// The system's bundle, or a copy of it with the operator's certificates behind it.
+/// Returns the system's CA bundle, or a copy with the operator's certificates appended.
 pub(crate) fn ca_bundle(config: &Config) -> io::Result<Option<PathBuf>> {
     let system: &Path = &config.directories.ca_bundle;
     let Some(extra) = &config.extra_ca else {

@@ -1,156 +1,102 @@
-//! Why a build ends without a slug, in words for the person who pushed.
+//! Build errors, worded for the user who pushes.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::archive::ArchiveError;
-use crate::process::Ended;
+use kit_units::Bytes;
 
-/// Why there is no slug.
+use crate::archive::ArchiveError;
+use crate::process::ExitInfo;
+
+/// The reason why a build failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// The source is not usable.
     #[error("cannot unpack the source")]
     Source(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// No buildpack takes the app. The text is the one scripts look for.
     #[error(
-        "no buildpack recognizes this app: it needs a file that tells its language, such as package.json or requirements.txt, an index.html or a Procfile, or set BUILDPACK_URL\n{seen}"
+        "no buildpack recognizes this app: add a file such as package.json, requirements.txt, index.html or Procfile, or set BUILDPACK_URL\n{contents}"
     )]
     NoBuildpack {
-        /// What is there instead.
-        seen: String,
+        /// A summary of the repository's contents.
+        contents: String,
     },
-    /// The app's own description.
     #[error(transparent)]
     AppJson(#[from] slug::AppJsonError),
-    /// The app's folder is not in the source.
-    #[error("PROJECT_PATH={folder:?} names no folder of the repository: {seen}")]
-    NoFolder {
-        /// What was asked for.
-        folder: String,
-        /// What is there instead.
-        seen: String,
-    },
-    /// The Dockerfile is not in the source.
+    #[error("PROJECT_PATH={directory:?} is not a directory in the repository\n{contents}")]
+    NoDirectory { directory: String, contents: String },
     #[error(
-        "the repository has no {path}: set DOCKERFILE_PATH to the path of its Dockerfile: {seen}"
+        "the repository has no {path}: set DOCKERFILE_PATH to the path of its Dockerfile\n{contents}"
     )]
-    NoDockerfile {
-        /// Where it was looked for.
-        path: String,
-        /// What is there instead.
-        seen: String,
-    },
-    /// The host of a buildpack does not answer.
-    #[error("cannot fetch the buildpack {url}: {host} cannot be reached: {reason}")]
+    NoDockerfile { path: String, contents: String },
+    #[error("cannot fetch the buildpack {url}: cannot connect to {host}: {reason}")]
     Unreachable {
-        /// Where from, without secrets.
+        /// The URL without credentials.
         url: String,
         /// The host and port.
         host: String,
         reason: String,
     },
-    /// A chosen buildpack does not take the app.
-    #[error("{name} does not recognize this app: its bin/detect ended with {ended}")]
-    NotDetected { name: String, ended: Ended },
-    /// Not the layout of a buildpack.
-    #[error("{name} is no buildpack: it has no {script}")]
+    #[error("{name} does not recognize this app: its bin/detect exited with {status}")]
+    NotDetected { name: String, status: ExitInfo },
+    #[error("{name} is not a valid buildpack: {script} is missing")]
     NotABuildpack { name: String, script: &'static str },
-    /// A buildpack cannot be fetched.
-    #[error("cannot fetch the buildpack {url}: git ended with {ended}\n{output}")]
+    #[error("cannot fetch the buildpack {url}: git exited with {status}\n{output}")]
     Fetch {
-        /// Where from, without secrets.
+        /// The URL without credentials.
         url: String,
-        ended: Ended,
-        /// The end of what git said.
+        status: ExitInfo,
+        /// The tail of git's output.
         output: String,
     },
-    /// Not a URL we give to git.
     #[error(
-        "{url:?} is no buildpack URL: use https://…, ssh://…, git://…, file://… or USER@HOST:PATH, with #BRANCH where needed"
+        "invalid buildpack URL {url:?}: expected https://…, ssh://…, git://…, file://… or USER@HOST:PATH, optionally with #BRANCH"
     )]
     BuildpackUrl { url: String },
-    /// A step failed by itself.
-    #[error("{step} failed: it ended with {ended}")]
-    Failed { step: String, ended: Ended },
-    /// The kernel ended something.
-    #[error("{step} ran out of memory{}: raise it with `flynn limit set slugbuilder memory=…`", of(.limit))]
+    #[error("{step} failed with {status}")]
+    Failed { step: String, status: ExitInfo },
+    #[error("{step} ran out of memory{}: raise the limit with `flynn limit set slugbuilder memory=…`", format_limit(*.limit))]
     OutOfMemory {
         step: String,
-        /// How much it could have.
+        /// The memory limit in bytes.
         limit: Option<u64>,
     },
-    /// Nothing more could be written.
-    #[error("{failure}\nThe build's disk is full ({} MB). `flynn limit set slugbuilder temp_disk=16GB` gives it more", .size >> 20)]
+    #[error("{failure}\nThe build's disk is full ({}): raise the limit with `flynn limit set slugbuilder temp_disk=16GB`", Bytes(*.size).rounded())]
     DiskFull { failure: String, size: u64 },
-    #[error("the build was stopped after {} s, while it was busy with: {step}", .after.as_secs())]
-    Timeout {
-        /// What it was at.
-        step: String,
-        /// How long it had.
-        after: Duration,
-    },
-    /// Release information that is none.
-    #[error("bin/release of {name} printed something else than YAML")]
+    #[error("the build timed out after {} s in this step: {step}", .after.as_secs())]
+    Timeout { step: String, after: Duration },
+    #[error("bin/release of {name} printed invalid output")]
     Release { name: String, source: slug::ReleaseError },
-    /// A runtime that a buildpack names but did not install.
     #[error(
-        "{line:?} in the list of used runtimes names none that is installed: NAME VERSION does"
+        "{line:?} in the list of used runtimes is not installed: expected NAME VERSION of an installed runtime"
     )]
     Runtime { line: String },
-    /// A file of the app that leads elsewhere.
-    #[error("{} leads out of the app", .0.display())]
+    #[error("{} links to a file outside the app", .0.display())]
     Outside(PathBuf),
-    /// The slug cannot be stored.
     #[error("cannot store the slug")]
     Store(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The cache cannot be stored.
     #[error("cannot store the build cache")]
     Cache(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("{doing}")]
-    Io { doing: String, source: std::io::Error },
+    #[error("{action}")]
+    Io { action: String, source: std::io::Error },
 }
 
 impl BuildError {
-    pub(crate) fn io(doing: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
-        let doing = doing.into();
-        move |source| Self::Io { doing, source }
+    pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
+        let action = action.into();
+        move |source| Self::Io { action, source }
     }
 
-    /// The error with its causes, for the person who pushes.
+    /// Formats the error with its causes.
     pub fn report(&self) -> String {
-        let mut text = self.to_string();
-        let mut cause = std::error::Error::source(self);
-        while let Some(error) = cause {
-            text = format!("{text}: {error}");
-            cause = error.source();
-        }
-        text
+        kit_diagnostics::with_causes(self)
     }
 
-    /// The exit status of a build that ends so: that of the step that failed, otherwise 1.
+    /// The job's exit status: the failed step's status, otherwise 1.
     pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Failed { ended, .. } | Self::NotDetected { ended, .. } => ended.exit_code(),
-            Self::Source(_)
-            | Self::NoBuildpack { .. }
-            | Self::AppJson(_)
-            | Self::NoFolder { .. }
-            | Self::NoDockerfile { .. }
-            | Self::Unreachable { .. }
-            | Self::NotABuildpack { .. }
-            | Self::Fetch { .. }
-            | Self::BuildpackUrl { .. }
-            | Self::OutOfMemory { .. }
-            | Self::DiskFull { .. }
-            | Self::Timeout { .. }
-            | Self::Release { .. }
-            | Self::Runtime { .. }
-            | Self::Outside(_)
-            | Self::Store(_)
-            | Self::Cache(_)
-            | Self::Io { .. } => 1,
+        if let Self::Failed { status, .. } | Self::NotDetected { status, .. } = self {
+            return status.exit_code();
         }
+        1
     }
 }
 
@@ -160,6 +106,6 @@ impl From<ArchiveError> for BuildError {
     }
 }
 
-fn of(limit: &Option<u64>) -> String {
-    limit.map(|bytes| format!(" ({} MB)", bytes >> 20)).unwrap_or_default()
+fn format_limit(limit: Option<u64>) -> String {
+    limit.map(|bytes| format!(" ({})", Bytes(bytes).rounded())).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Fetching a buildpack with git, as the user of builds.
+//! Fetches a buildpack with git, as the build user.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -6,18 +6,17 @@ use std::time::Duration;
 use crate::environment::Variables;
 use crate::error::BuildError;
 use crate::layout::Layout;
-use crate::process::{Ended, Program};
+use crate::process::{ExitInfo, Program};
 
 /// How many bytes of git's output are shown when it fails.
-const SHOWN: usize = 2000;
-/// The repository of a buildpack that is named as in Heroku's registry, `heroku/clojure`.
+const OUTPUT_TAIL: usize = 2000;
+/// The URL prefix of buildpacks that are named as in Heroku's registry, such as `heroku/clojure`.
 const OFFICIAL: &str = "https://github.com/heroku/heroku-buildpack-";
-/// What git says of a plain web server, which has whole repositories only.
+/// Part of git's error for a dumb HTTP server, which cannot serve shallow clones.
 const NOT_SHALLOW: &str = "does not support shallow";
-/// How long a buildpack's host may take to answer.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a buildpack is: a git URL and perhaps what to check out.
+/// A buildpack's git URL and optional revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     url: String,
@@ -25,7 +24,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Reads `URL[#TREEISH]`. What git could take for an option or for a program to run is refused.
+    /// Parses `URL[#TREEISH]`. Rejects anything that git could interpret as an option or a command.
     pub(crate) fn parse(text: &str) -> Result<Self, BuildError> {
         let text = text.trim();
         let (url, treeish) = match text.rsplit_once('#') {
@@ -39,35 +38,34 @@ impl Origin {
         let url = official.as_deref().unwrap_or(url);
         let is_plain = |text: &str| !text.starts_with('-') && !text.contains(char::is_control);
         if !is_plain(url) || !treeish.is_none_or(is_plain) || !is_location(url) {
-            return Err(BuildError::BuildpackUrl { url: shown(url) });
+            return Err(BuildError::BuildpackUrl { url: redacted(url) });
         }
         Ok(Self { url: url.to_owned(), treeish: treeish.map(str::to_owned) })
     }
 
-    /// The last part of the URL, which is what people call it.
+    /// The last component of the URL, used as the buildpack's name.
     pub(crate) fn name(&self) -> &str {
         let last = self.url.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or(&self.url);
         last.strip_suffix(".git").unwrap_or(last)
     }
 
-    /// The URL without what is secret in it.
-    pub(crate) fn shown(&self) -> String {
-        shown(&self.url)
+    pub(crate) fn redacted(&self) -> String {
+        redacted(&self.url)
     }
 
-    /// Clones it into a new folder.
+    /// Clones the buildpack into a new directory.
     pub(crate) async fn fetch(
         &self,
         layout: &Layout,
         env: &Variables,
     ) -> Result<PathBuf, BuildError> {
-        self.reach(env).await?;
-        let folder = free_folder(&layout.buildpacks);
+        self.check_reachable(env).await?;
+        let directory = free_directory(&layout.buildpacks);
         let git = |arguments: &[&str], at: &Path| {
             let argv = std::iter::once("git").chain(arguments.iter().copied());
             Program::new(argv, at, env.clone()).user(layout.user)
         };
-        let target = folder.to_string_lossy();
+        let target = directory.to_string_lossy();
         match &self.treeish {
             None => {
                 let clone = ["clone", "-q", "--recursive", "--depth=1", "--", &self.url, &target];
@@ -82,30 +80,34 @@ impl Origin {
             Some(treeish) => {
                 let clone = ["clone", "-q", "--", &self.url, &target];
                 self.run(&git(&clone, &layout.buildpacks)).await?;
-                self.run(&git(&["checkout", "-q", treeish, "--"], &folder)).await?;
+                self.run(&git(&["checkout", "-q", treeish, "--"], &directory)).await?;
                 let modules = ["submodule", "-q", "update", "--init", "--recursive"];
-                self.run(&git(&modules, &folder)).await?;
+                self.run(&git(&modules, &directory)).await?;
             }
         }
         // Some buildpacks were committed without the executable bit. One without `bin` is reported later.
         let chmod =
             ["find", "bin", "-maxdepth", "1", "-type", "f", "-exec", "chmod", "755", "{}", "+"];
-        let chmod = Program::new(chmod, &folder, env.clone()).user(layout.user);
-        chmod.silent().await.map_err(BuildError::io("cannot make the buildpack executable"))?;
-        Ok(folder)
+        let chmod = Program::new(chmod, &directory, env.clone()).user(layout.user);
+        chmod.output().await.map_err(BuildError::io("cannot make the buildpack executable"))?;
+        Ok(directory)
     }
 
-    /// Checks that the host answers, because git has no timeout for connecting. Skipped behind a proxy.
-    async fn reach(&self, env: &Variables) -> Result<(), BuildError> {
+    /// Checks that the host is reachable, because git has no connect timeout. Skipped behind a proxy.
+    async fn check_reachable(&self, env: &Variables) -> Result<(), BuildError> {
         let has_proxy = env.keys().any(|name| name.to_ascii_uppercase().ends_with("_PROXY"));
         let Some((host, port)) = self.host().filter(|_| !has_proxy) else { return Ok(()) };
         let connecting = tokio::net::TcpStream::connect((host.as_str(), port));
-        let reason = match tokio::time::timeout(CONNECT, connecting).await {
+        let reason = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {} s", CONNECT.as_secs()),
+            Err(_) => format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()),
         };
-        Err(BuildError::Unreachable { url: self.shown(), host: format!("{host}:{port}"), reason })
+        Err(BuildError::Unreachable {
+            url: self.redacted(),
+            host: format!("{host}:{port}"),
+            reason,
+        })
     }
 
     /// The host and port that git connects to; `None` for a local repository.
@@ -124,30 +126,29 @@ impl Origin {
         let host = rest.split('/').next()?.rsplit('@').next()?;
         let split = host.rsplit_once(':').filter(|(name, _)| !name.ends_with(':'));
         match split.and_then(|(name, port)| Some((name, port.parse().ok()?))) {
-            Some((name, port)) => Some((bare(name), port)),
-            None => Some((bare(host), port)),
+            Some((name, port)) => Some((strip_brackets(name), port)),
+            None => Some((strip_brackets(host), port)),
         }
     }
 
     async fn run(&self, git: &Program) -> Result<(), BuildError> {
-        let (ended, text) = git.silent().await.map_err(BuildError::io("cannot run git"))?;
-        if ended.success() { Ok(()) } else { Err(self.failure(ended, &text)) }
+        let (status, text) = git.output().await.map_err(BuildError::io("cannot run git"))?;
+        if status.success() { Ok(()) } else { Err(self.failure(status, &text)) }
     }
 
-    fn failure(&self, ended: Ended, text: &[u8]) -> BuildError {
-        let text = String::from_utf8_lossy(&text[text.len().saturating_sub(SHOWN)..]);
+    fn failure(&self, status: ExitInfo, text: &[u8]) -> BuildError {
+        let text = String::from_utf8_lossy(&text[text.len().saturating_sub(OUTPUT_TAIL)..]);
         // git repeats the URL.
-        let text = text.replace(&self.url, &self.shown());
-        BuildError::Fetch { url: self.shown(), ended, output: text.trim_end().to_owned() }
+        let text = text.replace(&self.url, &self.redacted());
+        BuildError::Fetch { url: self.redacted(), status, output: text.trim_end().to_owned() }
     }
 }
 
-/// An IPv6 address without its brackets.
-fn bare(host: &str) -> String {
+fn strip_brackets(host: &str) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
 
-/// `scheme://…` of a known scheme, or `user@host:path` as ssh has it.
+/// Whether this is a URL with a known scheme, or scp-style `user@host:path`.
 fn is_location(url: &str) -> bool {
     if let Some((scheme, rest)) = url.split_once("://") {
         let is_known = matches!(scheme, "https" | "http" | "ssh" | "git" | "git+ssh" | "file");
@@ -158,8 +159,8 @@ fn is_location(url: &str) -> bool {
     })
 }
 
-/// The URL with name and password of its user hidden.
-fn shown(url: &str) -> String {
+/// Hides the user name and password of a URL.
+fn redacted(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let host = rest.split('/').next().unwrap_or_default();
     match host.rsplit_once('@') {
@@ -170,12 +171,12 @@ fn shown(url: &str) -> String {
     }
 }
 
-fn free_folder(parent: &Path) -> PathBuf {
+fn free_directory(parent: &Path) -> PathBuf {
     let mut number = 0;
     loop {
-        let folder = parent.join(number.to_string());
-        if !folder.exists() {
-            return folder;
+        let directory = parent.join(number.to_string());
+        if !directory.exists() {
+            return directory;
         }
         number += 1;
     }
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_what_git_should_fetch_and_nothing_else() {
+    fn only_safe_git_urls_are_accepted() {
         for (text, url, treeish, name) in [
             ("https://h/o/bp", "https://h/o/bp", None, "bp"),
             (" https://h/o/bp.git#v1 ", "https://h/o/bp.git", Some("v1"), "bp"),
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_of_a_url() {
+    fn host_and_port_are_parsed() {
         for (url, want) in [
             ("https://me:secret@h/x", Some(("h", 443))),
             ("http://h:8080/x", Some(("h", 8080))),
@@ -238,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn secrets_of_a_url_do_not_show() {
+    fn url_credentials_are_redacted() {
         for (url, want) in [
             ("https://me:secret@h:8/x/y", "https://***@h:8/x/y"),
             ("https://h/x@y", "https://h/x@y"),
             ("ssh://git@h/x", "ssh://git@h/x"),
             ("git@h:x", "git@h:x"),
         ] {
-            assert_eq!(shown(url), want);
+            assert_eq!(redacted(url), want);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The slug as an image: its manifest, and the artifact that the controller keeps.
+//! The slug as an image: its manifest and its artifact.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,9 @@ use kit_ids::ArtifactId;
 
 use crate::config::User;
 
-/// Whose manifest it is: equal slugs of two builds share their layers, never their manifest, which goes
-/// with its artifact.
+/// Makes each manifest unique: identical slugs share layers, but a manifest is deleted with its artifact.
 const SLUG_META: &str = "slugbuilder.slug";
-/// Which process types a slug has, a comma list.
+/// The slug's process types, separated by commas.
 const PROCESS_TYPES_META: &str = "slugbuilder.process_types";
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -21,13 +20,12 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 #[derive(Clone, Debug)]
 pub(crate) struct Image {
     pub artifact: Artifact,
-    /// Where the manifest goes, and its text.
     pub manifest_url: String,
     pub manifest: Vec<u8>,
 }
 
 impl Image {
-    /// Of layers, bottom to top; `tools` are for the next build.
+    /// `layers` are ordered bottom to top. `tools` are mounted only in the next build.
     pub(crate) fn new(
         slug: &ArtifactId,
         blobstore: &str,
@@ -35,6 +33,7 @@ impl Image {
         process_types: &[&str],
         tools: &[Layer],
     ) -> Result<Self, ManifestError> {
+        let has_runtimes = layers.len() > 1 || !tools.is_empty();
         let rootfs = Rootfs { platform: Some(Platform::amd64_linux()), layers };
         let manifest = ImageManifest {
             entrypoints: BTreeMap::from([(DEFAULT_ENTRYPOINT.to_owned(), entrypoint())]),
@@ -50,6 +49,9 @@ impl Image {
         artifact.meta.insert(BLOBSTORE_META.to_owned(), "true".to_owned());
         if !process_types.is_empty() {
             artifact.meta.insert(PROCESS_TYPES_META.to_owned(), process_types.join(","));
+        }
+        if has_runtimes {
+            artifact.meta.insert(slug::META_RUNTIMES_VERIFIED.to_owned(), "true".to_owned());
         }
         if !tools.is_empty()
             && let Ok(tools) = serde_json::to_string(tools)
@@ -77,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slug_is_an_image_as_the_wire_has_it() {
+    fn a_slug_has_the_expected_wire_format() {
         let slug: ArtifactId = "0f0e0d0c-2222-4222-8333-abcdefabcdef".parse().unwrap();
         let mut digest = kit_artifact::LayerDigest::new();
         digest.update(b"layer");

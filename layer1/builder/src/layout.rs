@@ -1,4 +1,4 @@
-//! The folders of a build, and the account that buildpacks run as.
+//! The directories of a build, and the user that buildpacks run as.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -10,26 +10,26 @@ use rustix::fs::{Mode, OFlags};
 use crate::config::{Config, Directories, User};
 use crate::error::BuildError;
 
-/// The folder in a source tar that holds the app's environment, one file a variable.
+/// The directory in a source tar that holds the app's environment, one file per variable.
 pub(crate) const ENV_COOKIE: &str = ".ENV_DIR_bdca46b87df0537eaefe79bb632d37709ff1df18";
 /// The largest Procfile, `.release` and the like that is read.
 const MAX_TEXT: u64 = 1 << 20;
 
-/// Where things of this build are.
+/// The paths of one build.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
-    /// The app, by the path it will run at.
+    /// The app, at the path where it will run.
     pub app: PathBuf,
-    /// What buildpacks keep between builds.
+    /// The buildpacks' cache directory.
     pub cache: PathBuf,
     /// The app's environment, if there is any.
     pub env: PathBuf,
-    /// The home of the user of builds.
+    /// The build user's home directory.
     pub home: PathBuf,
-    /// Language runtimes, by the path they will run at.
+    /// Language runtimes, at the path where they will run.
     pub runtimes: PathBuf,
     pub buildpacks: PathBuf,
-    /// The builder's own files, closed to buildpacks.
+    /// The builder's own files, inaccessible to buildpacks.
     pub work: PathBuf,
     pub tmp: PathBuf,
     pub user: Option<User>,
@@ -49,31 +49,33 @@ impl Layout {
             tmp: tmp.clone(),
             user: config.user,
         };
-        layout.make(tmp).map_err(BuildError::io("cannot make the folders of the build"))?;
+        layout
+            .create_directories(tmp)
+            .map_err(BuildError::io("cannot create the build directories"))?;
         if let Some(accounts) = &config.directories.accounts {
-            layout.add_account(accounts).map_err(BuildError::io("cannot add the build's user"))?;
+            layout.add_account(accounts).map_err(BuildError::io("cannot add the build user"))?;
         }
         Ok(layout)
     }
 
-    fn make(&self, tmp: &Path) -> io::Result<()> {
+    fn create_directories(&self, tmp: &Path) -> io::Result<()> {
         fs::create_dir_all(tmp)?;
         fs::set_permissions(tmp, Permissions::from_mode(0o1777))?;
-        let brought = self.take_brought_runtimes()?;
+        let mounted = self.adopt_mounted_runtimes()?;
         let links = [(&self.app, "build"), (&self.runtimes, "runtimes")];
-        for (link, folder) in links.into_iter().take(if brought { 1 } else { 2 }) {
-            let folder = tmp.join(folder);
-            fs::create_dir_all(&folder)?;
-            self.give(&folder)?;
-            // An image may have an empty folder there.
+        for (link, directory) in links.into_iter().take(if mounted { 1 } else { 2 }) {
+            let directory = tmp.join(directory);
+            fs::create_dir_all(&directory)?;
+            self.chown(&directory)?;
+            // An image may have an empty directory there.
             drop(fs::remove_dir(link));
             if !link.is_symlink() {
-                symlink(&folder, link)?;
+                symlink(&directory, link)?;
             }
         }
-        for folder in [&self.cache, &self.home, &self.buildpacks, &self.work] {
-            fs::create_dir_all(folder)?;
-            self.give(folder)?;
+        for directory in [&self.cache, &self.home, &self.buildpacks, &self.work] {
+            fs::create_dir_all(directory)?;
+            self.chown(directory)?;
         }
         if self.user.is_some() {
             lchown(&self.work, Some(0), Some(0))?;
@@ -81,38 +83,38 @@ impl Layout {
         fs::set_permissions(&self.work, Permissions::from_mode(0o700))
     }
 
-    /// Runtimes that layers of the job's image brought stay where they are; others can be put beside them.
-    fn take_brought_runtimes(&self) -> io::Result<bool> {
+    /// Lets the build user install runtimes next to the mounted ones. Returns whether any are mounted.
+    fn adopt_mounted_runtimes(&self) -> io::Result<bool> {
         if self.runtimes.is_symlink() || !self.runtimes.is_dir() {
             return Ok(false);
         }
         let names: Vec<_> = fs::read_dir(&self.runtimes)?.collect::<Result<_, _>>()?;
         for name in &names {
-            self.give(&name.path())?;
+            self.chown(&name.path())?;
         }
-        self.give(&self.runtimes)?;
+        self.chown(&self.runtimes)?;
         Ok(!names.is_empty())
     }
 
-    /// Makes a file or folder the property of the user of builds.
-    pub(crate) fn give(&self, path: &Path) -> io::Result<()> {
+    /// Changes the owner to the build user, without following links.
+    pub(crate) fn chown(&self, path: &Path) -> io::Result<()> {
         match self.user {
             Some(user) => lchown(path, Some(user.uid), Some(user.gid)),
             None => Ok(()),
         }
     }
 
-    /// [`give`](Self::give) for a folder with all that is in it.
-    pub(crate) fn give_tree(&self, folder: &Path) -> io::Result<()> {
+    /// Changes the owner of a directory recursively.
+    pub(crate) fn chown_tree(&self, directory: &Path) -> io::Result<()> {
         if self.user.is_none() {
             return Ok(());
         }
-        let mut waiting = vec![folder.to_owned()];
-        while let Some(path) = waiting.pop() {
-            self.give(&path)?;
+        let mut pending = vec![directory.to_owned()];
+        while let Some(path) = pending.pop() {
+            self.chown(&path)?;
             if fs::symlink_metadata(&path)?.is_dir() {
                 for entry in fs::read_dir(&path)? {
-                    waiting.push(entry?.path());
+                    pending.push(entry?.path());
                 }
             }
         }
@@ -129,8 +131,8 @@ impl Layout {
         fs::write(&group, text)
     }
 
-    /// Moves the app's environment out of the source; false when the source has none. What is not a
-    /// plain file with the name of a variable goes.
+    /// Moves the app's environment out of the source, keeping only regular files with valid variable names. Returns
+    /// false if the source has none.
     pub(crate) fn take_environment(&self) -> io::Result<bool> {
         let cookie = self.app.join(ENV_COOKIE);
         if !fs::symlink_metadata(&cookie).is_ok_and(|found| found.is_dir()) {
@@ -150,7 +152,7 @@ impl Layout {
         Ok(true)
     }
 
-    /// A variable of the app.
+    /// Reads one of the app's environment variables.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
         // Build code owns the directory and could link to a file that only the builder may read.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -164,8 +166,8 @@ impl Layout {
         let runtimes = self.runtimes.is_symlink().then(|| self.tmp.join("runtimes"));
         for path in [self.tmp.join("build"), self.cache.clone()].into_iter().chain(runtimes) {
             if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
-                let doing = format!("the build removed or replaced {}", path.display());
-                return Err(BuildError::Io { doing, source: io::ErrorKind::NotADirectory.into() });
+                let action = format!("the build removed or replaced {}", path.display());
+                return Err(BuildError::Io { action, source: io::ErrorKind::NotADirectory.into() });
             }
         }
         Ok(())
@@ -181,8 +183,8 @@ impl Layout {
         std::os::unix::fs::fchown(&file, Some(user.uid), Some(user.gid))
     }
 
-    /// A small text of the app; None when it is not there. One that leads out of the app is refused:
-    /// the builder may read more than the app may.
+    /// Reads a small text file of the app, if it exists. Links to files outside the app are rejected, because the
+    /// builder has more privileges than the app.
     pub(crate) fn app_text(&self, name: &str) -> Result<Option<String>, BuildError> {
         let path = self.app.join(name);
         let reading = || format!("cannot read {name}");
@@ -202,20 +204,19 @@ impl Layout {
     }
 }
 
-/// Whether a text can name an environment variable.
-fn is_variable(name: &str) -> bool {
+pub(crate) fn is_variable(name: &str) -> bool {
     let starts = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
     starts && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// The text of a passwd file with the user of builds in it.
+/// Adds the build user to the text of a passwd file.
 pub(crate) fn with_account(passwd: &str, user: User, home: &Path) -> String {
     let User { uid, gid } = user;
     let line = format!("flynn:x:{uid}:{gid}:Flynn:{}:/bin/bash", home.display());
     with_line(passwd, &line)
 }
 
-/// The text of a group file with the group of builds in it.
+/// Adds the build user's group to the text of a group file.
 pub(crate) fn with_group(group: &str, user: User) -> String {
     with_line(group, &format!("flynn:x:{}:", user.gid))
 }
@@ -230,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_account_is_there_once() {
+    fn the_account_is_added_once() {
         let once = with_account("root:x:0:0::/root:/bin/sh\n", User::FLYNN, Path::new("/tmp/home"));
         let twice = with_account(&once, User::FLYNN, Path::new("/app"));
         let want = "root:x:0:0::/root:/bin/sh\nflynn:x:5000:5000:Flynn:/app:/bin/bash\n";
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_variables() {
+    fn variable_names_are_validated() {
         for good in ["A", "_a", "npm_config_x1"] {
             assert!(is_variable(good), "{good}");
         }

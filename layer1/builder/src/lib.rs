@@ -1,5 +1,5 @@
-//! Turns the source of an app into a slug: source tar in, buildpack run, layers and an artifact out. It
-//! runs once, inside a build job; it decides nothing about releases.
+//! Builds an app's source into a slug: runs buildpacks on a source tar, uploads the layers and creates the artifact. It
+//! runs once per build job and does not create releases.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -9,6 +9,7 @@ mod build;
 mod buildpack;
 mod cache;
 mod config;
+mod context;
 mod disk;
 mod dockerfile;
 mod environment;

@@ -1,15 +1,14 @@
-//! Whether the kernel ended something of this build for want of memory, and how much there was: the
-//! job's own cgroup, of either version.
+//! Reads the OOM kill count and the memory limit from the job's cgroup (v1 or v2).
 
 use std::fs;
 
-/// Files that count kills, and those that hold the limit, version 2 first.
+/// The files with the kill count and the limit, cgroup v2 first.
 const COUNTERS: [&str; 2] =
     ["/sys/fs/cgroup/memory.events", "/sys/fs/cgroup/memory/memory.oom_control"];
 const LIMITS: [&str; 2] =
     ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
 
-/// How many processes the kernel has ended so far.
+/// How many processes the OOM killer has killed so far.
 pub(crate) fn kills() -> u64 {
     COUNTERS.iter().find_map(|path| count(&fs::read_to_string(path).ok()?)).unwrap_or(0)
 }

@@ -24,7 +24,7 @@ const STATS: [&str; 2] = ["/sys/fs/cgroup/memory.stat", "/sys/fs/cgroup/memory/m
 pub(crate) async fn within<T>(output: &Output, steps: impl Future<Output = T>) -> T {
     let limit = memory::limit();
     if let Some(Err(error)) = limit.map(|limit| restrict_cpus(limit, output)) {
-        output.complaint(&format!("cannot limit the build's parallelism: {error}"));
+        output.warning(&format!("cannot limit the build's parallelism: {error}"));
     }
     tokio::select! {
         result = steps => result,
@@ -57,9 +57,8 @@ fn restrict_cpus(limit: u64, output: &Output) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-    let (count, total, megabytes) = (chosen.len(), all.len(), limit >> 20);
-    output
-        .note(&format!("Using {count} of {total} CPUs to fit the memory limit of {megabytes} MB"));
+    let (count, total, limit) = (chosen.len(), all.len(), Bytes(limit).rounded());
+    output.note(&format!("Using {count} of {total} CPUs to fit the memory limit of {limit}"));
     Ok(())
 }
 
@@ -76,7 +75,7 @@ async fn warn_when_starved(limit: Option<u64>, output: &Output) -> Infallible {
     loop {
         let stat = STATS.iter().find_map(|path| fs::read_to_string(path).ok());
         if stat.is_some_and(|stat| detector.check(&stat)) {
-            output.complaint(&detector.warning("The build", Some("slugbuilder")));
+            output.warning(&detector.warning("The build", Some("slugbuilder")));
         }
         tokio::time::sleep(StarvationDetector::INTERVAL).await;
     }

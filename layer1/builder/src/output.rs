@@ -1,5 +1,5 @@
-//! What the person who pushes sees. Titles and indented lines go to standard output, each beginning with
-//! the sequence that overwrites what a git client puts before it; complaints go to standard error.
+//! The build output that the user sees. Titles and indented lines go to stdout, each after an escape sequence that
+//! overwrites git's `remote:` prefix. Warnings and errors go to stderr.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ const INDENT: &str = "       ";
 
 type Sink = Arc<Mutex<Box<dyn Write + Send>>>;
 
-/// Where a build writes. Cheap to clone; clones write to the same places.
+/// The output streams of a build. Clones share the streams.
 #[derive(Clone)]
 pub struct Output {
     out: Sink,
@@ -28,7 +28,7 @@ impl Output {
         Self::new(io::stdout(), io::stderr())
     }
 
-    /// Where it writes, for a filter between a tool and these.
+    /// Returns stdout and stderr, for wrapping in a filter.
     pub(crate) fn writers(&self) -> (SharedWriter, SharedWriter) {
         (SharedWriter(self.out.clone()), SharedWriter(self.err.clone()))
     }
@@ -38,15 +38,15 @@ impl Output {
         write(&self.out, format!("{COLUMN}-----> {text}\n").as_bytes());
     }
 
-    /// TEXT below a title.
+    /// Prints an indented line below a title.
     pub(crate) fn note(&self, text: &str) {
         write(&self.out, format!("{COLUMN}{INDENT}{text}\n").as_bytes());
     }
 
-    /// A line of a tool: below a title unless it is one.
+    /// Prints a line of a tool's output, indented unless it is a title.
     pub(crate) fn tool_line(&self, line: &[u8]) {
         let line = line.trim_ascii();
-        // buildah names the layer of each step behind an arrow.
+        // buildah prints each step's layer ID after this arrow.
         let is_title = line.starts_with(b"--") && !line.starts_with(b"--> ");
         let indent = if is_title { "" } else { INDENT };
         let mut whole = format!("{COLUMN}{indent}").into_bytes();
@@ -55,19 +55,18 @@ impl Output {
         write(&self.out, &whole);
     }
 
-    /// What went wrong, or what should be known, in the form buildpacks use.
-    pub fn complaint(&self, text: &str) {
+    /// Prints a warning or error in the format that buildpacks use.
+    pub fn warning(&self, text: &str) {
         let lines: String = text.lines().map(|line| format!(" !     {line}\n")).collect();
         write(&self.err, lines.as_bytes());
     }
 
-    /// What a tool wrote to its standard error, unchanged.
+    /// Forwards a tool's stderr unchanged.
     pub(crate) fn error_bytes(&self, bytes: &[u8]) {
         write(&self.err, bytes);
     }
 }
 
-/// Writes to one of the places that outputs share.
 pub(crate) struct SharedWriter(Sink);
 
 impl Write for SharedWriter {
@@ -80,7 +79,7 @@ impl Write for SharedWriter {
     }
 }
 
-/// Whoever reads may have gone: the build is cancelled by a signal, not by a closed pipe.
+/// Ignores write errors: a build is cancelled by a signal, not by a closed pipe.
 fn write(sink: &Sink, bytes: &[u8]) {
     let mut sink = sink.lock().unwrap_or_else(PoisonError::into_inner);
     drop(sink.write_all(bytes).and_then(|()| sink.flush()));
@@ -110,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_look_as_pushers_know_them() {
+    fn output_uses_the_heroku_format() {
         let (out, err) = (Shared::default(), Shared::default());
         let output = Output::new(out.clone(), err.clone());
         output.title("Node.js app detected");
@@ -118,7 +117,7 @@ mod tests {
         output.tool_line(b"   installing  ");
         output.tool_line(b"-----> Building");
         output.tool_line(b"");
-        output.complaint("it failed\nfor a reason");
+        output.warning("it failed\nfor a reason");
         output.error_bytes(b"raw");
         let text = |shared: &Shared| String::from_utf8(shared.0.lock().unwrap().clone()).unwrap();
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Folders into tar streams, tar streams into squashfs layers. The same files always give the same
-//! layer: sorted, without times, with one owner.
+//! Packs directories into tar streams and squashfs layers. Layers are reproducible: sorted, without timestamps, with a
+//! single owner.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
@@ -14,15 +14,15 @@ use tar::{Builder, EntryType, Header};
 
 use crate::config::User;
 
-/// The most memory sqfstar may queue blocks in, MB: the build's limit is for the app's tools.
+/// Limits sqfstar's memory use, which counts towards the build's limit.
 const QUEUE: &str = "128M";
 
-/// A folder, and how it is written to an archive.
+/// A directory, and how it is written to an archive.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree<'a> {
-    /// The folder on this disk; links to it are followed, links in it are not.
-    pub folder: &'a Path,
-    /// What it is called in the archive; empty: only what is in it.
+    /// The directory to pack. Links to it are followed, links inside it are not.
+    pub directory: &'a Path,
+    /// Its path in the archive. If empty, its contents are at the root.
     pub name: &'a str,
     pub owner: User,
     pub timestamps: TimestampPolicy,
@@ -31,34 +31,34 @@ pub(crate) struct Tree<'a> {
 /// How modification times are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimestampPolicy {
-    /// All zero, so that equal files make equal archives.
+    /// All zero, so that identical files produce identical archives.
     Zero,
-    /// Kept: a cache is used by tools that look at them.
+    /// Preserved, because build tools compare the times of cached files.
     Kept,
 }
 
-/// A small file that is made here.
+/// A small file that the builder adds to a layer.
 #[derive(Clone, Debug)]
 pub(crate) struct GeneratedFile {
-    /// Where in the archive; its folders are made.
+    /// The path in the archive. Parent directories are created.
     pub path: &'static str,
     pub text: String,
 }
 
-/// A layer's file and what is known of it.
+/// A packed layer and its file.
 #[derive(Clone, Debug)]
 pub(crate) struct Packed {
     pub file: PathBuf,
     pub layer: Layer,
 }
 
-/// Makes a squashfs layer of a folder and some files.
+/// Creates a squashfs layer from a directory and generated files.
 pub(crate) fn layer(
     tree: &Tree<'_>,
     generated: &[GeneratedFile],
     file: PathBuf,
 ) -> io::Result<Packed> {
-    // sqfstar adds to a file that is there.
+    // sqfstar would append to an existing file.
     drop(fs::remove_file(&file));
     let mut sqfstar = Command::new("sqfstar")
         .args(["-comp", "lz4", "-no-progress", "-quiet", "-mem", QUEUE])
@@ -74,16 +74,16 @@ pub(crate) fn layer(
         Some(stdin) => archive(tree, generated, BufWriter::with_capacity(256 << 10, stdin)),
         None => Err(io::ErrorKind::BrokenPipe.into()),
     };
-    let ended = sqfstar.wait_with_output()?;
-    if !ended.status.success() {
-        let words = String::from_utf8_lossy(&ended.stderr).trim().to_owned();
-        return Err(io::Error::other(format!("sqfstar failed ({}): {words}", ended.status)));
+    let output = sqfstar.wait_with_output()?;
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        return Err(io::Error::other(format!("sqfstar failed ({}): {stderr}", output.status)));
     }
     written?;
     Ok(Packed { layer: digest(&file)?, file })
 }
 
-/// Writes a tar stream with its end mark.
+/// Writes a complete tar stream.
 pub(crate) fn archive(
     tree: &Tree<'_>,
     generated: &[GeneratedFile],
@@ -92,20 +92,20 @@ pub(crate) fn archive(
     let mut builder = Builder::new(to);
     builder.follow_symlinks(false);
     let mut writer = Writer { builder, tree };
-    for folder in parents(tree.name) {
-        writer.made_folder(folder)?;
+    for directory in parents(tree.name) {
+        writer.generated_directory(directory)?;
     }
-    writer.folder(&tree.folder.canonicalize()?, Path::new(tree.name))?;
+    writer.directory(&tree.directory.canonicalize()?, Path::new(tree.name))?;
     for file in generated {
-        for folder in parents(file.path) {
-            writer.made_folder(folder)?;
+        for directory in parents(file.path) {
+            writer.generated_directory(directory)?;
         }
-        writer.made_file(file)?;
+        writer.generated_file(file)?;
     }
     writer.builder.into_inner()?.flush()
 }
 
-/// `a` and `a/b` of `a/b/c`.
+/// Yields `a` and `a/b` for `a/b/c`.
 fn parents(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('/').map(|(at, _)| &name[..at])
 }
@@ -116,31 +116,31 @@ struct Writer<'a, W: Write> {
 }
 
 impl<W: Write> Writer<'_, W> {
-    /// A folder and what is in it, sorted by the bytes of names.
-    fn folder(&mut self, folder: &Path, name: &Path) -> io::Result<()> {
+    /// Appends a directory and its contents, sorted bytewise by name.
+    fn directory(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
         if !name.as_os_str().is_empty() {
-            let mut header = self.header(&fs::symlink_metadata(folder)?);
+            let mut header = self.header(&fs::symlink_metadata(directory)?);
             header.set_entry_type(EntryType::Directory);
             header.set_size(0);
-            self.builder.append_data(&mut header, slashed(name), io::empty())?;
+            self.builder.append_data(&mut header, with_trailing_slash(name), io::empty())?;
         }
         let mut names = Vec::new();
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(directory)? {
             names.push(entry?.file_name());
         }
         names.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
         for entry in names {
-            self.entry(&folder.join(&entry), &name.join(&entry))?;
+            self.entry(&directory.join(&entry), &name.join(&entry))?;
         }
         Ok(())
     }
 
-    /// Sockets, pipes and devices are left out: they mean nothing in another place.
+    /// Appends one entry. Sockets, pipes and devices are skipped.
     fn entry(&mut self, path: &Path, name: &Path) -> io::Result<()> {
         let metadata = fs::symlink_metadata(path)?;
         let kind = metadata.file_type();
         if kind.is_dir() {
-            return self.folder(path, name);
+            return self.directory(path, name);
         }
         let mut header = self.header(&metadata);
         if kind.is_symlink() {
@@ -170,19 +170,19 @@ impl<W: Write> Writer<'_, W> {
         header
     }
 
-    fn made_folder(&mut self, name: &str) -> io::Result<()> {
-        let mut header = made(EntryType::Directory, 0o755, 0);
-        self.builder.append_data(&mut header, slashed(Path::new(name)), io::empty())
+    fn generated_directory(&mut self, name: &str) -> io::Result<()> {
+        let mut header = generated_header(EntryType::Directory, 0o755, 0);
+        self.builder.append_data(&mut header, with_trailing_slash(Path::new(name)), io::empty())
     }
 
-    fn made_file(&mut self, file: &GeneratedFile) -> io::Result<()> {
-        let mut header = made(EntryType::Regular, 0o644, file.text.len());
+    fn generated_file(&mut self, file: &GeneratedFile) -> io::Result<()> {
+        let mut header = generated_header(EntryType::Regular, 0o644, file.text.len());
         self.builder.append_data(&mut header, file.path, file.text.as_bytes())
     }
 }
 
-/// The header of something that belongs to the system.
-fn made(kind: EntryType, mode: u32, size: usize) -> Header {
+/// The header of a generated entry, owned by root.
+fn generated_header(kind: EntryType, mode: u32, size: usize) -> Header {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
     header.set_mode(mode);
@@ -193,10 +193,10 @@ fn made(kind: EntryType, mode: u32, size: usize) -> Header {
     header
 }
 
-fn slashed(name: &Path) -> PathBuf {
-    let mut slashed = name.as_os_str().to_owned();
-    slashed.push(OsStr::new("/"));
-    PathBuf::from(slashed)
+fn with_trailing_slash(name: &Path) -> PathBuf {
+    let mut with_trailing_slash = name.as_os_str().to_owned();
+    with_trailing_slash.push(OsStr::new("/"));
+    PathBuf::from(with_trailing_slash)
 }
 
 fn digest(file: &Path) -> io::Result<Layer> {
@@ -228,12 +228,12 @@ mod tests {
         fs::set_permissions(root.join("a"), fs::Permissions::from_mode(0o4755)).unwrap();
     }
 
-    fn tree(folder: &Path) -> Tree<'_> {
-        Tree { folder, name: "app", owner: User::FLYNN, timestamps: TimestampPolicy::Zero }
+    fn tree(directory: &Path) -> Tree<'_> {
+        Tree { directory, name: "app", owner: User::FLYNN, timestamps: TimestampPolicy::Zero }
     }
 
     #[test]
-    fn equal_files_make_equal_layers() {
+    fn layers_are_reproducible() {
         let dir = tempfile::tempdir().unwrap();
         let generated = [GeneratedFile { path: "etc/passwd", text: "flynn\n".to_owned() }];
         let ids = [["a", "b/one", "c"], ["c", "a", "b/one"]].map(|order| {

@@ -1,5 +1,5 @@
-//! One program of a build: whom it runs as, where its output goes, and that nothing of it is left when
-//! it is over or the build is cancelled.
+//! Runs the child processes of a build: sets their user, forwards their output, and kills their process group when they
+//! exit or the build is cancelled.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -17,22 +17,22 @@ use tokio::process::{Child, Command};
 use crate::config::User;
 use crate::output::Output;
 
-/// The longest line that is kept together, and the most that is kept of captured output.
+/// The maximum lengths of a line and of captured output.
 const MAX_LINE: usize = 64 << 10;
 const MAX_CAPTURED: usize = 1 << 20;
-/// How long output may stay open after its program has ended: what holds it is in another group.
+/// How long to keep reading after a process has exited. A process in another group may hold its pipes open.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// The exit status of a program.
+/// The exit status of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ended(ExitStatus);
+pub struct ExitInfo(ExitStatus);
 
-impl Ended {
+impl ExitInfo {
     pub(crate) fn success(self) -> bool {
         self.0.success()
     }
 
-    /// As a shell has it: 128 and the number for a signal.
+    /// Follows the shell convention of 128 plus the number for a signal.
     pub(crate) fn exit_code(self) -> u8 {
         use std::os::unix::process::ExitStatusExt as _;
         let code = self.0.code().or_else(|| self.0.signal().map(|signal| 128 + signal));
@@ -40,7 +40,7 @@ impl Ended {
     }
 }
 
-impl fmt::Display for Ended {
+impl fmt::Display for ExitInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use std::os::unix::process::ExitStatusExt as _;
         match (self.0.code(), self.0.signal()) {
@@ -51,74 +51,68 @@ impl fmt::Display for Ended {
     }
 }
 
-/// A program to be run.
+/// A command to run, with its environment.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     argv: Vec<OsString>,
-    folder: std::path::PathBuf,
+    directory: std::path::PathBuf,
     env: BTreeMap<String, OsString>,
     user: Option<User>,
 }
 
 impl Program {
-    /// `argv` in `folder` with nothing in its environment but `env`.
-    pub(crate) fn new<I>(argv: I, folder: &Path, env: BTreeMap<String, OsString>) -> Self
+    /// The command runs in `directory` and inherits no environment variables.
+    pub(crate) fn new<I>(argv: I, directory: &Path, env: BTreeMap<String, OsString>) -> Self
     where
         I: IntoIterator,
         I::Item: AsRef<OsStr>,
     {
         let argv = argv.into_iter().map(|word| word.as_ref().to_owned()).collect();
-        Self { argv, folder: folder.to_owned(), env, user: None }
+        Self { argv, directory: directory.to_owned(), env, user: None }
     }
 
     pub(crate) fn user(self, user: Option<User>) -> Self {
         Self { user, ..self }
     }
 
-    /// Runs it, giving its output line by line, its errors as they come.
-    pub(crate) async fn shown(&self, output: &Output) -> io::Result<Ended> {
+    /// Runs the command, forwarding stdout line by line and stderr unbuffered.
+    pub(crate) async fn run(&self, output: &Output) -> io::Result<ExitInfo> {
         let mut child = self.spawn()?;
         let (out, err) = (child.stdout.take(), child.stderr.take());
         let lines = lines(out, |line| output.tool_line(line));
         finish(child, both(lines, bytes(err, |bytes| output.error_bytes(bytes)))).await
     }
 
-    /// Runs it and returns its output; its errors go to the person who pushes.
-    pub(crate) async fn captured(&self, output: &Output) -> io::Result<(Ended, Vec<u8>)> {
+    /// Runs the command, returning stdout and forwarding stderr.
+    pub(crate) async fn capture_stdout(&self, output: &Output) -> io::Result<(ExitInfo, Vec<u8>)> {
         let mut child = self.spawn()?;
         let (out, err) = (child.stdout.take(), child.stderr.take());
         let mut kept = Vec::new();
         let keep = bytes(out, |bytes| push_bounded(&mut kept, bytes));
-        let ended =
+        let status =
             finish(child, both(keep, bytes(err, |bytes| output.error_bytes(bytes)))).await?;
-        Ok((ended, kept))
+        Ok((status, kept))
     }
 
-    /// Runs it and returns output and errors together; nothing is shown.
-    pub(crate) async fn silent(&self) -> io::Result<(Ended, Vec<u8>)> {
-        let mut child = self.spawn()?;
-        let (out, err) = (child.stdout.take(), child.stderr.take());
-        let kept = std::cell::RefCell::new(Vec::new());
-        let push = |bytes: &[u8]| push_bounded(&mut kept.borrow_mut(), bytes);
-        let ended = finish(child, both(bytes(out, push), bytes(err, push))).await?;
-        Ok((ended, kept.into_inner()))
+    /// Runs the command and returns stdout and stderr combined.
+    pub(crate) async fn output(&self) -> io::Result<(ExitInfo, Vec<u8>)> {
+        combined_output(self.spawn()?).await
     }
 
-    /// Runs it with this on its standard input and returns output and errors together.
-    pub(crate) async fn fed(&self, input: Vec<u8>) -> io::Result<(Ended, Vec<u8>)> {
+    /// Runs the command with `input` on stdin, and returns stdout and stderr combined.
+    pub(crate) async fn output_with_input(
+        &self,
+        input: Vec<u8>,
+    ) -> io::Result<(ExitInfo, Vec<u8>)> {
         let mut child = self.spawn_with(Stdio::piped(), Stdio::piped)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // A program that does not read its input reports why with its exit status.
+            // If the process does not read its input, its exit status explains why.
             drop(stdin.write_all(&input).await);
         }
-        let (out, err) = (child.stdout.take(), child.stderr.take());
-        let kept = std::cell::RefCell::new(Vec::new());
-        let push = |bytes: &[u8]| push_bounded(&mut kept.borrow_mut(), bytes);
-        let ended = finish(child, both(bytes(out, push), bytes(err, push))).await?;
-        Ok((ended, kept.into_inner()))
+        combined_output(child).await
     }
 
-    /// Starts it; it runs until it ends or the answer is dropped. Its output is thrown away.
+    /// Starts the command in the background and discards its output.
     pub(crate) fn background(&self) -> io::Result<Background> {
         Ok(Background(self.spawn_with(Stdio::null(), Stdio::null)?))
     }
@@ -130,7 +124,7 @@ impl Program {
     fn spawn_with(&self, input: Stdio, output: fn() -> Stdio) -> io::Result<Group> {
         let (program, arguments) = self.argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let mut command = Command::new(program);
-        command.args(arguments).current_dir(&self.folder).env_clear().envs(&self.env);
+        command.args(arguments).current_dir(&self.directory).env_clear().envs(&self.env);
         command.stdin(input).stdout(output()).stderr(output());
         command.process_group(0).kill_on_drop(true);
         if let Some(user) = self.user {
@@ -143,9 +137,9 @@ impl Program {
     }
 }
 
-/// A program that runs beside the build. It is killed when this is dropped.
+/// A background process, killed on drop.
 #[derive(Debug)]
-pub(crate) struct Background(#[expect(dead_code, reason = "held for its end")] Group);
+pub(crate) struct Background(#[expect(dead_code, reason = "kills the group on drop")] Group);
 
 /// A child and its process group, which is killed when this is dropped.
 #[derive(Debug)]
@@ -183,9 +177,8 @@ impl std::ops::DerefMut for Group {
     }
 }
 
-/// Waits for the program while its output is read; then what it left behind ends, and what it wrote
-/// is read to the end.
-async fn finish(mut group: Group, reading: impl Future<Output = ()>) -> io::Result<Ended> {
+/// Waits for the process while reading its output, then kills its group and drains the output.
+async fn finish(mut group: Group, reading: impl Future<Output = ()>) -> io::Result<ExitInfo> {
     let mut reading = std::pin::pin!(reading);
     let mut is_read = false;
     let status = loop {
@@ -196,30 +189,38 @@ async fn finish(mut group: Group, reading: impl Future<Output = ()>) -> io::Resu
     };
     drop(group);
     if !is_read && tokio::time::timeout(LINGER, reading).await.is_err() {
-        tracing::debug!("output stayed open after its program had ended");
+        tracing::debug!("output stayed open after the process exited");
     }
-    Ok(Ended(status))
+    Ok(ExitInfo(status))
+}
+
+async fn combined_output(mut child: Group) -> io::Result<(ExitInfo, Vec<u8>)> {
+    let (out, err) = (child.stdout.take(), child.stderr.take());
+    let kept = std::cell::RefCell::new(Vec::new());
+    let push = |bytes: &[u8]| push_bounded(&mut kept.borrow_mut(), bytes);
+    let status = finish(child, both(bytes(out, push), bytes(err, push))).await?;
+    Ok((status, kept.into_inner()))
 }
 
 async fn both(a: impl Future<Output = ()>, b: impl Future<Output = ()>) {
     tokio::join!(a, b);
 }
 
-/// Hands over each line without its end; what is longer than a line may be is handed over in pieces.
+/// Calls `line` for each line. Overlong lines are split into chunks.
 async fn lines(from: Option<impl AsyncRead + Unpin>, mut line: impl FnMut(&[u8])) {
-    let mut waiting = Vec::new();
+    let mut pending = Vec::new();
     bytes(from, |bytes| {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            waiting.extend_from_slice(part);
-            if waiting.ends_with(b"\n") || waiting.len() >= MAX_LINE {
-                line(&waiting);
-                waiting.clear();
+            pending.extend_from_slice(part);
+            if pending.ends_with(b"\n") || pending.len() >= MAX_LINE {
+                line(&pending);
+                pending.clear();
             }
         }
     })
     .await;
-    if !waiting.is_empty() {
-        line(&waiting);
+    if !pending.is_empty() {
+        line(&pending);
     }
 }
 
@@ -232,8 +233,8 @@ async fn bytes(from: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])
 }
 
 fn push_bounded(kept: &mut Vec<u8>, bytes: &[u8]) {
-    let room = MAX_CAPTURED.saturating_sub(kept.len());
-    kept.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    let free = MAX_CAPTURED.saturating_sub(kept.len());
+    kept.extend_from_slice(&bytes[..bytes.len().min(free)]);
 }
 
 #[cfg(test)]
@@ -246,40 +247,40 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn output_and_status_come_back() {
-        let (ended, text) = program("echo a; echo b >&2; exit 7").silent().await.unwrap();
-        assert_eq!((ended.exit_code(), ended.to_string().as_str()), (7, "status 7"));
+    async fn output_and_status_are_returned() {
+        let (status, text) = program("echo a; echo b >&2; exit 7").output().await.unwrap();
+        assert_eq!((status.exit_code(), status.to_string().as_str()), (7, "status 7"));
         assert_eq!(text.len(), 4);
-        let (ended, _) = program("kill -9 $$").silent().await.unwrap();
-        assert_eq!((ended.exit_code(), ended.to_string().as_str()), (137, "signal 9"));
-        let (_, text) = program("echo ${HOME-none}; env | wc -l").silent().await.unwrap();
-        assert!(text.starts_with(b"none\n"), "nothing of ours is inherited");
+        let (status, _) = program("kill -9 $$").output().await.unwrap();
+        assert_eq!((status.exit_code(), status.to_string().as_str()), (137, "signal 9"));
+        let (_, text) = program("echo ${HOME-none}; env | wc -l").output().await.unwrap();
+        assert!(text.starts_with(b"none\n"), "no variable is inherited");
         let missing = Program::new(["/no/such"], Path::new("/"), BTreeMap::new());
-        assert!(missing.silent().await.unwrap_err().to_string().contains("/no/such"));
+        assert!(missing.output().await.unwrap_err().to_string().contains("/no/such"));
     }
 
     #[tokio::test]
-    async fn what_a_program_leaves_behind_ends_with_it() {
-        let (ended, text) = program("sleep 3600 & echo $!").silent().await.unwrap();
-        assert!(ended.success());
+    async fn children_are_killed_when_the_process_exits() {
+        let (status, text) = program("sleep 3600 & echo $!").output().await.unwrap();
+        assert!(status.success());
         gone(String::from_utf8(text).unwrap().trim()).await;
     }
 
     #[tokio::test]
-    async fn a_cancelled_program_is_gone_with_all_its_children() {
+    async fn cancelling_kills_the_process_group() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("pid");
         let script =
             format!("sleep 3600 & echo $! > {0}.new; mv {0}.new {0}; wait", file.display());
         let program = program(&script);
-        let running = program.silent();
+        let running = program.output();
         let written = async {
             while !file.exists() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::select! {
-            _ = running => panic!("it ended by itself"),
+            _ = running => panic!("it exited by itself"),
             () = written => {}
         }
         gone(std::fs::read_to_string(&file).unwrap().trim()).await;
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_are_handed_over_whole_and_bounded() {
+    async fn lines_are_whole_and_bounded() {
         let text = format!("one\ntwo\r\n\n{}last", "x".repeat(MAX_LINE + 10));
         let mut found = Vec::new();
         lines(Some(text.as_bytes()), |line| found.push(line.to_vec())).await;

@@ -1,8 +1,11 @@
-//! Language runtimes as layers of their own below the app's: a buildpack installs one into
-//! `$FLYNN_RUNTIMES/NAME/VERSION`, where it will also run, and adds the line `NAME VERSION` to
-//! `$FLYNN_RUNTIMES/used`. All apps with that runtime share its layer, which is made and stored once; the
-//! next build of the app gets it from there (docs/adr/0003-runtimes-are-layers.md). Tools that only builds
-//! need are named in `$FLYNN_RUNTIMES/tools` and come back in the same way.
+//! Packs language runtimes as separate layers below the app's (docs/adr/0003-runtimes-are-layers.md). A buildpack
+//! installs a runtime into `$FLYNN_RUNTIMES/NAME/VERSION`, where it will also run, and adds the line `NAME VERSION` to
+//! `$FLYNN_RUNTIMES/used`, or to `$FLYNN_RUNTIMES/tools` if only builds need it.
+//!
+//! The next build job mounts these layers in its root file system, so they must contain nothing but a runtime. A slug
+//! therefore names only layers that this module packed, now or in an earlier build. The record in the build cache is
+//! not trusted for that: a recorded layer is reused only if gitreceive mounted it from the previous slug, or if packing
+//! its runtime directory again gives the same digest.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,24 +14,26 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kit_artifact::{Layer, verify};
+use kit_units::format_iec_size;
 use serde::{Deserialize, Serialize};
 
-use crate::build::{Build, blocking, layer_url, size};
 use crate::config::User;
+use crate::context::{Build, blocking};
 use crate::error::BuildError;
+use crate::layout::Layout;
 use crate::pack::{self, Packed, TimestampPolicy, Tree};
 
-/// The file in the build cache that names the runtimes of the build before. It is removed before build code
-/// starts and written after all build code has exited, so build code cannot change it.
+/// The file in the build cache that lists the previous build's runtimes. It is removed before build code starts and
+/// written after all build code has exited, so build code cannot change it.
 const RECORD: &str = ".flynn-runtimes.json";
-/// The file in which buildpacks say which runtimes the app needs, and how many it may need.
+/// The file in which buildpacks list the runtimes that the app needs, and its maximum number of lines.
 const USED: &str = "used";
 const MAX_USED: usize = 20;
-/// The same for what only builds need, such as compilers: kept for the next build, not part of the slug.
+/// The list of build-only tools such as compilers. They are kept for the next build but are not part of the slug.
 const TOOLS: &str = "tools";
-/// The most a runtime may weigh.
+/// The maximum size of a restored layer.
 const MAX_SIZE: u64 = 2 << 30;
-/// The system's owner: no app changes its runtime.
+/// Runtimes belong to root, so that apps cannot modify them.
 const ROOT: User = User { uid: 0, gid: 0 };
 
 /// A runtime and the layer that holds it.
@@ -40,19 +45,18 @@ struct Runtime {
     layer: Layer,
 }
 
-/// Runtimes that came back from the blob store, unchanged.
+/// The previous build's runtimes whose layers can be reused.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known(Vec<Runtime>);
+pub(crate) struct Reusable(Vec<Runtime>);
 
-/// The runtimes of this build: those that were known and those that were made.
+/// The runtimes of this build, reused or newly packed.
 #[derive(Debug, Default)]
 pub(crate) struct Runtimes {
-    /// What the slug needs.
+    /// The runtimes in the slug.
     all: Vec<Runtime>,
-    /// What only builds need.
     tools: Vec<Runtime>,
-    /// Those of both that are new, with their folders.
-    made: Vec<(Packed, PathBuf)>,
+    /// The newly packed layers, with their directories.
+    packed_layers: Vec<(Packed, PathBuf)>,
 }
 
 impl Runtimes {
@@ -60,30 +64,32 @@ impl Runtimes {
         self.all.iter().map(|runtime| runtime.layer.clone())
     }
 
-    /// What only builds need, for the next one's job.
+    /// The layers of build-only tools.
     pub(crate) fn tools(&self) -> Vec<Layer> {
         self.tools.iter().map(|tool| tool.layer.clone()).collect()
     }
 
     /// Layers that have to be uploaded.
     pub(crate) fn to_store(&self) -> impl Iterator<Item = &Packed> {
-        self.made.iter().map(|(packed, _)| packed)
+        self.packed_layers.iter().map(|(packed, _)| packed)
     }
 
-    /// The folders of those that the slug needs.
-    pub(crate) fn folders(&self, build: &Build<'_>) -> Vec<PathBuf> {
-        let folder = |runtime: &Runtime| runtime.folder(&build.layout.runtimes);
-        self.all.iter().map(folder).collect()
+    /// The directories of the slug's runtimes.
+    pub(crate) fn directories(&self, build: &Build<'_>) -> Vec<PathBuf> {
+        let directory = |runtime: &Runtime| runtime.directory(&build.layout.runtimes);
+        self.all.iter().map(directory).collect()
     }
 
-    /// The same of those that are new.
-    pub(crate) fn made_folders(&self, build: &Build<'_>) -> Vec<PathBuf> {
-        let is_new = |folder: &PathBuf| self.made.iter().any(|(_, made)| made == folder);
-        self.folders(build).into_iter().filter(is_new).collect()
+    /// The directories of the slug's newly packed runtimes.
+    pub(crate) fn packed_directories(&self, build: &Build<'_>) -> Vec<PathBuf> {
+        let is_new = |directory: &PathBuf| {
+            self.packed_layers.iter().any(|(_, packed_layers)| packed_layers == directory)
+        };
+        self.directories(build).into_iter().filter(is_new).collect()
     }
 
-    /// Writes down what the next build gets back: these, and those of `kept` that are still there.
-    pub(crate) fn record(&self, build: &Build<'_>, kept: &Known) -> Result<(), BuildError> {
+    /// Records these runtimes and those in `kept` for the next build.
+    pub(crate) fn record(&self, build: &Build<'_>, kept: &Reusable) -> Result<(), BuildError> {
         let mut all: Vec<&Runtime> = self.all.iter().chain(&self.tools).collect();
         let others = kept.0.iter().filter(|runtime| !all.contains(runtime)).collect::<Vec<_>>();
         all.extend(others);
@@ -92,25 +98,25 @@ impl Runtimes {
         build.layout.replace_file(&build.layout.cache.join(RECORD), &text).map_err(recording)
     }
 
-    /// Lines for the person who pushes.
+    /// Describes the slug's runtimes for the build output.
     pub(crate) fn lines(&self) -> Vec<String> {
         let line = |runtime: &Runtime| {
             let Runtime { name, version, layer, .. } = runtime;
-            format!("on the shared runtime {name} {version} ({})", size(layer.length))
+            format!("Using the shared runtime {name} {version} ({})", format_iec_size(layer.length))
         };
         self.all.iter().map(line).collect()
     }
 }
 
 impl Runtime {
-    fn folder(&self, runtimes: &Path) -> PathBuf {
+    fn directory(&self, runtimes: &Path) -> PathBuf {
         runtimes.join(&self.name).join(&self.version)
     }
 }
 
-/// Puts those runtimes of the build before in place that the job's image does not have. They stay the system's, so that
-/// they are still what their layer is after a buildpack has run.
-pub(crate) async fn restore(build: &Build<'_>) -> Known {
+/// Restores the previous build's runtimes, downloading those that are not mounted. They belong to root, so they still
+/// match their layers after a buildpack has run.
+pub(crate) async fn restore(build: &Build<'_>) -> Reusable {
     let record = build.layout.cache.join(RECORD);
     let recorded: Vec<Runtime> = fs::read(&record)
         .ok()
@@ -118,32 +124,34 @@ pub(crate) async fn restore(build: &Build<'_>) -> Known {
         .unwrap_or_default();
     drop(fs::remove_file(&record));
     let mut known = Vec::new();
-    for runtime in recorded.into_iter().filter(is_plain) {
-        if is_folder(&build.layout.runtimes, &runtime.name, &runtime.version) {
-            // A layer that the app has not uploaded is packed again from the directory.
-            let url = layer_url(build.config, &runtime.layer.id);
-            if build.store.has(&url).await.unwrap_or(false) {
+    for runtime in recorded.into_iter().filter(is_valid) {
+        if is_directory(&build.layout.runtimes, &runtime.name, &runtime.version) {
+            // Any other layer is packed again from the directory.
+            let url = build.layer_url(&runtime.layer.id);
+            if build.config.mounted_layers.contains(&runtime.layer.id.to_string())
+                && build.store.has(&url).await.unwrap_or(false)
+            {
                 known.push(runtime);
             }
             continue;
         }
-        build.stage.at(&format!("fetching the runtime {} {}", runtime.name, runtime.version));
+        build.stage.set(&format!("fetching the runtime {} {}", runtime.name, runtime.version));
         match restore_one(build, &runtime).await {
             Ok(true) => known.push(runtime),
             Ok(false) => {}
-            Err(error) => tracing::info!(%error, "a runtime is not restored"),
+            Err(error) => tracing::info!(%error, "cannot restore a runtime"),
         }
     }
-    Known(known)
+    Reusable(known)
 }
 
 /// The record may come from an earlier version, in which buildpacks could write it.
-fn is_plain(runtime: &Runtime) -> bool {
+fn is_valid(runtime: &Runtime) -> bool {
     let here = runtime.architecture == std::env::consts::ARCH;
     is_name(&runtime.name) && is_name(&runtime.version) && here && runtime.layer.length <= MAX_SIZE
 }
 
-/// Whether a text can be the name or version of a runtime, which is a folder's.
+/// Whether the text is a valid runtime name or version, both of which are directory names.
 fn is_name(text: &str) -> bool {
     let is_known = |byte: u8| byte.is_ascii_alphanumeric() || b"._+-".contains(&byte);
     !text.is_empty() && text.len() <= 100 && !text.starts_with('.') && text.bytes().all(is_known)
@@ -151,70 +159,65 @@ fn is_name(text: &str) -> bool {
 
 async fn restore_one(build: &Build<'_>, runtime: &Runtime) -> Result<bool, BuildError> {
     let file = build.layout.work.join("runtime.squashfs");
-    let url = layer_url(build.config, &runtime.layer.id);
+    let url = build.layer_url(&runtime.layer.id);
     let fetched = build.store.fetch(&url, &file, runtime.layer.length).await;
     if !fetched.map_err(|error| BuildError::Store(Box::new(error)))? {
         return Ok(false);
     }
-    let layer = runtime.layer.clone();
-    let (runtimes, work) = (build.layout.runtimes.clone(), build.layout.work.clone());
-    let inner = Path::new("runtimes").join(&runtime.name).join(&runtime.version);
-    let user = build.layout.clone();
+    let (runtime, layout) = (runtime.clone(), build.layout.clone());
     blocking(move || {
-        let unpacked = unpack(&file, &layer, &work, &inner, &runtimes, &user);
+        let unpacked = unpack(&file, &runtime, &layout);
         drop(fs::remove_file(&file));
         unpacked.map_err(BuildError::io("cannot unpack a runtime"))
     })
     .await
 }
 
-/// Unpacks a layer whose digest is right, and moves the runtime in it to its place.
-fn unpack(
-    file: &Path,
-    layer: &Layer,
-    work: &Path,
-    inner: &Path,
-    runtimes: &Path,
-    layout: &crate::layout::Layout,
-) -> io::Result<bool> {
+/// Verifies and unpacks a layer, and moves its runtime into place. Returns false if the layer is rejected.
+fn unpack(file: &Path, runtime: &Runtime, layout: &Layout) -> io::Result<bool> {
+    let Runtime { name, version, layer, .. } = runtime;
     if verify(&fs::read(file)?, layer.length, &layer.hashes).is_err() {
         return Ok(false);
     }
-    let to = work.join("runtime");
+    let to = layout.work.join("runtime");
     drop(fs::remove_dir_all(&to));
-    let ended = Command::new("unsquashfs")
+    let output = Command::new("unsquashfs")
         .args(["-no-progress", "-quiet", "-d"])
         .args([&to, file])
         .output()
         .map_err(|error| {
             io::Error::new(error.kind(), format!("cannot start unsquashfs: {error}"))
         })?;
-    let from = to.join(inner);
-    if !ended.status.success() || !from.is_dir() {
-        return Ok(false);
+    let unpacked = to.join("runtimes");
+    // The same digest rules out files elsewhere, setuid bits, devices and extended attributes.
+    let is_genuine = output.status.success()
+        && !unpacked.is_symlink()
+        && is_directory(&unpacked, name, version)
+        && pack_layer(&unpacked, name, version, file.to_owned())?.layer == *layer;
+    if is_genuine {
+        let parent = layout.runtimes.canonicalize()?.join(name);
+        fs::create_dir_all(&parent)?;
+        layout.chown(&parent)?;
+        fs::rename(runtime.directory(&unpacked), parent.join(version))?;
     }
-    let relative = inner.strip_prefix("runtimes").map_err(io::Error::other)?;
-    let place = runtimes.canonicalize()?.join(relative);
-    if let Some(parent) = place.parent() {
-        fs::create_dir_all(parent)?;
-        layout.give(parent)?;
-    }
-    fs::rename(&from, &place)?;
     drop(fs::remove_dir_all(&to));
-    Ok(true)
+    Ok(is_genuine)
 }
 
-/// Makes layers of the runtimes and tools that were used and are new.
-pub(crate) async fn pack(build: &Build<'_>, known: &Known) -> Result<Runtimes, BuildError> {
-    let lists = [USED, TOOLS].map(|list| named(&build.layout.runtimes, list));
+/// Packs the listed runtimes and tools that have no layer yet.
+pub(crate) async fn pack(build: &Build<'_>, known: &Reusable) -> Result<Runtimes, BuildError> {
+    let lists = [USED, TOOLS].map(|list| read_list(&build.layout.runtimes, list));
     let [used, tools] = lists;
-    pack_all(build, known, complete(used?)?, complete(tools?)?).await
+    pack_all(build, known, require_installed(used?)?, require_installed(tools?)?).await
 }
 
-/// The same after a build that failed, perhaps while it installed one of them.
-pub(crate) async fn pack_present(build: &Build<'_>, known: &Known) -> Result<Runtimes, BuildError> {
+/// Like [`pack`], but skips runtimes that a failed build did not finish installing.
+pub(crate) async fn pack_present(
+    build: &Build<'_>,
+    known: &Reusable,
+) -> Result<Runtimes, BuildError> {
     let present = |list| -> Result<Names, BuildError> {
-        Ok(named(&build.layout.runtimes, list)?.into_iter().flatten().collect())
+        Ok(read_list(&build.layout.runtimes, list)?.into_iter().flatten().collect())
     };
     pack_all(build, known, present(USED)?, present(TOOLS)?).await
 }
@@ -225,27 +228,28 @@ type Names = BTreeSet<Name>;
 
 async fn pack_all(
     build: &Build<'_>,
-    known: &Known,
+    known: &Reusable,
     used: Names,
     mut tools: Names,
 ) -> Result<Runtimes, BuildError> {
     let mut runtimes = Runtimes::default();
     tools.retain(|tool| !used.contains(tool));
     for (name, version) in used {
-        let runtime = one(build, known, &mut runtimes.made, name, version).await?;
+        let runtime =
+            reuse_or_pack(build, known, &mut runtimes.packed_layers, name, version).await?;
         runtimes.all.push(runtime);
     }
     for (name, version) in tools {
-        let tool = one(build, known, &mut runtimes.made, name, version).await?;
+        let tool = reuse_or_pack(build, known, &mut runtimes.packed_layers, name, version).await?;
         runtimes.tools.push(tool);
     }
     Ok(runtimes)
 }
 
-async fn one(
+async fn reuse_or_pack(
     build: &Build<'_>,
-    known: &Known,
-    made: &mut Vec<(Packed, PathBuf)>,
+    known: &Reusable,
+    packed_layers: &mut Vec<(Packed, PathBuf)>,
     name: String,
     version: String,
 ) -> Result<Runtime, BuildError> {
@@ -253,11 +257,11 @@ async fn one(
     if let Some(runtime) = known.0.iter().find(same) {
         return Ok(runtime.clone());
     }
-    build.stage.at(&format!("packing the runtime {name} {version}"));
-    let packed = pack_one(build, &name, &version, made.len()).await?;
+    build.stage.set(&format!("packing the runtime {name} {version}"));
+    let packed = pack_one(build, &name, &version, packed_layers.len()).await?;
     let architecture = std::env::consts::ARCH.to_owned();
     let runtime = Runtime { name, version, architecture, layer: packed.layer.clone() };
-    made.push((packed, runtime.folder(&build.layout.runtimes)));
+    packed_layers.push((packed, runtime.directory(&build.layout.runtimes)));
     Ok(runtime)
 }
 
@@ -267,42 +271,47 @@ async fn pack_one(
     version: &str,
     number: usize,
 ) -> Result<Packed, BuildError> {
-    let folder = build.layout.runtimes.join(name).join(version);
-    let inner = format!("runtimes/{name}/{version}");
-    let file: PathBuf = build.layout.work.join(format!("runtime-{number}.squashfs"));
-    blocking(move || {
-        let tree =
-            Tree { folder: &folder, name: &inner, owner: ROOT, timestamps: TimestampPolicy::Zero };
-        pack::layer(&tree, &[], file).map_err(BuildError::io("cannot pack a runtime"))
-    })
-    .await
+    let (runtimes, name, version) =
+        (build.layout.runtimes.clone(), name.to_owned(), version.to_owned());
+    let file = build.layout.work.join(format!("runtime-{number}.squashfs"));
+    let failed = BuildError::io("cannot pack a runtime");
+    blocking(move || pack_layer(&runtimes, &name, &version, file).map_err(failed)).await
 }
 
-/// All of them, or the line that names none.
-fn complete(named: Vec<Result<Name, String>>) -> Result<Names, BuildError> {
+fn pack_layer(runtimes: &Path, name: &str, version: &str, file: PathBuf) -> io::Result<Packed> {
+    let (directory, name) =
+        (runtimes.join(name).join(version), format!("runtimes/{name}/{version}"));
+    let tree =
+        Tree { directory: &directory, name: &name, owner: ROOT, timestamps: TimestampPolicy::Zero };
+    pack::layer(&tree, &[], file)
+}
+
+/// Fails on the first line that names no installed runtime.
+fn require_installed(named: Vec<Result<Name, String>>) -> Result<Names, BuildError> {
     let found: Result<Names, String> = named.into_iter().collect();
     found.map_err(|line| BuildError::Runtime { line })
 }
 
-/// What the buildpacks named in a list; Err for a line that names nothing that is there.
-fn named(runtimes: &Path, list: &str) -> Result<Vec<Result<Name, String>>, BuildError> {
-    let reading = BuildError::io("cannot read which runtimes are used");
-    let folder = runtimes.canonicalize().map_err(reading)?;
-    // A link could lead to what only the builder may read.
-    let file = folder.join(list);
+/// Reads one of the buildpacks' lists. A line that names no installed runtime is returned as `Err`.
+fn read_list(runtimes: &Path, list: &str) -> Result<Vec<Result<Name, String>>, BuildError> {
+    let reading = BuildError::io("cannot read the list of used runtimes");
+    let directory = runtimes.canonicalize().map_err(reading)?;
+    // A link could point to a file that only the builder may read.
+    let file = directory.join(list);
     let is_file = fs::symlink_metadata(&file).is_ok_and(|found| found.is_file());
     let text = is_file.then(|| fs::read_to_string(&file).ok()).flatten().unwrap_or_default();
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty()).take(MAX_USED);
     let entry = |line: &str| {
         let (name, version) = line.split_once(' ').unwrap_or((line, ""));
-        let is_there = is_name(name) && is_name(version) && is_folder(&folder, name, version);
-        if is_there { Ok((name.to_owned(), version.to_owned())) } else { Err(line.to_owned()) }
+        let is_installed =
+            is_name(name) && is_name(version) && is_directory(&directory, name, version);
+        if is_installed { Ok((name.to_owned(), version.to_owned())) } else { Err(line.to_owned()) }
     };
     Ok(lines.map(entry).collect())
 }
 
-/// Whether a runtime is a folder in a folder, and no link.
-fn is_folder(runtimes: &Path, name: &str, version: &str) -> bool {
+/// Whether both components of a runtime's path are directories rather than links.
+fn is_directory(runtimes: &Path, name: &str, version: &str) -> bool {
     let outer = runtimes.join(name);
     let is_real = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
     is_real(&outer) && is_real(&outer.join(version))
@@ -313,7 +322,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_plain_folders() {
+    fn runtime_names_are_validated() {
         for good in ["node", "22.23.3", "3.14.0-rc.1+x_y"] {
             assert!(is_name(good), "{good}");
         }

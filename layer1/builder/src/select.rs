@@ -1,66 +1,66 @@
-//! Which buildpacks build the app: the one that was asked for, those the app lists in `.buildpacks` or
-//! `app.json`, or the first of ours that takes it.
+//! Selects and runs buildpacks: `BUILDPACK_URL`, those listed in `.buildpacks` or `app.json`, or the first built-in one
+//! that detects the app.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use slug::{AppJson, Release};
 
-use crate::build::Build;
 use crate::buildpack::Buildpack;
+use crate::context::Build;
 use crate::environment;
 use crate::error::BuildError;
 use crate::fetch::Origin;
 use crate::source;
 
-/// The app's own list of buildpacks, one a line.
+/// The app's list of buildpacks, one per line.
 const LIST: &str = ".buildpacks";
-/// How many it may name.
 const MAX_LISTED: usize = 20;
-/// Where Heroku's buildpacks are. Files made for Heroku name them; ours do the same here.
-const HEROKUS: &str = "https://github.com/heroku/heroku-buildpack-";
+/// The URL prefix of Heroku's buildpacks, which are mapped to the built-in ones.
+const HEROKU_PREFIX: &str = "https://github.com/heroku/heroku-buildpack-";
 /// Installs Debian packages for whatever buildpack builds the app.
-const ADD_ON: &str = "apt";
+const APT: &str = "apt";
 
 /// The result of the buildpacks.
 #[derive(Debug)]
 pub(crate) struct Compiled {
-    /// The name of the app's kind, as in `Node.js`.
+    /// The detected framework, such as `Node.js`.
     pub name: String,
     pub release: Release,
 }
 
 pub(crate) async fn compile(build: &Build<'_>) -> Result<Compiled, BuildError> {
     if let Some(url) = &build.config.buildpack_url {
-        return asked_for(build, url).await;
+        return compile_selected(build, url).await;
     }
     if let Some(list) = build.layout.app_text(LIST)? {
-        return listed(build, &list).await;
+        return compile_list(build, &list).await;
     }
-    match of_app_json(build)?.as_slice() {
+    match from_app_json(build)?.as_slice() {
         [] => {}
-        [only] => return asked_for(build, only).await,
-        several => return listed(build, &several.join("\n")).await,
+        [only] => return compile_selected(build, only).await,
+        several => return compile_list(build, &several.join("\n")).await,
     }
-    let exports = add_on(build).await?;
-    let (buildpack, name) = detected(build).await?;
-    one(build, &buildpack, name, &exports).await
+    let exports = run_apt(build).await?;
+    let (buildpack, name) = detect(build).await?;
+    compile_one(build, &buildpack, name, &exports).await
 }
 
 /// The buildpacks that the app's `app.json` names.
-fn of_app_json(build: &Build<'_>) -> Result<Vec<String>, BuildError> {
+fn from_app_json(build: &Build<'_>) -> Result<Vec<String>, BuildError> {
     let Some(text) = build.layout.app_text("app.json")? else { return Ok(Vec::new()) };
     let named = AppJson::parse(&text)?.buildpacks.into_iter();
     let named = named.map(|url| {
-        let name = url.strip_prefix(HEROKUS).map(|name| name.strip_suffix(".git").unwrap_or(name));
+        let name =
+            url.strip_prefix(HEROKU_PREFIX).map(|name| name.strip_suffix(".git").unwrap_or(name));
         name.map_or(url.clone(), |name| format!("heroku/{name}"))
     });
     Ok(named.collect())
 }
 
-/// Runs the add-on if the app asks for it. Returns its files with variables.
-async fn add_on(build: &Build<'_>) -> Result<Vec<PathBuf>, BuildError> {
-    let Some(buildpack) = own(build, ADD_ON)? else { return Ok(Vec::new()) };
+/// Runs the apt buildpack if the app has an Aptfile. Returns its export files.
+async fn run_apt(build: &Build<'_>) -> Result<Vec<PathBuf>, BuildError> {
+    let Some(buildpack) = find_built_in(build, APT)? else { return Ok(Vec::new()) };
     if buildpack.detect(build).await?.is_err() {
         return Ok(Vec::new());
     }
@@ -68,19 +68,19 @@ async fn add_on(build: &Build<'_>) -> Result<Vec<PathBuf>, BuildError> {
     Ok(buildpack.export().into_iter().collect())
 }
 
-async fn asked_for(build: &Build<'_>, url: &str) -> Result<Compiled, BuildError> {
-    let buildpack = match own(build, url)? {
+async fn compile_selected(build: &Build<'_>, url: &str) -> Result<Compiled, BuildError> {
+    let buildpack = match find_built_in(build, url)? {
         Some(buildpack) => buildpack,
         None => {
             build.output.title("Fetching custom buildpack");
-            fetched(build, url).await?
+            fetch(build, url).await?
         }
     };
-    let name = taken(build, &buildpack).await?;
-    one(build, &buildpack, name, &[]).await
+    let name = require_detected(build, &buildpack).await?;
+    compile_one(build, &buildpack, name, &[]).await
 }
 
-async fn one(
+async fn compile_one(
     build: &Build<'_>,
     buildpack: &Buildpack,
     name: String,
@@ -91,22 +91,22 @@ async fn one(
     Ok(Compiled { release: buildpack.release(build).await?, name })
 }
 
-/// One after the other; each sees what those before it exported, the last one says how to start.
-async fn listed(build: &Build<'_>, list: &str) -> Result<Compiled, BuildError> {
+/// Runs buildpacks in order. Each gets the exports of the earlier ones, and the last provides the release.
+async fn compile_list(build: &Build<'_>, list: &str) -> Result<Compiled, BuildError> {
     build.output.title("Multipack app detected");
     let lines = list.lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (mut exports, mut last) = (Vec::new(), None);
     for line in lines.take(MAX_LISTED) {
-        let buildpack = match own(build, line)? {
+        let buildpack = match find_built_in(build, line)? {
             Some(buildpack) => buildpack,
             None => {
                 let origin = Origin::parse(line)?;
-                build.output.note(&format!("=====> Downloading Buildpack: {}", origin.shown()));
-                fetched(build, line).await?
+                build.output.note(&format!("=====> Downloading Buildpack: {}", origin.redacted()));
+                fetch(build, line).await?
             }
         };
-        let name = taken(build, &buildpack).await?;
+        let name = require_detected(build, &buildpack).await?;
         build.output.note(&format!("=====> Detected Framework: {name}"));
         buildpack.compile(build, &exports).await?;
         exports.extend(buildpack.export());
@@ -119,47 +119,48 @@ async fn listed(build: &Build<'_>, list: &str) -> Result<Compiled, BuildError> {
     Ok(Compiled { name: "Multipack".to_owned(), release })
 }
 
-async fn fetched(build: &Build<'_>, url: &str) -> Result<Buildpack, BuildError> {
+async fn fetch(build: &Build<'_>, url: &str) -> Result<Buildpack, BuildError> {
     let origin = Origin::parse(url)?;
-    build.stage.at(&format!("fetching the buildpack {}", origin.shown()));
-    let env = environment::of_fetches(&build.env, build.layout);
-    let folder = origin.fetch(build.layout, &env).await?;
-    Buildpack::new(origin.name(), folder)
+    build.stage.set(&format!("fetching the buildpack {}", origin.redacted()));
+    let env = environment::for_fetches(&build.env, build.layout);
+    let directory = origin.fetch(build.layout, &env).await?;
+    Buildpack::new(origin.name(), directory)
 }
 
-/// The name that a selected buildpack has for the app; an error if it does not recognize it.
-async fn taken(build: &Build<'_>, buildpack: &Buildpack) -> Result<String, BuildError> {
+/// Runs `bin/detect` of a selected buildpack, and fails if it does not recognize the app.
+async fn require_detected(build: &Build<'_>, buildpack: &Buildpack) -> Result<String, BuildError> {
     let detected = buildpack.detect(build).await?;
-    detected.map_err(|ended| BuildError::NotDetected { name: buildpack.name.clone(), ended })
+    detected.map_err(|status| BuildError::NotDetected { name: buildpack.name.clone(), status })
 }
 
-/// The first of ours that recognizes the app.
-async fn detected(build: &Build<'_>) -> Result<(Buildpack, String), BuildError> {
-    let all = ours(&build.config.directories.buildpacks).into_iter();
-    for name in all.filter(|name| bare(name) != ADD_ON) {
-        let buildpack = Buildpack::ours(build, bare(&name), &name)?.into_candidate();
+/// Finds the first built-in buildpack that recognizes the app.
+async fn detect(build: &Build<'_>) -> Result<(Buildpack, String), BuildError> {
+    let all = built_in_names(&build.config.directories.buildpacks).into_iter();
+    for name in all.filter(|name| without_number(name) != APT) {
+        let buildpack = Buildpack::built_in(build, without_number(&name), &name)?.into_candidate();
         if let Ok(detected) = buildpack.detect(build).await? {
             return Ok((buildpack, detected));
         }
     }
     build.output.title("Unable to select a buildpack");
-    Err(BuildError::NoBuildpack { seen: source::seen(&build.layout.app) })
+    Err(BuildError::NoBuildpack { contents: source::describe(&build.layout.app) })
 }
 
-/// One of ours by its name, as in `nodejs`, `heroku/nodejs` or `heroku-community/apt`.
-fn own(build: &Build<'_>, text: &str) -> Result<Option<Buildpack>, BuildError> {
+/// Finds a built-in buildpack by a name such as `nodejs`, `heroku/nodejs` or `heroku-community/apt`.
+fn find_built_in(build: &Build<'_>, text: &str) -> Result<Option<Buildpack>, BuildError> {
     let wanted = text.trim();
     let bare_name = ["heroku/", "heroku-community/"].iter().find_map(|by| wanted.strip_prefix(by));
     let wanted = bare_name.unwrap_or(wanted);
-    let found =
-        ours(&build.config.directories.buildpacks).into_iter().find(|name| bare(name) == wanted);
-    found.map(|name| Buildpack::ours(build, bare(&name), &name)).transpose()
+    let found = built_in_names(&build.config.directories.buildpacks)
+        .into_iter()
+        .find(|name| without_number(name) == wanted);
+    found.map(|name| Buildpack::built_in(build, without_number(&name), &name)).transpose()
 }
 
-/// The folders of our buildpacks in the order in which they are asked: `10-nodejs` before `20-static`.
-/// Folders without a number are code that they share.
-fn ours(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// The directories of the built-in buildpacks in detection order: `10-nodejs` before `20-static`. Unnumbered
+/// directories hold shared code.
+fn built_in_names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> =
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.retain(|name| name.starts_with(|first: char| first.is_ascii_digit()));
@@ -167,6 +168,6 @@ fn ours(folder: &Path) -> Vec<String> {
     names
 }
 
-fn bare(name: &str) -> &str {
+fn without_number(name: &str) -> &str {
     name.split_once('-').map_or(name, |(_, bare)| bare)
 }

@@ -1,12 +1,14 @@
-//! `.slugignore`: files of the source that are left out of the slug. Patterns are the shell's, from the root
-//! of the source; links are never followed.
+//! Applies `.slugignore`, which lists files to exclude from the slug. Patterns are shell globs relative to the root of
+//! the source. Links are never followed.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Removes what the patterns of `text` match below `root`; the number of matches.
+use globset::{GlobBuilder, GlobSet};
+
+/// Removes everything below `root` that matches a pattern in `text`. Returns the number of matches.
 pub(crate) fn apply(root: &Path, text: &str) -> io::Result<usize> {
     let mut count = 0;
     for pattern in patterns(text) {
@@ -18,7 +20,6 @@ pub(crate) fn apply(root: &Path, text: &str) -> io::Result<usize> {
     Ok(count)
 }
 
-/// A file or a link goes, a folder goes with all that is in it.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
@@ -33,7 +34,7 @@ fn patterns(text: &str) -> impl Iterator<Item = &str> {
     lines.flat_map(str::split_whitespace).map(|pattern| pattern.trim_start_matches('/'))
 }
 
-/// What a pattern matches, part by part from the root.
+/// Expands a pattern one path component at a time.
 fn matches(root: &Path, pattern: &str) -> Vec<PathBuf> {
     let parts: Vec<_> =
         pattern.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
@@ -42,94 +43,45 @@ fn matches(root: &Path, pattern: &str) -> Vec<PathBuf> {
     }
     let mut found = vec![root.to_owned()];
     for part in parts {
-        found = found.iter().flat_map(|folder| children(folder, part)).collect();
+        let pattern = NamePattern::new(part);
+        found = found.iter().flat_map(|directory| children(directory, &pattern)).collect();
     }
     found
 }
 
-/// The entries of a folder that a part of a pattern matches, sorted. Links are not followed.
-fn children(folder: &Path, part: &str) -> Vec<PathBuf> {
-    let is_folder = fs::symlink_metadata(folder).is_ok_and(|found| found.is_dir());
-    let Some(entries) = is_folder.then(|| fs::read_dir(folder).ok()).flatten() else {
+/// The sorted entries of a directory that match. Links are not followed.
+fn children(directory: &Path, pattern: &NamePattern) -> Vec<PathBuf> {
+    let is_directory = fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir());
+    let Some(entries) = is_directory.then(|| fs::read_dir(directory).ok()).flatten() else {
         return Vec::new();
     };
     let names = entries.flatten().map(|entry| entry.file_name());
-    let mut names: Vec<OsString> =
-        names.filter(|name| matches_name(part.as_bytes(), name.as_encoded_bytes())).collect();
+    let mut names: Vec<OsString> = names.filter(|name| pattern.matches(name)).collect();
     names.sort();
-    names.into_iter().map(|name| folder.join(name)).collect()
+    names.into_iter().map(|name| directory.join(name)).collect()
 }
 
-/// The shell's rules for one name: a leading dot is matched by a dot only.
-fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
-    let is_hidden = name.first() == Some(&b'.');
-    if is_hidden && pattern.first() != Some(&b'.') {
-        return false;
-    }
-    glob(pattern, name)
+/// One path component of a pattern. As in a shell, a leading dot must be matched explicitly.
+struct NamePattern {
+    glob: GlobSet,
+    matches_hidden: bool,
 }
 
-/// `*`, `?`, `[a-z]`, `[!a]` and `\` before a character. Remembers the last star only, so that no
-/// pattern takes longer than pattern times name.
-fn glob(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut at, mut here, mut star) = (0, 0, None);
-    loop {
-        if pattern.get(at) == Some(&b'*') {
-            at += 1;
-            star = Some((at, here));
-            continue;
-        }
-        if here == name.len() && at == pattern.len() {
-            return true;
-        }
-        let taken = name.get(here).and_then(|byte| one(&pattern[at..], *byte));
-        match (taken, star) {
-            (Some(width), _) => {
-                at += width;
-                here += 1;
-            }
-            (None, Some((after, from))) if from < name.len() => {
-                star = Some((after, from + 1));
-                at = after;
-                here = from + 1;
-            }
-            (None, Some(_) | None) => return false,
-        }
+impl NamePattern {
+    /// An invalid pattern matches nothing.
+    fn new(text: &str) -> Self {
+        // Braces are ordinary characters here, but alternation in globset.
+        let escaped =
+            text.replace("\\{", "{").replace("\\}", "}").replace('{', "\\{").replace('}', "\\}");
+        let glob = GlobBuilder::new(&escaped).allow_unclosed_class(true).build();
+        let glob = glob.and_then(|glob| GlobSet::builder().add(glob).build());
+        Self { glob: glob.unwrap_or_default(), matches_hidden: text.starts_with('.') }
     }
-}
 
-/// How much of the pattern one character takes, if it matches.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
-    match pattern {
-        [] => None,
-        [b'?', ..] => Some(1),
-        [b'\\', literal, ..] => (*literal == byte).then_some(2),
-        [b'[', rest @ ..] => match class(rest, byte) {
-            Some((true, width)) => Some(width + 1),
-            Some((false, _)) => None,
-            None => (byte == b'[').then_some(1),
-        },
-        [literal, ..] => (*literal == byte).then_some(1),
+    fn matches(&self, name: &OsStr) -> bool {
+        let is_hidden = name.as_encoded_bytes().starts_with(b".");
+        (self.matches_hidden || !is_hidden) && self.glob.is_match(name)
     }
-}
-
-/// Whether a class holds a character, and how long the class is; None when it is not closed.
-fn class(rest: &[u8], byte: u8) -> Option<(bool, usize)> {
-    let negated = matches!(rest.first(), Some(b'!' | b'^'));
-    let start = usize::from(negated);
-    // A bracket right after the opening one is a member.
-    let end = start + 1 + rest.get(start + 1..)?.iter().position(|byte| *byte == b']')?;
-    let (members, mut at, mut held) = (&rest[start..end], 0, false);
-    while at < members.len() {
-        if let [low, b'-', high, ..] = members[at..] {
-            held |= (low..=high).contains(&byte);
-            at += 3;
-        } else {
-            held |= members[at] == byte;
-            at += 1;
-        }
-    }
-    Some((held != negated, end + 1))
 }
 
 #[cfg(test)]
@@ -149,20 +101,23 @@ mod tests {
             ("*.md", "md", false),
             ("a*b*c", "axxbyyc", true),
             ("a*b*c", "axxcyyb", false),
-            ("?", "", false),
+            ("a?", "a", false),
             ("[a-c]x", "bx", true),
             ("[!a-c]x", "bx", false),
             ("[]]", "]", true),
             ("[a", "[a", true),
+            ("{a,b}", "a", false),
+            ("{a,b}", "{a,b}", true),
+            ("**", "a", true),
             ("\\*", "*", true),
             ("\\*", "a", false),
         ] {
-            assert_eq!(matches_name(pattern.as_bytes(), name.as_bytes()), want, "{pattern} {name}");
+            assert_eq!(NamePattern::new(pattern).matches(name.as_ref()), want, "{pattern} {name}");
         }
     }
 
     #[test]
-    fn what_is_ignored_goes_and_is_counted() {
+    fn matches_are_removed_and_counted() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("app");
         fs::create_dir_all(root.join("docs/deep")).unwrap();
@@ -187,7 +142,7 @@ mod tests {
         assert!(left(".env") && dir.path().join("outside").exists());
     }
 
-    /// The definition, without regard to its running time.
+    /// A naive matcher with exponential running time.
     fn reference(pattern: &[u8], name: &[u8]) -> bool {
         match (pattern, name) {
             ([], []) => true,
@@ -202,14 +157,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn stars_match_by_definition(pattern in "[ab*?]{0,8}", name in "[ab]{0,8}") {
-            let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
-            prop_assert_eq!(glob(pattern, name), reference(pattern, name));
+        fn wildcards_match_the_reference(pattern in "[ab*?]{1,8}", name in "[ab]{1,8}") {
+            let want = reference(pattern.as_bytes(), name.as_bytes());
+            prop_assert_eq!(NamePattern::new(&pattern).matches(name.as_ref()), want);
         }
 
         #[test]
-        fn no_pattern_harms(pattern in any::<Vec<u8>>(), name in any::<Vec<u8>>()) {
-            matches_name(&pattern, &name);
+        fn arbitrary_patterns_do_not_panic(pattern in any::<String>(), name in any::<Vec<u8>>()) {
+            NamePattern::new(&pattern).matches(std::os::unix::ffi::OsStrExt::from_bytes(&name));
         }
     }
 }

@@ -1,18 +1,18 @@
-//! The source as buildpacks are to find it: the app's folder of the repository, and small text files as
-//! plain UTF-8, however an editor saved them.
+//! Prepares the source for buildpacks: selects the app's directory and converts small text files to plain UTF-8.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
-use crate::build::Build;
+use crate::archive::{self, Limits, Links};
+use crate::context::{Build, blocking};
 use crate::error::BuildError;
 use crate::layout::Layout;
 
-/// The app's variable that names the folder of the repository to build.
-const FOLDER: &str = "PROJECT_PATH";
-/// Files that people write by hand and buildpacks read line by line or as JSON.
-const TEXTS: [&str; 18] = [
+/// The app's variable that names the directory of the repository to build.
+const PROJECT_PATH: &str = "PROJECT_PATH";
+/// Hand-written files that buildpacks parse line by line or as JSON.
+const TEXT_FILES: [&str; 18] = [
     ".buildpacks",
     ".node-version",
     ".nvmrc",
@@ -32,8 +32,8 @@ const TEXTS: [&str; 18] = [
     "system.properties",
     "go.mod",
 ];
-/// Files by which an app is known.
-const SIGNS: [&str; 14] = [
+/// Files that mark a directory as an app.
+const APP_MARKERS: [&str; 14] = [
     "package.json",
     "requirements.txt",
     "pyproject.toml",
@@ -49,52 +49,71 @@ const SIGNS: [&str; 14] = [
     "Procfile",
     "index.html",
 ];
-/// How many entries of a folder a message names.
+/// How many directory entries a message lists.
 const SHOWN: usize = 12;
+const LIMITS: Limits = Limits { bytes: 4 << 30, entries: 500_000 };
 
-/// Prepares the source that was unpacked.
+/// Unpacks the source tar and extracts the app's environment from it.
+pub(crate) async fn unpack(
+    build: &Build<'_>,
+    source: impl Read + Send + 'static,
+) -> Result<(), BuildError> {
+    build.stage.set("reading the source");
+    let layout = build.layout.clone();
+    blocking(move || {
+        archive::unpack(source, &layout.app, LIMITS, Links::Inside)?;
+        layout.take_environment().map_err(BuildError::io("cannot read the app's environment"))?;
+        let source = layout.app.canonicalize().and_then(|source| layout.chown_tree(&source));
+        source.map_err(BuildError::io("cannot change the owner of the source"))
+    })
+    .await
+}
+
 pub(crate) fn prepare(build: &Build<'_>) -> Result<(), BuildError> {
-    choose_folder(build)?;
-    name_procfile(build)?;
-    for name in TEXTS {
+    choose_directory(build)?;
+    rename_procfile(build)?;
+    for name in TEXT_FILES {
         rewrite(build.layout, name).map_err(BuildError::io(format!("cannot rewrite {name}")))?;
     }
     Ok(())
 }
 
-/// Makes the folder that the app names the source.
-pub(crate) fn choose_folder(build: &Build<'_>) -> Result<(), BuildError> {
+/// Applies `PROJECT_PATH`, if the app sets it.
+pub(crate) fn choose_directory(build: &Build<'_>) -> Result<(), BuildError> {
     let layout = build.layout;
-    if let Some(folder) = layout.variable(FOLDER) {
-        let folder = folder.trim().trim_matches('/').to_owned();
-        if !folder.is_empty() {
-            keep_folder(layout, &folder)?;
-            build.output.title(&format!("Building the folder {folder} ({FOLDER})"));
+    if let Some(directory) = layout.variable(PROJECT_PATH) {
+        let directory = directory.trim().trim_matches('/').to_owned();
+        if !directory.is_empty() {
+            keep_directory(layout, &directory)?;
+            build.output.title(&format!("Building the directory {directory} ({PROJECT_PATH})"));
         }
     }
     Ok(())
 }
 
-/// Makes a folder of the source the app.
-fn keep_folder(layout: &Layout, folder: &str) -> Result<(), BuildError> {
-    let failed = || BuildError::io("cannot take the app's folder out of the source");
+/// Replaces the source with one of its subdirectories.
+fn keep_directory(layout: &Layout, directory: &str) -> Result<(), BuildError> {
+    let failed = || BuildError::io("cannot extract the app's directory from the source");
     let root = layout.app.canonicalize().map_err(failed())?;
-    let path = Path::new(folder);
+    let path = Path::new(directory);
     let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
     let found = root.join(path).canonicalize().ok();
     let found = found.filter(|found| is_plain && found.is_dir() && found.starts_with(&root));
     let Some(found) = found.filter(|found| *found != root) else {
-        return Err(BuildError::NoFolder { folder: folder.to_owned(), seen: seen(&root) });
+        return Err(BuildError::NoDirectory {
+            directory: directory.to_owned(),
+            contents: describe(&root),
+        });
     };
-    let kept = layout.work.join("folder");
+    let kept = layout.work.join("directory");
     fs::rename(found, &kept).map_err(failed())?;
     fs::remove_dir_all(&root).map_err(failed())?;
     fs::rename(&kept, &root).map_err(failed())
 }
 
-/// Takes a Procfile whose name is spelled otherwise for what it is.
-fn name_procfile(build: &Build<'_>) -> Result<(), BuildError> {
-    let failed = || BuildError::io("cannot look for a Procfile");
+/// Renames a misspelled Procfile, such as `procfile.txt`.
+fn rename_procfile(build: &Build<'_>) -> Result<(), BuildError> {
+    let failed = || BuildError::io("cannot check for a Procfile");
     let app = &build.layout.app;
     if fs::symlink_metadata(app.join("Procfile")).is_ok() {
         return Ok(());
@@ -104,14 +123,14 @@ fn name_procfile(build: &Build<'_>) -> Result<(), BuildError> {
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_file = entry.file_type().is_ok_and(|kind| kind.is_file());
         if is_file && matches!(name.to_ascii_lowercase().as_str(), "procfile" | "procfile.txt") {
-            build.output.complaint(&format!("{name} is taken for the Procfile: name it Procfile"));
+            build.output.warning(&format!("Using {name} as the Procfile: rename it to Procfile"));
             return fs::rename(entry.path(), app.join("Procfile")).map_err(failed());
         }
     }
     Ok(())
 }
 
-/// Only what changes is written, and links are left alone.
+/// Converts a file to plain UTF-8. Links are left alone.
 fn rewrite(layout: &Layout, name: &str) -> io::Result<()> {
     let path = layout.app.join(name);
     if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_file()) {
@@ -123,15 +142,15 @@ fn rewrite(layout: &Layout, name: &str) -> io::Result<()> {
     if is_text && text.as_bytes() != bytes { fs::write(&path, text) } else { Ok(()) }
 }
 
-/// What is at the top of a source without an app, and which of its folders look like one.
-pub(crate) fn seen(app: &Path) -> String {
-    let Ok(entries) = fs::read_dir(app) else { return "nothing can be read there".to_owned() };
+/// Lists the top level of a source and the directories that look like apps, for error messages.
+pub(crate) fn describe(app: &Path) -> String {
+    let Ok(entries) = fs::read_dir(app) else { return "the repository cannot be read".to_owned() };
     let (mut names, mut apps) = (Vec::new(), Vec::new());
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            let sign = SIGNS.iter().find(|sign| entry.path().join(sign).is_file());
-            apps.extend(sign.map(|sign| format!("{name} (it has a {sign})")));
+            let marker = APP_MARKERS.iter().find(|marker| entry.path().join(marker).is_file());
+            apps.extend(marker.map(|marker| format!("{name} (contains {marker})")));
             names.push(format!("{name}/"));
         } else {
             names.push(name);
@@ -144,19 +163,19 @@ pub(crate) fn seen(app: &Path) -> String {
     let more = if rest > 0 { format!(" and {rest} more") } else { String::new() };
     let top = match names.is_empty() {
         true => "the repository is empty".to_owned(),
-        false => format!("at the top of the repository are: {}{more}", names.join(", ")),
+        false => format!("the repository's root contains: {}{more}", names.join(", ")),
     };
     if apps.is_empty() {
         return top;
     }
     let apps = apps.join(", ");
     format!(
-        "{top}\nto build one of its folders, set {FOLDER}, as in `flynn env set {FOLDER}=FOLDER`, and push again: {apps}"
+        "{top}\nto build a subdirectory, run `flynn env set {PROJECT_PATH}=DIRECTORY` and push again. Candidates: {apps}"
     )
 }
 
-/// Where a file is, as people know it: from the top of the app.
-pub(crate) fn from_top(layout: &Layout, path: &Path) -> PathBuf {
+/// Makes a path relative to the app's root.
+pub(crate) fn relative_to_app(layout: &Layout, path: &Path) -> PathBuf {
     let root = layout.app.canonicalize().unwrap_or_else(|_| layout.app.clone());
     path.strip_prefix(&root).or_else(|_| path.strip_prefix(&layout.app)).unwrap_or(path).to_owned()
 }

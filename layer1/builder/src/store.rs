@@ -1,4 +1,4 @@
-//! The blob store and the controller as a build uses them, with the build's token.
+//! Clients of the blob store and the controller, authenticated with the build token.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,16 +16,14 @@ use crate::config::Config;
 
 /// How often an upload is tried.
 const ATTEMPTS: u32 = 3;
-/// How long one may take.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long a download may be silent.
-const SILENCE: Duration = Duration::from_secs(60);
-/// How long the controller is asked again while it cannot be reached.
+/// How long a download may stall.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long requests are retried while a server is unreachable.
 const RETRY_FOR: Duration = Duration::from_secs(60);
-/// What a token begins with; anything else is a key.
+/// The prefix of build tokens. Anything else is a key.
 const TOKEN: &str = "build1.";
 
-/// Why something cannot be stored or fetched.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error(transparent)]
@@ -63,7 +61,6 @@ impl Store {
         }
     }
 
-    /// Whether a blob is there.
     pub(crate) async fn has(&self, url: &str) -> Result<bool, StoreError> {
         match self.blobs.send(self.request(Method::HEAD, url)?).await {
             Ok(_) => Ok(true),
@@ -72,7 +69,7 @@ impl Store {
         }
     }
 
-    /// Writes a blob into a file; false when there is none.
+    /// Downloads a blob to a file. Returns false if it does not exist.
     pub(crate) async fn fetch(&self, url: &str, to: &Path, limit: u64) -> Result<bool, StoreError> {
         let response = match self.blobs.send(self.request(Method::GET, url)?).await {
             Ok(response) => response,
@@ -81,7 +78,7 @@ impl Store {
         };
         let failed = |source| StoreError::File { path: to.to_owned(), source };
         let mut file = File::create(to).await.map_err(failed)?;
-        let mut pieces = std::pin::pin!(response.into_stream(Some(SILENCE)));
+        let mut pieces = std::pin::pin!(response.into_stream(Some(READ_TIMEOUT)));
         let mut size = 0;
         while let Some(piece) = pieces.next().await {
             let piece = piece?;
@@ -95,14 +92,14 @@ impl Store {
         Ok(true)
     }
 
-    /// Stores a file, three times if need be.
+    /// Uploads a file, retrying on HTTP errors.
     pub(crate) async fn put_file(&self, url: &str, file: &Path) -> Result<(), StoreError> {
         let seed = u64::from(std::process::id());
         let mut pause = Backoff::new(Duration::from_millis(500), Duration::from_secs(5), seed);
         loop {
             match self.put_once(url, file).await {
                 Err(error @ StoreError::Http(_)) if pause.attempts() + 1 < ATTEMPTS => {
-                    tracing::info!(%error, "an upload failed and is tried again");
+                    tracing::info!(%error, "upload failed, retrying");
                     tokio::time::sleep(pause.next_delay()).await;
                 }
                 result => return result,
@@ -121,7 +118,7 @@ impl Store {
         Ok(self.blobs.send(request).await.map(drop)?)
     }
 
-    /// Stores the manifest, then has the controller know the artifact.
+    /// Uploads the manifest, then creates the artifact in the controller.
     pub(crate) async fn publish(&self, image: crate::image::Image) -> Result<(), StoreError> {
         let put = self.request(Method::PUT, &image.manifest_url)?.body(image.manifest);
         self.blobs.send(put.header(header::CONTENT_TYPE, "application/json")?).await?;

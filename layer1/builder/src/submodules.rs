@@ -6,7 +6,7 @@ use std::path::Path;
 
 use slug::Submodule;
 
-use crate::build::Build;
+use crate::context::Build;
 use crate::environment::{self, Variables};
 use crate::error::BuildError;
 use crate::process::Program;
@@ -20,15 +20,15 @@ const SSH: &str = r#"ssh -o BatchMode=yes -o ConnectTimeout=15 -o ServerAliveInt
 
 /// `env` is the environment of buildpacks.
 pub(crate) async fn fetch(build: &Build<'_>, env: &Variables) -> Result<(), BuildError> {
-    let mut env = environment::of_fetches(env, build.layout);
+    let mut env = environment::for_fetches(env, build.layout);
     env.insert("GIT_ALLOW_PROTOCOL".to_owned(), build.config.submodules.protocols.clone().into());
     env.insert("GIT_SSH_COMMAND".to_owned(), SSH.into());
     for module in &build.config.submodules.modules {
-        build.stage.at(&format!("fetching the submodule {}", module.path));
+        build.stage.set(&format!("fetching the submodule {}", module.path));
         build.output.title(&format!("Fetching submodule {}", module.path));
-        let doing =
+        let action =
             format!("submodule {} cannot be fetched from {}", module.path, module.redacted_url());
-        fetch_one(build, module, &env).await.map_err(BuildError::io(doing))?;
+        fetch_one(build, module, &env).await.map_err(BuildError::io(action))?;
     }
     Ok(())
 }
@@ -42,8 +42,8 @@ async fn fetch_one(build: &Build<'_>, module: &Submodule, env: &Variables) -> io
     let git = async |arguments: &[&str]| {
         let argv = ["git"].iter().chain(arguments);
         let program = Program::new(argv, &directory, env.clone()).user(build.layout.user);
-        let (ended, text) = program.silent().await?;
-        if ended.success() {
+        let (status, text) = program.output().await?;
+        if status.success() {
             return Ok(());
         }
         let text = String::from_utf8_lossy(&text).replace(&module.url, &module.redacted_url());
@@ -66,8 +66,8 @@ fn remove_git_files(directory: &Path) -> io::Result<()> {
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let is_of_git = GIT_FILES.iter().any(|name| entry.file_name() == *name);
-            match (is_of_git, entry.file_type()?.is_dir()) {
+            let is_git_file = GIT_FILES.iter().any(|name| entry.file_name() == *name);
+            match (is_git_file, entry.file_type()?.is_dir()) {
                 (true, true) => fs::remove_dir_all(entry.path())?,
                 (true, false) => fs::remove_file(entry.path())?,
                 (false, true) => pending.push(entry.path()),

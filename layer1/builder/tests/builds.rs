@@ -1,5 +1,5 @@
-//! Whole builds with buildpacks made here, against a blob store and a controller made here.
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
+//! Complete builds with test buildpacks, against a fake blob store and controller.
+#![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod builds {
     mod buildpacks;

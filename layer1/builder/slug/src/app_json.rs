@@ -1,5 +1,4 @@
-//! `app.json`: what a repository says about the app it makes. The format is Heroku's; keys that have no effect
-//! here are listed, so that whoever pushes can be told.
+//! Parses Heroku's `app.json`. Unsupported keys are collected so that the push can report them.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-/// Keys for people who read the file, or for a directory of apps.
+/// Descriptive keys, which are ignored without a warning.
 const INFORMATION: [&str; 9] = [
     "$schema",
     "description",
@@ -20,7 +19,7 @@ const INFORMATION: [&str; 9] = [
     "website",
 ];
 
-/// What an `app.json` states.
+/// The contents of an `app.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppJson {
     /// Variables that the app expects.
@@ -33,7 +32,7 @@ pub struct AppJson {
     pub release: Option<String>,
     /// Buildpacks in the order in which they run: URLs, or names such as `heroku/python`.
     pub buildpacks: Vec<String>,
-    /// The stack; `container` asks for a build by Dockerfile.
+    /// The stack. `container` selects a Dockerfile build.
     pub stack: Option<String>,
     /// Keys of the file that have no effect.
     pub ignored: Vec<String>,
@@ -42,34 +41,32 @@ pub struct AppJson {
 /// Where a variable's value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Variable {
-    /// The file states it.
+    /// A value given in the file.
     Value(String),
-    /// A random text, made once for each app.
+    /// A random secret, generated once per app.
     Secret,
-    /// Whoever runs the app has to set it.
+    /// The user has to set it.
     Unset {
-        /// Whether the app does without.
         required: bool,
-        /// What it is for; may be empty.
+        /// The description, which may be empty.
         description: String,
     },
 }
 
-/// Why a text is no `app.json`.
+/// A syntax or type error in an `app.json`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("app.json, line {line}: {reason}")]
 pub struct AppJsonError {
-    /// Counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong there.
     pub reason: String,
 }
 
 impl AppJson {
-    /// Reads the file's text.
+    /// Parses the text of the file.
     ///
     /// # Errors
-    /// When it is not JSON, or a key that has an effect holds something else than it should.
+    /// If it is not JSON, or a supported key has an invalid value.
     pub fn parse(text: &str) -> Result<Self, AppJsonError> {
         let raw: Raw<'_> =
             serde_json::from_str(text).map_err(|error| AppJsonError::at(1, &error))?;
@@ -101,7 +98,7 @@ impl AppJson {
     }
 }
 
-/// Reads a value of the text. On its own, since errors of values that may have several forms have no position.
+/// Parses one value separately, because errors of untagged enums have no position.
 fn part<'a, T: Deserialize<'a>>(text: &str, value: &'a RawValue) -> Result<T, AppJsonError> {
     serde_json::from_str(value.get()).map_err(|error| {
         let start = value.get().as_ptr().addr().saturating_sub(text.as_ptr().addr());
@@ -111,10 +108,10 @@ fn part<'a, T: Deserialize<'a>>(text: &str, value: &'a RawValue) -> Result<T, Ap
 }
 
 impl AppJsonError {
-    /// An error in a text that begins in this line of the file.
+    /// Converts an error in a fragment that starts at `first_line` of the file.
     fn at(first_line: usize, error: &serde_json::Error) -> Self {
         let text = error.to_string();
-        // The position stands behind the reason.
+        // serde_json appends the position to the message.
         let reason = text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason);
         Self { line: first_line + error.line().max(1) - 1, reason: reason.to_owned() }
     }
@@ -144,7 +141,7 @@ impl TryFrom<String> for VariableName {
 
     fn try_from(name: String) -> Result<Self, String> {
         if name.is_empty() || name.contains(['=', '\0']) {
-            return Err(format!("{name:?} cannot be the name of a variable"));
+            return Err(format!("invalid variable name {name:?}"));
         }
         Ok(Self(name))
     }
@@ -153,7 +150,7 @@ impl TryFrom<String> for VariableName {
 #[derive(Deserialize)]
 #[serde(
     untagged,
-    expecting = "a variable is a text, or an object with value, \"generator\": \"secret\" or required"
+    expecting = "a variable must be a string or an object with value, \"generator\": \"secret\" or required"
 )]
 enum RawVariable {
     Text(Scalar),
@@ -175,12 +172,12 @@ enum Generator {
     Secret,
 }
 
-/// Numbers and truth values that people leave without quotes.
+/// Also accepts unquoted numbers and booleans.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Scalar {
     Text(String),
-    Truth(bool),
+    Bool(bool),
     Number(serde_json::Number),
 }
 
@@ -188,7 +185,7 @@ impl Scalar {
     fn text(self) -> String {
         match self {
             Self::Text(text) => text,
-            Self::Truth(truth) => truth.to_string(),
+            Self::Bool(value) => value.to_string(),
             Self::Number(number) => number.to_string(),
         }
     }
@@ -218,7 +215,7 @@ struct RawCount {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "a script is a text, or an object with command")]
+#[serde(untagged, expecting = "a script must be a string or an object with command")]
 enum RawScript {
     Text(String),
     Sized { command: String },
@@ -233,7 +230,7 @@ impl RawScript {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "a buildpack is an object with url")]
+#[serde(untagged, expecting = "a buildpack must be an object with url")]
 enum RawBuildpack {
     Text(String),
     Linked { url: String },
@@ -254,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_heroku_is_understood() {
+    fn a_heroku_app_json_is_parsed() {
         let text = r#"{
             "name": "Shop", "website": "https://shop.example", "stack": "heroku-24",
             "env": {
@@ -296,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_include_the_line() {
         for (text, want) in [
             ("", "app.json, line 1: EOF while parsing a value"),
             ("{\n  \"env\": {},\n}", "app.json, line 3: trailing comma"),
@@ -304,23 +301,20 @@ mod tests {
             ("{\n\"env\": [1]\n}", "app.json, line 2: invalid type: sequence, expected a map"),
             (
                 "{\"env\": {\n\"A\": [],\n\"B\": 1}}",
-                "app.json, line 2: a variable is a text, or an object with value, \"generator\": \"secret\" or required",
+                "app.json, line 2: a variable must be a string or an object with value, \"generator\": \"secret\" or required",
             ),
             (
                 "{\"env\": {\n\"A\": []\n}}",
-                "app.json, line 2: a variable is a text, or an object with value, \"generator\": \"secret\" or required",
+                "app.json, line 2: a variable must be a string or an object with value, \"generator\": \"secret\" or required",
             ),
-            (
-                "{\"env\": {\n\"A=B\": 1}}",
-                "app.json, line 2: \"A=B\" cannot be the name of a variable",
-            ),
+            ("{\"env\": {\n\"A=B\": 1}}", "app.json, line 2: invalid variable name \"A=B\""),
             (
                 "{\n\n\"formation\": {\"web\": {\"quantity\": -1}}}",
                 "app.json, line 3: invalid value: integer `-1`, expected u32",
             ),
             (
                 "{\"scripts\": {\"postdeploy\": 1}}",
-                "app.json, line 1: a script is a text, or an object with command",
+                "app.json, line 1: a script must be a string or an object with command",
             ),
         ] {
             assert_eq!(AppJson::parse(text).unwrap_err().to_string(), want, "{text}");
@@ -329,7 +323,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_harms(text in "[{}\\[\\]\",:a-z0-9 \n]{0,60}") {
+        fn arbitrary_text_does_not_panic(text in "[{}\\[\\]\",:a-z0-9 \n]{0,60}") {
             drop(AppJson::parse(&text));
         }
     }

@@ -1,8 +1,8 @@
-//! Procfile and release information together: which process types there are and what each runs.
+//! Combines the Procfile and the release information into process types and commands.
 
 use crate::{Procfile, Release};
 
-/// What a slug says about itself.
+/// A slug's process types and default environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlugInfo {
     procfile: Option<Procfile>,
@@ -10,13 +10,13 @@ pub struct SlugInfo {
 }
 
 impl SlugInfo {
-    /// Of a slug with or without a Procfile. One that names no type counts as none.
+    /// A Procfile without process types is treated as missing.
     pub fn new(procfile: Option<Procfile>, release: Release) -> Self {
         let procfile = procfile.filter(|procfile| procfile.types().next().is_some());
         Self { procfile, release }
     }
 
-    /// The types of the Procfile, or the buildpack's where there is none.
+    /// The Procfile's types, or the buildpack's defaults if there is no Procfile.
     pub fn process_types(&self) -> Vec<&str> {
         match &self.procfile {
             Some(procfile) => procfile.types().collect(),
@@ -24,7 +24,7 @@ impl SlugInfo {
         }
     }
 
-    /// What a process type runs.
+    /// The command of a process type.
     pub fn command(&self, process_type: &str) -> Option<&str> {
         match &self.procfile {
             Some(procfile) => procfile.command(process_type),
@@ -32,7 +32,7 @@ impl SlugInfo {
         }
     }
 
-    /// Environment variables that hold where the app sets none.
+    /// Default environment variables, which the app's own override.
     pub fn defaults(&self) -> impl Iterator<Item = (&str, &str)> {
         self.release.config_vars.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }

@@ -1,6 +1,5 @@
-//! What an app says about itself: its Procfile, its `app.json`, its buildpack's release information, its
-//! process types and their commands. No IO: the receiver of a push and the builder read the files, the runner
-//! when it starts a slug.
+//! Parsers for an app's Procfile, its `app.json` and its buildpack's release information. No I/O: gitreceive, the
+//! builder and the runner read the files.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -18,5 +17,9 @@ pub use release::{Release, ReleaseError};
 pub use submodules::{SUBMODULES_VARIABLE, Submodule, Submodules};
 pub use text::text;
 
-/// Metadata of a slug's artifact: layers with what only builds need, such as compilers, for the app's next build. JSON.
+/// Artifact metadata: a JSON list of layers with build-only tools such as compilers, for the app's next build.
 pub const META_TOOLS: &str = "slugbuilder.tools";
+/// Artifact metadata: present if the builder ensured that each runtime and tool layer holds nothing but its runtime.
+pub const META_RUNTIMES_VERIFIED: &str = "slugbuilder.runtimes_verified";
+/// The variable of a build job that lists the IDs of its mounted runtime and tool layers, separated by commas.
+pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";

@@ -1,7 +1,7 @@
-//! A Procfile: lines of `TYPE: COMMAND`. It looks like YAML and is not: a command may hold any
-//! character, colons and hashes included.
+//! Parses a Procfile: lines of `TYPE: COMMAND`. It is not YAML: a command may contain any character, including colons
+//! and hashes.
 
-/// The process type that serves requests: other parts of the platform know it by this spelling only.
+/// The process type that serves requests. Other components recognize only this spelling.
 const WEB: &str = "web";
 
 /// The process types of a Procfile in its order.
@@ -13,7 +13,7 @@ pub struct Procfile {
 }
 
 impl Procfile {
-    /// Reads a Procfile. Lines that are no `TYPE: COMMAND` are ignored and remembered.
+    /// Parses a Procfile. Invalid lines are skipped and recorded.
     pub fn parse(text: &str) -> Self {
         let mut procfile = Self::default();
         for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
@@ -29,7 +29,7 @@ impl Procfile {
         procfile
     }
 
-    /// A type that is named again has its last command.
+    /// If a type is declared twice, the last command wins.
     fn insert(&mut self, name: &str, command: String) {
         let mut name = name;
         if is_web(name) && name != WEB {
@@ -54,12 +54,12 @@ impl Procfile {
         found.map(|(_, command)| command.as_str())
     }
 
-    /// The numbers of lines that say nothing.
+    /// The line numbers of invalid lines.
     pub fn ignored(&self) -> &[usize] {
         &self.ignored
     }
 
-    /// How the file spells `web`, where it spells it otherwise (`Web`).
+    /// The file's spelling of `web`, if it differs in case.
     pub fn respelled_web(&self) -> Option<&str> {
         self.respelled.as_deref()
     }
@@ -69,7 +69,7 @@ fn is_web(name: &str) -> bool {
     name.eq_ignore_ascii_case(WEB)
 }
 
-/// The type and its command. Spaces that came from a web page or a word processor are spaces.
+/// Parses one line. Non-breaking spaces, as pasted from web pages, become spaces.
 fn entry(line: &str) -> Option<(&str, String)> {
     let (name, command) = line.split_once(':')?;
     let name = name.trim_end();
@@ -85,7 +85,7 @@ pub fn is_process_type(name: &str) -> bool {
     !name.is_empty() && name.len() <= 100 && name.bytes().all(is_known)
 }
 
-/// People who take the file for YAML put a whole command in quotes.
+/// Removes YAML-style quotes around a whole command.
 fn unquoted(command: &str) -> &str {
     for quote in ['"', '\''] {
         let inner = command.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
@@ -102,7 +102,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn commands_hold_any_character() {
+    fn commands_may_contain_any_character() {
         let text = "\u{feff}# comment\n\nweb:  bundle exec rackup -p $PORT # here\r\nclock:./clock a:b\n\
             no type\nbad name: x\nempty:\nquoted: \"node server.js --a 'b'\"\ntwo: \"a b\" \"c\"\nweb: last\n";
         let procfile = Procfile::parse(text);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_people_write_them() {
+    fn common_variations_are_accepted() {
         for (text, command) in [
             ("web: node server.js", "node server.js"),
             ("\u{feff}web: node server.js\r\n", "node server.js"),
@@ -140,14 +140,14 @@ mod tests {
         let procfile = Procfile::parse("Web: a\nWorker: b\n");
         assert_eq!(procfile.respelled_web(), Some("Web"));
         assert_eq!(procfile.types().collect::<Vec<_>>(), ["web", "Worker"], "other names are free");
-        // Releases of before know the type by the file's spelling.
+        // Older releases use the file's spelling.
         assert_eq!(procfile.command("Web"), Some("a"));
         assert_eq!(Procfile::parse("web: a\n").respelled_web(), None);
     }
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(
+        fn procfiles_round_trip(
             types in proptest::collection::btree_map("[a-z0-9_-]{1,12}", "[!-~&&[^'\"#]][ -~&&[^'\"]]{0,30}[!-~&&[^'\"]]", 0..6)
         ) {
             let text: String = types.iter().map(|(name, command)| format!("{name}: {command}\n")).collect();
@@ -159,7 +159,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_harms(text in any::<String>()) {
+        fn arbitrary_text_does_not_panic(text in any::<String>()) {
             let procfile = Procfile::parse(&text);
             prop_assert!(procfile.types().all(is_process_type));
         }

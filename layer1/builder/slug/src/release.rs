@@ -1,5 +1,5 @@
-//! What a buildpack's `bin/release` says: YAML, everything in it optional, other keys (`addons`) of no
-//! meaning to us.
+//! Parses the YAML output of a buildpack's `bin/release`. All keys are optional, and others such as `addons` are
+//! ignored.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,16 @@ use serde_norway::Value;
 /// Defaults of a slug's environment and process types.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Release {
-    /// Environment variables where the app sets none.
+    /// Default environment variables, which the app's own override.
     pub config_vars: BTreeMap<String, String>,
-    /// Commands by process type where there is no Procfile.
+    /// Commands by process type, used if there is no Procfile.
     pub default_process_types: BTreeMap<String, String>,
 }
 
-/// Why a text is no release information.
+/// Invalid output of `bin/release`.
 #[derive(Debug, thiserror::Error)]
 pub enum ReleaseError {
-    /// Not YAML, or of another shape.
-    #[error("the release information is not the YAML it should be")]
+    #[error("invalid release YAML")]
     Yaml(#[from] serde_norway::Error),
 }
 
@@ -32,10 +31,10 @@ struct Raw {
 }
 
 impl Release {
-    /// Reads the output of `bin/release`; nothing at all is fine too.
+    /// Parses the output of `bin/release`, which may be empty.
     ///
     /// # Errors
-    /// When the text is no YAML or not a mapping.
+    /// If the text is not a YAML mapping.
     pub fn parse(text: &str) -> Result<Self, ReleaseError> {
         let raw: Option<Raw> = serde_norway::from_str(text)?;
         let Some(raw) = raw else { return Ok(Self::default()) };
@@ -49,7 +48,7 @@ impl Release {
     }
 }
 
-/// Scalars as the texts they were; what is nested says nothing.
+/// Converts scalars to strings and drops nested values.
 fn texts(values: Option<BTreeMap<String, Value>>) -> BTreeMap<String, String> {
     let text = |value: Value| match value {
         Value::String(text) => Some(text),

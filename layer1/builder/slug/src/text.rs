@@ -1,8 +1,7 @@
-//! Small text files as people and their editors save them: UTF-8 with or without a byte order mark, or
-//! UTF-16 as Windows PowerShell writes it, with any line ends.
+//! Decodes small text files: UTF-8 with or without a byte order mark, or UTF-16 as Windows PowerShell writes it, with
+//! any line endings.
 
-/// The text of a file, with `\n` at the end of lines. Bytes that are no text become replacement
-/// characters.
+/// Decodes a file and normalizes line endings to `\n`. Invalid bytes become replacement characters.
 pub fn text(bytes: &[u8]) -> String {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -25,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_text_however_it_was_saved() {
+    fn encodings_and_line_endings_are_normalized() {
         let want = "web: node ü.js\nclock: c\n";
         let windows = want.replace('\n', "\r\n");
         let utf16 = |unit: fn(u16) -> [u8; 2]| {

@@ -1,35 +1,35 @@
-//! Build arguments: what the Dockerfile declares by ARG and the app's environment, or the operator's for
-//! builds, has a value for. Values reach buildah by its environment, never by its arguments.
+//! Build arguments: each `ARG` of the Dockerfile gets the app's or the operator's variable of that name. Values are
+//! passed to buildah in its environment, never on its command line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use super::surroundings;
+use super::operator;
 use crate::config::Config;
-use crate::layout::Layout;
+use crate::layout::{Layout, is_variable};
 
 /// The commit that is built, for Dockerfiles that declare it.
 const SOURCE_VERSION: &str = "SOURCE_VERSION";
-/// Names that mean something to buildah itself or to the loader of programs.
+/// Names that affect buildah itself or the dynamic loader.
 const RESERVED: [&str; 8] =
     ["HOME", "LANG", "PATH", "SHELL", "SSL_CERT_DIR", "SSL_CERT_FILE", "TMPDIR", "USER"];
 const RESERVED_PREFIXES: [&str; 8] =
     ["BUILDAH_", "CONTAINERS_", "GO", "LD_", "REGISTRY_", "STORAGE_", "XDG_", "_CONTAINERS_"];
 
-/// Values by the names of arguments.
+/// Argument values by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BuildArguments(pub(super) BTreeMap<String, String>);
 
 impl BuildArguments {
-    /// For a Dockerfile's text. The operator's settings for registries are there whether it declares them or not.
-    pub(super) fn of(dockerfile: &str, layout: &Layout, config: &Config) -> Self {
+    /// The operator's registry settings are included even if the Dockerfile does not declare them.
+    pub(super) fn new(dockerfile: &str, layout: &Layout, config: &Config) -> Self {
         let value = |name: &str| match name {
             SOURCE_VERSION => Some(config.source_version.clone()),
             _ => layout.variable(name).or_else(|| config.build_env.get(name).cloned()),
         };
         let names = declared(dockerfile).into_iter().filter(|name| !is_reserved(name));
         let declared = names.filter_map(|name| Some((name.to_owned(), value(name)?)));
-        let registries = surroundings::registries(config);
+        let registries = operator::registries(config);
         let registries = registries.map(|(name, value)| (name.clone(), value.clone()));
         Self(registries.chain(declared).collect())
     }
@@ -57,20 +57,15 @@ fn declared(dockerfile: &str) -> BTreeSet<&str> {
         if !continues && words.next_if(|word| word.eq_ignore_ascii_case("ARG")).is_none() {
             continue;
         }
-        // Comments may stand between continued lines.
+        // Comments may appear between continuation lines.
         if line.starts_with('#') {
             continue;
         }
         continues = line.ends_with('\\');
         let names_of_line = words.map(|word| word.split_once('=').map_or(word, |(name, _)| name));
-        names.extend(names_of_line.filter(|name| is_name(name)));
+        names.extend(names_of_line.filter(|name| is_variable(name)));
     }
     names
-}
-
-fn is_name(text: &str) -> bool {
-    let starts = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
-    starts && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 #[cfg(test)]
@@ -78,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn declared_arguments_are_found_wherever_they_stand() {
+    fn all_declared_arguments_are_found() {
         let text = "ARG VERSION=22\nFROM node:${VERSION}\narg A B=\"x y\"\n  ARG \\\n  # between\n  C=1 \\\n  D\n\
             RUN echo ARG E\nENV F=1\nARG\nARG 1X -y\n";
         let found: Vec<_> = declared(text).into_iter().collect();
@@ -86,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_buildah_and_the_loader_are_no_arguments() {
+    fn buildah_and_loader_variables_are_reserved() {
         for name in ["PATH", "LD_PRELOAD", "STORAGE_DRIVER", "_CONTAINERS_ROOTLESS_UID", "GODEBUG"]
         {
             assert!(is_reserved(name), "{name}");

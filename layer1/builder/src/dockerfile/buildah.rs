@@ -1,4 +1,4 @@
-//! buildah as a Dockerfile build uses it.
+//! Runs buildah to build and push an image.
 
 use std::ffi::OsString;
 use std::fs::{self, Permissions};
@@ -12,29 +12,28 @@ use rustix::process::{Resource, getrlimit};
 
 use super::Dockerfile;
 use super::arguments::BuildArguments;
+use super::operator;
 use super::redaction::Redaction;
-use super::surroundings;
-use crate::build::Build;
-use crate::buildpack::verdict;
+use crate::buildpack::check_status;
+use crate::context::Build;
 use crate::environment::{self, Variables};
 use crate::error::BuildError;
 use crate::memory;
 use crate::output::Output;
 use crate::process::Program;
 
-/// Signatures are nobody's business here: digests are checked in any case.
+/// Signatures are not verified; digests always are.
 const POLICY: &str = r#"{"default":[{"type":"insecureAcceptAnything"}]}"#;
-/// A name without a host is one of Docker Hub, as in Docker.
+/// An unqualified image name refers to Docker Hub, as in Docker.
 const REGISTRIES: &str =
     "unqualified-search-registries = [\"docker.io\"]\nshort-name-mode = \"disabled\"\n";
-/// What the image is called in the job's own storage.
+/// The image's name in the job's local storage.
 const IMAGE: &str = "localhost/app";
-/// The user's name counts for nothing where a token is shown.
+/// The registry ignores the user name when the password is a token.
 const USER: &str = "build";
 
-/// How images are built. Layers come from the storage, and a newer base image replaces the one there. A
-/// runtime in place of the chroot would need more rights than the job has. The other format has no
-/// HEALTHCHECK.
+/// Cached layers are reused, and a newer base image is pulled. An OCI runtime would need more privileges than the job
+/// has, hence the chroot. The OCI format has no `HEALTHCHECK`.
 const OPTIONS: [&str; 6] = [
     "build",
     "--layers",
@@ -44,7 +43,6 @@ const OPTIONS: [&str; 6] = [
     "--format=docker",
 ];
 
-/// The program with its settings.
 #[derive(Debug)]
 pub(super) struct Buildah<'a> {
     build: &'a Build<'a>,
@@ -53,24 +51,24 @@ pub(super) struct Buildah<'a> {
 }
 
 impl<'a> Buildah<'a> {
-    /// Writes the files that configure it.
+    /// Writes buildah's configuration files.
     pub(super) fn new(
         build: &'a Build<'a>,
         dockerfile: &'a Dockerfile,
     ) -> Result<Self, BuildError> {
-        let env = environment::of_buildpacks(build.config, build.layout);
+        let env = environment::for_buildpacks(build.config, build.layout);
         let env = env.map_err(BuildError::io("cannot write the CA bundle"))?;
         let buildah = Self { build, dockerfile, env };
-        let mirror = build.config.build_env.get(surroundings::HUB_MIRROR);
+        let mirror = build.config.build_env.get(operator::HUB_MIRROR);
         let registries = registries(mirror.map(String::as_str));
         for (name, text) in [("policy.json", POLICY), ("registries.conf", &registries)] {
             let written = fs::write(buildah.file(name), text);
-            written.map_err(BuildError::io("cannot write the configuration of buildah"))?;
+            written.map_err(BuildError::io("cannot write buildah's configuration"))?;
         }
         Ok(buildah)
     }
 
-    /// Builds the image of a Dockerfile, whose text this is, into the job's own storage.
+    /// Builds the Dockerfile `text` into the job's local storage.
     pub(super) async fn build(
         &self,
         text: &str,
@@ -98,18 +96,18 @@ impl<'a> Buildah<'a> {
         )?);
         words.push(context.into());
         let step = "building the image";
-        self.build.stage.at(step);
+        self.build.stage.set(step);
         let values = arguments.0.iter().map(|(name, value)| (name.clone(), OsString::from(value)));
         let env = self.env.clone().into_iter().chain(values).collect();
         let kills = memory::kills();
-        let ended = {
-            let output = redacted(&self.build.output, &Redaction::of(arguments));
-            self.program(&words, env).shown(&output).await.map_err(BuildError::io(step))?
+        let status = {
+            let output = redacted(&self.build.output, &Redaction::new(arguments));
+            self.program(&words, env).run(&output).await.map_err(BuildError::io(step))?
         };
-        verdict(format!("the build of {}", self.dockerfile.path), ended, kills)
+        check_status(format!("the build of {}", self.dockerfile.path), status, kills)
     }
 
-    /// The Dockerfile, or a copy that declares what an operator has set, and the certificates for its commands.
+    /// Returns the options for the Dockerfile, or a copy that declares the operator's variables, and for the CA bundle.
     fn dockerfile_options(
         &self,
         text: &str,
@@ -117,31 +115,30 @@ impl<'a> Buildah<'a> {
         file: &Path,
     ) -> Result<Vec<OsString>, BuildError> {
         let config = self.build.config;
-        let certificates: Vec<&str> = surroundings::ca_variables(config).collect();
-        let registries = surroundings::registries(config).map(|(name, _)| name.as_str());
+        let certificates: Vec<&str> = operator::ca_variables(config).collect();
+        let registries = operator::registries(config).map(|(name, _)| name.as_str());
         let names: Vec<&str> = certificates.iter().copied().chain(registries).collect();
-        let declaring = surroundings::declaring(text, &names, arguments);
-        if declaring == text {
+        let with_declarations = operator::with_declarations(text, &names, arguments);
+        if with_declarations == text {
             return Ok(vec!["--file".into(), file.into()]);
         }
         let copy = self.file("Dockerfile");
-        let written = fs::write(&copy, declaring);
+        let written = fs::write(&copy, with_declarations);
         written.map_err(BuildError::io("cannot copy the Dockerfile"))?;
         let mut words: Vec<OsString> = vec!["--file".into(), copy.into()];
-        // buildah looks for this one beside the Dockerfile.
-        let mut ignoring = file.as_os_str().to_owned();
-        ignoring.push(".dockerignore");
-        if Path::new(&ignoring).is_file() {
-            words.extend(["--ignorefile".into(), ignoring]);
+        // buildah would look for this file next to the copy.
+        let mut ignore_file = file.as_os_str().to_owned();
+        ignore_file.push(".dockerignore");
+        if Path::new(&ignore_file).is_file() {
+            words.extend(["--ignorefile".into(), ignore_file]);
         }
-        let of_certificates = certificates
-            .iter()
-            .map(|name| format!("--build-arg={name}={}", surroundings::CA_BUNDLE));
-        words.extend(of_certificates.map(OsString::from));
+        let certificate_options =
+            certificates.iter().map(|name| format!("--build-arg={name}={}", operator::CA_BUNDLE));
+        words.extend(certificate_options.map(OsString::from));
         let bundle = environment::ca_bundle(config);
         let bundle = bundle.map_err(BuildError::io("cannot write the CA bundle"))?;
         if let Some(bundle) = bundle.filter(|_| !certificates.is_empty()) {
-            let mount = format!("--volume={}:{}:ro", bundle.display(), surroundings::CA_BUNDLE);
+            let mount = format!("--volume={}:{}:ro", bundle.display(), operator::CA_BUNDLE);
             words.push(mount.into());
         }
         Ok(words)
@@ -151,9 +148,10 @@ impl<'a> Buildah<'a> {
     /// runs.
     pub(super) async fn push(&self) -> Result<(), BuildError> {
         let step = "storing the image";
-        self.build.stage.at(step);
+        self.build.stage.set(step);
         let login = self.file("login.json");
-        self.write_login(&login).map_err(BuildError::io("cannot write the registry's login"))?;
+        self.write_login(&login)
+            .map_err(BuildError::io("cannot write the registry credentials"))?;
         let destination = format!("docker://{}", self.dockerfile.destination);
         let words: [OsString; 9] = [
             "push".into(),
@@ -166,13 +164,13 @@ impl<'a> Buildah<'a> {
             IMAGE.into(),
             destination.into(),
         ];
-        let pushed = self.program(&words, self.env.clone()).silent().await;
+        let pushed = self.program(&words, self.env.clone()).output().await;
         drop(fs::remove_file(login));
-        let (ended, said) = pushed.map_err(BuildError::io(step))?;
-        if !ended.success() {
-            self.build.output.complaint(String::from_utf8_lossy(&said).trim());
+        let (status, stderr) = pushed.map_err(BuildError::io(step))?;
+        if !status.success() {
+            self.build.output.warning(String::from_utf8_lossy(&stderr).trim());
         }
-        verdict(step.to_owned(), ended, memory::kills())
+        check_status(step.to_owned(), status, memory::kills())
     }
 
     fn write_login(&self, file: &Path) -> io::Result<()> {
@@ -216,13 +214,12 @@ fn registries(mirror: Option<&str>) -> String {
     )
 }
 
-/// The output without secrets.
 fn redacted(output: &Output, redaction: &Redaction) -> Output {
     let (out, err) = output.writers();
     Output::new(redaction.writer(out), redaction.writer(err))
 }
 
-/// buildah would raise the limits of commands above the job's own, which only the host may.
+/// By default buildah raises resource limits above the job's own, which the job is not permitted to do.
 fn own_limit(name: &str, resource: Resource) -> String {
     let limit = getrlimit(resource);
     let text = |limit: Option<u64>| limit.map_or("-1".to_owned(), |limit| limit.to_string());

@@ -1,52 +1,58 @@
-//! The job's image storage, kept between builds with its layers: one archive in the place of the app's
-//! build cache. Losing it only costs time.
+//! Caches the job's image storage between builds, as one archive at the app's build cache URL. Losing it only costs
+//! time.
 
 use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use crate::build::Build;
+use crate::context::Build;
 use crate::environment::Variables;
 use crate::error::BuildError;
-use crate::process::{Ended, Program};
+use crate::process::{ExitInfo, Program};
 
 /// The largest archive that is fetched.
 const MAX_ARCHIVE: u64 = 8 << 30;
-/// Storage that has grown beyond this begins again: layers of old builds are never used up otherwise.
+/// Larger storage is discarded, since nothing else removes the layers of old builds.
 const MAX_STORAGE: u64 = 6 << 30;
-/// The folder of the storage that holds images and layers.
-const FOLDER: &str = "storage";
+/// The directory of the storage that holds images and layers.
+const DIRECTORY: &str = "storage";
 
-/// Brings back the layers of the build before, if there was one.
+/// Restores the previous build's layers, if there are any.
 pub(super) async fn restore(build: &Build<'_>, storage: &Path) {
     let Some(url) = &build.config.cache_url else { return };
-    build.stage.at("fetching the layers of the build before");
+    build.stage.set("fetching the layer cache");
     let file = build.layout.work.join("old-layers");
     match build.store.fetch(url, &file, MAX_ARCHIVE).await {
         Ok(true) => {}
         Ok(false) => return,
-        Err(error) => return tracing::info!(%error, "no layers of the build before"),
+        Err(error) => return tracing::info!(%error, "no layer cache"),
     }
     let unpacked = tar(build, storage, &["--extract", "--same-owner"], &file).await;
     drop(fs::remove_file(&file));
-    if !unpacked.is_ok_and(Ended::success) {
-        tracing::info!("the layers of the build before are not usable");
-        // Half a storage would fail every build.
-        if let Err(error) = fs::remove_dir_all(storage.join(FOLDER)) {
+    // Buildpacks write to the same cache, but their files are archived under the build user's ID.
+    let own_uid = rustix::process::geteuid().as_raw();
+    let is_own = fs::symlink_metadata(storage.join(DIRECTORY))
+        .is_ok_and(|found| found.is_dir() && found.uid() == own_uid);
+    if !unpacked.is_ok_and(ExitInfo::success) || !is_own {
+        tracing::info!("the layer cache is not usable");
+        // Incomplete storage would fail every build.
+        let path = storage.join(DIRECTORY);
+        if let Err(error) = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)) {
             tracing::debug!(%error, "there was no storage to remove");
         }
     }
 }
 
-/// Keeps the layers for the next build.
+/// Saves the layers for the next build.
 pub(super) async fn save(build: &Build<'_>, storage: &Path) -> Result<(), BuildError> {
     let Some(url) = &build.config.cache_url else { return Ok(()) };
-    build.stage.at("storing the layers for the next build");
-    let failed = || BuildError::io("cannot keep the layers for the next build");
+    build.stage.set("storing the layer cache");
+    let failed = || BuildError::io("cannot save the layer cache");
     let file = build.layout.work.join("new-layers");
-    let what = if size(&storage.join(FOLDER)).map_err(failed())? > MAX_STORAGE {
-        fs::create_dir_all(storage.join("empty").join(FOLDER)).map_err(failed())?;
+    let what = if size(&storage.join(DIRECTORY)).map_err(failed())? > MAX_STORAGE {
+        fs::create_dir_all(storage.join("empty").join(DIRECTORY)).map_err(failed())?;
         "empty"
     } else {
         "."
@@ -54,35 +60,40 @@ pub(super) async fn save(build: &Build<'_>, storage: &Path) -> Result<(), BuildE
     let packed = tar(build, &storage.join(what), &["--create"], &file).await;
     let packed = packed.map_err(failed())?;
     if !packed.success() {
-        return Err(BuildError::Failed { step: "packing the layers".to_owned(), ended: packed });
+        return Err(BuildError::Failed { step: "packing the layers".to_owned(), status: packed });
     }
     let stored = build.store.put_file(url, &file).await;
     drop(fs::remove_file(&file));
     stored.map_err(|error| BuildError::Cache(Box::new(error)))
 }
 
-/// Owners, attributes and the devices that mark deleted files are what layers are made of, so this is the
-/// work of the tar program as root of the job.
-async fn tar(build: &Build<'_>, folder: &Path, options: &[&str], file: &Path) -> io::Result<Ended> {
+/// Layers depend on owners, extended attributes and whiteout devices, so this runs `tar` as root.
+async fn tar(
+    build: &Build<'_>,
+    directory: &Path,
+    options: &[&str],
+    file: &Path,
+) -> io::Result<ExitInfo> {
     let common = ["--zstd", "--numeric-owner", "--xattrs", "--xattrs-include=*", "--sparse"];
     let mut argv = vec![OsString::from("tar")];
     argv.extend(options.iter().chain(&common).map(OsString::from));
-    let places = [Path::new("--directory"), folder, Path::new("--file"), file, Path::new(FOLDER)];
+    let places =
+        [Path::new("--directory"), directory, Path::new("--file"), file, Path::new(DIRECTORY)];
     argv.extend(places.map(OsString::from));
     let env = [("PATH", "/usr/bin:/bin"), ("ZSTD_CLEVEL", "1"), ("ZSTD_NBTHREADS", "0")];
     let env: Variables = env.map(|(name, value)| (name.to_owned(), value.into())).into();
-    let (ended, said) = Program::new(argv, &build.layout.work, env).silent().await?;
-    if !ended.success() {
-        tracing::info!(said = %String::from_utf8_lossy(&said), "tar failed");
+    let (status, stderr) = Program::new(argv, &build.layout.work, env).output().await?;
+    if !status.success() {
+        tracing::info!(stderr = %String::from_utf8_lossy(&stderr), "tar failed");
     }
-    Ok(ended)
+    Ok(status)
 }
 
-/// The bytes of all files in a folder; none when it is not there.
-fn size(folder: &Path) -> io::Result<u64> {
-    let (mut total, mut waiting) = (0, vec![folder.to_owned()]);
-    while let Some(folder) = waiting.pop() {
-        let entries = match fs::read_dir(&folder) {
+/// The total size of the files in a directory, or 0 if it does not exist.
+fn size(directory: &Path) -> io::Result<u64> {
+    let (mut total, mut pending) = (0, vec![directory.to_owned()]);
+    while let Some(directory) = pending.pop() {
+        let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries?,
         };
@@ -91,7 +102,7 @@ fn size(folder: &Path) -> io::Result<u64> {
             let found = entry.metadata()?;
             total += found.len();
             if found.is_dir() {
-                waiting.push(entry.path());
+                pending.push(entry.path());
             }
         }
     }

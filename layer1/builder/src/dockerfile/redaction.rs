@@ -1,11 +1,11 @@
-//! Secrets among the build arguments are kept out of what people see: a step that fails is quoted with its
-//! values filled in, and commands print what they like.
+//! Redacts secret build arguments from the output: buildah prints a failed step with its values expanded, and commands
+//! may print anything.
 
 use std::io::{self, Write};
 
 use super::arguments::BuildArguments;
 
-/// Parts of names whose values are secret, as linters of Dockerfiles know them.
+/// Words that mark a variable as secret, as in Dockerfile linters.
 const SECRET_WORDS: [&str; 12] = [
     "APIKEY",
     "AUTH",
@@ -20,17 +20,17 @@ const SECRET_WORDS: [&str; 12] = [
     "TOKEN",
     "DSN",
 ];
-/// Shorter values would be found everywhere.
+/// Shorter values would match everywhere.
 const MIN_LENGTH: usize = 4;
-/// A line without an end is passed on in pieces of this length.
+/// Longer lines are written in chunks of this length.
 const MAX_LINE: usize = 64 << 10;
 
-/// Values that must not be shown, with what is shown instead.
+/// Pairs of a secret value and its replacement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Redaction(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Redaction {
-    pub(super) fn of(arguments: &BuildArguments) -> Self {
+    pub(super) fn new(arguments: &BuildArguments) -> Self {
         let secret = arguments.0.iter().filter(|(name, value)| is_secret(name, value));
         let mut values: Vec<_> = secret
             .flat_map(|(name, value)| {
@@ -38,7 +38,7 @@ impl Redaction {
                 lines.map(move |line| (line.as_bytes().to_vec(), format!("${name}").into_bytes()))
             })
             .collect();
-        // A value may be a part of another one.
+        // Longest first, because one value may contain another.
         values.sort_by_key(|(value, _)| std::cmp::Reverse(value.len()));
         Self(values)
     }
@@ -47,13 +47,12 @@ impl Redaction {
         self.0.iter().fold(line.to_vec(), |line, (value, shown)| replace(&line, value, shown))
     }
 
-    /// A writer that shows whole lines without the secrets.
     pub(super) fn writer<W: Write>(&self, to: W) -> RedactingWriter<W> {
         RedactingWriter { redaction: self.clone(), line: Vec::new(), to }
     }
 }
 
-/// A name that says so, or an address with a password in it.
+/// Whether the name marks a secret, or the value is a URL with credentials.
 fn is_secret(name: &str, value: &str) -> bool {
     let name = name.to_ascii_uppercase();
     let has_password = || {
@@ -78,7 +77,7 @@ fn replace(text: &[u8], value: &[u8], shown: &[u8]) -> Vec<u8> {
     replaced
 }
 
-/// Passes whole lines on, because a value may come in two pieces.
+/// Buffers whole lines, because a secret may be split across writes.
 #[derive(Debug)]
 pub(super) struct RedactingWriter<W: Write> {
     redaction: Redaction,
@@ -87,7 +86,7 @@ pub(super) struct RedactingWriter<W: Write> {
 }
 
 impl<W: Write> RedactingWriter<W> {
-    fn pass_on(&mut self) -> io::Result<()> {
+    fn write_line(&mut self) -> io::Result<()> {
         let line = std::mem::take(&mut self.line);
         self.to.write_all(&self.redaction.apply(&line))?;
         self.to.flush()
@@ -99,13 +98,13 @@ impl<W: Write> Write for RedactingWriter<W> {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.line.extend_from_slice(piece);
             if self.line.ends_with(b"\n") || self.line.len() >= MAX_LINE {
-                self.pass_on()?;
+                self.write_line()?;
             }
         }
         Ok(bytes.len())
     }
 
-    /// Lines that have not ended wait for their end.
+    /// Incomplete lines stay buffered until their newline.
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -113,8 +112,8 @@ impl<W: Write> Write for RedactingWriter<W> {
 
 impl<W: Write> Drop for RedactingWriter<W> {
     fn drop(&mut self) {
-        // Whoever reads may have gone.
-        drop(self.pass_on());
+        // The reader may have disconnected.
+        drop(self.write_line());
     }
 }
 
@@ -124,7 +123,7 @@ mod tests {
 
     fn shown(arguments: &[(&str, &str)], pieces: &[&str]) -> String {
         let arguments = arguments.iter().map(|(name, value)| ((*name).into(), (*value).into()));
-        let redaction = Redaction::of(&BuildArguments(arguments.collect()));
+        let redaction = Redaction::new(&BuildArguments(arguments.collect()));
         let mut text = Vec::new();
         {
             let mut writer = redaction.writer(&mut text);
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_shown_by_their_names() {
+    fn secrets_are_replaced_by_their_names() {
         let arguments = [
             ("NPM_TOKEN", "npm_abc123"),
             ("DATABASE_URL", "postgres://u:pw@db/x"),

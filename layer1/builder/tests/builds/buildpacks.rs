@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use builder::Output;
 
-use super::fixture::{Captured, Fixture, tar, user};
-
-const ENV_DIR: &str = ".ENV_DIR_bdca46b87df0537eaefe79bb632d37709ff1df18";
-const TAKES_ALL: (&str, &str) = ("bin/detect", "echo Test");
+use super::fixture::{Captured, DETECT_ALL, ENV_DIR, Fixture, tar, user};
 
 #[tokio::test]
-async fn ours_are_asked_in_order_and_the_first_that_takes_the_app_builds_it() {
+async fn the_first_matching_built_in_buildpack_is_used() {
     let mut fixture = Fixture::new().await;
     let by_file = |file: &str, name: &str| format!("[ -f \"$1/{file}\" ] && echo {name}");
     let (first, second) = (by_file("one", "First"), by_file("two", "Second"));
-    fixture.own_buildpack("10-first", &[("bin/detect", &first), ("bin/compile", "echo first")]);
-    fixture.own_buildpack("20-second", &[("bin/detect", &second), ("bin/compile", "echo second")]);
+    fixture
+        .built_in_buildpack("10-first", &[("bin/detect", &first), ("bin/compile", "echo first")]);
+    fixture.built_in_buildpack(
+        "20-second",
+        &[("bin/detect", &second), ("bin/compile", "echo second")],
+    );
     for (files, want) in [
         (vec!["one"], "-----> First app detected"),
         (vec!["two"], "-----> Second app detected"),
@@ -31,13 +32,13 @@ async fn ours_are_asked_in_order_and_the_first_that_takes_the_app_builds_it() {
     let (text, code) = none.failure();
     assert!(text.contains("set BUILDPACK_URL"), "{text}");
     assert_eq!(code, 1);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn a_buildpack_is_fetched_from_its_url() {
     let mut fixture = Fixture::new().await;
-    let url = fixture.git_buildpack("custom", &[TAKES_ALL, ("bin/compile", "echo from git")]);
+    let url = fixture.git_buildpack("custom", &[DETECT_ALL, ("bin/compile", "echo from git")]);
     fixture.set("BUILDPACK_URL", &url);
     let done = fixture.build(&[("Procfile", "web: w")]).await.ok();
     assert!(
@@ -63,37 +64,37 @@ async fn a_buildpack_is_fetched_from_its_url() {
     assert!(text.contains("no does not recognize this app"), "{text}");
     assert_eq!(code, 3);
     fixture.set("BUILDPACK_URL", "ext::sh -c evil");
-    assert!(fixture.build(&[("a", "")]).await.failure().0.contains("is no buildpack URL"));
-    fixture.end().await;
+    assert!(fixture.build(&[("a", "")]).await.failure().0.contains("invalid buildpack URL"));
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn a_buildpack_may_be_on_a_plain_web_server() {
     let mut fixture = Fixture::new().await;
-    fixture.git_buildpack("plain", &[TAKES_ALL, ("bin/compile", "echo from files")]);
+    fixture.git_buildpack("plain", &[DETECT_ALL, ("bin/compile", "echo from files")]);
     let url = fixture.publish("plain");
     fixture.set("BUILDPACK_URL", &url);
     let done = fixture.build(&[("a", "")]).await.ok();
     assert!(done.out.contains("       from files\n"), "{}", done.out);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_failing_compile_ends_the_build_with_its_status() {
+async fn a_failed_compile_sets_the_exit_status() {
     let mut fixture = Fixture::new().await;
     let compile = "echo out; echo '  raw error' >&2; exit 42";
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let done = fixture.build(&[("a", "")]).await;
-    assert_eq!(done.failure(), ("bin/compile of test failed: it ended with status 42".into(), 42));
+    assert_eq!(done.failure(), ("bin/compile of test failed with status 42".into(), 42));
     assert_eq!(done.err, "  raw error\n");
     assert!(fixture.fakes.artifacts.lock().unwrap().is_empty());
-    fixture.own_buildpack(
+    fixture.built_in_buildpack(
         "10-test",
-        &[TAKES_ALL, ("bin/compile", "true"), ("bin/release", "echo '- no mapping'")],
+        &[DETECT_ALL, ("bin/compile", "true"), ("bin/release", "echo '- no mapping'")],
     );
     let (text, _) = fixture.build(&[("a", "")]).await.failure();
-    assert!(text.starts_with("bin/release of test printed something else than YAML"), "{text}");
-    fixture.end().await;
+    assert!(text.starts_with("bin/release of test printed invalid output"), "{text}");
+    fixture.stop().await;
 }
 
 #[tokio::test]
@@ -102,7 +103,7 @@ async fn buildpacks_see_the_apps_environment_and_nothing_of_the_job() {
     fixture.set("BUILD_ENV_PIP_INDEX_URL", "http://mirror");
     fixture.set("SSH_CLIENT_KEY", "private key");
     let compile = "echo files: $(ls $3); cat $3/FOO; echo; env | sort >$1/env; true";
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let (foo, odd, path) =
         (format!("{ENV_DIR}/FOO"), format!("{ENV_DIR}/B-D"), format!("{ENV_DIR}/X"));
     let source = [("a", "1"), (foo.as_str(), "bar"), (&odd, "no name"), (&path, "x")];
@@ -111,7 +112,7 @@ async fn buildpacks_see_the_apps_environment_and_nothing_of_the_job() {
     let slug = fixture.newest_slug();
     assert!(!slug.keys().any(|name| name.contains("ENV_DIR")), "{:?}", slug.keys());
     let env = &slug["app/env"];
-    for (name, is_there) in [
+    for (name, is_set) in [
         ("PIP_INDEX_URL=http://mirror", true),
         ("STACK=heroku-24", true),
         ("CF_STACK=cflinuxfs3", true),
@@ -123,11 +124,11 @@ async fn buildpacks_see_the_apps_environment_and_nothing_of_the_job() {
         ("BUILD_ENV_", false),
         ("SLUG_IMAGE_ID", false),
     ] {
-        assert_eq!(env.contains(name), is_there, "{name} in {env}");
+        assert_eq!(env.contains(name), is_set, "{name} in {env}");
     }
     let without = fixture.build(&[("a", "1")]).await;
     assert!(without.err.contains("/FOO") && without.result.is_ok(), "{}", without.err);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
@@ -143,7 +144,7 @@ async fn the_platforms_ssh_key_can_be_used_but_not_read() {
     fixture.set("SSH_CLIENT_KEY", secret.trim_end());
     fixture.set("SSH_CLIENT_HOSTS", "git.example ssh-ed25519 AAAA");
     let compile = "ssh-add -l; cat ~/.ssh/known_hosts; grep -rl PRIVATE ~ $TMPDIR/build; ssh-add -D; ssh-add -l; true";
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let done = fixture.build(&[("a", "")]).await.ok();
     assert!(done.out.contains("platform (ED25519)"), "{}{}", done.out, done.err);
     assert!(done.out.contains("git.example"), "{}", done.out);
@@ -152,14 +153,14 @@ async fn the_platforms_ssh_key_can_be_used_but_not_read() {
     fixture.set("SSH_CLIENT_KEY", "no key");
     let done = fixture.build(&[("a", "")]).await.ok();
     assert!(done.err.contains("The deploy key cannot be used"), "{}", done.err);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn the_cache_persists_between_builds() {
     let mut fixture = Fixture::new().await;
     let compile = "if [ -f $2/a ]; then n=$(cat $2/a); echo cached: $n; echo $((n+1)) >$2/a; else echo 0 >$2/a; fi; mkdir -p $2/foo/bar";
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     for want in [None, Some("cached: 0\n"), Some("cached: 1\n")] {
         let done = fixture.build(&[("a", "")]).await.ok();
         assert_eq!(done.out.contains("cached"), want.is_some(), "{}", done.out);
@@ -176,14 +177,15 @@ async fn the_cache_persists_between_builds() {
     assert!(cache.is_some());
     let done = fixture.build(&[("a", "")]).await.ok();
     assert!(!done.out.contains("cached"), "a broken cache is none: {}", done.out);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
     let mut fixture = Fixture::new().await;
     let only_by_name = ("bin/detect", "[ $FLYNN_SELECTED = true ] && echo Test");
-    fixture.own_buildpack("10-test", &[only_by_name, ("bin/compile", "echo own: $TOLD; true")]);
+    fixture
+        .built_in_buildpack("10-test", &[only_by_name, ("bin/compile", "echo own: $TOLD; true")]);
     let first = fixture.git_buildpack(
         "first",
         &[
@@ -196,7 +198,7 @@ async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
         "last",
         &[
             ("bin/detect", "echo Two"),
-            ("bin/compile", "echo told $TOLD; touch $1/made"),
+            ("bin/compile", "echo is_reported $TOLD; touch $1/made"),
             ("bin/release", "echo 'default_process_types: {web: last}'"),
         ],
     );
@@ -206,7 +208,7 @@ async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
     for line in [
         "       =====> Detected Framework: One\n",
         "       own: by the first\n",
-        "       told by the first\n",
+        "       is_reported by the first\n",
         "       Default process types for Multipack -> web\n",
     ] {
         assert!(done.out.contains(line), "{line} in {}", done.out);
@@ -214,7 +216,7 @@ async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
     assert_eq!(fixture.newest_slug()["app/.release"], "default_process_types: {web: last}\n");
     let empty = fixture.build(&[(".buildpacks", ""), ("a", "")]).await.ok();
     assert!(empty.out.starts_with("-----> Multipack app detected\n"), "{}", empty.out);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
@@ -222,8 +224,10 @@ async fn buildpacks_of_an_app_json_are_used() {
     let mut fixture = Fixture::new().await;
     for name in ["first", "second"] {
         let compile = format!("echo by the {name}");
-        fixture
-            .own_buildpack(&format!("10-{name}"), &[TAKES_ALL, ("bin/compile", compile.as_str())]);
+        fixture.built_in_buildpack(
+            &format!("10-{name}"),
+            &[DETECT_ALL, ("bin/compile", compile.as_str())],
+        );
     }
     let heroku = "https://github.com/heroku/heroku-buildpack-second.git";
     let one = format!(r#"{{"buildpacks": [{{"url": "{heroku}"}}]}}"#);
@@ -240,11 +244,11 @@ async fn buildpacks_of_an_app_json_are_used() {
     let (text, code) = fixture.build(&[("app.json", "{\n\"env\": 1}")]).await.failure();
     let want = "app.json, line 2: invalid type: integer `1`, expected a map";
     assert_eq!((text.as_str(), code), (want, 1));
-    fixture.end().await;
+    fixture.stop().await;
 }
 
-/// Asks four times: twice at once, two days later, and for something else.
-const ASKING: &str = r#"
+/// Queries four times: twice in a row, two days later, and with another key.
+const QUERIES: &str = r#"
 . "$1/lib/common.sh"
 cache=$2
 releases() { echo asked >>"$cache/asked"; printf '%s\n' 1.2 1.3; }
@@ -254,32 +258,33 @@ daily lang 1.x releases; daily lang 2.x releases
 wc -l <"$cache/asked""#;
 
 #[test]
-fn our_buildpacks_ask_for_the_newest_versions_once_a_day() {
+fn version_queries_are_cached_for_a_day() {
     let cache = tempfile::tempdir().unwrap();
     let buildpacks = concat!(env!("CARGO_MANIFEST_DIR"), "/buildpacks");
     let mut bash = std::process::Command::new("bash");
-    let asked = bash.args(["-euc", ASKING, "test", buildpacks]).arg(cache.path()).output().unwrap();
-    let said = String::from_utf8_lossy(&asked.stdout).into_owned();
-    assert_eq!(said, "1.2\n1.3\n".repeat(4) + "3\n", "{asked:?}");
+    let asked =
+        bash.args(["-euc", QUERIES, "test", buildpacks]).arg(cache.path()).output().unwrap();
+    let stdout = String::from_utf8_lossy(&asked.stdout).into_owned();
+    assert_eq!(stdout, "1.2\n1.3\n".repeat(4) + "3\n", "{asked:?}");
 }
 
 #[tokio::test]
-async fn a_build_that_takes_too_long_says_what_it_was_at() {
+async fn a_timeout_reports_the_running_step() {
     let mut fixture = Fixture::new().await;
     fixture.set("BUILD_TIMEOUT", "2");
-    fixture.own_buildpack("10-slow", &[TAKES_ALL, ("bin/compile", "sleep 3600")]);
+    fixture.built_in_buildpack("10-slow", &[DETECT_ALL, ("bin/compile", "sleep 3600")]);
     let (text, code) = fixture.build(&[("a", "")]).await.failure();
-    let want = "the build was stopped after 2 s, while it was busy with: bin/compile of slow";
+    let want = "the build timed out after 2 s in this step: bin/compile of slow";
     assert_eq!((text.as_str(), code), (want, 1));
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_build_that_fills_its_disk_says_so() {
+async fn a_full_disk_is_reported() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack(
+    fixture.built_in_buildpack(
         "10-large",
-        &[TAKES_ALL, ("bin/compile", "head -c 100M /dev/zero >$1/large")],
+        &[DETECT_ALL, ("bin/compile", "head -c 100M /dev/zero >$1/large")],
     );
     let config = fixture.config();
     let tmp = config.directories.tmp.clone();
@@ -289,16 +294,16 @@ async fn a_build_that_fills_its_disk_says_so() {
     let (text, code) = fixture.build_with(config, tar(&[("a", "")])).await.failure();
     rustix::mount::unmount(&tmp, rustix::mount::UnmountFlags::DETACH).unwrap();
     assert!(text.starts_with("bin/compile of large failed"), "{text}");
-    assert!(text.contains("The build's disk is full (32 MB)"), "{text}");
+    assert!(text.contains("The build's disk is full (32MB)"), "{text}");
     assert_eq!(code, 1);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn a_cancelled_build_leaves_no_process() {
     let mut fixture = Fixture::new().await;
     let compile = "sleep 3600 & echo $! >$2/pid.new; mv $2/pid.new $2/pid; wait";
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let config = fixture.config();
     assert_eq!(config.user, Some(user()));
     let pid = config.directories.tmp.join("cache/pid");
@@ -317,5 +322,5 @@ async fn a_cancelled_build_leaves_no_process() {
     while fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    fixture.end().await;
+    fixture.stop().await;
 }

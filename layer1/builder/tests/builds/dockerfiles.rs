@@ -1,10 +1,10 @@
-//! Dockerfile builds with a program in the place of buildah, which keeps a count in its storage.
+//! Dockerfile builds with a fake buildah that counts builds in its storage.
 
 use std::fs;
 
 use builder::{Config, Dockerfile};
 
-use super::fixture::{Fixture, TOKEN, tar};
+use super::fixture::{DETECT_ALL, ENV_DIR, Fixture, TOKEN, tar};
 
 const BUILDAH: &str = r#"
 storage=$2 words=" $* "
@@ -25,7 +25,6 @@ esac
 "#;
 const DOCKERFILE: &str =
     "FROM scratch\nARG API_TOKEN\nARG MODE=x SOURCE_VERSION\nARG UNKNOWN PATH\n";
-const ENV: &str = ".ENV_DIR_bdca46b87df0537eaefe79bb632d37709ff1df18";
 
 fn config(fixture: &mut Fixture) -> Config {
     let mut config = fixture.config();
@@ -44,8 +43,8 @@ fn config(fixture: &mut Fixture) -> Config {
 #[tokio::test]
 async fn an_image_is_built_with_its_arguments_and_pushed() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("tool", &[("buildah", BUILDAH)]);
-    let variables = ["API_TOKEN", "MODE", "PATH"].map(|name| format!("{ENV}/{name}"));
+    fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
+    let variables = ["API_TOKEN", "MODE", "PATH"].map(|name| format!("{ENV_DIR}/{name}"));
     let source = |mode: &str| {
         let [token, mode_file, path] = &variables;
         tar(&[
@@ -66,7 +65,7 @@ async fn an_image_is_built_with_its_arguments_and_pushed() {
     assert!(login.starts_with(r#"{"auths":{"registry.test":{"auth":"YnVpbGQ6"#), "{login}");
     assert!(!login.contains(TOKEN));
 
-    // A build that fails keeps its layers, too, and names its step without the secret.
+    // A failed build also saves its layers, and its output is redacted.
     let second = config(&mut fixture);
     let done = fixture.build_with(second, source("broken")).await;
     assert!(done.out.contains("build 2 of"), "{}", done.out);
@@ -74,7 +73,7 @@ async fn an_image_is_built_with_its_arguments_and_pushed() {
     assert_eq!(done.failure().1, 3);
     let third = config(&mut fixture);
     assert!(fixture.build_with(third, source("test")).await.ok().out.contains("build 3 of"));
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 const SHOWING_BUILDAH: &str = r#"
@@ -95,7 +94,7 @@ echo "index: $PIP_INDEX_URL"
 #[tokio::test]
 async fn commands_get_the_certificates_and_registries_of_the_operator() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("tool", &[("buildah", SHOWING_BUILDAH)]);
+    fixture.built_in_buildpack("tool", &[("buildah", SHOWING_BUILDAH)]);
     fixture.set("BUILD_CA_BUNDLE", "a certificate");
     fixture.set("BUILD_ENV_PIP_INDEX_URL", "http://mirror/simple");
     fixture.set("BUILD_ENV_DOCKER_HUB_MIRROR", "http://images.test:5000/hub/");
@@ -113,15 +112,29 @@ async fn commands_get_the_certificates_and_registries_of_the_operator() {
     ] {
         assert!(out.contains(text), "{text} is not in {out}");
     }
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_missing_dockerfile_is_named() {
+async fn a_missing_dockerfile_is_reported() {
     let mut fixture = Fixture::new().await;
     let config = config(&mut fixture);
     let done = fixture.build_with(config, tar(&[("main.go", "package main")])).await;
     let (error, _) = done.failure();
     assert!(error.contains("no docker/Dockerfile") && error.contains("main.go"), "{error}");
-    fixture.end().await;
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn storage_written_by_a_buildpack_is_discarded() {
+    let mut fixture = Fixture::new().await;
+    let compile = "mkdir $2/storage; echo 41 >$2/storage/count";
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    fixture.build(&[("a", "")]).await.ok();
+    fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
+    let config = config(&mut fixture);
+    let source = tar(&[("docker/Dockerfile", DOCKERFILE)]);
+    let done = fixture.build_with(config, source).await;
+    assert!(done.out.contains("build 1 of"), "{}", done.out);
+    fixture.stop().await;
 }

@@ -1,4 +1,4 @@
-//! A blob store and a controller in one server, remembering what they were sent.
+//! A fake blob store and controller in one server that records its requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use kit_tasks::{Running, Tasks};
 use serde_json::Value;
 
-/// What the server has and was told.
+/// The fake server's state and recorded requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fakes {
     pub blobs: Arc<Mutex<BTreeMap<String, Bytes>>>,
@@ -26,7 +26,7 @@ pub(crate) struct Fakes {
 impl Fakes {
     pub(crate) async fn start(&self, tasks: &Tasks) -> Running {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let router = Router::new().fallback(answer).with_state(self.clone());
+        let router = Router::new().fallback(handle).with_state(self.clone());
         kit_http::serve(&tasks.child("fakes"), listener, router).unwrap()
     }
 
@@ -40,7 +40,7 @@ impl Fakes {
     }
 }
 
-async fn answer(State(fakes): State<Fakes>, request: Request<Body>) -> Response {
+async fn handle(State(fakes): State<Fakes>, request: Request<Body>) -> Response {
     let (parts, body) = request.into_parts();
     let name = parts.uri.path().to_owned();
     if let Some(value) = parts.headers.get("authorization") {

@@ -1,4 +1,4 @@
-//! One machine to build on: folders in place of a job's, the fakes, and buildpacks made for the test.
+//! The test fixture: temporary directories in place of a job's, the fakes, and test buildpacks.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,7 +16,9 @@ use serde_json::Value;
 use super::fakes::Fakes;
 
 pub(crate) const TOKEN: &str = "build1.token.secret";
-const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
+pub(crate) const ENV_DIR: &str = ".ENV_DIR_bdca46b87df0537eaefe79bb632d37709ff1df18";
+pub(crate) const DETECT_ALL: (&str, &str) = ("bin/detect", "echo Test");
+pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 
 pub(crate) struct Fixture {
     pub dir: tempfile::TempDir,
@@ -27,8 +29,8 @@ pub(crate) struct Fixture {
     pub env: BTreeMap<String, String>,
 }
 
-/// What a build left behind.
-pub(crate) struct Done {
+/// The result and output of a build.
+pub(crate) struct BuildRun {
     pub result: Result<(), BuildError>,
     pub out: String,
     pub err: String,
@@ -37,7 +39,7 @@ pub(crate) struct Done {
 impl Fixture {
     pub(crate) async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // The user of builds has to get through.
+        // The build user must be able to traverse it.
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         fs::create_dir(dir.path().join("own")).unwrap();
         let (fakes, tasks) = (Fakes::default(), Tasks::root("test"));
@@ -49,39 +51,39 @@ impl Fixture {
         self.env.insert(name.to_owned(), value.to_owned());
     }
 
-    /// A buildpack of our own that stands in the job's image.
-    pub(crate) fn own_buildpack(&self, name: &str, scripts: &[(&str, &str)]) {
+    /// Installs a built-in buildpack.
+    pub(crate) fn built_in_buildpack(&self, name: &str, scripts: &[(&str, &str)]) {
         write_scripts(&self.dir.path().join("own").join(name), scripts);
     }
 
-    /// A buildpack in a git repository; its URL.
+    /// Creates a buildpack in a git repository and returns its URL.
     pub(crate) fn git_buildpack(&self, name: &str, scripts: &[(&str, &str)]) -> String {
-        let folder = self.dir.path().join("git").join(name);
-        write_scripts(&folder, scripts);
+        let directory = self.dir.path().join("git").join(name);
+        write_scripts(&directory, scripts);
         for arguments in
             [&["init", "-q", "-b", "master"][..], &["add", "."], &["commit", "-q", "-m", "made"]]
         {
-            git(&folder, arguments);
+            git(&directory, arguments);
         }
-        // git refuses to read what belongs to others.
+        // git rejects repositories that another user owns.
         assert!(
             Command::new("chown")
                 .args(["-R", "5000:5000"])
-                .arg(&folder)
+                .arg(&directory)
                 .status()
                 .unwrap()
                 .success()
         );
-        format!("file://{}", folder.display())
+        format!("file://{}", directory.display())
     }
 
-    /// Puts the files of a buildpack's repository on the web server; their URL.
+    /// Serves a buildpack's repository over dumb HTTP and returns its URL.
     pub(crate) fn publish(&self, name: &str) -> String {
         let repository = self.dir.path().join("git").join(name).join(".git");
         git(&repository, &["update-server-info"]);
         let mut waiting = vec![repository.clone()];
-        while let Some(folder) = waiting.pop() {
-            for entry in fs::read_dir(folder).unwrap().flatten().map(|entry| entry.path()) {
+        while let Some(directory) = waiting.pop() {
+            for entry in fs::read_dir(directory).unwrap().flatten().map(|entry| entry.path()) {
                 if entry.is_dir() {
                     waiting.push(entry);
                 } else {
@@ -126,17 +128,17 @@ impl Fixture {
         config
     }
 
-    pub(crate) async fn build(&mut self, files: &[(&str, &str)]) -> Done {
+    pub(crate) async fn build(&mut self, files: &[(&str, &str)]) -> BuildRun {
         let config = self.config();
         self.build_with(config, tar(files)).await
     }
 
-    pub(crate) async fn build_with(&self, config: Config, source: Vec<u8>) -> Done {
+    pub(crate) async fn build_with(&self, config: Config, source: Vec<u8>) -> BuildRun {
         let (out, err) = (Captured::default(), Captured::default());
         let output = Output::new(out.clone(), err.clone());
         let result = builder::build(&config, io::Cursor::new(source), &output).await;
         let plain = |captured: &Captured| captured.text().replace("\u{1b}[1G", "");
-        Done { result, out: plain(&out), err: plain(&err) }
+        BuildRun { result, out: plain(&out), err: plain(&err) }
     }
 
     /// The files of the newest slug's layers, each with its text.
@@ -168,13 +170,13 @@ impl Fixture {
         self.fakes.artifacts.lock().unwrap().last().unwrap().clone()
     }
 
-    pub(crate) async fn end(self) {
+    pub(crate) async fn stop(self) {
         self.tasks.shutdown(Duration::from_secs(30)).await;
     }
 }
 
-impl Done {
-    /// Fails the test with everything the build said.
+impl BuildRun {
+    /// Panics with the build's output if it failed.
     #[track_caller]
     pub(crate) fn ok(self) -> Self {
         if let Err(error) = &self.result {
@@ -204,16 +206,16 @@ fn collect(root: &Path, at: &Path, found: &mut BTreeMap<String, String>) {
     }
 }
 
-pub(crate) fn git(folder: &Path, arguments: &[&str]) {
+pub(crate) fn git(directory: &Path, arguments: &[&str]) {
     // Repositories belong to the user of builds.
     let identity = ["-c", "user.name=t", "-c", "user.email=t@localhost", "-c", "safe.directory=*"];
-    let status = Command::new("git").current_dir(folder).args(identity).args(arguments).status();
+    let status = Command::new("git").current_dir(directory).args(identity).args(arguments).status();
     assert!(status.unwrap().success(), "git {arguments:?}");
 }
 
-fn write_scripts(folder: &Path, scripts: &[(&str, &str)]) {
+fn write_scripts(directory: &Path, scripts: &[(&str, &str)]) {
     for (name, text) in scripts {
-        let file = folder.join(name);
+        let file = directory.join(name);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(&file, format!("#!/usr/bin/env bash\n{text}\n")).unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
@@ -232,7 +234,7 @@ pub(crate) fn tar(files: &[(&str, &str)]) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
-/// What the person who pushes would see.
+/// A writer that captures the build's output.
 #[derive(Clone, Default)]
 pub(crate) struct Captured(Arc<Mutex<Vec<u8>>>);
 
@@ -252,7 +254,7 @@ impl Write for Captured {
     }
 }
 
-/// Whom the tests' buildpacks run as.
+/// The user that test buildpacks run as.
 pub(crate) fn user() -> User {
     User::FLYNN
 }

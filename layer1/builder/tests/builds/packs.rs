@@ -1,4 +1,4 @@
-//! The programs of our buildpacks that decide something, without a build and without a registry.
+//! Tests of the built-in buildpacks' scripts that need neither a build nor a registry.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,9 +8,9 @@ fn packs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("buildpacks")
 }
 
-fn write(folder: &Path, files: &[(&str, &str)]) {
+fn write(directory: &Path, files: &[(&str, &str)]) {
     for (name, text) in files {
-        let file = folder.join(name);
+        let file = directory.join(name);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(file, text).unwrap();
     }
@@ -25,7 +25,7 @@ fn output(command: &mut Command) -> String {
     out
 }
 
-/// What `bin/release` says about web.
+/// The default web command that `bin/release` prints.
 fn web(pack: &str, files: &[(&str, &str)]) -> String {
     let app = tempfile::tempdir().unwrap();
     write(app.path(), files);
@@ -36,7 +36,7 @@ fn web(pack: &str, files: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn node_apps_start_by_their_script_or_their_frameworks_way() {
+fn node_start_commands_are_detected() {
     let with = |dependency: &str, scripts: &str| {
         format!(r#"{{"dependencies": {{"{dependency}": "1"}}, "scripts": {{{scripts}}}}}"#)
     };
@@ -79,7 +79,7 @@ fn node_apps_start_by_their_script_or_their_frameworks_way() {
 }
 
 #[test]
-fn only_packages_for_development_are_pruned() {
+fn only_dev_dependencies_are_pruned() {
     let app = tempfile::tempdir().unwrap();
     let modules = app.path().join("node_modules");
     write(
@@ -108,8 +108,8 @@ fn only_packages_for_development_are_pruned() {
     );
     fs::create_dir(modules.join(".bin")).unwrap();
     std::os::unix::fs::symlink("../dev/cli.js", modules.join(".bin/dev")).unwrap();
-    let said = output(Command::new(packs().join("10-nodejs/lib/prune.cjs")).arg(app.path()));
-    assert_eq!(said, "3 packages removed\n");
+    let stdout = output(Command::new(packs().join("10-nodejs/lib/prune.cjs")).arg(app.path()));
+    assert_eq!(stdout, "3 packages removed\n");
     for (name, is_kept) in [
         ("a/build/Release/a.node", true),
         ("a/node_modules/deep/package.json", true),
@@ -126,7 +126,7 @@ fn only_packages_for_development_are_pruned() {
 }
 
 #[test]
-fn packages_of_pnpm_are_pruned_with_their_folders() {
+fn pnpm_store_entries_are_pruned() {
     let app = tempfile::tempdir().unwrap();
     let modules = app.path().join("node_modules");
     write(
@@ -153,8 +153,8 @@ fn packages_of_pnpm_are_pruned_with_their_folders() {
         std::os::unix::fs::symlink(to, modules.join(link)).unwrap();
     }
     output(Command::new(packs().join("10-nodejs/lib/prune.cjs")).arg(app.path()));
-    let names = |folder: &Path| {
-        let entries = fs::read_dir(folder).unwrap().flatten();
+    let names = |directory: &Path| {
+        let entries = fs::read_dir(directory).unwrap().flatten();
         let mut names: Vec<_> =
             entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
         names.sort();
@@ -165,7 +165,7 @@ fn packages_of_pnpm_are_pruned_with_their_folders() {
 }
 
 #[test]
-fn python_versions_are_read_as_projects_state_them() {
+fn python_version_constraints_are_resolved() {
     for (stated, want) in [
         ("", "3.13"),
         ("*", "3.13"),

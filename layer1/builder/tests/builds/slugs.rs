@@ -1,10 +1,9 @@
-//! From source to slug: what is in it, what is said about it, what is uploaded.
+//! The contents of slugs, their artifacts and their uploads.
 
 use serde_json::json;
 
-use super::fixture::{Fixture, TOKEN, tar};
+use super::fixture::{DETECT_ALL, Fixture, TOKEN, tar};
 
-const TAKES_ALL: (&str, &str) = ("bin/detect", "echo Test");
 const RELEASE: (&str, &str) = (
     "bin/release",
     "printf -- '---\\ndefault_process_types:\\n  web: ./run\\nconfig_vars:\\n  A: b\\n'",
@@ -13,10 +12,10 @@ const RELEASE: (&str, &str) = (
 #[tokio::test]
 async fn a_source_becomes_a_slug_with_its_process_types() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack(
+    fixture.built_in_buildpack(
         "10-test",
         &[
-            TAKES_ALL,
+            DETECT_ALL,
             ("bin/compile", "echo '   compiling'; echo '-----> Title'; id -u; echo made > $1/made"),
             RELEASE,
         ],
@@ -55,24 +54,27 @@ async fn a_source_becomes_a_slug_with_its_process_types() {
     for shown in fixture.fakes.authorizations.lock().unwrap().iter() {
         assert_eq!(shown, &format!("Bearer {TOKEN}"));
     }
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn the_same_source_twice_is_one_layer_and_two_artifacts() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "date +%N >$2/noise"), RELEASE]);
+    fixture.built_in_buildpack(
+        "10-test",
+        &[DETECT_ALL, ("bin/compile", "date +%N >$2/noise"), RELEASE],
+    );
     fixture.build(&[("a", "1")]).await.ok();
     fixture.build(&[("a", "1")]).await.ok();
     assert_eq!(fixture.fakes.layer_puts(), 1);
     let artifacts = fixture.fakes.artifacts.lock().unwrap().clone();
     assert_ne!(artifacts[0]["uri"], artifacts[1]["uri"]);
     assert_eq!(artifacts[1]["meta"]["slugbuilder.process_types"], "web");
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_runtime_is_a_layer_of_its_own_and_comes_back() {
+async fn a_runtime_is_a_separate_layer_and_is_restored() {
     let mut fixture = Fixture::new().await;
     let compile = r#"
         to=$FLYNN_RUNTIMES/lang/1.2.3
@@ -84,9 +86,9 @@ async fn a_runtime_is_a_layer_of_its_own_and_comes_back() {
         fi
         [ -f "$1/unused" ] || echo lang 1.2.3 >> "$FLYNN_RUNTIMES/used"
         [ ! -f "$1/missing" ] || echo lang 9 >> "$FLYNN_RUNTIMES/used""#;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let first = fixture.build(&[("a", "1")]).await.ok();
-    assert!(first.out.contains("on the shared runtime lang 1.2.3"), "{}", first.out);
+    assert!(first.out.contains("Using the shared runtime lang 1.2.3"), "{}", first.out);
     let second = fixture.build(&[("a", "2")]).await.ok();
     assert!(second.out.contains("runtime is back: language"), "{}", second.out);
     assert!(second.out.contains("and cannot be changed"), "{}", second.out);
@@ -94,7 +96,7 @@ async fn a_runtime_is_a_layer_of_its_own_and_comes_back() {
     let slug = fixture.newest_slug();
     assert_eq!(slug["runtimes/lang/1.2.3/bin/lang"], "language\n");
     assert_eq!(slug["app/a"], "2");
-    // What the job's image has is not fetched.
+    // A mounted runtime is not downloaded.
     fixture.fakes.blobs.lock().unwrap().retain(|name, _| name.ends_with("-cache.tgz"));
     let config = fixture.config();
     let place = config.directories.runtimes.join("lang/1.2.3/bin");
@@ -111,12 +113,12 @@ async fn a_runtime_is_a_layer_of_its_own_and_comes_back() {
     assert!(fourth.out.contains("runtime is back"), "{}", fourth.out);
     assert!(!fixture.newest_slug().contains_key("runtimes/lang/1.2.3/bin/lang"));
     let (text, _) = fixture.build(&[("missing", "")]).await.failure();
-    assert!(text.starts_with("\"lang 9\" in the list of used runtimes names none"), "{text}");
-    fixture.end().await;
+    assert!(text.starts_with("\"lang 9\" in the list of used runtimes is not installed"), "{text}");
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn what_a_failed_build_fetched_is_there_for_the_next() {
+async fn a_failed_build_saves_its_cache_and_runtimes() {
     let mut fixture = Fixture::new().await;
     let compile = r#"
         for name in lang compiler; do
@@ -129,9 +131,9 @@ async fn what_a_failed_build_fetched_is_there_for_the_next() {
         [ -f "$2/kept" ] && echo cache is there; touch "$2/kept"
         echo later 1 >> "$FLYNN_RUNTIMES/$([ -f "$1/bad" ] && echo used || echo none)"
         [ ! -f "$1/bad" ]"#;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let failed = fixture.build(&[("bad", "")]).await;
-    assert_eq!(failed.failure().0, "bin/compile of test failed: it ended with status 1");
+    assert_eq!(failed.failure().0, "bin/compile of test failed with status 1");
     for _ in 0..2 {
         let done = fixture.build(&[("good", "")]).await.ok();
         for line in ["lang is there", "compiler is there", "cache is there"] {
@@ -147,16 +149,16 @@ async fn what_a_failed_build_fetched_is_there_for_the_next() {
         "the compiler, for the next build's job: {tools}"
     );
     assert!(!slug.keys().any(|name| name.contains("compiler")), "tools are for builds");
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_library_that_jobs_lack_is_named() {
+async fn a_missing_library_is_reported() {
     let mut fixture = Fixture::new().await;
     let compile = r#"
         mkdir -p "$FLYNN_RUNTIMES/shell/1"; cp /bin/bash "$FLYNN_RUNTIMES/shell/1/"
         cp /bin/bash "$1/tool"; echo shell 1 >> "$FLYNN_RUNTIMES/used""#;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let cache = fixture.dir.path().join("ld.so.cache");
     for (known, is_missing) in
         [("/lib/libtinfo.so.6\0/lib/libc.so.6\0", false), ("/lib/libc.so.6\0", true)]
@@ -165,16 +167,16 @@ async fn a_library_that_jobs_lack_is_named() {
         let mut config = fixture.config();
         config.directories.job_libraries = Some(cache.clone());
         let done = fixture.build_with(config, super::fixture::tar(&[("a", "")])).await.ok();
-        let told = done.err.contains("needs libtinfo.so.6, which jobs do not have");
-        assert_eq!(told, is_missing, "{}", done.err);
+        let is_reported = done.err.contains("needs libtinfo.so.6, which is missing at run time");
+        assert_eq!(is_reported, is_missing, "{}", done.err);
     }
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn what_slugignore_names_is_not_in_the_slug() {
+async fn slugignore_excludes_files() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "true")]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
     let source = [
         (".slugignore", "# comment\nfoo\n\n  bar\n"),
         ("foo", ""),
@@ -190,13 +192,13 @@ async fn what_slugignore_names_is_not_in_the_slug() {
     let slug = fixture.newest_slug();
     assert!(slug.contains_key("app/existing"));
     assert!(!slug.contains_key("app/foo") && !slug.contains_key("app/bar/x"));
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
 async fn uploads_are_tried_three_times() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "true")]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
     *fixture.fakes.refusals.lock().unwrap() = 2;
     fixture.build(&[("a", "1")]).await.ok();
     *fixture.fakes.refusals.lock().unwrap() = 3;
@@ -204,13 +206,13 @@ async fn uploads_are_tried_three_times() {
     assert!(text.starts_with("cannot store the slug: unexpected HTTP status 503"), "{text}");
     assert_eq!(code, 1);
     assert_eq!(fixture.fakes.artifacts.lock().unwrap().len(), 1);
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_source_that_leads_out_is_refused_by_name() {
+async fn links_outside_the_source_are_rejected() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "true")]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
     let mut source = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Symlink);
@@ -218,12 +220,14 @@ async fn a_source_that_leads_out_is_refused_by_name() {
     source.append_link(&mut header, "config", "/proc/self/environ").unwrap();
     let config = fixture.config();
     let done = fixture.build_with(config, source.into_inner().unwrap()).await;
-    let want = "cannot unpack the source: config points out of the archive, to /proc/self/environ";
+    let want = "cannot unpack the source: config links outside the archive, to /proc/self/environ";
     assert_eq!(done.failure(), (want.to_owned(), 1));
-    // What a buildpack links to is not read with the builder's rights either.
-    fixture
-        .own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "ln -s /etc/passwd $1/Procfile")]);
+    // The builder does not follow a buildpack's link either.
+    fixture.built_in_buildpack(
+        "10-test",
+        &[DETECT_ALL, ("bin/compile", "ln -s /etc/passwd $1/Procfile")],
+    );
     let done = fixture.build(&[("a", "1")]).await;
-    assert_eq!(done.failure().0, "Procfile leads out of the app");
-    fixture.end().await;
+    assert_eq!(done.failure().0, "Procfile links to a file outside the app");
+    fixture.stop().await;
 }

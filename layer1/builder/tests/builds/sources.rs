@@ -1,30 +1,28 @@
-//! What becomes of a source as people push it: a folder of a repository, files of other editors, no app.
+//! Source preparation: subdirectories, text encodings and repositories without an app.
 
-use super::fixture::Fixture;
+use super::fixture::{DETECT_ALL, ENV_DIR, Fixture};
 
-const ENV_DIR: &str = ".ENV_DIR_bdca46b87df0537eaefe79bb632d37709ff1df18";
-const TAKES_ALL: (&str, &str) = ("bin/detect", "echo Test");
 const BY_PACKAGE: (&str, &str) = ("bin/detect", "[ -f $1/package.json ] && echo Test");
 
 #[tokio::test]
-async fn an_app_in_a_folder_is_named_and_built_when_it_is_set() {
+async fn project_path_is_suggested_and_applied() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[BY_PACKAGE, ("bin/compile", "ls $1")]);
+    fixture.built_in_buildpack("10-test", &[BY_PACKAGE, ("bin/compile", "ls $1")]);
     let source = [("backend/package.json", "{}"), ("frontend/a", ""), ("README.md", "")];
     let (text, _) = fixture.build(&source).await.failure();
     for part in [
         "no buildpack recognizes this app",
-        "at the top of the repository are: README.md, backend/, frontend/",
-        "`flynn env set PROJECT_PATH=FOLDER`",
-        "backend (it has a package.json)",
+        "the repository's root contains: README.md, backend/, frontend/",
+        "`flynn env set PROJECT_PATH=DIRECTORY`",
+        "backend (contains package.json)",
     ] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     let variable = format!("{ENV_DIR}/PROJECT_PATH");
-    let with = |folder| [&source[..], &[(variable.as_str(), folder)]].concat();
+    let with = |directory| [&source[..], &[(variable.as_str(), directory)]].concat();
     let done = fixture.build(&with("/backend/\n")).await.ok();
     assert!(
-        done.out.contains("-----> Building the folder backend (PROJECT_PATH)\n"),
+        done.out.contains("-----> Building the directory backend (PROJECT_PATH)\n"),
         "{}",
         done.out
     );
@@ -33,17 +31,17 @@ async fn an_app_in_a_folder_is_named_and_built_when_it_is_set() {
     assert!(!slug.contains_key("app/README.md"));
     for bad in ["other", "../..", "README.md", "."] {
         let (text, _) = fixture.build(&with(bad)).await.failure();
-        assert!(text.contains("names no folder of the repository"), "{bad}: {text}");
+        assert!(text.contains("is not a directory in the repository"), "{bad}: {text}");
     }
     assert!(fixture.build(&[]).await.failure().0.contains("the repository is empty"));
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn files_of_other_editors_are_read_as_they_were_meant() {
+async fn windows_text_files_are_normalized() {
     let mut fixture = Fixture::new().await;
     let compile = "cat $1/package.json; test ! -f $1/data || od -c $1/data | head -n 1";
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", compile)]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let source = [
         ("procfile.txt", "\u{feff}# how to start\r\n\r\nWeb:\tnode server.js\r\n"),
         ("package.json", "\u{feff}{\"a\": 1}\r\n"),
@@ -53,18 +51,18 @@ async fn files_of_other_editors_are_read_as_they_were_meant() {
     assert!(done.out.contains("       {\"a\": 1}\n"), "{:?}", done.out);
     assert!(done.out.contains("357 273 277   x  \\r"), "other files stay: {}", done.out);
     assert!(done.out.contains("Procfile declares types -> web\n"), "{}", done.out);
-    for note in ["procfile.txt is taken for the Procfile", "Web of the Procfile is taken for web"] {
+    for note in ["Using procfile.txt as the Procfile", "Treating process type Web as web"] {
         assert!(done.err.contains(note), "{note} is not in {}", done.err);
     }
     let slug = fixture.newest_slug();
     assert_eq!(slug["app/Procfile"], "# how to start\n\nWeb:\tnode server.js\n");
-    fixture.end().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn an_app_without_web_is_told_what_to_add() {
+async fn a_missing_web_process_is_reported() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[TAKES_ALL, ("bin/compile", "true")]);
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
     for (source, has_web) in [
         (vec![("a", "")], false),
         (vec![("Procfile", "worker: w\n")], false),
@@ -73,5 +71,5 @@ async fn an_app_without_web_is_told_what_to_add() {
         let done = fixture.build(&source).await.ok();
         assert_eq!(!done.err.contains("There is no `web` process"), has_web, "{}", done.err);
     }
-    fixture.end().await;
+    fixture.stop().await;
 }

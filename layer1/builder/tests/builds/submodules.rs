@@ -9,7 +9,7 @@ use super::fixture::{Fixture, git};
 #[tokio::test]
 async fn nested_submodules_are_fetched_with_the_allowed_protocols() {
     let mut fixture = Fixture::new().await;
-    fixture.own_buildpack("10-test", &[("bin/detect", "echo Test"), ("bin/compile", "true")]);
+    fixture.built_in_buildpack("10-test", &[("bin/detect", "echo Test"), ("bin/compile", "true")]);
     let inner = fixture.git_buildpack("inner", &[("deep", "")]);
     let url = fixture.git_buildpack("outer", &[("top", "")]);
     let repositories = fixture.dir.path().join("git");
@@ -47,5 +47,5 @@ async fn nested_submodules_are_fetched_with_the_allowed_protocols() {
         text.starts_with("submodule lib cannot be fetched") && text.contains("not allowed"),
         "{text}"
     );
-    fixture.end().await;
+    fixture.stop().await;
 }

@@ -1,6 +1,6 @@
-//! What an operator sets for all builds, as a Dockerfile's commands get it: certificates as a file that is mounted while
-//! they run, registries as build arguments. buildah gives a command no argument that its stage does not declare, so a
-//! copy of the Dockerfile declares them. Nothing of this is in the image's files or environment.
+//! Passes the operator's build settings to a Dockerfile's commands: certificates as a mounted file, registries as build
+//! arguments. buildah passes only the arguments that a stage declares, so a copy of the Dockerfile declares them. None
+//! of this ends up in the image's files or environment.
 
 use std::fmt::Write as _;
 
@@ -8,14 +8,13 @@ use super::arguments::BuildArguments;
 use crate::config::Config;
 use crate::environment::CA_VARIABLES;
 
-/// Where commands find the certificates. A file at the usual place would stop the packages that write there.
+/// Where the CA bundle is mounted. Mounting it at the usual path would break packages that write there.
 pub(super) const CA_BUNDLE: &str = "/run/ca-certificates.crt";
-/// The variable by which Alpine's package manager is told of certificates.
-const CA_OF_APK: &str = "SSL_CA_CERT_FILE";
-/// The setting for a registry that has copies of Docker Hub's images: `HOST[:PORT][/PATH]`, behind `http://` if it has
-/// no TLS.
+/// The CA bundle variable of Alpine's package manager.
+const APK_CA_VARIABLE: &str = "SSL_CA_CERT_FILE";
+/// Names a Docker Hub mirror: `HOST[:PORT][/PATH]`, prefixed with `http://` if it has no TLS.
 pub(super) const HUB_MIRROR: &str = "DOCKER_HUB_MIRROR";
-/// Settings that commands have without a declaration, or that are meant for the builder's own git.
+/// Variables that commands get without a declaration, or that only the builder uses.
 const NOT_DECLARED: [&str; 9] = [
     HUB_MIRROR,
     "GIT_HTTP_LOW_SPEED_LIMIT",
@@ -33,30 +32,34 @@ pub(super) fn registries(config: &Config) -> impl Iterator<Item = (&String, &Str
     config.build_env.iter().filter(|(name, _)| !NOT_DECLARED.contains(&name.as_str()))
 }
 
-/// The variables that lead programs to the certificates, where an operator has added some.
+/// The variables that point to the CA bundle, if the operator has added certificates.
 pub(super) fn ca_variables(config: &Config) -> impl Iterator<Item = &'static str> {
     let is_set = config.extra_ca.is_some();
-    CA_VARIABLES.into_iter().chain([CA_OF_APK]).filter(move |_| is_set)
+    CA_VARIABLES.into_iter().chain([APK_CA_VARIABLE]).filter(move |_| is_set)
 }
 
 /// The Dockerfile with `names` declared at the beginning of each stage, and with a fingerprint after each `ARG`.
 /// buildah's cache compares values of arguments for `RUN` only: `ENV A=$A` would keep the first value for ever.
-pub(super) fn declaring(dockerfile: &str, names: &[&str], arguments: &BuildArguments) -> String {
+pub(super) fn with_declarations(
+    dockerfile: &str,
+    names: &[&str],
+    arguments: &BuildArguments,
+) -> String {
     // The `ARG` lines before the first stage, whose defaults stages can import.
     let (mut global, mut is_in_stage) = (String::new(), false);
     let mut text = String::with_capacity(dockerfile.len() + 100);
-    let (mut instruction, mut document) = (String::new(), None::<String>);
+    let (mut instruction, mut heredoc) = (String::new(), None::<String>);
     for line in dockerfile.lines() {
         text.push_str(line);
         text.push('\n');
-        if let Some(end) = &document {
+        if let Some(end) = &heredoc {
             if line.trim_start_matches('\t') == end {
-                document = None;
+                heredoc = None;
             }
             continue;
         }
         let words = line.trim();
-        // Comments and empty lines may stand between continued lines.
+        // Comments and empty lines may appear between continuation lines.
         if words.is_empty() || words.starts_with('#') {
             continue;
         }
@@ -69,7 +72,7 @@ pub(super) fn declaring(dockerfile: &str, names: &[&str], arguments: &BuildArgum
         let (is_from, is_arg) =
             (first.eq_ignore_ascii_case("FROM"), first.eq_ignore_ascii_case("ARG"));
         is_in_stage |= is_from;
-        // Writing into a text does not fail.
+        // Writing to a string cannot fail.
         if is_from && !names.is_empty() {
             let _ = writeln!(text, "ARG {}", names.join(" "));
         } else if is_arg && is_in_stage {
@@ -78,14 +81,14 @@ pub(super) fn declaring(dockerfile: &str, names: &[&str], arguments: &BuildArgum
         } else if is_arg {
             let _ = writeln!(global, "{instruction}");
         }
-        document = end_of_document(first, &instruction);
+        heredoc = heredoc_delimiter(first, &instruction);
         instruction.clear();
     }
     text
 }
 
-/// The line that ends the text which follows an instruction such as `RUN <<EOF`.
-fn end_of_document(name: &str, instruction: &str) -> Option<String> {
+/// The delimiter of an instruction's heredoc, as in `RUN <<EOF`.
+fn heredoc_delimiter(name: &str, instruction: &str) -> Option<String> {
     let may_have_one = ["RUN", "COPY", "ADD"].iter().any(|known| name.eq_ignore_ascii_case(known));
     let end = |word: &str| {
         let rest =
@@ -106,14 +109,14 @@ mod tests {
             RUN echo $((1<<2)) \\\nFROM y\nfrom scratch\nCOPY --from=b /x /x";
         let want = "# syntax=docker/dockerfile:1\nARG V=1\nFROM a:$V \\\n  # why\n  AS b\nARG A B\nRUN <<EOF\nFROM x\nEOF\n\
             RUN echo $((1<<2)) \\\nFROM y\nfrom scratch\nARG A B\nCOPY --from=b /x /x\n";
-        assert_eq!(declaring(text, &["A", "B"], &BuildArguments::default()), want);
+        assert_eq!(with_declarations(text, &["A", "B"], &BuildArguments::default()), want);
     }
 
     #[test]
-    fn another_value_of_an_argument_is_another_step() {
+    fn changing_an_argument_invalidates_the_cache() {
         let last = |text, name: &str, value: &str| {
             let arguments = BuildArguments([(name.to_owned(), value.to_owned())].into());
-            declaring(text, &[], &arguments).lines().last().unwrap().to_owned()
+            with_declarations(text, &[], &arguments).lines().last().unwrap().to_owned()
         };
         let plain = "FROM a\nARG A";
         assert_ne!(last(plain, "A", "1"), last(plain, "A", "2"));
