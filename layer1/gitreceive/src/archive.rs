@@ -184,7 +184,7 @@ impl<W: Write> Archive<W> {
         if copied != length {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "a file shrank while it was read",
+                "a file shrank while being read",
             ));
         }
         let rest = (BLOCK - length % BLOCK) % BLOCK;

@@ -70,13 +70,13 @@ impl Default for Limits {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// PORT is no port.
-    #[error("PORT={0:?} is not a port: a number from 0 to 65535 is")]
+    #[error("invalid PORT {0:?}: expected a number from 0 to 65535")]
     Port(String),
     /// What the receiver needs is not there.
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// This program cannot be found again.
-    #[error("the path of this program is not known")]
+    #[error("cannot determine the path of this executable")]
     Program(#[source] std::io::Error),
 }
 

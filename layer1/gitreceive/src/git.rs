@@ -12,7 +12,7 @@ use tokio::process::Command;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GitError {
     /// It cannot be started.
-    #[error("git cannot be started")]
+    #[error("cannot start git")]
     Start(#[source] std::io::Error),
     #[error("git {action} failed: {message}")]
     Failed {

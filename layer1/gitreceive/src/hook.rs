@@ -55,14 +55,16 @@ pub(crate) async fn run(
 ) -> Result<(), Rejected> {
     let mut list = String::new();
     let read = tokio::io::stdin().take(MAX_LIST).read_to_string(&mut list).await;
-    read.map_err(|error| Rejected::Because(format!("git's list of refs cannot be read: {error}")))?;
+    read.map_err(|error| {
+        Rejected::Because(format!("cannot read the list of refs from git: {error}"))
+    })?;
     let updates: Vec<_> = list.lines().filter_map(Update::parse).collect();
     let Some(deployed) = updates.iter().find(|update| update.is_deployed()) else {
         return nothing_to_deploy(&updates, terminal).await;
     };
     if deployed.deletes() {
         let branch = deployed.short_name();
-        let text = format!("the {branch} branch is what is deployed and cannot be deleted");
+        let text = format!("cannot delete the {branch} branch, because it is deployed");
         return Err(Rejected::Because(text));
     }
     let received = git_of_hook()?;
@@ -102,7 +104,7 @@ pub(crate) async fn run(
 
 /// Says what to type: people push the branch they are on.
 async fn nothing_to_deploy(updates: &[Update], terminal: &mut Terminal) -> Result<(), Rejected> {
-    terminal.say_bare(NOTHING_TO_DEPLOY).await;
+    terminal.print_line_bare(NOTHING_TO_DEPLOY).await;
     if let Some(update) = updates.iter().find(|update| !update.deletes()) {
         let name = update.short_name();
         let refs = if update.name.starts_with("refs/tags/") {
@@ -110,7 +112,7 @@ async fn nothing_to_deploy(updates: &[Update], terminal: &mut Terminal) -> Resul
         } else {
             format!("{name}:master")
         };
-        terminal.say_bare(&format!("To deploy {name}: git push flynn {refs}")).await;
+        terminal.print_line_bare(&format!("To deploy {name}: git push flynn {refs}")).await;
     }
     Err(Rejected::Reported)
 }
@@ -120,7 +122,8 @@ fn git_of_hook() -> Result<Git, Rejected> {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let here = std::env::current_dir().ok();
     let directory = here.as_deref().and_then(Path::parent).map(Path::to_owned);
-    let directory = directory.ok_or_else(|| Rejected::Because("no repository here".to_owned()))?;
+    let directory = directory
+        .ok_or_else(|| Rejected::Because("the hook is not running in a repository".to_owned()))?;
     Ok(Git {
         directory,
         config: variable("GIT_CONFIG_GLOBAL").into(),
@@ -150,11 +153,12 @@ async fn complete(root: &Path, files: Files<'_>, terminal: &mut Terminal) -> Res
     let tree = root.to_owned();
     let looked = tokio::task::spawn_blocking(move || tree::look_through(&tree)).await;
     let looked = looked.map_err(std::io::Error::other).and_then(|looked| looked);
-    let found =
-        looked.map_err(|error| Rejected::Because(format!("the tree cannot be read: {error}")))?;
+    let found = looked.map_err(|error| {
+        Rejected::Because(format!("cannot read the checked-out files: {error}"))
+    })?;
     files.check_out(root, &found.pointers).await.map_err(|error| refused(&error))?;
     for line in tree::about_links(&found.links) {
-        terminal.say(&line).await;
+        terminal.print_line(&line).await;
     }
     Ok(())
 }

@@ -83,7 +83,7 @@ struct Named {
 }
 
 #[derive(Serialize)]
-struct Answer {
+struct BatchResponse {
     transfer: &'static str,
     objects: Vec<Object>,
 }
@@ -136,13 +136,14 @@ impl Files<'_> {
     ) -> Result<Response, ClientError> {
         match request {
             // Clients that hear this do not ask again.
-            LfsRequest::Locks => {
-                Ok(json(StatusCode::NOT_IMPLEMENTED, &Refusal { message: "no locks" }))
-            }
+            LfsRequest::Locks => Ok(json(
+                StatusCode::NOT_IMPLEMENTED,
+                &Refusal { message: "locking is not supported" },
+            )),
             LfsRequest::Batch => {
                 let bytes = to_bytes(body, MAX_BATCH).await.unwrap_or_default();
                 let Ok(batch) = serde_json::from_slice::<Batch>(&bytes) else {
-                    return Ok(refuse("this is no batch request of Git LFS"));
+                    return Ok(refuse("invalid Git LFS batch request"));
                 };
                 self.batch(&batch, path, headers).await
             }
@@ -153,9 +154,9 @@ impl Files<'_> {
                     // A file that is there has the same contents.
                     Ok(_) => Ok(json(StatusCode::OK, &Refusal { message: "stored" })),
                     Err(error) => {
-                        tracing::warn!(app = %self.app, %error, "a file of Git LFS was not stored");
+                        tracing::warn!(app = %self.app, %error, "cannot store a Git LFS object");
                         Ok(refuse(
-                            "the file was not stored: it broke off, differs from its digest, or is too large",
+                            "cannot store the object: the upload was interrupted, does not match its digest, or is too large",
                         ))
                     }
                 }
@@ -164,9 +165,7 @@ impl Files<'_> {
                 Some((_, file)) => {
                     Ok(Response::new(Body::from_stream(file.into_stream(Some(SILENCE)))))
                 }
-                None => {
-                    Ok(json(StatusCode::NOT_FOUND, &Refusal { message: "there is no such file" }))
-                }
+                None => Ok(json(StatusCode::NOT_FOUND, &Refusal { message: "object not found" })),
             },
         }
     }
@@ -180,7 +179,7 @@ impl Files<'_> {
         let is_upload = match batch.operation.as_str() {
             "upload" => true,
             "download" => false,
-            _ => return Ok(refuse("only upload and download are known")),
+            _ => return Ok(refuse("unknown operation: expected upload or download")),
         };
         let mut objects = Vec::new();
         for Named { oid, size } in &batch.objects {
@@ -190,8 +189,8 @@ impl Files<'_> {
                 None => None,
             };
             let error = match (exists, is_upload) {
-                (None, _) => fault(422, "this is no SHA-256 digest"),
-                (Some(false), false) => fault(404, "the platform does not have this file"),
+                (None, _) => fault(422, "invalid object ID: expected a SHA-256 digest"),
+                (Some(false), false) => fault(404, "object not found"),
                 (Some(false), true) if *size > self.limit => fault(422, "the file is too large"),
                 (Some(_), _) => None,
             };
@@ -203,7 +202,7 @@ impl Files<'_> {
             let (oid, size) = (oid.clone(), *size);
             objects.push(Object { oid, size, authenticated: true, actions, error });
         }
-        Ok(json(StatusCode::OK, &Answer { transfer: "basic", objects }))
+        Ok(json(StatusCode::OK, &BatchResponse { transfer: "basic", objects }))
     }
 
     /// Puts the files in the place of their pointers in the tree at `root`.
@@ -229,13 +228,13 @@ impl Files<'_> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LfsError {
     #[error(
-        "these files are kept in Git LFS and were not uploaded: {0}. Install git-lfs, run git lfs push \
+        "these Git LFS files were not uploaded: {0}. Install git-lfs, run git lfs push \
          --all flynn and push again"
     )]
     Missing(String),
-    #[error("a file of Git LFS cannot be fetched from the blob store")]
+    #[error("cannot fetch a Git LFS object from the blob store")]
     Blobs(#[from] ClientError),
-    #[error("a file of Git LFS cannot be written")]
+    #[error("cannot write a Git LFS file")]
     Disk(#[from] io::Error),
 }
 
@@ -276,7 +275,7 @@ impl Upload {
     async fn next(&mut self) -> io::Result<Option<bytes::Bytes>> {
         let Some(piece) = self.body.next().await else {
             let is_right = hex::encode(self.digest.finalize_reset()) == self.oid;
-            let wrong = || io::Error::new(io::ErrorKind::InvalidData, "the digest differs");
+            let wrong = || io::Error::new(io::ErrorKind::InvalidData, "digest mismatch");
             return if is_right { Ok(None) } else { Err(wrong()) };
         };
         let piece = piece.map_err(io::Error::other)?;

@@ -63,7 +63,7 @@ pub(crate) fn start(controller: Client, settings: &Settings, pushes: Pushes, tas
                     }
                     suspects = seen;
                 }
-                Err(error) => tracing::debug!(%error, "the jobs cannot be listed"),
+                Err(error) => tracing::debug!(%error, "cannot list jobs"),
             }
         }
     });
@@ -89,8 +89,8 @@ async fn end(controller: &Client, job: &Job) {
     let app = job.app.as_ref().map_or("", |app| app.as_str());
     let id = job.uuid.as_ref().map_or("", JobUuid::as_str);
     match controller.kill_job(app, id).await {
-        Ok(()) => tracing::info!(app, job = id, "a build job without a push was ended"),
-        Err(error) => tracing::warn!(app, job = id, %error, "a build job without a push stays"),
+        Ok(()) => tracing::info!(app, job = id, "stopped an orphaned build job"),
+        Err(error) => tracing::warn!(app, job = id, %error, "cannot stop an orphaned build job"),
     }
 }
 

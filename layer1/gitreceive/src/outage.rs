@@ -10,7 +10,7 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> String {
     let mut causes = std::iter::successors(Some(error), |error| (*error).source());
     let text = with_causes(error);
     if causes.any(|cause| cause.downcast_ref().is_some_and(is_outage)) {
-        return format!("{text}. A part of the platform was not available: push again");
+        return format!("{text}. A platform component was unavailable: push again");
     }
     text
 }
@@ -30,9 +30,7 @@ mod tests {
     fn only_an_outage_asks_for_another_push() {
         let text = |cause| explain(&RepositoryError::Blobs(cause));
         let lost = ClientError::Transport { url: String::new(), source: "reset".into() };
-        assert!(
-            text(lost).ends_with("reset. A part of the platform was not available: push again")
-        );
+        assert!(text(lost).ends_with("reset. A platform component was unavailable: push again"));
         assert!(!text(ClientError::NoServer).contains("again"));
     }
 }

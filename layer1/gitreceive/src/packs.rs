@@ -43,7 +43,7 @@ impl Packs<'_> {
         let needed: Vec<_> = stored.keys().map(|id| self.cached(id)).collect();
         let trim = move || trim_cache(&cache, &own, &needed, CACHED_FOR_OTHERS);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(trim).await {
-            tracing::debug!(%error, "the cache of packs was not trimmed");
+            tracing::debug!(%error, "cannot trim the pack cache");
         }
         for (id, pack) in stored {
             if std::fs::hard_link(self.cached(&id), &pack).is_err() {

@@ -34,7 +34,7 @@ pub(crate) fn reader() -> (PipeFeeder, PipeReader) {
 }
 
 fn broken() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the stream was cut short")
+    io::Error::new(io::ErrorKind::UnexpectedEof, "the stream was truncated")
 }
 
 /// Writes from blocking code.
@@ -52,7 +52,7 @@ impl PipeWriter {
     }
 
     fn send(&self, piece: Piece) -> io::Result<()> {
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "nobody reads any more");
+        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader was closed");
         self.sender.blocking_send(piece).map_err(gone)
     }
 }
@@ -82,7 +82,7 @@ pub(crate) struct PipeFeeder {
 }
 
 impl PipeFeeder {
-    /// The next bytes. False when nobody reads any more.
+    /// The next bytes. False when the reader was closed.
     pub(crate) async fn feed(&self, bytes: Bytes) -> bool {
         self.sender.send(Ok(Some(bytes))).await.is_ok()
     }

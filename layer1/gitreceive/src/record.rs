@@ -19,7 +19,7 @@ use crate::updates::Update;
 pub(crate) const FILE: &str = "flynn-push";
 /// A push deploys right after it has stored the repository. One without a deployment after so long failed.
 const BEGINS_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Still later the controller may have forgotten the deployment, and the push counts.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
@@ -68,13 +68,13 @@ pub(crate) async fn settle(controller: &Client, app: &AppId, git: &Git) -> Resul
             Some(known) => break known,
             None if record.age() > REMEMBERED => break true,
             None if record.age().max(looked_since.elapsed()) > BEGINS_WITHIN => break false,
-            None => tokio::time::sleep(LOOK_AGAIN).await,
+            None => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     if is_deployed {
         return Ok(());
     }
-    tracing::debug!(%app, slug = %record.slug, "the last push was not deployed: its refs are taken back");
+    tracing::debug!(%app, slug = %record.slug, "the last push was not deployed: reverting its refs");
     take_back(git, &record.updates).await?;
     std::fs::remove_file(path(git)).map_err(SettleError::Disk)
 }
@@ -82,11 +82,11 @@ pub(crate) async fn settle(controller: &Client, app: &AppId, git: &Git) -> Resul
 /// Why it is not known what a repository holds.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettleError {
-    #[error("the controller does not say what is deployed")]
+    #[error("cannot get the deployment status from the controller")]
     Controller(#[from] ClientError),
     #[error(transparent)]
     Git(#[from] GitError),
-    #[error("the record of the last push cannot be removed")]
+    #[error("cannot remove the record of the last push")]
     Disk(#[source] std::io::Error),
 }
 
@@ -143,7 +143,7 @@ fn unless_changed(outcome: Result<Vec<u8>, GitError>) -> Result<bool, GitError> 
     match outcome {
         Ok(_) => Ok(true),
         Err(GitError::Failed { message, .. }) => {
-            tracing::debug!(message, "a ref is not taken back");
+            tracing::debug!(message, "cannot revert a ref");
             Ok(false)
         }
         Err(error) => Err(error),

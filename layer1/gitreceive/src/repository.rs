@@ -32,10 +32,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepositoryError {
     /// The blob store does not answer as it should.
-    #[error("the blob store failed")]
+    #[error("the blob store request failed")]
     Blobs(#[from] ClientError),
     /// The disk does not.
-    #[error("the working copy failed")]
+    #[error("cannot access the working copy")]
     Disk(#[from] std::io::Error),
     #[error(transparent)]
     Git(#[from] GitError),
@@ -43,17 +43,17 @@ pub(crate) enum RepositoryError {
     #[error(transparent)]
     Settle(#[from] SettleError),
     /// Others store this repository all the time.
-    #[error("the repository was replaced by others {MAX_TRIES} times")]
+    #[error("concurrent pushes replaced the repository {MAX_TRIES} times")]
     Contended,
-    #[error("{0} is not in the blob store; if another push ran meanwhile, try again")]
+    #[error("{0} is not in the blob store; if another push ran concurrently, try again")]
     MissingPack(String),
     /// Two pushes to one branch.
-    #[error("{0} was changed by another push meanwhile: fetch it and push again")]
+    #[error("{0} was changed by a concurrent push: fetch it and push again")]
     Changed(String),
     /// More than is kept of one app.
     #[error(
-        "the repository would take {} more than the {} that are kept of one app: take large files out \
-         of its history (git filter-repo) and push with --force",
+        "the repository would be {} over its size limit of {}: remove large files \
+         from its history (git filter-repo) and push with --force",
         Bytes(.size.0 - .limit.0).rounded(), .limit.rounded()
     )]
     TooLarge {
@@ -140,7 +140,7 @@ impl Repositories {
             match self.replace(newer.as_ref().unwrap_or(repository)).await? {
                 Stored::Yes => return Ok(()),
                 Stored::Conflict => {
-                    tracing::info!(app = %repository.app, "another push stored the repository, taking both");
+                    tracing::info!(app = %repository.app, "a concurrent push stored the repository, merging refs");
                     let latest = self.open(&repository.app).await?;
                     apply(&record.updates, &repository.git, &latest.git).await?;
                     record.write(&latest.git)?;
@@ -169,7 +169,7 @@ impl Repositories {
         loop {
             match self.try_to_replace(repository).await {
                 Err(RepositoryError::Blobs(error)) if Instant::now() + pause < give_up => {
-                    tracing::warn!(app = %repository.app, %error, "a repository was not stored, trying again");
+                    tracing::warn!(app = %repository.app, %error, "cannot store the repository, retrying");
                     tokio::time::sleep(pause).await;
                     pause *= 2;
                 }
@@ -184,7 +184,7 @@ impl Repositories {
         if stored == Stored::Yes {
             for pack in unused {
                 if let Err(error) = self.blobs.delete(&pack).await {
-                    tracing::warn!(pack, %error, "an unused pack stays until the next push");
+                    tracing::warn!(pack, %error, "cannot delete an unused pack; the next push will retry");
                 }
             }
         }

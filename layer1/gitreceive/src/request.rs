@@ -126,14 +126,14 @@ impl Refusal {
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden\n"),
             Self::UnknownApp => (StatusCode::NOT_FOUND, "unknown app\n"),
             Self::DumbProtocol => (StatusCode::NOT_FOUND, "Not Found\n"),
-            Self::NotGzip => (StatusCode::BAD_REQUEST, "the request is not gzip, as it says\n"),
+            Self::NotGzip => (StatusCode::BAD_REQUEST, "the request body is not valid gzip\n"),
             Self::Busy => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "another push to this app is in progress, or too many to other apps: try again\n",
+                "another push to this app is in progress, or the server is busy: try again\n",
             ),
             Self::Internal => (
                 StatusCode::INTERNAL_SERVER_ERROR,
-                "Internal server error\nA part of the platform may be restarting: try again\n",
+                "Internal server error\nA platform component may be restarting: try again\n",
             ),
         }
     }

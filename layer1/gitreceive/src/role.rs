@@ -72,7 +72,7 @@ fn variables() -> impl Iterator<Item = (String, String)> {
 }
 
 async fn fail(terminal: &mut Terminal, text: &str) -> u8 {
-    terminal.complain(text).await;
+    terminal.print_error(text).await;
     1
 }
 

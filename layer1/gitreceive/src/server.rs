@@ -121,7 +121,7 @@ impl Server {
                 let (blobs, limit) = (&self.0.repositories.blobs, self.0.config.limits.body.0);
                 let files = Files { app: &app, blobs, limit };
                 let answered = files.answer(request, parts.uri.path(), &parts.headers, body).await;
-                answered.map_err(|error| internal("a file of Git LFS was asked for", &error))
+                answered.map_err(|error| internal("serve a Git LFS request", &error))
             }
         }
     }
@@ -130,7 +130,7 @@ impl Server {
         match self.0.controller.app(name).await {
             Ok(app) => app.id.ok_or(Refusal::Internal),
             Err(error) if error.is_not_found() => Err(Refusal::UnknownApp),
-            Err(error) => Err(internal("the controller was asked for an app", &error)),
+            Err(error) => Err(internal("get the app from the controller", &error)),
         }
     }
 
@@ -140,7 +140,7 @@ impl Server {
         let service = service.ok_or(Refusal::DumbProtocol)?;
         let args = [service.command(), "--stateless-rpc", "--advertise-refs", "."];
         let refs = repository.git.output(&args).await;
-        let refs = refs.map_err(|error| internal("git was asked for its refs", &error))?;
+        let refs = refs.map_err(|error| internal("list refs", &error))?;
         let mut bytes = packet(&format!("# service={}\n", service.name())).into_bytes();
         bytes.extend_from_slice(b"0000");
         bytes.extend_from_slice(&refs);
@@ -209,12 +209,12 @@ impl Server {
         match ending {
             Ok(Ending::Success | Ending::Failure) => {}
             Ok(Ending::Cancelled(reason)) => {
-                tracing::info!(%app, reason, "git was ended");
+                tracing::info!(%app, reason, "git was stopped");
                 let broken = std::io::Error::new(std::io::ErrorKind::ConnectionAborted, reason);
                 // A client that is gone hears nothing.
                 drop(output.try_send(Err(broken)));
             }
-            Err(error) => tracing::error!(%app, %error, "git could not be run"),
+            Err(error) => tracing::error!(%app, %error, "cannot run git"),
         }
     }
 
@@ -243,7 +243,7 @@ impl Server {
 
     async fn open(&self, app: &AppId) -> Result<Repository, Refusal> {
         let opened = self.0.repositories.open(app).await;
-        opened.map_err(|error| internal("a repository was opened", &error))
+        opened.map_err(|error| internal("open the repository", &error))
     }
 }
 
@@ -299,7 +299,7 @@ fn tokio_stream<T: Send + 'static>(
 }
 
 fn internal(doing: &str, error: &dyn std::error::Error) -> Refusal {
-    tracing::error!(error = %with_causes(error), "failed when {doing}");
+    tracing::error!(error = %with_causes(error), "cannot {doing}");
     Refusal::Internal
 }
 

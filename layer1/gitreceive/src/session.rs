@@ -22,7 +22,7 @@ use crate::config::Limits;
 pub(crate) const OUTPUT_BOUND: usize = 16;
 const PIECE: usize = 32 << 10;
 /// Between two looks whether the last process of a group has ended.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Most lines of git's own errors that are logged.
 const MAX_LINES: usize = 50;
 
@@ -55,9 +55,9 @@ pub(crate) async fn run(
     let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
     let ending = tokio::select! {
         ending = converse(&mut child, body, output, limits.silence) => ending,
-        () = output.closed() => Ok(Ending::Cancelled("the client went away")),
-        () = stopping => Ok(Ending::Cancelled("the server stops")),
-        () = tokio::time::sleep(limits.request) => Ok(Ending::Cancelled("it took too long")),
+        () = output.closed() => Ok(Ending::Cancelled("the client disconnected")),
+        () = stopping => Ok(Ending::Cancelled("the server is shutting down")),
+        () = tokio::time::sleep(limits.request) => Ok(Ending::Cancelled("the request timed out")),
     };
     match (&ending, group) {
         (Ok(Ending::Success | Ending::Failure), _) | (_, None) => {}
@@ -75,7 +75,7 @@ async fn converse(
     output: &Output,
     silence: Duration,
 ) -> io::Result<Ending> {
-    let missing = || io::Error::other("a stream of git is missing");
+    let missing = || io::Error::other("a pipe to git is missing");
     let stdin = child.stdin.take().ok_or_else(missing)?;
     let stdout = child.stdout.take().ok_or_else(missing)?;
     let stderr = child.stderr.take().ok_or_else(missing)?;
@@ -150,7 +150,7 @@ impl Input {
             let Some(piece) = self.body.next().await else {
                 return Ok(None);
             };
-            let piece = piece.map_err(|_| "the client's request broke off")?;
+            let piece = piece.map_err(|_| "the request was interrupted")?;
             let bytes = self.unpack(&piece)?;
             self.left = self.left.checked_sub(bytes.len() as u64).ok_or("the push is too large")?;
             if !bytes.is_empty() {
@@ -168,7 +168,7 @@ impl Input {
             unzip
                 .write_all(step)
                 .and_then(|()| unzip.flush())
-                .map_err(|_| "the request is not gzip")?;
+                .map_err(|_| "the request body is not valid gzip")?;
             if unzip.get_ref().len() as u64 > self.left {
                 return Err("the push is too large");
             }
@@ -208,7 +208,9 @@ async fn feed(
     silence: Duration,
 ) -> Result<(), &'static str> {
     loop {
-        let next = timeout(silence, body.next()).await.map_err(|_| "the client fell silent")??;
+        let next = timeout(silence, body.next())
+            .await
+            .map_err(|_| "timed out waiting for the client")??;
         let Some(bytes) = next else { return Ok(()) };
         // git that wants no more says why in its output.
         if stdin.write_all(&bytes).await.is_err() {
@@ -236,7 +238,7 @@ async fn log(stderr: ChildStderr) {
     while let Ok(Some(line)) = lines.next_line().await {
         count += 1;
         if count <= MAX_LINES {
-            tracing::debug!(line, "git says");
+            tracing::debug!(line, "git stderr");
         }
     }
 }
@@ -248,7 +250,7 @@ async fn end(group: Pid, child: &mut Child, grace: Duration) {
     let gone = async {
         drop(child.wait().await);
         while test_kill_process_group(group).is_ok() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if timeout(grace, gone).await.is_err() {

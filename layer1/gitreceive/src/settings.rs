@@ -57,10 +57,10 @@ pub enum SettingsError {
     #[error("CONTROLLER_KEY is not set")]
     NoKey,
     /// A client cannot be made.
-    #[error("the environment names a bad address")]
+    #[error("invalid CONTROLLER_URL or BLOBSTORE_URL")]
     Client(#[from] ClientError),
     /// discoverd's address is none.
-    #[error("DISCOVERD names no usable address")]
+    #[error("invalid DISCOVERD address")]
     Discoverd(#[from] DiscoverdError),
 }
 
@@ -160,7 +160,7 @@ impl Settings {
 
     fn image(&self, variable: &str) -> Result<ArtifactId, String> {
         let id = self.get(variable).ok_or_else(|| format!("{variable} is not set"))?;
-        id.parse().map_err(|_| format!("{variable}={id:?} is not an artifact's id"))
+        id.parse().map_err(|_| format!("invalid {variable} {id:?}: expected an artifact ID"))
     }
 
     /// Memory of builds where the app states none; what cannot be read does not count.

@@ -96,7 +96,7 @@ impl Source {
         let mut bytes = Vec::new();
         std::fs::File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
         if bytes.len() as u64 > limit {
-            let text = format!("it is longer than {limit} bytes");
+            let text = format!("the file is larger than {limit} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
         }
         Ok(Some(bytes))

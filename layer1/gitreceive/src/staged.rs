@@ -16,13 +16,11 @@ use crate::updates::Update;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(
-        "this clone is shallow and lacks history that the platform does not have either: run git fetch \
+        "this clone is shallow and lacks history that the server does not have: run git fetch \
          --unshallow and push again (in CI: check out the whole history, such as fetch-depth: 0)"
     )]
     Shallow,
-    #[error(
-        "the push lacks objects that its commits need; git fsck --full finds what is damaged: {0}"
-    )]
+    #[error("the push is missing objects that its commits need (check with git fsck --full): {0}")]
     Incomplete(String),
     #[error(
         "{tag} is an annotated tag, and the {branch} branch must be a commit: git push flynn \
@@ -31,13 +29,13 @@ pub(crate) enum Refusal {
     Tag { tag: String, branch: String, target: String },
     #[error("the {branch} branch must be a commit, and {id} is a {kind}")]
     NoCommit { branch: String, id: String, kind: String },
-    #[error("{0} was changed by another push meanwhile: fetch it and push again")]
+    #[error("{0} was changed by a concurrent push: fetch it and push again")]
     Changed(String),
-    #[error("git does not take {0:?} as the name of a branch or tag")]
+    #[error("invalid branch or tag name {0:?}")]
     Name(String),
-    #[error("git refuses this push: {0}{hint}", hint = hint(.0))]
+    #[error("git rejected the push: {0}{hint}", hint = hint(.0))]
     Refs(String),
-    #[error("the working copy cannot be written")]
+    #[error("cannot write the working copy")]
     Disk(#[from] io::Error),
     #[error(transparent)]
     Git(#[from] GitError),
@@ -46,7 +44,7 @@ pub(crate) enum Refusal {
 /// What to do about refs that cannot both be there.
 fn hint(said: &str) -> &'static str {
     if said.contains("cannot create") || said.contains("at the same time") {
-        ". A branch cannot be named like the folder of another one: rename or delete one of the two"
+        ". A branch name cannot be a path prefix of another one: rename or delete one of the two"
     } else {
         ""
     }
@@ -80,7 +78,7 @@ pub(crate) async fn stage(
     set_refs(&git, updates).await?;
     // Its own process would do so after the push, in a copy that nobody keeps.
     if let Err(error) = git.output(&["gc", "--auto", "--quiet"]).await {
-        tracing::warn!(%error, "a repository was not tidied up");
+        tracing::warn!(%error, "git gc failed");
     }
     let (app, seen) = (context.app.clone(), context.seen.clone());
     Ok(Repository { app, seen, git, _directory: directory })

@@ -17,12 +17,12 @@ const MAX_LIST: usize = 100 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SubmoduleError {
     #[error(
-        "submodule {path} has the address {url}, which is relative to this repository's and leads to \
-         nothing here: write the whole address into .gitmodules, such as https://HOST/OWNER/NAME.git \
+        "submodule {path} has the relative URL {url}, which cannot be resolved \
+         here: put an absolute URL in .gitmodules, such as https://HOST/OWNER/NAME.git \
          (allowed: {allowed})"
     )]
     Relative { path: String, url: String, allowed: String },
-    #[error("submodule {path} has the address {url}: {scheme} is not allowed, only {allowed}")]
+    #[error("submodule {path} has the URL {url}: {scheme} is not allowed, only {allowed}")]
     Protocol { path: String, url: String, scheme: String, allowed: String },
     #[error("the list of submodules is larger than 100 KiB: use fewer submodules")]
     TooMany,
@@ -40,9 +40,9 @@ pub(crate) async fn list(git: &Git, terminal: &mut Terminal) -> Result<Submodule
     let mut list = Submodules { protocols: git.protocols.clone(), modules: Vec::new() };
     for (path, commit) in commits {
         let Some(url) = addresses.get(&path) else {
-            let text = "is a repository of its own that .gitmodules does not name";
-            let help = "its files are not part of this push (git submodule add, or remove its .git folder)";
-            terminal.say(&format!("WARNING: {path} {text}: {help}")).await;
+            let text = "is a nested repository that is not listed in .gitmodules";
+            let help = "its files are not part of this push (git submodule add, or remove its .git directory)";
+            terminal.print_line(&format!("WARNING: {path} {text}: {help}")).await;
             continue;
         };
         let module = Submodule { path, url: url.clone(), commit };

@@ -56,18 +56,18 @@ impl Terminal {
     }
 
     /// A line of our own.
-    pub(crate) async fn say(&mut self, text: &str) {
+    pub(crate) async fn print_line(&mut self, text: &str) {
         self.output(format!("{text}\n").as_bytes()).await;
     }
 
     /// A line that stands behind git's `remote: `.
-    pub(crate) async fn say_bare(&mut self, text: &str) {
+    pub(crate) async fn print_line_bare(&mut self, text: &str) {
         self.end_line().await;
         drop(self.out.write_all(format!("{text}\n").as_bytes()).await);
         drop(self.out.flush().await);
     }
 
-    pub(crate) async fn complain(&mut self, text: &str) {
+    pub(crate) async fn print_error(&mut self, text: &str) {
         self.end_line().await;
         self.error_output(format!("ERROR: {text}\n").as_bytes()).await;
     }
@@ -171,10 +171,10 @@ mod tests {
     async fn printed(style: Style) -> String {
         let (out, mut seen) = tokio::io::duplex(4096);
         let mut terminal = Terminal::new(Box::new(out), Box::new(tokio::io::sink()), style);
-        terminal.say("-----> Building a...").await;
+        terminal.print_line("-----> Building a...").await;
         terminal.output(b"one\ntw").await;
         terminal.output(b"o\nrest").await;
-        terminal.complain("no").await;
+        terminal.print_error("no").await;
         drop(terminal);
         let mut text = String::new();
         seen.read_to_string(&mut text).await.unwrap();

@@ -115,7 +115,7 @@ pub(crate) fn about_links(links: &[(PathBuf, PathBuf)]) -> Vec<String> {
     if links.is_empty() {
         return Vec::new();
     }
-    let mut lines = vec!["-----> Leaving out links that lead out of the repository:".to_owned()];
+    let mut lines = vec!["-----> Skipping symlinks that point outside the repository:".to_owned()];
     let line = |(path, target): &(PathBuf, PathBuf)| {
         format!("       {} -> {}", path.display(), target.display())
     };

@@ -72,11 +72,14 @@ fn lines(file: &AppJson, missing: &[String], app: &str) -> Vec<String> {
         } else {
             ""
         };
-        lines.push(format!("       No effect here of app.json: {}{hint}", ignored.join(", ")));
+        lines.push(format!(
+            "       Ignoring unsupported keys in app.json: {}{hint}",
+            ignored.join(", ")
+        ));
     }
     if !missing.is_empty() {
         lines.push(format!(
-            "-----> WARN: app.json asks for variables that are not set: {}. To set them: flynn -a {app} env set NAME=VALUE",
+            "-----> WARN: app.json requires variables that are not set: {}. To set them: flynn -a {app} env set NAME=VALUE",
             missing.join(", ")
         ));
     }
@@ -147,7 +150,7 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "-----> WARN: app.json asks for variables that are not set: TOKEN (from the bank). To set them: flynn -a demo env set NAME=VALUE"
+                "-----> WARN: app.json requires variables that are not set: TOKEN (from the bank). To set them: flynn -a demo env set NAME=VALUE"
             ]
         );
         assert_eq!((first.defaults["MODE"].as_str(), first.defaults["KEY"].len()), ("demo", 64));
@@ -168,7 +171,7 @@ mod tests {
     fn what_has_no_effect_is_named() {
         let file = AppJson::parse(r#"{"addons": ["heroku-postgresql"], "image": "x"}"#).unwrap();
         let lines = apply(&file, &mut order(), None, "demo");
-        let want = "       No effect here of app.json: addons, image. For a database: flynn resource add postgres";
+        let want = "       Ignoring unsupported keys in app.json: addons, image. For a database: flynn resource add postgres";
         assert_eq!(lines, [want]);
     }
 

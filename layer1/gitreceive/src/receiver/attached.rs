@@ -13,11 +13,13 @@ pub(super) const TERM: u32 = 15;
 /// Why a job's output did not end in success.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JobError {
-    #[error("the connection to the job broke (push again)")]
+    #[error("the connection to the job failed (push again)")]
     Connection(#[from] std::io::Error),
-    #[error("the connection to the job was lost, as in a restart of the controller: push again")]
+    #[error(
+        "the connection to the job was lost, possibly because the controller restarted: push again"
+    )]
     Lost,
-    #[error("the host sent what is no frame")]
+    #[error("the host sent an invalid frame")]
     Frame(#[from] FrameError),
     #[error("{0}")]
     Host(String),

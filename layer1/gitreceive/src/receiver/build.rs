@@ -55,11 +55,11 @@ pub(crate) enum BuildError {
     Image(String),
     #[error("CONTROLLER_KEY is not set")]
     NoKey,
-    #[error("neither the app nor this process has a release to run the build job of")]
+    #[error("no release to run the build job with: neither the app nor gitreceive has one")]
     NoRelease,
-    #[error("the build job could not be started")]
+    #[error("cannot start the build job")]
     Start(#[source] ClientError),
-    #[error("the source cannot be sent: {0}")]
+    #[error("cannot send the source: {0}")]
     Source(std::io::Error),
     #[error(transparent)]
     Job(#[from] JobError),
@@ -67,23 +67,30 @@ pub(crate) enum BuildError {
     Cancelled,
 }
 
-/// Builds, or stops the build job when `asked_to_end` resolves.
+/// Builds, or stops the build job when `shutdown` resolves.
 pub(super) async fn run(
     context: &StageContext<'_>,
     slug: &ArtifactId,
     source: Source,
     terminal: &mut Terminal,
-    mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
+    mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), BuildError> {
     for name in context.env().keys().filter(|name| !is_file_name(name)) {
-        terminal.say(&format!("WARNING: {name:?} is no name for a variable of builds")).await;
+        terminal
+            .print_line(&format!(
+                "WARNING: the variable {name:?} is not passed to the build: invalid name"
+            ))
+            .await;
     }
-    let runtimes = runtimes::images(context).await;
-    let mut request = request(context, slug, runtimes)?;
+    let mounts = runtimes::mounts(context).await;
+    let mut request = request(context, slug, mounts.images)?;
+    if !mounts.layers.is_empty() {
+        request.env.insert(slug::MOUNTED_LAYERS_VARIABLE.to_owned(), mounts.layers.join(","));
+    }
     request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();
     let connection = tokio::select! {
-        () = &mut asked_to_end => Err(BuildError::Cancelled),
+        () = &mut shutdown => Err(BuildError::Cancelled),
         started = context.controller.run_job_attached(app, &request) => {
             started.map_err(BuildError::Start)
         }
@@ -99,7 +106,7 @@ pub(super) async fn run(
                 terminal,
             );
             let outcome = tokio::select! {
-                () = &mut asked_to_end => Err(BuildError::Cancelled),
+                () = &mut shutdown => Err(BuildError::Cancelled),
                 outcome = talk => outcome,
             };
             if let Err(BuildError::Cancelled | BuildError::Source(_)) = &outcome {
@@ -284,7 +291,7 @@ async fn stop(context: &StageContext<'_>, slug: &ArtifactId) {
                     None => {}
                 }
             }
-            Err(error) => tracing::debug!(%error, "the jobs cannot be listed"),
+            Err(error) => tracing::debug!(%error, "cannot list jobs"),
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }

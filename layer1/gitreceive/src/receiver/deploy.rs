@@ -15,7 +15,7 @@ use crate::outage;
 use crate::terminal::Terminal;
 
 /// How often a deployment is looked at, in case its events are missing.
-const LOOK_AGAIN: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Why a deployment failed.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(super) async fn follow(
     let mut events = events.map_err(|error| lost(&error))?;
     let (mut printed, mut process_type) = (BTreeSet::new(), String::new());
     loop {
-        let event = match timeout_at(Instant::now() + LOOK_AGAIN, events.next()).await {
+        let event = match timeout_at(Instant::now() + POLL_INTERVAL, events.next()).await {
             Ok(Ok(event)) => event.data_as().unwrap_or_default(),
             Ok(Err(error)) => return Err(lost(&error)),
             Err(_) => match context.controller.deployment(&id).await {
@@ -69,7 +69,7 @@ pub(super) async fn follow(
                 let line = format!("       {}: {}", event.job_type, event.error);
                 process_type = event.job_type;
                 if printed.insert(line.clone()) {
-                    terminal.say(&line).await;
+                    terminal.print_line(&line).await;
                 }
             }
             Some(DeploymentStatus::Pending | DeploymentStatus::Running) | None => {}
@@ -91,15 +91,22 @@ pub(super) async fn explain(
     if let Some(id) = &job.id {
         let lines = reasons::last_lines(context, id).await;
         if !lines.is_empty() {
-            terminal.say(&format!("-----> Last lines of the {} job:", job.process_type)).await;
+            terminal
+                .print_line(&format!("-----> Last lines of the {} job:", job.process_type))
+                .await;
         }
         for line in lines {
-            terminal.say(&format!("       {line}")).await;
+            terminal.print_line(&format!("       {line}")).await;
         }
     }
-    match reasons::ending(&job, &error) {
-        Some(ending) if error.is_empty() => ending,
-        Some(ending) => format!("{error} ({ending})"),
+    if let Some(status) = job.exit_status.filter(|status| *status != 0) {
+        terminal
+            .print_line(&format!("-----> The {} job exited with status {status}", job.process_type))
+            .await;
+    }
+    match job.host_error.filter(|cause| !error.contains(cause.as_str())) {
+        Some(cause) if error.is_empty() => cause,
+        Some(cause) => format!("{error} ({cause})"),
         None => error,
     }
 }

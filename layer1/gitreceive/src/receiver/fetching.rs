@@ -24,17 +24,17 @@ pub(super) async fn variables(
     let is_shared = context.settings.shares_ssh_key_with(app);
     let key = own(KEY).or(shared_key.filter(|_| is_shared == Some(true)));
     if key.is_none() && shared_key.is_some() && is_shared.is_none() {
-        terminal.say("WARNING: this build does not get the cluster's SSH_CLIENT_KEY. If it fetches private repositories, run").await;
-        terminal.say(&format!("  flynn -a {app} env set {KEY}=\"$(cat KEY)\"")).await;
+        terminal.print_line("WARNING: this build does not get the cluster's SSH_CLIENT_KEY. If it fetches private repositories, run").await;
+        terminal.print_line(&format!("  flynn -a {app} env set {KEY}=\"$(cat KEY)\"")).await;
         terminal
-            .say(&format!(
+            .print_line(&format!(
                 "or share the key: flynn -a gitreceive env set SSH_CLIENT_KEY_APPS={app},OTHER_APP"
             ))
             .await;
     }
     if source.is_in_submodule(&env, Path::new("")) {
-        terminal.say("WARNING: PROJECT_PATH is inside a submodule, so its Dockerfile is not detected (set BUILD_WITH=dockerfile),").await;
-        terminal.say("and the settings in its app.json and the Procfile of a Dockerfile build are not applied").await;
+        terminal.print_line("WARNING: PROJECT_PATH is inside a submodule, so its Dockerfile is not detected (set BUILD_WITH=dockerfile),").await;
+        terminal.print_line("and the settings in its app.json and the Procfile of a Dockerfile build are not applied").await;
     }
     let submodules = source.submodules().map(serde_json::to_string).transpose();
     let submodules = submodules.map_err(|error| BuildError::Source(error.into()))?;

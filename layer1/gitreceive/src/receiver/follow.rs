@@ -34,7 +34,7 @@ impl<'a> Events<'a> {
         loop {
             match self.stream.next_event().await {
                 Some(Ok(event)) => return Ok(event),
-                Some(Err(error)) => tracing::debug!(%error, "the event stream broke"),
+                Some(Err(error)) => tracing::debug!(%error, "the event stream failed"),
                 None => {}
             }
             self.reopen().await?;

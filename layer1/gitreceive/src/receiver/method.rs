@@ -130,9 +130,9 @@ pub(super) fn choose(
 }
 
 const USED: &str =
-    "       Its Dockerfile is built. For a buildpack instead: flynn env set BUILD_WITH=buildpack";
-const BUILDPACK_SET: &str = "       Its Dockerfile is not used, because a buildpack is set. To use it: flynn env set BUILD_WITH=dockerfile";
-const BUILDPACK_APP: &str = "       Its Dockerfile is not used, because buildpacks have built this app so far. To use it: flynn env set BUILD_WITH=dockerfile";
+    "       Using the Dockerfile. To use a buildpack instead: flynn env set BUILD_WITH=buildpack";
+const BUILDPACK_SET: &str = "       Ignoring the Dockerfile, because a buildpack is configured. To use it: flynn env set BUILD_WITH=dockerfile";
+const BUILDPACK_APP: &str = "       Ignoring the Dockerfile, because the current release was built with a buildpack. To use it: flynn env set BUILD_WITH=dockerfile";
 
 fn decide(
     env: &BTreeMap<String, String>,

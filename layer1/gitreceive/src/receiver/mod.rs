@@ -62,25 +62,25 @@ pub(crate) enum ReceiveError {
     UnknownApp(String),
     #[error("Error retrieving app")]
     App(#[source] ClientError),
-    #[error("the controller answered an app without an id")]
+    #[error("the controller returned an object without an ID")]
     NoId,
     #[error("Error getting current app release")]
     CurrentRelease(#[source] ClientError),
     #[error("Unknown FLYNN_STACK: {0:?}")]
     UnknownStack(String),
-    #[error("BUILD_WITH={0:?} is not known: set it to dockerfile or buildpack")]
+    #[error("invalid BUILD_WITH {0:?}: expected dockerfile or buildpack")]
     UnknownMethod(String),
     #[error(
         "the repository has no {0}: set DOCKERFILE_PATH to the path of its Dockerfile, or BUILD_WITH=buildpack"
     )]
     NoDockerfile(String),
-    #[error("the Procfile cannot be read")]
+    #[error("cannot read the Procfile")]
     ReadProcfile(#[source] std::io::Error),
     #[error("DOCKERFILE_PATH={0:?} is not a path inside the repository")]
     DockerfilePath(String),
     #[error(transparent)]
     AppJson(#[from] slug::AppJsonError),
-    #[error("app.json cannot be read")]
+    #[error("cannot read app.json")]
     ReadAppJson(#[source] std::io::Error),
     #[error("Error getting {image} image: {reason}")]
     Image { image: &'static str, reason: String },
@@ -96,13 +96,13 @@ pub(crate) enum ReceiveError {
     CreateRelease(#[source] ClientError),
     #[error("Error storing the repository; nothing was deployed")]
     Store(#[source] RepositoryError),
-    #[error("the release command could not be started; nothing was deployed")]
+    #[error("cannot start the release command; nothing was deployed")]
     StartCommand(#[source] ClientError),
     #[error("the release command failed; nothing was deployed")]
     Command(#[source] JobError),
     #[error("Error deploying app release: {0}")]
     Deploy(String),
-    #[error("Initial web job failed to start: {0}")]
+    #[error("{}", reasons::join("Initial web job failed to start", .0))]
     FirstJob(String),
     #[error("cancelled")]
     Cancelled,
@@ -146,7 +146,7 @@ impl Push<'_> {
 
     async fn forget(&self) {
         if let Err(error) = self.repositories.forget_failed(&self.staged.app).await {
-            tracing::debug!(%error, "a failed push is left out by whoever opens the repository");
+            tracing::debug!(%error, "cannot revert the failed push now; the next request will");
         }
     }
 }
@@ -160,35 +160,35 @@ pub(crate) async fn receive(
     terminal: &mut Terminal,
 ) -> Result<(), ReceiveError> {
     let controller = settings.controller()?;
-    let mut asked_to_end = std::pin::pin!(asked_to_end());
+    let mut shutdown = std::pin::pin!(shutdown());
     let preparing = prepare(settings, controller, order, &source, terminal);
-    let context = unless(asked_to_end.as_mut(), preparing).await?;
+    let context = unless(shutdown.as_mut(), preparing).await?;
     let slug = ArtifactId::random();
-    let built = build::run(&context, &slug, source, terminal, asked_to_end.as_mut()).await;
+    let built = build::run(&context, &slug, source, terminal, shutdown.as_mut()).await;
     terminal.end_line().await;
     let checked = match built {
-        Ok(()) => unless(asked_to_end.as_mut(), token::check_layers(&context, &slug)).await,
+        Ok(()) => unless(shutdown.as_mut(), token::check_layers(&context, &slug)).await,
         Err(error) => Err(error.into()),
     };
     token::revoke(&context, &slug).await;
     checked?;
-    rollout::run(&context, &slug, push, terminal, asked_to_end.as_mut()).await
+    rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await
 }
 
-async fn asked_to_end() {
+async fn shutdown() {
     if let Err(error) = kit_tasks::terminate_signal().await {
-        tracing::warn!(%error, "signals cannot be heard");
+        tracing::warn!(%error, "cannot install signal handlers");
         std::future::pending::<()>().await;
     }
 }
 
 /// Does a step that can be left at any point.
 async fn unless<T>(
-    asked_to_end: Pin<&mut impl Future<Output = ()>>,
+    shutdown: Pin<&mut impl Future<Output = ()>>,
     step: impl Future<Output = Result<T, ReceiveError>>,
 ) -> Result<T, ReceiveError> {
     tokio::select! {
-        () = asked_to_end => Err(ReceiveError::Cancelled),
+        () = shutdown => Err(ReceiveError::Cancelled),
         done = step => done,
     }
 }
@@ -214,7 +214,7 @@ async fn prepare<'a>(
     let (method, note) = method::choose(&env, source, is_buildpack_app, is_possible)?;
     let procfile = method.procfile(&env, source)?;
     for warning in stack.warnings() {
-        terminal.say(warning).await;
+        terminal.print_line(warning).await;
     }
     for (image, id) in method.images(stack, settings) {
         let missing = |reason| ReceiveError::Image { image, reason };
@@ -222,12 +222,12 @@ async fn prepare<'a>(
         let found = controller.artifact(&id).await;
         found.map_err(|error| missing(kit_diagnostics::with_causes(&error)))?;
     }
-    terminal.say(&format!("-----> Building {}...", target.app.name)).await;
+    terminal.print_line(&format!("-----> Building {}...", target.app.name)).await;
     if let Some(note) = note {
-        terminal.say(note).await;
+        terminal.print_line(note).await;
     }
     for line in lines {
-        terminal.say(&line).await;
+        terminal.print_line(&line).await;
     }
     Ok(StageContext { settings, controller, order, target, stack, method, procfile, app_json })
 }

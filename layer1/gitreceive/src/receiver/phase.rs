@@ -25,7 +25,7 @@ pub(super) async fn run(
     context: &StageContext<'_>,
     (id, release): (&ReleaseId, &Release),
     terminal: &mut Terminal,
-    asked_to_end: Pin<&mut impl Future<Output = ()>>,
+    shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), ReceiveError> {
     let process = release.processes.get(RELEASE_TYPE).cloned();
     let args = match (&process, &context.app_json.release) {
@@ -33,7 +33,7 @@ pub(super) async fn run(
         (None, Some(script)) => app_json::shell(release, script),
         (None, None) => return Ok(()),
     };
-    terminal.say("-----> Running release command...").await;
+    terminal.print_line("-----> Running release command...").await;
     let process = process.unwrap_or_default();
     let request = NewJob {
         args,
@@ -42,7 +42,7 @@ pub(super) async fn run(
         mounts_from: RELEASE_TYPE.to_owned(),
         ..job_of(id)
     };
-    command(context, &request, terminal, asked_to_end).await
+    command(context, &request, terminal, shutdown).await
 }
 
 /// Runs the script that sets up a new app. The app is deployed already, so its failure is only reported.
@@ -50,19 +50,19 @@ pub(super) async fn postdeploy(
     context: &StageContext<'_>,
     (id, release): (&ReleaseId, &Release),
     terminal: &mut Terminal,
-    asked_to_end: Pin<&mut impl Future<Output = ()>>,
+    shutdown: Pin<&mut impl Future<Output = ()>>,
 ) {
     let Some(script) = &context.app_json.postdeploy else { return };
-    terminal.say("-----> Running the postdeploy script of app.json...").await;
+    terminal.print_line("-----> Running the postdeploy script from app.json...").await;
     let request = NewJob { args: app_json::shell(release, script), ..job_of(id) };
-    if let Err(error) = command(context, &request, terminal, asked_to_end).await {
+    if let Err(error) = command(context, &request, terminal, shutdown).await {
         let reason = if let ReceiveError::Command(ended) = &error {
             with_causes(ended)
         } else {
             with_causes(&error)
         };
         let app = &context.target.app.name;
-        terminal.say(&format!("-----> WARN: the script failed: {reason}. To run it again: flynn -a {app} run COMMAND")).await;
+        terminal.print_line(&format!("-----> WARN: the script failed: {reason}. To run it again: flynn -a {app} run COMMAND")).await;
     }
 }
 
@@ -75,15 +75,15 @@ fn job_of(release: &ReleaseId) -> NewJob {
     }
 }
 
-/// Runs a job to its end, or asks it to end when `asked_to_end` resolves.
+/// Runs a job to its end, or asks it to end when `shutdown` resolves.
 async fn command(
     context: &StageContext<'_>,
     request: &NewJob,
     terminal: &mut Terminal,
-    mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
+    mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), ReceiveError> {
     let connection = tokio::select! {
-        () = &mut asked_to_end => return Err(ReceiveError::Cancelled),
+        () = &mut shutdown => return Err(ReceiveError::Cancelled),
         started = context.controller.run_job_attached(context.target.id.as_str(), request) => started,
     };
     let (reader, mut writer) = tokio::io::split(connection.map_err(ReceiveError::StartCommand)?);
@@ -94,7 +94,7 @@ async fn command(
         let mut running = std::pin::pin!(listen(reader, terminal));
         tokio::select! {
             ended = &mut running => ended.map_err(ReceiveError::Command),
-            () = &mut asked_to_end => {
+            () = &mut shutdown => {
                 // A migration that is cut off harms more than one that ends by itself.
                 drop(send(&mut writer, &ClientFrame::Signal(TERM)).await);
                 drop(timeout(GRACE, running).await);

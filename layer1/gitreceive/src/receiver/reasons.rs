@@ -42,14 +42,10 @@ pub(super) async fn failed_job(
     of_release.max_by_key(|job| (has_ended(job), job.created_at))
 }
 
-/// How the job ended, as far as `known` does not say it.
-pub(super) fn ending(job: &Job, known: &str) -> Option<String> {
-    let reason = job.host_error.clone().filter(|text| !text.is_empty() && !known.contains(text));
-    let status =
-        job.exit_status.filter(|status| *status != 0).map(|status| format!("status {status}"));
-    let status = status.filter(|text| !known.contains(text)).map(|text| format!("exit {text}"));
-    let parts: Vec<_> = reason.into_iter().chain(status).collect();
-    (!parts.is_empty()).then(|| parts.join(", "))
+/// Joins a heading and a reason. A first clause of the reason that only repeats the heading is dropped.
+pub(super) fn join(heading: &str, reason: &str) -> String {
+    let repeated = reason.split_once(": ").filter(|(clause, _)| heading.ends_with(clause));
+    format!("{heading}: {}", repeated.map_or(reason, |(_, rest)| rest))
 }
 
 /// What the job printed last. Nothing when the log is away: the failure itself is reported all the same.
@@ -77,12 +73,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_told_twice() {
-        let job =
-            Job { exit_status: Some(3), host_error: Some("killed".to_owned()), ..Job::default() };
-        assert_eq!(ending(&job, "").as_deref(), Some("killed, exit status 3"));
-        assert_eq!(ending(&job, "it exited with status 3").as_deref(), Some("killed"));
-        assert_eq!(ending(&job, "killed (exit status 3)"), None);
-        assert_eq!(ending(&Job { exit_status: Some(0), ..Job::default() }, ""), None);
+    fn a_heading_is_not_repeated() {
+        assert_eq!(join("Initial job failed", "job failed: a: b"), "Initial job failed: a: b");
+        assert_eq!(join("Initial job failed", "timed out: a"), "Initial job failed: timed out: a");
     }
 }

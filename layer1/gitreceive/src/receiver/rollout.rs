@@ -33,20 +33,20 @@ pub(super) async fn run(
     slug: &ArtifactId,
     push: Option<Push<'_>>,
     terminal: &mut Terminal,
-    mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
+    mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), ReceiveError> {
     let deadline = Instant::now() + TIMEOUT;
     let artifact = context.controller.artifact(slug).await.map_err(ReceiveError::Slug)?;
-    terminal.say("-----> Creating release...").await;
+    terminal.print_line("-----> Creating release...").await;
     let mut to_store = push;
     let mut commanded = None;
     let made = loop {
         let making = make(context, &artifact, deadline, terminal);
-        let made = unless(asked_to_end.as_mut(), making).await?;
+        let made = unless(shutdown.as_mut(), making).await?;
         // Once, unless it ran with another environment than the one that is deployed.
         if commanded.as_ref() != Some(&made.release.env) {
             let new = (&made.id, &made.release);
-            phase::run(context, new, terminal, asked_to_end.as_mut()).await?;
+            phase::run(context, new, terminal, shutdown.as_mut()).await?;
             commanded = Some(made.release.env.clone());
         }
         let deploying = async {
@@ -56,7 +56,7 @@ pub(super) async fn run(
             }
             start(context, &made, terminal).await
         };
-        match (unless(asked_to_end.as_mut(), deploying).await, push) {
+        match (unless(shutdown.as_mut(), deploying).await, push) {
             (Ok(true), _) => break made,
             (Ok(false), _) => {}
             (Err(error @ (ReceiveError::Deploy(_) | ReceiveError::FirstJob(_))), Some(push)) => {
@@ -65,22 +65,22 @@ pub(super) async fn run(
             }
             (Err(error), _) => return Err(error),
         }
-        terminal.say("       The app was changed meanwhile: making the release again").await;
+        terminal.print_line("       The app changed during the push: recreating the release").await;
     };
     if !serves(&made.release) {
-        terminal.say(NO_WEB).await;
+        terminal.print_line(NO_WEB).await;
     }
-    terminal.say("=====> Application deployed").await;
+    terminal.print_line("=====> Application deployed").await;
     // An app without code was never deployed.
     let is_new = context.target.release.as_ref().is_none_or(|release| release.artifacts.is_empty());
     if is_new {
-        phase::postdeploy(context, (&made.id, &made.release), terminal, asked_to_end).await;
+        phase::postdeploy(context, (&made.id, &made.release), terminal, shutdown).await;
     }
     Ok(())
 }
 
-const NO_WEB: &str = "-----> WARN: nothing answers HTTP requests: there is no web process. A line such as \
-    `web: node server.js` in a file named Procfile makes one";
+const NO_WEB: &str = "-----> WARN: there is no web process, so the app will not serve HTTP requests. Add a line such as \
+    `web: node server.js` to a file named Procfile";
 
 fn serves(release: &Release) -> bool {
     release.processes.keys().any(|name| name == WEB || name.ends_with("-web"))
@@ -105,7 +105,9 @@ async fn wait_for_others(
     let outcome = match timeout(UNNOTICED, &mut waited).await {
         Ok(outcome) => outcome,
         Err(_) => {
-            terminal.say("       Waiting for another deployment of the app to end...").await;
+            terminal
+                .print_line("       Waiting for another deployment of the app to finish...")
+                .await;
             waited.await
         }
     };
@@ -130,7 +132,7 @@ async fn make(
         first_counts.clear();
     }
     if let Some(text) = registry_api::explain_new_volumes(current.as_ref(), &release) {
-        terminal.say(&format!("       {text}")).await;
+        terminal.print_line(&format!("       {text}")).await;
     }
     let (id, release) = create(context, release).await?;
     Ok(CreatedRelease { id, release, base, first_counts })
@@ -199,8 +201,10 @@ async fn start(
     if !counts.is_empty() {
         let counts: Vec<String> =
             counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
-        terminal.say(&format!("=====> Scaling initial release to {}", counts.join(" "))).await;
-        terminal.say(&format!("-----> Waiting for initial {initial} to start...")).await;
+        terminal
+            .print_line(&format!("=====> Scaling initial release to {}", counts.join(" ")))
+            .await;
+        terminal.print_line(&format!("-----> Waiting for initial {initial} to start...")).await;
     }
     if let Err(failure) = deploy::follow(context, deployment, terminal).await? {
         let reason = deploy::explain(context, &made.id, failure, terminal).await;
@@ -210,18 +214,19 @@ async fn start(
         let zeros: Vec<String> = counts.keys().map(|name| format!("{name}=0")).collect();
         let zeros = zeros.join(" ");
         terminal
-            .say(&format!("-----> WARN: scaling initial release down to {zeros} due to error"))
+            .print_line(&format!(
+                "-----> WARN: scaling initial release down to {zeros} due to error"
+            ))
             .await;
-        // The error's own text says the same.
-        let of_web = reason.strip_prefix("web job failed to start: ").map(str::to_owned);
-        return Err(match of_web {
-            Some(reason) => ReceiveError::FirstJob(reason),
-            None if counts.keys().eq([WEB]) => ReceiveError::FirstJob(reason),
-            None => ReceiveError::Deploy(reason),
+        let is_web_only = counts.keys().eq([WEB]);
+        return Err(if is_web_only {
+            ReceiveError::FirstJob(reason)
+        } else {
+            ReceiveError::Deploy(reason)
         });
     }
     if !counts.is_empty() {
-        terminal.say(&format!("=====> Initial {initial} started")).await;
+        terminal.print_line(&format!("=====> Initial {initial} started")).await;
     }
     Ok(true)
 }

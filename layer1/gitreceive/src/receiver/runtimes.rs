@@ -1,5 +1,5 @@
-//! Runtimes and compilers that the build before left: layers of the app's slug, and layers that its artifact's metadata
-//! names. The next build job gets them as images, so that its host mounts what it has and nothing is unpacked.
+//! The previous build's runtimes and tools: the lower layers of the app's slug, and the layers in its artifact's
+//! metadata. The next build job gets them as images, so its host mounts them and nothing has to be unpacked.
 
 use bytes::Bytes;
 use controller_api::Artifact;
@@ -18,40 +18,49 @@ use crate::blobs::{Blobs, Version};
 const LAYERS: &str = "/slugs/layers/";
 const MANIFESTS: &str = "/slugs/images/";
 
-/// The images, the lowest first. Without them a build takes longer, and that is all.
-pub(super) async fn images(context: &StageContext<'_>) -> Vec<ArtifactId> {
-    match found(context).await {
-        Ok(images) => images,
-        Err(error) => {
-            tracing::info!(error = with_causes(&error), "the build fetches its runtimes itself");
-            Vec::new()
-        }
-    }
+/// The images to mount, lowest first, and the IDs of their layers.
+#[derive(Debug, Default)]
+pub(super) struct Mounts {
+    pub(super) images: Vec<ArtifactId>,
+    pub(super) layers: Vec<String>,
 }
 
-async fn found(context: &StageContext<'_>) -> Result<Vec<ArtifactId>, ReceiveError> {
+/// Errors are only logged: without mounts, a build merely takes longer.
+pub(super) async fn mounts(context: &StageContext<'_>) -> Mounts {
+    find_mounts(context).await.unwrap_or_else(|error| {
+        tracing::info!(error = with_causes(&error), "cannot mount the previous build's runtimes");
+        Mounts::default()
+    })
+}
+
+async fn find_mounts(context: &StageContext<'_>) -> Result<Mounts, ReceiveError> {
     let release = context.target.release.as_ref().filter(|release| is_of_slug(release));
     let slug = release.and_then(|release| release.artifacts.last());
     let Some(slug) = slug.filter(|_| context.method == Method::Buildpack) else {
-        return Ok(Vec::new());
+        return Ok(Mounts::default());
     };
     let slug = context.controller.artifact(slug).await.map_err(ReceiveError::Slug)?;
+    // Earlier builders let build code name any layer, which could add a file such as /etc/ld.so.preload.
+    if !slug.meta.contains_key(slug::META_RUNTIMES_VERIFIED) {
+        return Ok(Mounts::default());
+    }
     let blobs = context.settings.blobs()?;
     let mut tools = Vec::new();
     for layer in tools_of(&slug) {
-        // No image has these for good.
+        // No slug references these, so they may have been deleted.
         if blobs.has(&format!("{LAYERS}{}.squashfs", layer.id)).await.map_err(ReceiveError::Slug)? {
             tools.push(layer);
         }
     }
-    let mut images = Vec::new();
+    let mut mounts = Mounts::default();
     for (layers, goes_with_slugs) in [(tools, false), (runtimes_of(&slug), true)] {
         if !layers.is_empty() {
+            mounts.layers.extend(layers.iter().map(|layer| layer.id.to_string()));
             let image = create(context, &blobs, layers, goes_with_slugs).await;
-            images.extend(image.map_err(ReceiveError::Slug)?);
+            mounts.images.extend(image.map_err(ReceiveError::Slug)?);
         }
     }
-    Ok(images)
+    Ok(mounts)
 }
 
 /// All layers of a slug but the app's own, which is on top.
@@ -68,8 +77,8 @@ pub(super) fn tools_of(slug: &Artifact) -> Vec<Layer> {
     stated.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
-/// Has the controller know an image of these layers, or finds the one that there is. Those that go with the slugs are
-/// deleted like slugs that nothing runs.
+/// Creates an artifact of these layers, or finds the existing one. With `goes_with_slugs` it is garbage collected like
+/// an unused slug.
 async fn create(
     context: &StageContext<'_>,
     blobs: &Blobs,

@@ -21,7 +21,7 @@ async fn an_app_json_sets_up_a_new_app_once() {
     assert!(accepted, "{said}");
     for line in [
         "not set: TOKEN (of the bank)",
-        "No effect here of app.json: addons",
+        "Ignoring unsupported keys in app.json: addons",
         "Scaling initial release to web=2",
         "Running the postdeploy script",
     ] {

@@ -22,6 +22,7 @@ struct Inner {
     puts: u64,
     transferred: usize,
     fails: bool,
+    deleted: Vec<String>,
 }
 
 impl Blobs {
@@ -31,6 +32,11 @@ impl Blobs {
 
     pub(crate) fn names(&self) -> Vec<String> {
         self.lock().files.keys().cloned().collect()
+    }
+
+    /// The paths of all DELETE requests.
+    pub(crate) fn deleted(&self) -> Vec<String> {
+        self.lock().deleted.clone()
     }
 
     /// How often something was stored.
@@ -78,6 +84,7 @@ async fn answer(State(blobs): State<Blobs>, request: Request<Body>) -> Response 
     }
     if parts.method == Method::DELETE {
         blobs.lock().files.remove(&name);
+        blobs.lock().deleted.push(name);
         return StatusCode::OK.into_response();
     }
     if parts.method == Method::GET || parts.method == Method::HEAD {

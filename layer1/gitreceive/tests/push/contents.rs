@@ -180,9 +180,9 @@ async fn a_submodule_that_cannot_be_had_is_named_with_its_address() {
     for (address, want) in [
         (
             path.as_str(),
-            format!("submodule p has the address {path}: file is not allowed, only https, http"),
+            format!("submodule p has the URL {path}: file is not allowed, only https, http"),
         ),
-        ("../lib.git", "submodule p has the address ../lib.git, which is relative".to_owned()),
+        ("../lib.git", "submodule p has the relative URL ../lib.git".to_owned()),
         ("ftp://me:secret@host/lib.git", "ftp://host/lib.git: ftp is not allowed".to_owned()),
     ] {
         work.git(&["config", "--file", ".gitmodules", "submodule.p.url", address]).await;

@@ -72,6 +72,8 @@ pub(crate) struct Plan {
     /// The layers of slugs, and a layer that only builds need.
     pub(crate) layers: Vec<Value>,
     pub(crate) tools: Vec<Value>,
+    /// Whether slugs look like those of a builder that did not verify runtimes.
+    pub(crate) is_unverified: bool,
 }
 
 impl Default for Plan {
@@ -87,6 +89,7 @@ impl Default for Plan {
             taken_service: "",
             layers: Vec::new(),
             tools: Vec::new(),
+            is_unverified: false,
         }
     }
 }
@@ -199,6 +202,9 @@ async fn artifact(State(controller): World, Path(id): Path<String>) -> Response 
     }
     if !state.plan.tools.is_empty() {
         meta["slugbuilder.tools"] = json!(json!(state.plan.tools).to_string());
+    }
+    if !state.plan.is_unverified {
+        meta["slugbuilder.runtimes_verified"] = json!("true");
     }
     let manifest = json!({"_type": "application/vnd.flynn.image.manifest.v1+json",
         "rootfs": [{"layers": state.plan.layers}],

@@ -6,6 +6,33 @@ use std::time::Duration;
 use crate::controller::until;
 use crate::world::{World, noise};
 
+fn is_revoked(world: &World, build: usize) -> bool {
+    let id = world.controller.state().builds[build].request["env"]["SLUG_IMAGE_ID"].clone();
+    world.blobs.deleted().contains(&format!("/builds/{}", id.as_str().unwrap()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_build_token_is_revoked_after_failed_and_successful_builds() {
+    let world = World::start().await;
+    let work = world.repository("work").await;
+    let url = world.url();
+    for (build, exit) in [(0, 1), (1, 0)] {
+        world.controller.state().plan.exit = exit;
+        world.controller.hold.send_replace(true);
+        let finish = async {
+            let is_fed =
+                || world.controller.state().builds.get(build).is_some_and(|job| job.is_fed);
+            until("the build has its source", is_fed).await;
+            assert!(!is_revoked(&world, build), "revoked while the build was running");
+            world.controller.hold.send_replace(false);
+        };
+        let ((accepted, said), ()) = tokio::join!(work.push(&url, &["master"]), finish);
+        assert_eq!(accepted, exit == 0, "{said}");
+        assert!(is_revoked(&world, build), "{said}");
+    }
+    world.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_who_interrupts_a_push_ends_its_build() {
     let world = World::start().await;
@@ -22,6 +49,7 @@ async fn a_person_who_interrupts_a_push_ends_its_build() {
     until("nothing is left", || world.working_copies() == 0).await;
     assert!(world.controller.state().releases.is_empty());
     assert!(world.blobs.names().is_empty());
+    until("the token is revoked", || is_revoked(&world, 0)).await;
 
     world.controller.hold.send_replace(false);
     let (accepted, said) = work.push(&world.url(), &["master"]).await;

@@ -57,7 +57,7 @@ async fn checks_come_in_their_order_with_their_texts() {
     let answer = ask(&known, Request::get("/demo.git/info/refs?service=git-x")).await;
     assert_eq!(
         (answer.status, answer.body.as_str()),
-        (500, "Internal server error\nA part of the platform may be restarting: try again\n")
+        (500, "Internal server error\nA platform component may be restarting: try again\n")
     );
     world.stop().await;
 }
@@ -109,7 +109,7 @@ async fn compressed_requests_are_read_and_what_is_not_compressed_is_an_error() {
         assert!(answer.body.starts_with("0008NAK\nPACK"), "{}", answer.body);
     }
     let answer = ask(&known, rpc(path, b"no gzip at all".to_vec(), Some("gzip"))).await;
-    let refusal = (400, "the request is not gzip, as it says\n");
+    let refusal = (400, "the request body is not valid gzip\n");
     assert_eq!((answer.status, answer.body.as_str()), refusal);
     // What git asks before a large push: nothing, to see whether it may.
     let probe = rpc("/demo.git/git-receive-pack", b"0000".to_vec(), None);

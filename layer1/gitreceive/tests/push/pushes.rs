@@ -170,7 +170,7 @@ async fn only_master_and_main_are_deployed_and_others_go_along() {
     assert!(accepted, "{said}");
     assert_eq!(world.controller.state().releases.len(), 2);
     let (accepted, said) = work.push(&world.url(), &[":master"]).await;
-    assert!(!accepted && said.contains("cannot be deleted"), "{said}");
+    assert!(!accepted && said.contains("cannot delete the master branch"), "{said}");
     world.stop().await;
 }
 
@@ -222,8 +222,8 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
     plan(&|plan| plan.exit = 1);
     rejected("remote: ERROR: Build failed: exit status 1").await;
     plan(&|plan| plan.deploy_error = Some("web job failed to start: it did not work"));
-    let said =
-        rejected("ERROR: Initial web job failed to start: it did not work (exit status 1)").await;
+    let said = rejected("ERROR: Initial web job failed to start: it did not work").await;
+    assert!(said.contains("-----> The web job exited with status 1"), "{said}");
     let lines = ["-----> Last lines of the web job:", "       starting"];
     assert!(told(&said).windows(2).any(|two| two == lines), "{said}");
     assert!(said.contains("Cannot find module 'express'"), "{said}");

@@ -124,7 +124,7 @@ async fn a_repository_that_could_not_be_opened_again_is_refused_and_can_be_made_
         work.commit("large").await;
         if is_too_large {
             let said = refused(&world, &work, &["master"]).await;
-            assert!(said.contains("that are kept of one app"), "{said}");
+            assert!(said.contains("over its size limit"), "{said}");
         } else {
             assert!(work.push(&world.url(), &["master"]).await.0);
         }

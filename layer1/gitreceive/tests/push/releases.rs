@@ -37,7 +37,7 @@ async fn what_is_configured_during_a_push_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_build_job_has_the_runtimes_of_the_build_before() {
+async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
     let world = World::start().await;
     let work = world.repository("work").await;
     let layer = |digit: &str| {
@@ -67,6 +67,17 @@ async fn a_build_job_has_the_runtimes_of_the_build_before() {
     assert_eq!(layers(0), &json!([layer("c")]), "a tool that the store has");
     assert_eq!(layers(1), &json!([layer("a")]), "all but the app");
     assert_eq!(state.images[1]["meta"]["blobstore"], "true");
+    let mounted = format!("{},{}", "c".repeat(64), "a".repeat(64));
+    assert_eq!(state.builds[1].request["env"]["MOUNTED_RUNTIME_LAYERS"], mounted);
+
+    // The layers of an unverified slug are not mounted.
+    world.controller.state().plan.is_unverified = true;
+    world.blobs.put(&path("d"), Vec::new());
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(accepted, "{said}");
+    let request = world.controller.state().builds[2].request.clone();
+    assert_eq!(request["artifacts"], json!([BUILDER]));
+    assert!(request["env"].get("MOUNTED_RUNTIME_LAYERS").is_none());
     world.stop().await;
 }
 
