@@ -1,15 +1,14 @@
-//! From words to a command: global options come before the command's name, each command parses the
-//! rest itself. Bad usage prints the usage on stdout and ends with 1; what is missing or
-//! wrong is named on stderr.
+//! Argument parsing. Global options precede the command, which parses the rest itself. A usage
+//! error prints the usage on stdout and the reason on stderr, and exits with status 1.
 
-mod mistake;
+mod usage_error;
 
 use clap::{Command as ClapCommand, Parser};
 
 /// Usage of the program.
 const USAGE: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]";
 
-/// What stands before the command's arguments.
+/// The global options, the command and its unparsed arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Invocation {
     /// `-a`.
@@ -20,47 +19,47 @@ pub(crate) struct Invocation {
     pub(crate) rest: Vec<String>,
 }
 
-/// Why there is nothing to run: a text for stdout and the status.
+/// Help, version or usage text for stdout, with the exit status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct EarlyExit {
     pub(crate) text: String,
     pub(crate) status: u8,
-    /// What is wrong with the words, for stderr.
-    pub(crate) mistake: Option<String>,
+    /// The usage error, for stderr.
+    pub(crate) reason: Option<String>,
 }
 
-impl Answer {
+impl EarlyExit {
     fn bad_usage(usage: &str) -> Self {
-        Self { text: format!("{usage}\n"), status: 1, mistake: None }
+        Self { text: format!("{usage}\n"), status: 1, reason: None }
     }
 
     fn help(text: String) -> Self {
-        Self { text, status: 0, mistake: None }
+        Self { text, status: 0, reason: None }
     }
 }
 
 impl Invocation {
-    /// Reads the words after the program's name.
-    pub(crate) fn parse(words: Vec<String>) -> Result<Self, Answer> {
+    /// Parses the arguments after the program's name.
+    pub(crate) fn parse(words: Vec<String>) -> Result<Self, EarlyExit> {
         let mut invocation = Self::default();
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
-            let slot = match option_of(&word) {
+            let slot = match classify(&word) {
                 Global::App => &mut invocation.app,
                 Global::Cluster => &mut invocation.cluster,
-                Global::Help => return Err(Answer::help(crate::commands::help::overview())),
-                Global::Version => return Err(Answer::help(format!("{}\n", crate::VERSION))),
-                Global::Unknown => return Err(Answer::bad_usage(USAGE)),
+                Global::Help => return Err(EarlyExit::help(crate::commands::help::overview())),
+                Global::Version => return Err(EarlyExit::help(format!("{}\n", crate::VERSION))),
+                Global::Unknown => return Err(EarlyExit::bad_usage(USAGE)),
                 Global::Command => {
                     invocation.command = word;
                     invocation.rest = words.collect();
                     return Ok(invocation);
                 }
             };
-            let value = glued_value(&word).map(str::to_owned).or_else(|| words.next());
-            *slot = Some(value.ok_or_else(|| Answer::bad_usage(USAGE))?);
+            let value = attached_value(&word).map(str::to_owned).or_else(|| words.next());
+            *slot = Some(value.ok_or_else(|| EarlyExit::bad_usage(USAGE))?);
         }
-        Err(Answer::bad_usage(USAGE))
+        Err(EarlyExit::bad_usage(USAGE))
     }
 }
 
@@ -73,7 +72,7 @@ enum Global {
     Command,
 }
 
-fn option_of(word: &str) -> Global {
+fn classify(word: &str) -> Global {
     let long = word.split_once('=').map_or(word, |(name, _)| name);
     let is_prefix_of =
         |name: &str| long.len() > 2 && long.starts_with("--") && name.starts_with(long);
@@ -89,7 +88,7 @@ fn option_of(word: &str) -> Global {
 }
 
 /// `-ax` and `--app=x` carry their value.
-fn glued_value(word: &str) -> Option<&str> {
+fn attached_value(word: &str) -> Option<&str> {
     if word.starts_with("--") {
         return word.split_once('=').map(|(_, value)| value);
     }
@@ -98,23 +97,23 @@ fn glued_value(word: &str) -> Option<&str> {
         .map(|value| value.strip_prefix('=').unwrap_or(value))
 }
 
-/// Parses a command's own words.
-pub(crate) fn parse<T: Parser>(name: &str, rest: &[String]) -> Result<T, Answer> {
+/// Parses a command's own arguments.
+pub(crate) fn parse<T: Parser>(name: &str, rest: &[String]) -> Result<T, EarlyExit> {
     let mut command = clap_command::<T>(name);
     let parsed =
         command.try_get_matches_from_mut(rest).and_then(|matches| T::from_arg_matches(&matches));
     parsed.map_err(|error| {
         if error.kind() == clap::error::ErrorKind::DisplayHelp {
-            Answer::help(error.to_string())
+            EarlyExit::help(error.to_string())
         } else {
-            let mistake = mistake::sentence(&error, &format!("flynn {name}"));
-            Answer { mistake, ..Answer::bad_usage(&usage_of(&mut command)) }
+            let reason = usage_error::describe(&error, name);
+            EarlyExit { reason, ..EarlyExit::bad_usage(&render_usage(&mut command)) }
         }
     })
 }
 
 /// The full help of a command.
-pub(crate) fn help_of<T: Parser>(name: &str) -> String {
+pub(crate) fn render_help<T: Parser>(name: &str) -> String {
     clap_command::<T>(name).render_help().to_string()
 }
 
@@ -126,13 +125,14 @@ fn clap_command<T: Parser>(name: &str) -> ClapCommand {
     prefixes(T::command())
         .bin_name(full_name)
         .no_binary_name(true)
+        .term_width(100)
         .color(clap::ColorChoice::Never)
         .disable_version_flag(true)
         .mut_subcommands(prefixes)
 }
 
 /// `usage: flynn ps …`, further lines below each other.
-fn usage_of(command: &mut ClapCommand) -> String {
+fn render_usage(command: &mut ClapCommand) -> String {
     let usage = command.render_usage().to_string();
     let lines: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     format!("usage: {}", lines.join("\n       "))
@@ -142,7 +142,7 @@ fn usage_of(command: &mut ClapCommand) -> String {
 mod tests {
     use super::*;
 
-    fn parse_words(words: &str) -> Result<Invocation, Answer> {
+    fn parse_words(words: &str) -> Result<Invocation, EarlyExit> {
         Invocation::parse(words.split_whitespace().map(str::to_owned).collect())
     }
 
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn bad_usage_shows_the_usage_and_fails() {
         for words in ["", "--bogus ps", "-x", "-a"] {
-            assert_eq!(parse_words(words), Err(Answer::bad_usage(USAGE)), "{words:?}");
+            assert_eq!(parse_words(words), Err(EarlyExit::bad_usage(USAGE)), "{words:?}");
         }
         assert_eq!(parse_words("--version").unwrap_err().status, 0);
         assert_eq!(parse_words("-h").unwrap_err().status, 0);

@@ -1,6 +1,5 @@
-//! A job this command has attached to: its output here, this process's input and signals there, until
-//! it ends. Used by `run` and by the commands that run a database's own tools. How the program ended is how
-//! the command ends; an end that nobody knows is a failure.
+//! Runs an attached job, for `run` and the database tools: forwards input and signals, prints
+//! output, and exits with the job's status. An unknown status is a failure.
 
 mod input;
 mod output;
@@ -16,10 +15,10 @@ use host_api::{Attachment, FrameReader, FrameWriter};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::{Controller, Path};
-use crate::context::Context;
+use crate::connection::Controller;
+use crate::context::{Context, write_all};
 use crate::error::{Error, Result};
-use crate::render::by_signal;
+use crate::render::fatal_signal;
 
 pub(crate) use input::{InputWriter, Source};
 use kit_terminal::Raw;
@@ -27,10 +26,10 @@ pub(crate) use output::Output;
 
 /// How long a job has after SIGINT or SIGTERM until it is killed.
 const KILL_AFTER: Duration = Duration::from_secs(10);
-/// How long a killed job may take to be gone.
-const GONE_AFTER: Duration = Duration::from_secs(15);
-/// How long a frame may take to leave once the job is being ended.
-const LEAVE: Duration = Duration::from_secs(5);
+/// How long a killed job may take to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long sending a signal may take.
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 const SIGINT: u8 = 2;
 const SIGKILL: u32 = 9;
@@ -41,7 +40,7 @@ const SIGWINCH: u32 = 28;
 #[derive(Debug)]
 pub(crate) struct Ends {
     pub(crate) input: Source,
-    /// A file, which is there only if the job ended well. None: this process's own.
+    /// A file that is created only if the job succeeds; `None` for stdout.
     pub(crate) output: Option<PathBuf>,
 }
 
@@ -52,12 +51,12 @@ impl Ends {
     }
 }
 
-/// Whether a terminal is at both ends.
+/// Whether both stdin and stdout are terminals.
 pub(crate) fn is_interactive() -> bool {
     kit_terminal::is_there()
 }
 
-/// Gives the job a terminal like the one here.
+/// Requests a TTY with the local terminal's size and type.
 pub(crate) fn with_terminal(mut job: NewJob, term: Option<&str>) -> NewJob {
     job.tty = true;
     if let Some((lines, columns)) = kit_terminal::size() {
@@ -71,7 +70,7 @@ pub(crate) fn with_terminal(mut job: NewJob, term: Option<&str>) -> NewJob {
     job
 }
 
-/// Runs a job of the app to its end; its exit status becomes this command's.
+/// Runs a job of the app until it exits; its exit status becomes this command's.
 pub(crate) async fn run(
     controller: &Controller,
     app: &str,
@@ -80,10 +79,8 @@ pub(crate) async fn run(
     context: &mut Context<'_>,
 ) -> Result<()> {
     // Whether the job was started is not known until its connection is there.
-    SIGNALS.store(UNKNOWN, Ordering::SeqCst);
-    let connection = controller
-        .upgrade(Path::of(&["apps", app, "jobs"]), job, host_api::UPGRADE_PROTOCOL)
-        .await?;
+    SIGNALS.store(EXIT_FAILED, Ordering::SeqCst);
+    let connection = controller.run_job_attached(app, job).await?;
     let signals = Signals::take()?;
     let mut file = ends.output.as_deref().map(Output::begin).transpose()?;
     let raw = if job.tty { Some(Raw::enter().map_err(terminal_failed)?) } else { None };
@@ -100,7 +97,7 @@ pub(crate) async fn run(
         tokio::select! {
             ended = outputs => ended,
             signal = signals => {
-                Err(Error::ended(128 + signal, "the program was told to end and did not"))
+                Err(Error::ended(128 + signal, "the job did not exit after SIGKILL"))
             }
             source = inputs => {
                 Err(Error::Io { what: "could not read the input".to_owned(), source })
@@ -108,23 +105,22 @@ pub(crate) async fn run(
         }
     };
     drop(raw);
-    // A command may have more to do, which a signal must end.
-    SIGNALS.store(UNKNOWN, Ordering::SeqCst);
-    let Ended { status, is_explained } = ended?;
+    // The command may continue, and signals must interrupt it again.
+    SIGNALS.store(EXIT_FAILED, Ordering::SeqCst);
+    let Exit { status, is_explained } = ended?;
     if status == 0 {
         return file.map_or(Ok(()), Output::finish);
     }
-    let signal = by_signal(i64::from(status)).filter(|_| !is_explained && !was_ended_here());
+    let signal = fatal_signal(i64::from(status)).filter(|_| !is_explained && !was_interrupted());
     if let Some((number, name)) = signal {
-        context.stderr(format!("the program was ended by signal {number} ({name})"))?;
+        context.stderr(format!("the process was killed by signal {number} ({name})"))?;
     }
     Err(Error::Status(u8::try_from(status).unwrap_or(u8::MAX)))
 }
 
-/// How a program ended.
-struct Ended {
+struct Exit {
     status: u32,
-    /// The host has said why.
+    /// The host has printed the reason.
     is_explained: bool,
 }
 
@@ -132,65 +128,57 @@ fn terminal_failed(source: std::io::Error) -> Error {
     Error::Io { what: "could not use the terminal".to_owned(), source }
 }
 
-/// Prints until the job ends.
+/// Prints the job's output until it exits.
 async fn outputs(
     mut reader: FrameReader,
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
-) -> Result<Ended> {
+) -> Result<Exit> {
     let mut is_explained = false;
     loop {
         match reader.next_frame().await {
-            Ok(Some(ServerFrame::Data(Stream::Stdout, bytes))) => write(stdout, &bytes)?,
-            Ok(Some(ServerFrame::Data(Stream::Stderr, bytes))) => write(stderr, &bytes)?,
+            Ok(Some(ServerFrame::Data(Stream::Stdout, bytes))) => write_all(stdout, &bytes)?,
+            Ok(Some(ServerFrame::Data(Stream::Stderr, bytes))) => write_all(stderr, &bytes)?,
             Ok(Some(ServerFrame::Data(Stream::Init, bytes))) => {
                 is_explained |= !bytes.is_empty();
-                write(stderr, &bytes)?;
+                write_all(stderr, &bytes)?;
             }
-            Ok(Some(ServerFrame::Exit(status))) => return Ok(Ended { status, is_explained }),
+            Ok(Some(ServerFrame::Exit(status))) => return Ok(Exit { status, is_explained }),
             Ok(Some(ServerFrame::Error(text))) => return Err(Error::msg(text)),
             Ok(None) => {
-                return Err(Error::msg(
-                    "the connection to the job ended before the job did: it may still run, see flynn ps -a",
-                ));
+                return Err(Error::msg("the connection closed before the job exited")
+                    .hint("the job may still be running; check `flynn ps -a`"));
             }
-            Err(error) => return Err(Error::msg(format!("the connection broke: {error}"))),
+            Err(error) => {
+                return Err(Error::msg(format!("lost the connection to the job: {error}")));
+            }
         }
     }
 }
 
-fn write(stream: &mut dyn Write, bytes: &[u8]) -> Result<()> {
-    stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|source| {
-        if source.kind() == std::io::ErrorKind::BrokenPipe {
-            return Error::Status(1);
-        }
-        Error::Io { what: "could not write the output".to_owned(), source }
-    })
-}
+/// How SIGINT and SIGTERM are handled.
+static SIGNALS: AtomicU8 = AtomicU8::new(EXIT_OK);
+/// Exit with status 0.
+const EXIT_OK: u8 = 0;
+/// Exit with a failure status, because a job may have been started.
+const EXIT_FAILED: u8 = 1;
+const FORWARD: u8 = 2;
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Whose SIGINT and SIGTERM are.
-static SIGNALS: AtomicU8 = AtomicU8::new(OURS);
-/// This process's: it ends, which is no failure.
-const OURS: u8 = 0;
-/// This process's, but there is a job, or was one: to end is a failure.
-const UNKNOWN: u8 = 1;
-const PASSED_ON: u8 = 2;
-static ENDED: AtomicBool = AtomicBool::new(false);
-
-/// The status with which a signal ends this process; None when the signal is a job's and must not.
+/// The exit status for a signal, or `None` if it is forwarded to a job.
 pub fn status_of_signal(signal: u8) -> Option<u8> {
     match SIGNALS.load(Ordering::SeqCst) {
-        OURS => Some(0),
-        UNKNOWN => Some(128 + signal),
+        EXIT_OK => Some(0),
+        EXIT_FAILED => Some(128 + signal),
         _ => None,
     }
 }
 
-fn was_ended_here() -> bool {
-    ENDED.load(Ordering::SeqCst)
+fn was_interrupted() -> bool {
+    INTERRUPTED.load(Ordering::SeqCst)
 }
 
-/// The process's SIGINT and SIGTERM, which are the job's from now on.
+/// Receives SIGINT and SIGTERM on behalf of the job.
 struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -199,32 +187,33 @@ struct Signals {
 impl Signals {
     fn take() -> Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
-        let failed = |source| Error::Io { what: "could not listen to signals".to_owned(), source };
+        let failed =
+            |source| Error::Io { what: "could not install signal handlers".to_owned(), source };
         let interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let terminate = signal(SignalKind::terminate()).map_err(failed)?;
-        SIGNALS.store(PASSED_ON, Ordering::SeqCst);
+        SIGNALS.store(FORWARD, Ordering::SeqCst);
         Ok(Self { interrupt, terminate })
     }
 
-    /// Passes the first one on, kills a job that does not mind it, and gives up on one that stays.
+    /// Forwards the first signal, sends SIGKILL if the job ignores it, and finally gives up.
     async fn pass(mut self, writer: &Mutex<FrameWriter>) -> u8 {
         let number = tokio::select! {
             _ = self.interrupt.recv() => SIGINT,
             _ = self.terminate.recv() => SIGTERM,
         };
-        ENDED.store(true, Ordering::SeqCst);
+        INTERRUPTED.store(true, Ordering::SeqCst);
         send(writer, u32::from(number)).await;
         sleep(KILL_AFTER).await;
         send(writer, SIGKILL).await;
-        sleep(GONE_AFTER).await;
+        sleep(EXIT_TIMEOUT).await;
         number
     }
 }
 
-/// A connection that takes no signal any more is reported by its reading side.
+/// Errors are only logged: the reading side reports a broken connection.
 async fn send(writer: &Mutex<FrameWriter>, signal: u32) {
     let sent = async { writer.lock().await.send(&ClientFrame::Signal(signal)).await };
-    if let Ok(Err(error)) = timeout(LEAVE, sent).await {
+    if let Ok(Err(error)) = timeout(SEND_TIMEOUT, sent).await {
         tracing::debug!(%error, signal, "signal not sent");
     }
 }

@@ -1,10 +1,9 @@
-//! What every command is handed: the surroundings, the streams, and the controller's client, made when
-//! it is first needed because several commands need none.
+//! The context of a command: environment, streams and, on demand, the controller client.
 
 use std::fmt::Display;
 use std::io::{BufRead, Write};
 
-use crate::connection::Controller;
+use crate::connection::{self, Controller};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
 use crate::rc::Rc;
@@ -13,7 +12,7 @@ use crate::text;
 
 /// Where a command reads and writes.
 pub struct Streams<'a> {
-    /// Values, tables and questions.
+    /// Values, tables and prompts.
     pub out: &'a mut dyn Write,
     pub err: &'a mut dyn Write,
     pub input: &'a mut dyn BufRead,
@@ -26,11 +25,10 @@ impl std::fmt::Debug for Streams<'_> {
 }
 
 pub(crate) struct Context<'a> {
-    /// What the process was started with.
     pub(crate) environment: &'a Environment,
     /// `-a` and `-c`, or their variables.
     pub(crate) args: TargetArgs,
-    /// The words after the command's name, as typed.
+    /// The raw arguments after the command's name.
     pub(crate) words: Vec<String>,
     pub(crate) streams: Streams<'a>,
 }
@@ -38,20 +36,20 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     /// A line on stdout.
     pub(crate) fn stdout(&mut self, line: impl Display) -> Result<()> {
-        write_all(self.streams.out, &format!("{line}\n"))
+        write_all(self.streams.out, format!("{line}\n"))
     }
 
-    /// Text on stdout that brings its own line ends.
+    /// Writes to stdout without appending a newline.
     pub(crate) fn print(&mut self, text: &str) -> Result<()> {
         write_all(self.streams.out, text)
     }
 
     /// A line on stderr, where confirmations go.
     pub(crate) fn stderr(&mut self, line: impl Display) -> Result<()> {
-        write_all(self.streams.err, &format!("{line}\n"))
+        write_all(self.streams.err, format!("{line}\n"))
     }
 
-    /// A file's text, or that of standard input for `-`, whatever encoding it was saved in.
+    /// Reads a UTF-8 or UTF-16 file, or stdin for `-`.
     pub(crate) fn read_text(&mut self, file: &str) -> Result<String> {
         let mut bytes = Vec::new();
         let read = if file == "-" {
@@ -60,7 +58,9 @@ impl Context<'_> {
             std::fs::read(self.environment.directory.join(file))
         };
         let bytes = read.map_err(Error::io(format!("could not read {file}")))?;
-        text::decode(&bytes).map_err(|error| Error::msg(format!("{file}: {error}")))
+        text::decode(&bytes).map_err(|error| {
+            Error::msg(format!("could not read {file}: {error}")).hint("save the file as UTF-8")
+        })
     }
 
     /// The config file's content.
@@ -73,26 +73,25 @@ impl Context<'_> {
         Ok(rc.save(&self.environment.rc_path()?)?)
     }
 
-    /// The cluster, and the app if one can be named.
+    /// The cluster, and the app if it can be determined.
     pub(crate) fn target(&self) -> Result<Target> {
         Ok(Target::find(&self.args, &self.rc()?, self.environment)?)
     }
 
     pub(crate) fn controller(&self) -> Result<Controller> {
-        Controller::of(&self.target()?.cluster)
+        connection::connect(&self.target()?.cluster)
     }
 
     /// The controller, and the app's name or id.
     pub(crate) fn controller_and_app(&self) -> Result<(Controller, String)> {
         let Target { cluster, app } = self.target()?;
-        Ok((Controller::of(&cluster)?, app?))
+        Ok((connection::connect(&cluster)?, app?))
     }
 }
 
-/// Writes at once: what a person waits for must not sit in a buffer. A reader that went away ends the
-/// command without a word, as `flynn ps | head -1` should.
-fn write_all(stream: &mut dyn Write, text: &str) -> Result<()> {
-    let written = stream.write_all(text.as_bytes()).and_then(|()| stream.flush());
+/// Writes and flushes. A closed pipe exits silently, as in `flynn ps | head -1`.
+pub(crate) fn write_all(stream: &mut dyn Write, bytes: impl AsRef<[u8]>) -> Result<()> {
+    let written = stream.write_all(bytes.as_ref()).and_then(|()| stream.flush());
     written.map_err(|source| {
         if source.kind() == std::io::ErrorKind::BrokenPipe {
             return Error::Status(1);

@@ -1,5 +1,5 @@
-//! What the process was started with: variables, directory, own path. Read once in `main`, so that
-//! commands never look at the process's environment and tests can make one up.
+//! Environment variables, working directory and executable path. They are read once in `main`, so
+//! that tests can supply their own.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -7,30 +7,30 @@ use std::path::{Path, PathBuf};
 use crate::git::Git;
 use crate::rc::RcError;
 
-/// The surroundings of one invocation.
+/// The environment of one invocation.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     pub home: Option<PathBuf>,
-    /// FLYNNRC: another place for the config file.
+    /// FLYNNRC: overrides the path of the config file.
     pub flynnrc: Option<PathBuf>,
     /// FLYNN_APP: the app when `-a` is not given.
     pub app: Option<String>,
     /// FLYNN_CLUSTER: the cluster when `-c` is not given.
     pub cluster: Option<String>,
-    /// TERM, handed to interactive jobs.
+    /// TERM, passed to interactive jobs.
     pub term: Option<String>,
-    /// PATH: where docker and podman are looked for.
+    /// PATH: searched for docker and podman.
     pub path: Option<OsString>,
-    /// DOCKER_CONFIG: another folder for the logins of registries.
+    /// DOCKER_CONFIG: overrides the directory with registry credentials.
     pub docker_config: Option<PathBuf>,
     /// Where the command was started.
     pub directory: PathBuf,
-    /// This program, which git is told to ask for credentials.
+    /// This executable, which is configured as git's credential helper.
     pub program: PathBuf,
 }
 
 impl Environment {
-    /// The process's own surroundings.
+    /// Reads the current process's environment.
     pub fn of_process() -> Self {
         let text = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
         Self {
@@ -61,7 +61,7 @@ impl Environment {
             .map(|home: &Path| home.join(".flynn/ca-certs").join(format!("{name}.pem")))
     }
 
-    /// The folder where docker keeps the logins of registries.
+    /// The directory where docker stores registry credentials.
     pub(crate) fn docker_folder(&self) -> Option<PathBuf> {
         let default = || self.home.as_deref().map(|home| home.join(".docker"));
         self.docker_config.clone().or_else(default)
@@ -69,8 +69,8 @@ impl Environment {
 
     /// The program of that name on the search path.
     pub fn find_program(&self, name: &str) -> Option<PathBuf> {
-        let folders = std::env::split_paths(self.path.as_ref()?);
-        folders.map(|folder| folder.join(name)).find(|program| program.is_file())
+        let directories = std::env::split_paths(self.path.as_ref()?);
+        directories.map(|directory| directory.join(name)).find(|program| program.is_file())
     }
 
     /// git, run where the command was started.

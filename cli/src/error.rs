@@ -1,51 +1,72 @@
-//! How a command ends badly: what is said on stderr, and the exit status.
+//! Errors of commands, and how they are printed:
+//!
+//! ```text
+//! error: what failed: cause
+//! hint: next step
+//! ```
+//!
+//! Messages that the original client defines have no `error:` prefix, because scripts match them.
 
 use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
+use crate::connection;
 use crate::git::GitError;
 use crate::rc::RcError;
 use crate::target::TargetError;
 
-/// Why a command did not succeed. `Display` is the whole message, without prefix.
+/// The original client's message for a 404 response without details.
+pub(crate) const NOT_FOUND: &str = "controller: resource not found";
+
+/// Why a command failed. `Display` omits the `error:` prefix.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// The whole message, as scripts may know it.
     #[error("{0}")]
     Message(String),
-    /// Everything was said; only the status is left.
+    /// A message that the original client defines.
+    #[error("{0}")]
+    Verbatim(String),
+    #[error("{}\nhint: {hint}", .error.description())]
+    Hinted { error: Box<Error>, hint: String },
+    /// The failure has been reported already.
     #[error("exit status {0}")]
     Status(u8),
-    /// A message and a status of its own.
     #[error("{message}")]
     Ended { message: String, status: u8 },
     #[error(transparent)]
     Rc(#[from] RcError),
-    /// No app, or several.
     #[error(transparent)]
     Target(#[from] TargetError),
     #[error(transparent)]
     Git(#[from] GitError),
-    /// The controller refused, or could not be reached.
+    /// The controller rejected a request or is unreachable.
     #[error(transparent)]
     Controller(#[from] ClientError),
-    /// A file or stream of the person.
     #[error("{what}: {source}")]
     Io { what: String, source: std::io::Error },
 }
 
 impl Error {
-    /// The whole message, as scripts may know it.
     pub(crate) fn msg(message: impl Into<String>) -> Self {
         Self::Message(message.into())
     }
 
-    /// A message, and a status that tells more than that something failed.
+    /// A message that is printed without a prefix.
+    pub(crate) fn verbatim(message: impl Into<String>) -> Self {
+        Self::Verbatim(message.into())
+    }
+
+    /// A message with an exit status other than 1.
     pub(crate) fn ended(status: u8, message: impl Into<String>) -> Self {
         Self::Ended { message: message.into(), status }
     }
 
-    /// For `map_err`: what was looked at, and the error with its causes.
+    /// Adds a line with the next step for the user.
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
+        Self::Hinted { error: Box::new(self), hint: hint.into() }
+    }
+
+    /// For `map_err`: puts `what` failed before the error and its causes.
     pub(crate) fn about<E: std::error::Error>(
         what: impl std::fmt::Display,
     ) -> impl FnOnce(E) -> Self {
@@ -58,59 +79,79 @@ impl Error {
         move |source| Self::Io { what, source }
     }
 
-    /// Whether the controller says that something is not there.
+    /// Whether the controller did not find an object.
     pub(crate) fn is_missing(&self) -> bool {
-        matches!(self, Self::Controller(error) if crate::connection::is_missing(error))
+        self.client_error().is_some_and(connection::is_missing)
     }
 
-    /// Whether what was asked for clashes with what there is.
-    pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Controller(error) if error.is_conflict())
-    }
-
-    /// Whether it is the app that is not there, and not something of it. Older controllers do not say.
+    /// Whether the missing object is the app itself rather than, say, its release.
     pub(crate) fn is_about_the_app(&self) -> bool {
-        let Self::Controller(error) = self else { return false };
-        let says_so = |text: &str| text.starts_with("app \"") && text.ends_with("not found");
-        error.api().is_some_and(|error| says_so(&error.message))
+        self.client_error().is_some_and(|error| error.missing_kind() == Some("app"))
     }
 
     pub(crate) fn status(&self) -> u8 {
-        match self {
-            Self::Status(status) | Self::Ended { status, .. } => *status,
+        if let Self::Status(status) | Self::Ended { status, .. } = self.without_hints() {
+            return *status;
+        }
+        1
+    }
+
+    /// The complete text for stderr.
+    pub(crate) fn message(&self) -> Option<String> {
+        let prefix = match self.without_hints() {
+            Self::Status(_) => return None,
+            Self::Verbatim(_) | Self::Target(_) | Self::Git(GitError::NotFound) => "",
+            Self::Rc(error) if error.is_verbatim() => "",
+            Self::Controller(error) if error.missing_kind().is_some() => "error: ",
+            Self::Controller(ClientError::Api { .. } | ClientError::NotFound { .. }) => "",
             Self::Message(_)
+            | Self::Hinted { .. }
+            | Self::Ended { .. }
             | Self::Rc(_)
-            | Self::Target(_)
             | Self::Git(_)
             | Self::Controller(_)
-            | Self::Io { .. } => 1,
+            | Self::Io { .. } => "error: ",
+        };
+        Some(format!("{prefix}{}", self.description()))
+    }
+
+    /// The message with its causes and hints, without a prefix.
+    pub(crate) fn description(&self) -> String {
+        match self {
+            Self::Controller(error) => describe(error),
+            Self::Rc(_) | Self::Git(_) => with_causes(self),
+            Self::Message(_)
+            | Self::Verbatim(_)
+            | Self::Hinted { .. }
+            | Self::Status(_)
+            | Self::Ended { .. }
+            | Self::Target(_)
+            | Self::Io { .. } => self.to_string(),
         }
     }
 
-    /// What goes to stderr, with the causes a message leaves out.
-    pub(crate) fn message(&self) -> Option<String> {
-        match self {
-            Self::Status(_) => None,
-            // Its text holds its cause already.
-            Self::Io { .. } | Self::Message(_) | Self::Ended { .. } => Some(self.to_string()),
-            Self::Controller(error) if error.is_not_found() => Some(match error.api() {
-                Some(error) if error.message.ends_with("not found") => error.message.clone(),
-                Some(error) => error.to_string(),
-                None => "controller: resource not found".to_owned(),
-            }),
-            Self::Controller(error) if is_outage(error) => {
-                Some(format!("{}\nThe controller may be restarting: try again", with_causes(self)))
-            }
-            Self::Rc(_) | Self::Target(_) | Self::Git(_) | Self::Controller(_) => {
-                Some(with_causes(self))
-            }
-        }
+    fn without_hints(&self) -> &Self {
+        if let Self::Hinted { error, .. } = self { error.without_hints() } else { self }
+    }
+
+    fn client_error(&self) -> Option<&ClientError> {
+        if let Self::Controller(error) = self.without_hints() { Some(error) } else { None }
     }
 }
 
-/// Whether the router found no controller, or lost it during the request.
-fn is_outage(error: &ClientError) -> bool {
-    matches!(error, ClientError::Status { status, .. } if matches!(status.as_u16(), 502 | 503))
+fn describe(error: &ClientError) -> String {
+    if matches!(error, ClientError::NotFound { .. }) {
+        return NOT_FOUND.to_owned();
+    }
+    if let Some(error) = error.api().filter(|error| error.missing_kind().is_some()) {
+        return error.message.clone();
+    }
+    let text = with_causes(error);
+    // The router found no controller, or lost it during the request.
+    if matches!(error, ClientError::Status { status, .. } if matches!(status.as_u16(), 502 | 503)) {
+        return format!("{text}\nhint: the controller may be restarting: try again");
+    }
+    text
 }
 
 impl From<kit_storage::StorageError> for Error {

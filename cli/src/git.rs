@@ -1,20 +1,15 @@
-//! The `git` program: remotes and configuration. Every call is an argument vector; nothing here knows
-//! what an app is.
+//! Runs `git` to read and change remotes and configuration, never through a shell.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-/// Why git could not do it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GitError {
-    /// There is no such program.
     #[error("Executable 'git' was not found. Use --no-git to skip git configuration")]
     NotFound,
-    /// It could not be started.
     #[error("could not run git")]
     Start(#[source] std::io::Error),
-    /// It answered with an error.
     #[error("git {action} failed: {message}")]
     Failed { action: &'static str, message: String },
 }
@@ -22,7 +17,7 @@ pub(crate) enum GitError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Remote {
     pub(crate) name: String,
-    /// Where it pushes to.
+    /// The URL for pushes.
     pub(crate) url: String,
 }
 
@@ -38,12 +33,12 @@ impl Git {
         Self { directory: directory.to_owned(), home: home.map(Path::to_owned) }
     }
 
-    /// Whether the directory belongs to a repository. No git, no repository.
+    /// Whether the directory is in a repository; false if git is not installed.
     pub(crate) fn in_repository(&self) -> bool {
         self.run(&["rev-parse", "--git-dir"]).is_ok_and(|output| output.status.success())
     }
 
-    /// An error when there is no git.
+    /// Fails if git is not installed.
     pub(crate) fn check_installed(&self) -> Result<(), GitError> {
         self.expect("--version", &["--version"]).map(drop)
     }
@@ -59,14 +54,14 @@ impl Git {
         self.config_value(&format!("remote.{remote}.url"))
     }
 
-    /// A value of the repository's or the person's configuration.
+    /// A value of the repository's or the user's configuration.
     pub(crate) fn config_value(&self, key: &str) -> Option<String> {
         let output = self.run(&["config", "--get", key]).ok()?;
         let value = String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned();
         (output.status.success() && !value.is_empty()).then_some(value)
     }
 
-    /// Makes the remote, in place of one of the same name.
+    /// Adds the remote, replacing one of the same name.
     pub(crate) fn set_remote(&self, remote: &str, url: &str) -> Result<(), GitError> {
         if self.remote_url(remote).is_some() {
             self.remove_remote(remote)?;
@@ -74,19 +69,18 @@ impl Git {
         self.expect("remote add", &["remote", "add", "--", remote, url]).map(drop)
     }
 
-    /// Takes the remote away.
     pub(crate) fn remove_remote(&self, remote: &str) -> Result<(), GitError> {
         self.expect("remote remove", &["remote", "remove", "--", remote]).map(drop)
     }
 
-    /// Sets a value of the person's configuration.
+    /// Sets a value of the user's configuration.
     pub(crate) fn set_global(&self, key: &str, value: &OsStr) -> Result<(), GitError> {
         let fixed = ["config", "--global", "--replace-all", key].map(OsStr::new);
         let output = self.start(&[&fixed[..], &[value]].concat())?;
         succeeded("config", output).map(drop)
     }
 
-    /// Drops a section of the person's configuration; that it is not there is fine.
+    /// Removes a section of the user's configuration if it exists.
     pub(crate) fn drop_global_section(&self, section: &str) {
         let _ = self.run(&["config", "--global", "--remove-section", section]);
     }
@@ -135,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remotes_come_and_go_and_odd_names_work() {
+    fn remotes_are_added_replaced_and_removed() {
         let dir = tempfile::tempdir().unwrap();
         let git = Git::new(dir.path(), Some(dir.path()));
         assert!(!git.in_repository());
@@ -154,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_global_configuration_is_that_of_home() {
+    fn global_config_is_written_to_home() {
         let dir = tempfile::tempdir().unwrap();
         let git = Git::new(dir.path(), Some(dir.path()));
         git.set_global("http.https://git.a.test.sslCAInfo", OsStr::new("/x.pem")).unwrap();

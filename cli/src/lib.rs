@@ -1,8 +1,8 @@
-//! The commands of `flynn` and how they render what the controller says.
+//! The commands of `flynn`.
 //!
-//! [`run`] is the whole program: words, surroundings and streams in, an exit status out. One file in
-//! `commands` is one command. Nothing here keeps state beside the config file. Beside the controller only `image`
-//! and `git` talk to others: registries, docker and git.
+//! [`run`] takes arguments, environment and streams, and returns the exit status. Each file in
+//! `commands` is one command. The only persistent state is the config file. Apart from the
+//! controller, only `image` and `git` contact anything: registries, docker and git.
 #![forbid(unsafe_code)]
 
 mod arguments;
@@ -33,7 +33,7 @@ pub const VERSION: &str = match option_env!("FLYNN_VERSION") {
     None => "dev",
 };
 
-/// Chooses the cryptography of all TLS connections; `main` calls it first.
+/// Installs the TLS crypto provider. Call it before anything else.
 pub fn install_tls() {
     kit_tls::install_provider();
 }

@@ -1,4 +1,4 @@
-//! The program from its words to its exit status.
+//! Runs one invocation, from arguments to exit status.
 
 use crate::arguments::Invocation;
 use crate::commands::Command;
@@ -11,9 +11,9 @@ use crate::target::TargetArgs;
 pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: Streams<'a>) -> u8 {
     let invocation = match Invocation::parse(words) {
         Ok(invocation) => invocation,
-        Err(answer) => {
-            let _ = streams.out.write_all(answer.text.as_bytes());
-            return answer.status;
+        Err(exit) => {
+            let _ = streams.out.write_all(exit.text.as_bytes());
+            return exit.status;
         }
     };
     let args = TargetArgs {
@@ -23,11 +23,11 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
     let mut context = Context { environment, args, words: invocation.rest.clone(), streams };
     match dispatch(&invocation.command, &invocation.rest, &mut context).await {
         Ok(()) => 0,
-        Err(failure) => {
-            if let Some(message) = failure.message() {
+        Err(error) => {
+            if let Some(message) = error.message() {
                 let _ = context.stderr(message);
             }
-            failure.status()
+            error.status()
         }
     }
 }

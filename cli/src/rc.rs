@@ -1,4 +1,4 @@
-//! `~/.flynnrc`: the clusters a person can reach. Knows nothing of HTTP or git.
+//! The clusters configured in `~/.flynnrc`.
 
 mod file;
 
@@ -9,51 +9,43 @@ pub(crate) use file::replace as replace_file;
 /// Why the file could not be used or changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RcError {
-    /// There is nowhere to look.
-    #[error("neither FLYNNRC nor HOME is set, so there is no config file to use")]
+    #[error("cannot locate the config file: neither FLYNNRC nor HOME is set")]
     NoPath,
-    /// It exists but cannot be read.
     #[error("could not read {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    /// It could not be replaced.
     #[error("could not write {}", path.display())]
     Write { path: PathBuf, source: std::io::Error },
-    /// It is not TOML.
-    #[error("{}: {message}", path.display())]
-    Syntax {
-        path: PathBuf,
-        /// What the parser says.
-        message: String,
-    },
-    /// No cluster at all.
+    #[error("could not parse {}: {message}", path.display())]
+    Syntax { path: PathBuf, message: String },
     #[error("no clusters configured")]
     Empty,
-    /// No block of that name.
     #[error("unknown cluster {0:?}")]
     Unknown(String),
-    /// `cluster add` of a name that is there.
     #[error("Cluster {0:?} already exists in ~/.flynnrc")]
     NameTaken(String),
-    /// `cluster add` of a URL that is there.
     #[error("A cluster with the URL {0:?} already exists in ~/.flynnrc")]
     UrlTaken(String),
-    /// `cluster add` that would have to replace two blocks.
     #[error("The cluster name and/or URLs conflict with multiple existing clusters.")]
     ManyConflicts,
-    /// `cluster default` of a name that is not there.
     #[error("Cluster {0:?} does not exist and cannot be set as default.")]
     NoSuchDefault(String),
+}
+
+impl RcError {
+    /// Whether the original client defines the message.
+    pub(crate) fn is_verbatim(&self) -> bool {
+        !matches!(self, Self::NoPath | Self::Read { .. } | Self::Write { .. } | Self::Syntax { .. })
+    }
 }
 
 /// One block of the file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cluster {
-    /// What `-c` names.
+    /// The name for `-c`.
     pub(crate) name: String,
     pub(crate) key: String,
-    /// Base64 of the SHA-256 of the server's certificate; empty means the system's roots decide.
+    /// Base64 SHA-256 of the server's certificate. If empty, the system's roots are trusted.
     pub(crate) tls_pin: String,
-    /// Where the controller is.
     pub(crate) controller_url: String,
     /// Prefix of the git remotes; empty when git was not set up.
     pub(crate) git_url: String,
@@ -101,12 +93,11 @@ pub(crate) struct Rc {
 }
 
 impl Rc {
-    /// The block of that name.
     pub(crate) fn find(&self, name: &str) -> Option<&Cluster> {
         self.clusters.iter().find(|cluster| cluster.name == name)
     }
 
-    /// The cluster that `-c`, else the default, else the order of the file names.
+    /// The named cluster, else the default, else the first.
     pub(crate) fn choose(&self, name: Option<&str>) -> Result<&Cluster, RcError> {
         if self.clusters.is_empty() {
             return Err(RcError::Empty);
@@ -118,7 +109,7 @@ impl Rc {
         }
     }
 
-    /// Appends a cluster. With `force` it may take the place of the one block it conflicts with.
+    /// Appends a cluster. With `force` it replaces the one block it conflicts with.
     pub(crate) fn add(&mut self, new: Cluster, force: bool) -> Result<(), RcError> {
         let conflicts: Vec<(usize, RcError)> = self
             .clusters
@@ -140,7 +131,7 @@ impl Rc {
         Ok(())
     }
 
-    /// Takes a cluster away, if it is there. The first remaining one inherits being the default.
+    /// Removes a cluster. If it was the default, the first remaining one becomes the default.
     pub(crate) fn remove(&mut self, name: &str) -> Option<Cluster> {
         let at = self.clusters.iter().position(|cluster| cluster.name == name)?;
         let removed = self.clusters.remove(at);
@@ -151,7 +142,6 @@ impl Rc {
         Some(removed)
     }
 
-    /// Names the cluster that is used when none is named.
     pub(crate) fn set_default(&mut self, name: &str) -> Result<(), RcError> {
         if self.find(name).is_none() {
             return Err(RcError::NoSuchDefault(name.to_owned()));
@@ -161,7 +151,7 @@ impl Rc {
     }
 }
 
-/// Why both cannot stand in one file, in the order in which the questions are asked.
+/// The first conflict between two clusters, in the original client's order of checks.
 fn conflict(old: &Cluster, new: &Cluster) -> Option<RcError> {
     let same = |old: &str, new: &str| !new.is_empty() && old == new;
     if old.name == new.name {
@@ -230,7 +220,7 @@ mod tests {
         assert_eq!(
             Cluster::default().app_of_remote("/srv/demo.git"),
             None,
-            "an absolute path is no app"
+            "an absolute path is not an app"
         );
         assert_eq!(one.git_host(), Some("git.a.test"));
     }

@@ -1,11 +1,7 @@
-//! How values look to people: tables, times, sizes. Pure; nothing here writes anywhere.
+//! Formats times and exit statuses. Performs no I/O.
 
-mod ending;
-mod size;
-mod span;
-mod table;
+mod exit;
+mod time;
 
-pub(crate) use ending::{by_signal, ending};
-pub(crate) use size::{parse_binary_size, parse_decimal_size, show_size};
-pub(crate) use span::{ago, go_duration, go_time};
-pub(crate) use table::Table;
+pub(crate) use exit::{describe_exit, fatal_signal};
+pub(crate) use time::{ago, go_duration, go_time};

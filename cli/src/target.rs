@@ -1,11 +1,11 @@
-//! Which cluster and which app a command is about: options, environment, git remotes, config file,
-//! in this order.
+//! Selects the cluster and app from flags, environment, git remotes and the config file, in this
+//! order.
 
 use crate::environment::Environment;
 use crate::git::{Git, Remote};
 use crate::rc::{Cluster, Rc, RcError};
 
-/// Why no app could be named.
+/// Why the app is unknown. The original client defines these messages.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TargetError {
     /// Not in a repository, and no option.
@@ -16,11 +16,7 @@ pub(crate) enum TargetError {
     NoAppsInRemotes,
     /// `flynn.remote` names no remote.
     #[error("could not find git remote {remote} in {directory}")]
-    NoSuchRemote {
-        remote: String,
-        /// Where git was asked.
-        directory: String,
-    },
+    NoSuchRemote { remote: String, directory: String },
     /// `flynn.remote` names a remote of another host.
     #[error("could not find app name in {0} git remote")]
     ForeignRemote(String),
@@ -32,7 +28,7 @@ pub(crate) enum TargetError {
     ManyApps(Vec<String>),
 }
 
-/// What was asked for on the command line and in the environment.
+/// The selection from flags and environment variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TargetArgs {
     /// `-a`, else FLYNN_APP.
@@ -68,7 +64,7 @@ impl Target {
     }
 }
 
-/// `-a X`: X may be the name of a git remote, which then decides about app and cluster.
+/// `-a X`: X may be the name of a git remote, which then determines app and cluster.
 fn named(app: &str, args: &TargetArgs, rc: &Rc, git: &Git) -> Result<Target, RcError> {
     if let Some((cluster, app)) = git.remote_url(app).and_then(|url| app_of_url(&url, args, rc)) {
         return Ok(Target { cluster: cluster.clone(), app: Ok(app) });
@@ -167,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn options_then_remotes_then_the_config_file() {
+    fn flags_override_remotes_and_config() {
         let repo = Repo::new();
         let no_app = "no app found, run from a repo with a flynn remote or specify one with -a";
         assert_eq!(repo.find(None, None), format!("b: {no_app}"));
@@ -184,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_remotes_one_must_be_chosen() {
+    fn multiple_remotes_require_a_choice() {
         let repo = Repo::new();
         repo.git(&["init", "-q"]);
         repo.git(&["remote", "add", "flynn", "https://git.a.test/shop.git"]);

@@ -1,18 +1,15 @@
-//! Text as people save it: UTF-8 with or without a byte order mark, or UTF-16 with one, as Windows writes it.
+//! Decodes text files: UTF-8 with or without a byte order mark (BOM), or UTF-16 with one.
 
-/// Why a file is no text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotText {
-    /// Another encoding, or no text at all.
-    #[error("line {0} is not UTF-8: save the file as UTF-8")]
+pub(crate) enum DecodeError {
+    #[error("line {0} is not valid UTF-8")]
     Utf8(usize),
-    /// The mark says UTF-16, the rest does not follow it.
-    #[error("the file begins as UTF-16 and is none: save it as UTF-8")]
+    #[error("invalid UTF-16 after a UTF-16 byte order mark")]
     Utf16,
 }
 
-/// The text without its mark.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+/// Returns the text without its BOM.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
     match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
@@ -21,20 +18,20 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     }
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+fn utf8(bytes: &[u8]) -> Result<String, DecodeError> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
         let before = &bytes[..error.valid_up_to()];
-        NotText::Utf8(1 + before.iter().filter(|byte| **byte == b'\n').count())
+        DecodeError::Utf8(1 + before.iter().filter(|byte| **byte == b'\n').count())
     })
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     let pairs = bytes.chunks_exact(2);
     if !pairs.remainder().is_empty() {
-        return Err(NotText::Utf16);
+        return Err(DecodeError::Utf16);
     }
     let units = pairs.map(|pair| unit([pair[0], pair[1]]));
-    char::decode_utf16(units).collect::<Result<_, _>>().map_err(|_| NotText::Utf16)
+    char::decode_utf16(units).collect::<Result<_, _>>().map_err(|_| DecodeError::Utf16)
 }
 
 #[cfg(test)]
@@ -42,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_do_not_matter() {
+    fn byte_order_marks_are_stripped() {
         let wide = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
             let units = "A=ü\n".encode_utf16().flat_map(bytes);
             mark.into_iter().chain(units).collect::<Vec<u8>>()
@@ -56,7 +53,7 @@ mod tests {
         for file in files {
             assert_eq!(decode(&file).as_deref(), Ok("A=ü\n"));
         }
-        assert_eq!(decode(b"A=1\nB=\xfc\n"), Err(NotText::Utf8(2)));
-        assert_eq!(decode(b"\xff\xfeA"), Err(NotText::Utf16));
+        assert_eq!(decode(b"A=1\nB=\xfc\n"), Err(DecodeError::Utf8(2)));
+        assert_eq!(decode(b"\xff\xfeA"), Err(DecodeError::Utf16));
     }
 }

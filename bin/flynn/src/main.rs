@@ -1,4 +1,4 @@
-//! The flynn command: reads words, surroundings and terminal, and leaves the rest to the `cli` crate.
+//! The `flynn` executable: passes arguments, environment and streams to the `cli` crate.
 
 use std::process::ExitCode;
 
@@ -11,21 +11,20 @@ fn main() -> anyhow::Result<ExitCode> {
     let words =
         std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let environment = Environment::of_process();
-    end_on_signal()?;
+    exit_on_signal()?;
     let runtime = current_thread()?;
     let (mut out, mut err) = (std::io::stdout(), std::io::stderr());
     let mut input = std::io::BufReader::new(std::io::stdin());
     let streams = Streams { out: &mut out, err: &mut err, input: &mut input };
     let status = runtime.block_on(cli::run(words, &environment, streams));
-    // A task that still reads must not keep a command alive that has ended.
+    // A task that is blocked on stdin must not delay the exit.
     runtime.shutdown_background();
     Ok(ExitCode::from(status))
 }
 
-/// SIGINT and SIGTERM end any command silently with status 0, as they always have, but one that starts a
-/// job or has handed them to it. A thread of its own waits for them, because a command that asks a question
-/// blocks the first one.
-fn end_on_signal() -> anyhow::Result<()> {
+/// On SIGINT and SIGTERM, exits silently with status 0 like the original client, unless the command
+/// has started a job. Uses its own thread, because a prompt blocks the main one.
+fn exit_on_signal() -> anyhow::Result<()> {
     let runtime = current_thread()?;
     let wait = move || {
         runtime.block_on(async {
@@ -48,10 +47,13 @@ fn end_on_signal() -> anyhow::Result<()> {
     std::thread::Builder::new()
         .name("signals".to_owned())
         .spawn(wait)
-        .context("could not start")?;
+        .context("could not start the signal thread")?;
     Ok(())
 }
 
 fn current_thread() -> anyhow::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().context("could not start")
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("could not start the runtime")
 }

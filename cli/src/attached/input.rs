@@ -1,4 +1,4 @@
-//! What goes to the job: standard input, something made here or nothing; with a terminal its size too.
+//! Forwards a job's input and the terminal's size.
 
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
@@ -10,10 +10,8 @@ use tokio::sync::{Mutex, mpsc};
 
 use super::SIGWINCH;
 
-/// Bytes of one frame.
-const PIECE: usize = 32 << 10;
-/// Pieces that wait to be sent.
-const AHEAD: usize = 8;
+const CHUNK_SIZE: usize = 32 << 10;
+const QUEUE_LENGTH: usize = 8;
 
 /// Writes a job's input from its first byte to its last.
 pub(crate) type InputWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
@@ -22,10 +20,10 @@ pub(crate) type InputWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> +
 pub(crate) enum Source {
     /// This process's standard input.
     Stdin,
-    /// A function, which runs in a thread of its own. When it fails, so does the command: the job must not
-    /// take a part for the whole.
+    /// A function that runs in its own thread. If it fails, the command fails, so that the job
+    /// never mistakes truncated input for complete input.
     Made(InputWriter),
-    /// Nowhere: it ends at once.
+    /// An empty input stream.
     Nothing,
 }
 
@@ -39,7 +37,7 @@ impl std::fmt::Debug for Source {
     }
 }
 
-/// Passes input and sizes on for as long as it is polled; ends only when the input cannot be read.
+/// Forwards input and window sizes. Returns only if the input cannot be read.
 pub(super) async fn pass(source: Source, tty: bool, writer: &Mutex<FrameWriter>) -> io::Error {
     let piped = async {
         let piped = match source {
@@ -49,7 +47,7 @@ pub(super) async fn pass(source: Source, tty: bool, writer: &Mutex<FrameWriter>)
         };
         match piped {
             Err(InputError::Source(error)) => error,
-            // The reading side of the connection says what became of the job.
+            // The reading side of the connection reports the job's result.
             Ok(()) | Err(InputError::Connection) => std::future::pending().await,
         }
     };
@@ -59,7 +57,6 @@ pub(super) async fn pass(source: Source, tty: bool, writer: &Mutex<FrameWriter>)
     }
 }
 
-/// Why input was not passed on to its end.
 enum InputError {
     Source(io::Error),
     Connection,
@@ -69,15 +66,15 @@ async fn pipe(
     mut source: impl AsyncRead + Unpin,
     writer: &Mutex<FrameWriter>,
 ) -> Result<(), InputError> {
-    let mut piece = vec![0; PIECE];
+    let mut chunk = vec![0; CHUNK_SIZE];
     loop {
-        let count = match source.read(&mut piece).await {
+        let count = match source.read(&mut chunk).await {
             Ok(count) => count,
-            // A terminal that is gone has nothing more to say.
+            // A closed terminal counts as EOF.
             Err(_) if io::stdin().is_terminal() => 0,
             Err(error) => return Err(InputError::Source(error)),
         };
-        send(Bytes::copy_from_slice(&piece[..count]), writer).await?;
+        send(Bytes::copy_from_slice(&chunk[..count]), writer).await?;
         if count == 0 {
             return Ok(());
         }
@@ -87,7 +84,7 @@ async fn pipe(
 async fn send(bytes: Bytes, writer: &Mutex<FrameWriter>) -> Result<(), InputError> {
     let sent = writer.lock().await.send(&ClientFrame::Stdin(bytes)).await;
     sent.map_err(|error| {
-        tracing::debug!(%error, "input not passed on");
+        tracing::debug!(%error, "could not forward input");
         InputError::Connection
     })
 }
@@ -96,20 +93,20 @@ async fn write_input(
     input_writer: InputWriter,
     writer: &Mutex<FrameWriter>,
 ) -> Result<(), InputError> {
-    let (sender, mut pieces) = mpsc::channel(AHEAD);
+    let (sender, mut chunks) = mpsc::channel(QUEUE_LENGTH);
     let make = move || {
-        let mut pipe = BufWriter::with_capacity(PIECE, Pipe(&sender));
+        let mut pipe = BufWriter::with_capacity(CHUNK_SIZE, Pipe(&sender));
         let made = input_writer(&mut pipe).and_then(|()| pipe.flush());
         drop(pipe);
-        // Nobody listens once the job has ended.
+        // The receiver is dropped once the job has exited.
         let _ = sender.blocking_send(made.map(|()| Bytes::new()));
     };
     let started = std::thread::Builder::new().name("input".to_owned()).spawn(make);
     started.map_err(InputError::Source)?;
-    while let Some(piece) = pieces.recv().await {
-        let piece = piece.map_err(InputError::Source)?;
-        let is_last = piece.is_empty();
-        send(piece, writer).await?;
+    while let Some(chunk) = chunks.recv().await {
+        let chunk = chunk.map_err(InputError::Source)?;
+        let is_last = chunk.is_empty();
+        send(chunk, writer).await?;
         if is_last {
             return Ok(());
         }
@@ -117,12 +114,12 @@ async fn write_input(
     Err(InputError::Source(io::ErrorKind::UnexpectedEof.into()))
 }
 
-/// The thread's end of what it makes.
+/// Sends the input thread's writes to the channel.
 struct Pipe<'a>(&'a mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for Pipe<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // Nothing is the input's end, which is told once all is made.
+        // An empty chunk means EOF, which is sent last.
         if !bytes.is_empty() {
             let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
             sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
@@ -135,7 +132,7 @@ impl Write for Pipe<'_> {
     }
 }
 
-/// Tells of every new size of the terminal, for as long as there is one.
+/// Forwards changes of the terminal's size.
 async fn sizes(tty: bool, writer: &Mutex<FrameWriter>) {
     use tokio::signal::unix::{SignalKind, signal};
     if !tty {

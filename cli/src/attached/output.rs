@@ -1,4 +1,4 @@
-//! Where a job's standard output goes: this process's own, or a file that has its name only once it is whole.
+//! An output file that is renamed into place only when it is complete.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};
@@ -11,12 +11,12 @@ use crate::error::Error;
 #[derive(Debug)]
 pub(crate) struct Output {
     file: File,
-    /// Where it is until it is whole, and where it goes then. None for a device or a pipe.
+    /// The temporary and the final path; `None` for a device or pipe.
     names: Option<(PathBuf, PathBuf)>,
 }
 
 impl Output {
-    /// Begins a file beside `path`, so that a failure leaves what was there.
+    /// Creates a temporary file next to `path`, so that a failure leaves an existing file intact.
     pub(crate) fn begin(path: &Path) -> Result<Self, Error> {
         let opened = open(path);
         opened.map_err(Error::io(format!("could not write {}", path.display())))
@@ -32,7 +32,7 @@ impl Output {
         Ok(output)
     }
 
-    /// Gives the file its name.
+    /// Renames the file into place.
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         let Some((partial, path)) = self.names.take() else { return Ok(()) };
         let done = self.file.sync_all().and_then(|()| std::fs::rename(&partial, &path));
@@ -44,7 +44,7 @@ impl Output {
 }
 
 fn open(path: &Path) -> io::Result<Output> {
-    // A link stays a link.
+    // Write through a symbolic link instead of replacing it.
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if std::fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
         let file = File::options().write(true).open(&path)?;
@@ -69,7 +69,7 @@ impl Write for Output {
 impl Drop for Output {
     fn drop(&mut self) {
         if let Some((partial, _)) = &self.names {
-            // It is of no use to anybody, and may be gone.
+            // Best effort: it may have been removed already.
             let _ = std::fs::remove_file(partial);
         }
     }
@@ -80,10 +80,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_appears_when_it_is_whole() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("dump");
-        let files = || std::fs::read_dir(folder.path()).unwrap().count();
+    fn file_appears_only_when_complete() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("dump");
+        let files = || std::fs::read_dir(directory.path()).unwrap().count();
         let mut output = Output::begin(&path).unwrap();
         output.write_all(b"half").unwrap();
         assert!(!path.exists());
@@ -98,7 +98,7 @@ mod tests {
         output.finish().unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "today's");
         assert_eq!(files(), 1);
-        assert!(Output::begin(&folder.path().join("no/such/folder")).is_err());
+        assert!(Output::begin(&directory.path().join("no/such/directory")).is_err());
     }
 
     #[test]

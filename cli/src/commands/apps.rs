@@ -1,11 +1,9 @@
-//! `flynn apps`: all apps, those of the platform too.
+//! `flynn apps`: lists all apps, including system apps.
 
-use controller_api::App;
+use kit_terminal::Table;
 
-use crate::connection::Path;
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::Table;
 
 /// List all apps
 #[derive(Debug, clap::Parser)]
@@ -13,7 +11,7 @@ use crate::render::Table;
 pub(crate) struct Args {}
 
 pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Result<()> {
-    let apps: Vec<App> = context.controller()?.get(Path::of(&["apps"])).await?;
+    let apps = context.controller()?.apps().await?;
     let mut table = Table::with_header(&["ID", "NAME"]);
     for app in apps {
         table.row([app.id.map(|id| id.to_string()).unwrap_or_default(), app.name]);

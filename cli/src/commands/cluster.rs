@@ -1,12 +1,13 @@
-//! `flynn cluster`: which clusters there are, and which one is meant when none is named.
+//! `flynn cluster`: manages the configured clusters and the default one.
 
 mod add;
 mod backup;
 
+use kit_terminal::Table;
+
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
-use crate::render::Table;
 
 /// Manage clusters
 #[derive(Debug, clap::Parser)]
@@ -16,7 +17,7 @@ use crate::render::Table;
     flynn cluster remove <cluster-name>\n\
     flynn cluster default [<cluster-name>]\n\
     flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
-    flynn cluster backup [-q] --to <folder>|s3://<bucket> [--keep <count> | --list]")]
+    flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list]")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Option<Action>,
@@ -24,20 +25,21 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Make a cluster known, and tell git about it
+    /// Add a cluster to ~/.flynnrc and configure git for it
     Add(add::Args),
-    /// Forget a cluster
+    /// Remove a cluster from ~/.flynnrc
     Remove {
-        /// Its name
+        /// Name of the cluster
         name: String,
     },
-    /// Write all apps, their code, settings and databases into a file
+    /// Back up all apps with their code, settings and databases
     ///
-    /// flynn-host bootstrap --from-backup makes a new cluster of it. The file has the keys of the cluster.
+    /// Restore it with `flynn-host bootstrap --from-backup`. The backup contains the cluster's
+    /// keys.
     Backup(backup::Args),
-    /// Show or set the cluster that is meant when none is named
+    /// Show or set the default cluster
     Default {
-        /// Its name
+        /// Name of the cluster
         name: Option<String>,
     },
 }
@@ -80,7 +82,7 @@ fn remove(name: &str, context: &mut Context<'_>) -> Result<()> {
     let was_default = rc.default == name;
     let Some(removed) = rc.remove(name) else { return Ok(()) };
     context.save(&rc)?;
-    forget_git(&removed, context);
+    unconfigure_git(&removed, context);
     if was_default && !rc.default.is_empty() {
         context.stderr(format!(
             "Cluster {name:?} removed and {:?} is now the default cluster.",
@@ -91,8 +93,8 @@ fn remove(name: &str, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-/// Takes away what `cluster add` told git. That it is not there is fine.
-fn forget_git(cluster: &Cluster, context: &Context<'_>) {
+/// Removes the git configuration that `cluster add` wrote, if any.
+fn unconfigure_git(cluster: &Cluster, context: &Context<'_>) {
     if cluster.git_url.is_empty() {
         return;
     }
@@ -101,12 +103,12 @@ fn forget_git(cluster: &Cluster, context: &Context<'_>) {
     git.drop_global_section(&format!("credential.{}", cluster.git_url));
     if let Some(path) = context.environment.ca_path(&cluster.name) {
         let _ = std::fs::remove_file(&path);
-        let _ = std::fs::remove_dir_all(ca_folder(&path));
+        let _ = std::fs::remove_dir_all(ca_directory(&path));
     }
 }
 
-/// The folder that holds the certificate of `path` and nothing else.
-fn ca_folder(path: &std::path::Path) -> std::path::PathBuf {
+/// The directory for git's `sslCAPath`, which holds only a copy of the certificate at `path`.
+fn ca_directory(path: &std::path::Path) -> std::path::PathBuf {
     path.with_extension("d")
 }
 

@@ -1,11 +1,11 @@
-//! `flynn delete`: takes an app away with its routes, releases and resources.
+//! `flynn delete`: deletes an app with its routes, releases and resources.
 
 use std::time::Duration;
 
 use controller_api::{AppDeletion, AppDeletionEvent, EventFilter, EventType};
 use tokio::time::Instant;
 
-use crate::connection::{Controller, EventsEnd, Path};
+use crate::connection::{Controller, Events, EventsEnd, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -16,17 +16,17 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn delete [-y] [-r <remote>]")]
 pub(crate) struct Args {
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
-    /// Name of the git remote to take away; empty for none
+    /// Name of the git remote to remove; empty for none
     #[arg(short, long, default_value = "flynn")]
     remote: String,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
-    let controller = Controller::of(&target.cluster)?;
+    let controller = connect(&target.cluster)?;
     let app = target.app?;
     if !args.yes
         && !context.confirm(&format!("Are you sure you want to delete the app {app:?}?"))?
@@ -49,22 +49,23 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     ))
 }
 
-/// The deletion is asynchronous: its end is an event, subscribed to before it is asked for.
+/// Deletion is asynchronous, so this subscribes to its event before sending the request.
 async fn delete(controller: &Controller, app: &str) -> Result<AppDeletion> {
     let filter = EventFilter::of_app(app).types(&[EventType::AppDeletion]);
-    let mut events = controller.events(&filter, false).await?;
-    controller.delete(Path::of(&["apps", app])).await?;
+    let mut events = Events::open(controller, &filter, false).await?;
+    controller.delete_app(app).await?;
     let event = match events.next(Some(Instant::now() + TIMEOUT)).await {
         Ok(event) => event,
         Err(EventsEnd::TimedOut) => {
-            return Err(Error::msg("timed out waiting for app deletion"));
+            return Err(Error::verbatim("timed out waiting for app deletion"));
         }
-        Err(EventsEnd::Failed(failure)) => return Err(failure),
+        Err(EventsEnd::Failed(error)) => return Err(error),
     };
-    let told: AppDeletionEvent = event.data_as().map_err(|error| Error::msg(error.to_string()))?;
-    if told.error.is_empty() {
-        Ok(told.app_deletion.unwrap_or_default())
+    let result: AppDeletionEvent =
+        event.data_as().map_err(Error::about("invalid deletion event"))?;
+    if result.error.is_empty() {
+        Ok(result.app_deletion.unwrap_or_default())
     } else {
-        Err(Error::msg(told.error))
+        Err(Error::msg(format!("could not delete {app}: {}", result.error)))
     }
 }

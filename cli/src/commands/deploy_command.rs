@@ -1,34 +1,36 @@
-//! `flynn deploy`: a container image becomes what the app runs.
+//! `flynn deploy`: uploads a container image and deploys it.
 
 use bytes::Bytes;
 use controller_api::{App, Artifact, ProcessCounts, ProcessType, Release};
 use futures_util::{StreamExt as _, stream};
 use kit_artifact::ImageManifest;
 use kit_oci::{ImageFacts, Platform};
+use kit_units::format_size;
 use registry_api::{META_DIGEST, META_IMAGE};
 
 use super::{deploy, run};
-use crate::connection::{Controller, Path};
+use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{Image, Registry, default_platform};
 use crate::rc::Cluster;
-use crate::render::show_size;
 
-/// Deploy a container image: of a registry, of docker or podman on this machine, or in a file
+/// Deploy a container image from a registry, from local Docker or Podman, or from a file
 #[derive(Debug, clap::Parser)]
 #[command(
     override_usage = "flynn deploy --image <image> [--process <type>=<command>]... [--platform <platform>]"
 )]
 pub(crate) struct Args {
-    /// The image, as in nginx:1.27, ghcr.io/me/app@sha256:…, docker-archive:FILE, oci-archive:FILE or oci:FOLDER
+    /// Image to deploy: nginx:1.27, ghcr.io/me/app@sha256:…, docker-archive:FILE, oci-archive:FILE
+    /// or oci:DIRECTORY
     #[arg(long)]
     image: String,
-    /// A further process type of the image, as in --process "worker=bin/work --all"; the image's ENTRYPOINT
-    /// comes before its command
+    /// Add a process type, for example --process "worker=bin/work --all"; the image's ENTRYPOINT is
+    /// prepended to the command
     #[arg(long = "process", value_name = "TYPE=COMMAND")]
     processes: Vec<String>,
-    /// What the cluster's hosts run, as in linux/arm64; an image for several platforms has a part for each
+    /// Platform to select from a multi-platform image, for example linux/arm64; must match the
+    /// cluster's hosts
     #[arg(long)]
     platform: Option<String>,
 }
@@ -39,8 +41,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let platform = args.platform.as_deref().map_or_else(|| Ok(default_platform()), platform)?;
     let target = context.target()?;
     let (cluster, name) = (target.cluster, target.app?);
-    let controller = Controller::of(&cluster)?;
-    let app: App = controller.get(Path::of(&["apps", &name])).await?;
+    let controller = connect(&cluster)?;
+    let app = controller.app(&name).await?;
     let (mut image, place) = Image::find(&args.image, &platform, context.environment).await?;
     context.stderr(format!("Deploying {} from {place}", args.image))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;
@@ -64,19 +66,19 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     new_volumes.map_or(Ok(()), |text| context.stderr(text))
 }
 
-/// An app that never ran anything begins with one process that answers requests.
+/// An app that was never scaled starts with one instance of its main process type.
 fn one_main_process(release: &Release) -> ProcessCounts {
     ProcessCounts::from([(registry_api::main_type(&release.processes).to_owned(), 1)])
 }
 
-/// ENTRYPOINT of the image behind an artifact, which comes before any other command.
+/// The ENTRYPOINT of an artifact's image, which is prepended to every command.
 pub(super) fn entrypoint(artifact: &Artifact) -> Vec<String> {
     let manifest = artifact.manifest.clone().unwrap_or_default();
     let manifest = serde_json::from_value::<ImageManifest>(manifest).unwrap_or_default();
     ImageFacts::of(&manifest).entrypoint
 }
 
-/// Sends what the cluster lacks of the image.
+/// Uploads the parts of the image that the cluster does not have.
 async fn push(
     cluster: &Cluster,
     controller: &Controller,
@@ -91,7 +93,7 @@ async fn push(
         if registry.has(&layer.digest).await? {
             continue;
         }
-        let size = show_size(i64::try_from(layer.size).unwrap_or(i64::MAX));
+        let size = format_size(i64::try_from(layer.size).unwrap_or(i64::MAX));
         context.stderr(format!("Uploading layer {} of {} ({size})", at + 1, layers.len()))?;
         registry.push_layer(image, at).await?;
     }
@@ -99,21 +101,22 @@ async fn push(
     let config = stream::once(async { Ok(config) }).boxed();
     registry.push_blob(&image.manifest.config.digest, config).await?;
     let id = registry.push_manifest(image).await?;
-    controller.get(Path::of(&["artifacts", id.as_str()])).await
+    Ok(controller.artifact_as(id.as_str()).await?)
 }
 
-/// Reads `TYPE=COMMAND`. A shell gets what only a shell understands.
+/// Parses `TYPE=COMMAND`. A command with shell syntax is run through a shell.
 fn process(text: &str) -> Result<(String, Vec<String>)> {
-    let wrong = || {
-        Error::msg(format!("{text:?} is no process type: write it as in worker=\"bin/work --all\""))
+    let invalid = || {
+        Error::msg(format!("invalid process type {text:?}: expected TYPE=COMMAND"))
+            .hint("for example --process \"worker=bin/work --all\"")
     };
-    let (name, command) = super::key_value(text).ok_or_else(wrong)?;
-    let is_name = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_');
+    let (name, command) = super::key_value(text).ok_or_else(invalid)?;
+    let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_name) || command.trim().is_empty() {
-        return Err(wrong());
+        return Err(invalid());
     }
     let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-    if words.iter().any(|word| run::is_for_a_shell(word)) {
+    if words.iter().any(|word| run::needs_shell(word)) {
         return Ok((name, ["/bin/sh", "-c", &command].map(str::to_owned).into()));
     }
     Ok((name, words))
@@ -124,7 +127,9 @@ fn platform(text: &str) -> Result<Platform> {
     let mut parts = text.splitn(3, '/').map(str::to_owned);
     let (os, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if os.is_empty() || architecture.is_empty() {
-        return Err(Error::msg(format!("{text:?} is no platform, as linux/arm64 is")));
+        return Err(Error::msg(format!(
+            "invalid platform {text:?}: expected OS/ARCH, for example linux/arm64"
+        )));
     }
     Ok(Platform { os, architecture, variant: parts.next().unwrap_or_default() })
 }
@@ -134,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn process_types_are_read() {
+    fn process_types_are_parsed() {
         let read = |text| process(text).map_err(|error| error.to_string());
         let worker = |words: &[&str]| {
             Ok(("worker".to_owned(), words.iter().map(|word| (*word).to_owned()).collect()))
@@ -142,12 +147,12 @@ mod tests {
         assert_eq!(read("worker=bin/work  --all a=b"), worker(&["bin/work", "--all", "a=b"]));
         assert_eq!(read("worker=a && b"), worker(&["/bin/sh", "-c", "a && b"]));
         for text in ["worker", "=a", "worker=", "worker= ", "a b=c"] {
-            assert!(read(text).unwrap_err().contains("is no process type"), "{text}");
+            assert!(read(text).unwrap_err().contains("invalid process type"), "{text}");
         }
     }
 
     #[test]
-    fn platforms_are_read() {
+    fn platforms_are_parsed() {
         assert_eq!(platform("linux/arm64/v8").unwrap().to_string(), "linux/arm64/v8");
         assert!(platform("arm64").is_err() && platform("linux/").is_err());
     }

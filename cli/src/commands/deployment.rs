@@ -1,13 +1,13 @@
-//! `flynn deployment`: what was deployed, and how the next one proceeds.
+//! `flynn deployment`: lists deployments and manages their settings.
 
-use controller_api::{App, AppUpdate, Deployment, META_DEPLOY_BATCH_SIZE};
+use controller_api::{App, AppUpdate, META_DEPLOY_BATCH_SIZE};
+use kit_terminal::Table;
 
-use crate::connection::Path;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{Table, ago};
+use crate::render::ago;
 
-/// List deployments, or read and set how the next one proceeds
+/// List deployments, or show and change deployment settings
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn deployment\nflynn deployment timeout [<timeout>]\n\
     flynn deployment batch-size [<size>]")]
@@ -18,16 +18,16 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Seconds one step may take
+    /// Show or set the timeout of each deployment step, in seconds
     Timeout {
-        /// The new value
+        /// New value; omit it to show the current one
         #[arg(allow_hyphen_values = true)]
         timeout: Option<String>,
     },
-    /// How many jobs are replaced at a time
+    /// Show or set how many jobs are replaced at a time
     #[command(name = "batch-size")]
     BatchSize {
-        /// The new value
+        /// New value; omit it to show the current one
         #[arg(allow_hyphen_values = true)]
         size: Option<String>,
     },
@@ -59,8 +59,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn list(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let deployments: Vec<Deployment> =
-        controller.get(Path::of(&["apps", &app, "deployments"])).await?;
+    let deployments = controller.deployments(&app).await?;
     let mut table = Table::with_header(&["ID", "STATUS", "CREATED", "FINISHED"]);
     let now = chrono::Utc::now();
     for deployment in deployments {
@@ -76,17 +75,18 @@ async fn list(context: &mut Context<'_>) -> Result<()> {
 
 async fn app(context: &Context<'_>) -> Result<App> {
     let (controller, app) = context.controller_and_app()?;
-    controller.get(Path::of(&["apps", &app])).await
+    Ok(controller.app(&app).await?)
 }
 
 async fn update(context: &Context<'_>, update: AppUpdate) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let _: App = controller.post(Path::of(&["apps", &app]), &update).await?;
+    controller.update_app(&app, &update).await?;
     Ok(())
 }
 
 fn number(what: &str, text: &str) -> Result<i32> {
     text.parse().map_err(|_| {
-        Error::msg(format!("error parsing {what} {text:?}: it must be a whole number, as in flynn deployment {what} 120"))
+        Error::verbatim(format!("error parsing {what} {text:?}: expected an integer"))
+            .hint(format!("for example `flynn deployment {what} 120`"))
     })
 }

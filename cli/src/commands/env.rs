@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use controller_api::Release;
 
-use super::deploy;
-use super::key_value;
+use super::{deploy, parse_variable, release_id};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -21,7 +20,7 @@ use crate::error::{Error, Result};
     flynn env unset [-t <proc>] <var>...\n\
     flynn env get [-t <proc>] <var>")]
 pub(crate) struct Args {
-    /// The process type; without it, all of them
+    /// Process type to read or change; by default, the variables shared by all types
     #[arg(short = 't', long, global = true)]
     process_type: Option<String>,
     #[command(subcommand)]
@@ -30,24 +29,24 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Set variables, given here or in a file
+    /// Set variables from arguments or a file
     Set {
-        /// A file of NAME=VALUE lines, such as .env or what `flynn env` prints; - for standard input
+        /// File with NAME=VALUE lines, such as .env or the output of `flynn env`; - for stdin
         #[arg(short, long)]
         file: Option<String>,
         /// NAME=VALUE
         #[arg(required_unless_present = "file")]
         vars: Vec<String>,
     },
-    /// Take variables away
+    /// Remove variables
     Unset {
-        /// Names
+        /// Names of the variables
         #[arg(required = true)]
         vars: Vec<String>,
     },
     /// Print one variable's value
     Get {
-        /// Its name
+        /// Name of the variable
         var: String,
     },
 }
@@ -76,17 +75,16 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn pair(text: &str) -> Result<(String, String)> {
-    let pair = key_value(text).filter(|(key, _)| !key.is_empty());
-    let pair = pair.ok_or_else(|| Error::msg(format!("invalid var format: {text:?}")))?;
+    let pair = parse_variable(text)?;
     name::check(&pair.0).map_err(Error::msg)?;
     Ok(pair)
 }
 
 fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>> {
     let text = context.read_text(file)?;
-    let vars = file::parse(&text).map_err(|mistake| Error::msg(format!("{file}: {mistake}")))?;
+    let vars = file::parse(&text).map_err(Error::about(file))?;
     if vars.is_empty() {
-        return Err(Error::msg(format!("{file} holds no variables")));
+        return Err(Error::msg(format!("{file} contains no variables")));
     }
     Ok(vars)
 }
@@ -96,7 +94,7 @@ async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<(
     let Some(release) = deploy::current(&controller, &app).await? else {
         return Ok(());
     };
-    let vars = seen_by(&release, process_type)?;
+    let vars = effective_env(&release, process_type)?;
     let lines = vars.iter().map(|(name, value)| listing::line(name, value));
     context.print(&lines.collect::<String>())
 }
@@ -104,21 +102,26 @@ async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<(
 async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let Some(release) = deploy::current(&controller, &app).await? else {
-        return Err(Error::msg("no app release found"));
+        return Err(Error::verbatim("no app release found"));
     };
-    match seen_by(&release, process_type)?.get(var) {
+    match effective_env(&release, process_type)?.get(var) {
         Some(value) => context.stdout(value),
-        None => Err(Error::msg(format!("var {var:?} not found in release {:?}", id_of(&release)))),
+        None => Err(Error::verbatim(format!(
+            "var {var:?} not found in release {:?}",
+            release_id(&release)
+        ))),
     }
 }
 
-/// The release's variables, those of the process type on top.
-fn seen_by(release: &Release, process_type: Option<&str>) -> Result<Vars> {
+/// The release's variables, overridden by the process type's.
+fn effective_env(release: &Release, process_type: Option<&str>) -> Result<Vars> {
     let mut vars = release.env.clone();
     if let Some(name) = process_type {
         let Some(process) = release.processes.get(name) else {
-            let id = id_of(release);
-            return Err(Error::msg(format!("process type {name:?} not found in release {id}")));
+            let id = release_id(release);
+            return Err(Error::verbatim(format!(
+                "process type {name:?} not found in release {id}"
+            )));
         };
         vars.extend(process.env.clone());
     }
@@ -132,20 +135,16 @@ async fn change(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let edit = |release: &mut Release| {
-        let id = id_of(release);
+        let id = release_id(release);
         let Some(name) = process_type else {
             edit(&mut release.env);
             return Ok(());
         };
         let process = release.processes.get_mut(name);
-        let missing = || Error::msg(format!("process {name:?} in release {id} not found"));
+        let missing = || Error::verbatim(format!("process {name:?} in release {id} not found"));
         edit(&mut process.ok_or_else(missing)?.env);
         Ok(())
     };
     let id = deploy::change(&controller, &app, context, edit).await?;
     context.stderr(format!("Created release {id}."))
-}
-
-fn id_of(release: &Release) -> String {
-    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
 }

@@ -1,24 +1,24 @@
-//! `flynn git-credentials`: what git runs to learn the key of a cluster.
+//! `flynn git-credentials`: the credential helper that gives git a cluster's key.
 
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Answer git's question for the key of a cluster
+/// Provide a cluster's key to git (credential helper)
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn git-credentials <operation>")]
 pub(crate) struct Args {
-    /// What git wants: only `get` is answered
+    /// Credential operation; only `get` has an effect
     operation: String,
 }
 
-/// Most bytes of a question that are read.
-const MAX_QUESTION: u64 = 64 << 10;
+/// Maximum size of git's request.
+const MAX_REQUEST: u64 = 64 << 10;
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.operation != "get" {
         return Ok(());
     }
-    let (protocol, host) = question(context)?;
+    let (protocol, host) = read_request(context)?;
     if protocol != "https" {
         return Ok(());
     }
@@ -33,11 +33,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 /// `key=value` lines up to an empty one.
-fn question(context: &mut Context<'_>) -> Result<(String, String)> {
+fn read_request(context: &mut Context<'_>) -> Result<(String, String)> {
     use std::io::{BufRead as _, Read as _};
     let (mut protocol, mut host) = (String::new(), String::new());
-    for line in (&mut context.streams.input).take(MAX_QUESTION).lines() {
-        let line = line.map_err(Error::io("could not read git's question"))?;
+    for line in (&mut context.streams.input).take(MAX_REQUEST).lines() {
+        let line = line.map_err(Error::io("could not read git's request"))?;
         match line.split_once('=') {
             Some(("protocol", value)) => value.clone_into(&mut protocol),
             Some(("host", value)) => value.clone_into(&mut host),

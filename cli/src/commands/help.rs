@@ -6,9 +6,9 @@ use crate::commands::Command;
 pub(crate) fn overview() -> String {
     let mut text = String::from(
         "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]\n\n\
-         Options:\n    -a, --app <app>          the app, or the git remote that names it\n    \
-         -c, --cluster <cluster>  the cluster, as named in ~/.flynnrc\n    \
-         -h, --help               show this\n        --version            show the version\n\n\
+         Options:\n    -a, --app <app>          app name, or a git remote of the app\n    \
+         -c, --cluster <cluster>  cluster name in ~/.flynnrc\n    \
+         -h, --help               show this help\n        --version            show the version\n\n\
          Commands:\n",
     );
     for command in Command::ALL.iter().filter(|command| command.is_listed()) {

@@ -8,10 +8,10 @@ use crate::error::Result;
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn help [--json] [<command>]")]
 pub(crate) struct Args {
-    /// All commands' help as one JSON object
+    /// Print the help of all commands as a JSON object
     #[arg(long)]
     json: bool,
-    /// The command
+    /// Command to show help for
     command: Option<String>,
 }
 

@@ -1,12 +1,12 @@
-//! `flynn info`: where an app's code goes and where it answers.
+//! `flynn info`: shows an app's image, git URL and web URL.
 
-use controller_api::{Release, Route, RouteKind};
+use controller_api::RouteKind;
+use kit_terminal::Table;
 use registry_api::META_IMAGE;
 
-use crate::connection::{Controller, Path};
+use crate::connection::{connect, optional};
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::Table;
 
 /// Show information about an app
 #[derive(Debug, clap::Parser)]
@@ -15,11 +15,11 @@ pub(crate) struct Args {}
 
 pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
-    let controller = Controller::of(&target.cluster)?;
+    let controller = connect(&target.cluster)?;
     let app = target.app?;
     context.stdout(format!("=== {app}"))?;
     let mut table = Table::new();
-    let release: Option<Release> = controller.find(Path::of(&["apps", &app, "release"])).await?;
+    let release = optional(controller.app_release(&app).await)?;
     let meta = |key: &str| release.as_ref()?.meta.get(key).cloned();
     let is_pushed = release.is_none() || meta("git").is_some_and(|git| git == "true");
     if let Some(image) = meta(META_IMAGE) {
@@ -28,12 +28,11 @@ pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Result<()> {
     if is_pushed && !target.cluster.git_url.is_empty() {
         table.row(["Git URL:".to_owned(), format!("{}/{app}.git", target.cluster.git_url)]);
     }
-    // An app without a reachable route list still has the rest of its information.
-    let routes: Vec<Route> =
-        controller.get(Path::of(&["apps", &app, "routes"])).await.unwrap_or_default();
+    // Print the other rows even if the routes cannot be listed.
+    let routes = controller.app_routes(&app).await.unwrap_or_default();
     if let Some(route) = routes.iter().find(|route| route.kind == RouteKind::Http) {
         let scheme = if route.certificate.is_some() { "https" } else { "http" };
-        // A cluster on a port of its own has it in its name, and it is that of https.
+        // A port in the cluster's domain is its HTTPS port.
         let port =
             target.cluster.git_host().and_then(|host| host.rsplit_once(':')).map(|(_, port)| port);
         let (scheme, port) = match port {

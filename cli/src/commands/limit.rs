@@ -1,14 +1,15 @@
-//! `flynn limit`: what one job of a process type may use.
+//! `flynn limit`: shows and sets the per-job resource limits of process types.
 
 mod value;
 
 use controller_api::Resources;
 use host_api::ResourceKind;
+use kit_terminal::Table;
+use kit_units::format_size;
 
 use super::deploy;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{Table, show_size};
 
 pub(super) use value::{Limit, parse};
 
@@ -16,7 +17,7 @@ pub(super) use value::{Limit, parse};
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn limit [-t <proc>]\nflynn limit set <proc> <var>=<val>...")]
 pub(crate) struct Args {
-    /// The process type
+    /// Show only this process type
     #[arg(short = 't', long)]
     process_type: Option<String>,
     #[command(subcommand)]
@@ -25,9 +26,9 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Set limits: memory=512MB, temp_disk=2GB, cpu=0.5 (half a processor; also cpu=500), max_fd=10000
+    /// Set limits: memory=512MB, temp_disk=2GB, cpu=0.5 (half a CPU; also cpu=500), max_fd=10000
     Set {
-        /// The process type
+        /// Process type to change
         process_type: String,
         /// KEY=VALUE
         #[arg(required = true)]
@@ -48,7 +49,7 @@ async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<(
         return Ok(());
     };
     if let Some(name) = process_type.filter(|name| !release.processes.contains_key(*name)) {
-        return Err(Error::msg(format!("unknown process type {name:?}")));
+        return Err(Error::verbatim(format!("unknown process type {name:?}")));
     }
     let mut table = Table::new();
     for (name, process) in &release.processes {
@@ -78,7 +79,7 @@ fn row(name: &str, resources: &Resources) -> Vec<String> {
 
 fn shown(kind: &str, limit: i64) -> String {
     match kind {
-        "memory" | "temp_disk" => show_size(limit),
+        "memory" | "temp_disk" => format_size(limit),
         _ => limit.to_string(),
     }
 }
@@ -106,7 +107,7 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     context.stdout(format!("Created release {}", changed?))
 }
 
-/// Reads limits; what was not taken literally is told.
+/// Parses limits, and reports those whose unit was inferred.
 pub(super) fn read(texts: &[String], context: &mut Context<'_>) -> Result<Vec<Limit>> {
     let limits: Vec<Limit> = texts.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
     for note in limits.iter().filter_map(|limit| limit.note.as_ref()) {
@@ -121,7 +122,7 @@ pub(super) fn apply(limits: &[Limit], resources: &mut Resources) {
     }
 }
 
-/// What a job gets when nobody says anything.
+/// The default limits of a job.
 pub(super) fn defaults() -> Resources {
     let mut resources = Resources::default();
     let defaults = [

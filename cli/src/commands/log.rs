@@ -1,5 +1,5 @@
-//! `flynn log`: what the app's processes print. A log that is followed is requested again when the connection ends,
-//! as it does when its aggregator or the controller is replaced.
+//! `flynn log`: prints an app's log. With `--follow` it reconnects, for example after the log
+//! aggregator or the controller has been replaced.
 
 mod printed;
 
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use self::printed::PrintedLines;
-use crate::connection::{Controller, Path};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -19,25 +19,25 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i]")]
 pub(crate) struct Args {
-    /// Go on with new lines
+    /// Stream new lines
     #[arg(short, long)]
     follow: bool,
-    /// Only this job's
+    /// Show only lines from this job
     #[arg(short, long)]
     job: Option<String>,
-    /// So many lines at most
+    /// Show at most this many lines
     #[arg(short, long, allow_hyphen_values = true)]
     number: Option<String>,
-    /// The text alone
+    /// Print messages without timestamp and source
     #[arg(short, long)]
     raw_output: bool,
-    /// What was printed to stderr goes to stderr
+    /// Send the app's stderr lines to stderr
     #[arg(short, long)]
     split_stderr: bool,
-    /// Only this process type's; empty for one-off jobs
+    /// Show only lines from this process type; empty for one-off jobs
     #[arg(short = 't', long)]
     process_type: Option<String>,
-    /// What the containers' init says too, on stderr
+    /// Also show messages from the container's init process, on stderr
     #[arg(short, long)]
     init: bool,
 }
@@ -54,13 +54,13 @@ struct Message {
     timestamp: Option<chrono::DateTime<chrono::FixedOffset>>,
 }
 
-/// The longest line read, far above what the aggregator cuts at.
+/// Maximum line length, far above the aggregator's truncation limit.
 const MAX_LINE: usize = 1 << 20;
 
-/// As many as an aggregator keeps of an app. Without a number, whoever follows gets new ones only.
+/// The aggregator's buffer size per app. Without `lines`, `follow` returns only new lines.
 const ALL_LINES: &str = "10000";
 
-/// How long a log that ended is requested again, and how often.
+/// How long reconnecting is attempted.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
@@ -78,12 +78,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         match log.read(&controller, &app, context).await {
             Ok(_) => give_up = Instant::now() + RECONNECT_TIMEOUT,
             Err(Error::Controller(error)) if is_transient(&error) && Instant::now() < give_up => {}
-            Err(failure) => return Err(failure),
+            Err(error) => return Err(error),
         }
     }
 }
 
-/// Whether a retry may help: a refused request stays refused.
+/// Whether a retry may help. Client errors are permanent.
 fn is_transient(error: &ClientError) -> bool {
     if let ClientError::Api { status, .. } | ClientError::Status { status, .. } = error {
         return !status.is_client_error();
@@ -91,42 +91,40 @@ fn is_transient(error: &ClientError) -> bool {
     !error.is_not_found()
 }
 
-/// The last lines of a job, without anything around them.
+/// The last messages of a job, without timestamp and source.
 pub(super) async fn last_lines(
     controller: &Controller,
     app: &str,
     job: &str,
     count: usize,
 ) -> Result<Vec<String>> {
-    let path =
-        Path::of(&["apps", app, "log"]).with("job_id", job).with("lines", &count.to_string());
-    let bytes = controller.raw(path).await?.bytes().await?;
+    let query = [("job_id", job.to_owned()), ("lines", count.to_string())];
+    let bytes = controller.app_log(app, &query).await?.bytes().await?;
     let messages = serde_json::Deserializer::from_slice(&bytes).into_iter::<Message>();
     Ok(messages.map_while(Result::ok).map(|message| message.msg).collect())
 }
 
-/// A log and what was printed of it.
 struct LogStream {
     args: Args,
     printed: PrintedLines,
-    /// The time of the first line that was printed. Older ones are outside of what was requested.
+    /// The time of the first printed line. Older lines were not requested.
     first: Option<chrono::DateTime<chrono::FixedOffset>>,
 }
 
 impl LogStream {
-    /// Requests the log and prints it to its end; answers the error, if the connection broke.
+    /// Prints the log until the response ends. The inner error is a broken connection.
     async fn read(
         &mut self,
         controller: &Controller,
         app: &str,
         context: &mut Context<'_>,
     ) -> Result<Result<(), ClientError>> {
-        let path = self.args.path(app, self.printed.is_empty())?;
-        let mut body = Box::pin(controller.raw(path).await?.into_stream(None));
+        let query = self.args.query(self.printed.is_empty())?;
+        let mut body = Box::pin(controller.app_log(app, &query).await?.into_stream(None));
         let mut rest = Vec::new();
-        while let Some(piece) = body.next().await {
-            match piece {
-                Ok(piece) => rest.extend_from_slice(&piece),
+        while let Some(chunk) = body.next().await {
+            match chunk {
+                Ok(chunk) => rest.extend_from_slice(&chunk),
                 Err(error) => return Ok(Err(error)),
             }
             let read = self.print_messages(&rest, context)?;
@@ -138,8 +136,8 @@ impl LogStream {
         Ok(Ok(()))
     }
 
-    /// Prints the whole messages among the bytes and answers how many bytes they are. They stand one
-    /// after the other, with or without line ends.
+    /// Prints the complete messages in `bytes` and returns the number of bytes consumed. Messages
+    /// are concatenated, with or without newlines.
     fn print_messages(&mut self, bytes: &[u8], context: &mut Context<'_>) -> Result<usize> {
         let mut messages = serde_json::Deserializer::from_slice(bytes).into_iter::<Message>();
         let mut read = 0;
@@ -151,7 +149,9 @@ impl LogStream {
                 }
                 Some(Err(error)) if error.is_eof() => return Ok(read),
                 Some(Err(error)) => {
-                    return Err(Error::msg(format!("the controller sent no log line: {error}")));
+                    return Err(Error::msg(format!(
+                        "invalid log line from the controller: {error}"
+                    )));
                 }
                 None => return Ok(read),
             }
@@ -170,31 +170,22 @@ impl LogStream {
 }
 
 impl Args {
-    /// With `from_start` the first request, else the one after a reconnect: all stored lines, of which new ones are printed.
-    fn path(&self, app: &str, from_start: bool) -> Result<Path> {
-        let mut path = Path::of(&["apps", app, "log"]);
-        if self.follow {
-            path = path.with("follow", "true");
+    /// The query of the first request or, without `from_start`, of a reconnect, which fetches all
+    /// stored lines.
+    fn query(&self, from_start: bool) -> Result<Vec<(&'static str, String)>> {
+        if let Some(number) = self.number.as_ref().filter(|text| text.parse::<i64>().is_err()) {
+            return Err(Error::msg(format!("invalid number of lines {number:?}"))
+                .hint("for example `flynn log -n 100`"));
         }
-        if let Some(job) = &self.job {
-            path = path.with("job_id", job);
-        }
-        if let Some(number) = &self.number {
-            let _: i64 = number.parse().map_err(|_| {
-                Error::msg(format!("{number:?} is no number of lines, as in flynn log -n 100"))
-            })?;
-            if from_start {
-                path = path.with("lines", number);
-            }
-        }
-        if !from_start {
-            path = path.with("lines", ALL_LINES);
-        }
-        if let Some(process_type) = &self.process_type {
-            path = path.with("process_type", process_type);
-        }
-        Ok(path
-            .with("stream_types", if self.init { "stdout,stderr,init" } else { "stdout,stderr" }))
+        let streams = if self.init { "stdout,stderr,init" } else { "stdout,stderr" };
+        let pairs = [
+            ("follow", self.follow.then_some("true")),
+            ("job_id", self.job.as_deref()),
+            ("lines", if from_start { self.number.as_deref() } else { Some(ALL_LINES) }),
+            ("process_type", self.process_type.as_deref()),
+            ("stream_types", Some(streams)),
+        ];
+        Ok(pairs.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).collect())
     }
 
     fn print(&self, message: &Message, context: &mut Context<'_>) -> Result<()> {

@@ -1,14 +1,10 @@
-//! `flynn meta`: free texts on an app, some of which the platform reads.
+//! `flynn meta`: an app's key-value metadata. The platform interprets some keys.
 
-use std::collections::BTreeMap;
+use kit_terminal::Table;
 
-use controller_api::{App, AppUpdate};
-
-use super::key_value;
-use crate::connection::Path;
+use super::parse_variable;
 use crate::context::Context;
-use crate::error::{Error, Result};
-use crate::render::Table;
+use crate::error::Result;
 
 /// Manage the app's metadata
 #[derive(Debug, clap::Parser)]
@@ -20,15 +16,15 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Set keys
+    /// Set metadata keys
     Set {
         /// KEY=VALUE
         #[arg(required = true)]
         vars: Vec<String>,
     },
-    /// Take keys away
+    /// Remove metadata keys
     Unset {
-        /// Names
+        /// Keys to remove
         #[arg(required = true)]
         vars: Vec<String>,
     },
@@ -36,8 +32,7 @@ enum Action {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, name) = context.controller_and_app()?;
-    let app: App = controller.get(Path::of(&["apps", &name])).await?;
-    let mut meta: BTreeMap<String, String> = app.meta;
+    let mut meta = controller.app(&name).await?.meta;
     match args.action {
         None => {
             let mut table = Table::with_header(&["KEY", "VALUE"]);
@@ -48,15 +43,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Set { vars }) => {
             for text in &vars {
-                let pair = key_value(text).filter(|(key, _)| !key.is_empty());
-                let (key, value) =
-                    pair.ok_or_else(|| Error::msg(format!("invalid var format: {text:?}")))?;
+                let (key, value) = parse_variable(text)?;
                 meta.insert(key, value);
             }
         }
         Some(Action::Unset { vars }) => meta.retain(|key, _| !vars.contains(key)),
     }
-    let update = AppUpdate { meta: Some(meta), ..AppUpdate::default() };
-    let _: App = controller.post(Path::of(&["apps", &name, "meta"]), &update).await?;
+    controller.set_app_meta(&name, &meta).await?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! All commands by name. One file is one command: its arguments and what it does.
+//! The table of commands. Each module has one command's arguments and implementation.
 
 mod apps;
 mod archive;
@@ -32,13 +32,12 @@ mod scale;
 mod version;
 mod volume;
 
-use crate::arguments::{self, Answer};
+use crate::arguments::{self, EarlyExit};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::similar;
 
-/// Makes the closed list of commands, each with a module of the same shape:
-/// `Args` (what clap reads) and `run(Args, &mut Context)`.
+/// Defines `Command`. Each module provides `Args` for clap and `run(Args, &mut Context)`.
 macro_rules! commands {
     ($($variant:ident $module:ident $name:literal $summary:literal $listed:literal;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,21 +49,22 @@ macro_rules! commands {
             /// All commands, in the order of the help.
             pub(crate) const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// The command of that name. None has a second name.
+            /// Looks up a command. There are no aliases.
             pub(crate) fn named(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|command| command.name() == name)
             }
 
-            /// What to say to somebody who typed a name that is none.
+            /// The error for an unknown command, with a suggestion if there is one.
             pub(crate) fn unknown(name: &str) -> Error {
                 let names = Self::ALL.iter().map(|command| command.name());
-                let meant = other_word(name).or_else(|| similar::nearest(name, names));
-                let meant = meant.map(|meant| format!("\nDid you mean 'flynn {meant}'?"));
-                let meant = meant.unwrap_or_default();
-                Error::msg(format!("{name} is not a flynn command. See 'flynn help'{meant}"))
+                let suggestion = equivalent_command(name).or_else(|| similar::nearest(name, names));
+                let error = Error::verbatim(format!("{name} is not a flynn command. See 'flynn help'"));
+                match suggestion {
+                    Some(suggestion) => error.hint(format!("did you mean 'flynn {suggestion}'?")),
+                    None => error,
+                }
             }
 
-            /// The word on the command line.
             pub(crate) fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
@@ -80,15 +80,15 @@ macro_rules! commands {
             }
 
             pub(crate) fn help(self) -> String {
-                match self { $(Self::$variant => arguments::help_of::<$module::Args>($name),)* }
+                match self { $(Self::$variant => arguments::render_help::<$module::Args>($name),)* }
             }
 
-            /// Parses the command's own words and runs it.
+            /// Parses the command's own arguments and runs it.
             pub(crate) async fn run(self, rest: &[String], context: &mut Context<'_>) -> Result<()> {
                 match self {
                     $(Self::$variant => match arguments::parse::<$module::Args>($name, rest) {
                         Ok(args) => $module::run(args, context).await,
-                        Err(answer) => give(context, &answer),
+                        Err(exit) => exit_early(context, &exit),
                     },)*
                 }
             }
@@ -116,27 +116,27 @@ commands! {
     Remote remote "remote" "manage git remotes" true;
     Resource resource "resource" "provision a new resource" true;
     Pg pg "pg" "manage a postgres database" true;
-    Volume volume "volume" "manage files that outlive jobs" true;
+    Volume volume "volume" "manage persistent volumes" true;
     Release release "release" "manage app releases" true;
     Deploy deploy_command "deploy" "deploy a container image" true;
-    Docker docker "docker" "deploy images of docker" true;
+    Docker docker "docker" "deploy Docker images" true;
     Deployment deployment "deployment" "list deployments" true;
     Export export "export" "export app data" true;
     Import import "import" "create app from exported data" true;
     Version version "version" "show flynn version" true;
-    GitCredentials git_credentials "git-credentials" "answer git's question for a key" false;
+    GitCredentials git_credentials "git-credentials" "git credential helper" false;
 }
 
-fn give(context: &mut Context<'_>, answer: &Answer) -> Result<()> {
-    context.print(&answer.text)?;
-    if let Some(mistake) = &answer.mistake {
-        context.stderr(mistake)?;
+fn exit_early(context: &mut Context<'_>, exit: &EarlyExit) -> Result<()> {
+    context.print(&exit.text)?;
+    if let Some(reason) = &exit.reason {
+        context.stderr(reason)?;
     }
-    if answer.status == 0 { Ok(()) } else { Err(Error::Status(answer.status)) }
+    if exit.status == 0 { Ok(()) } else { Err(Error::Status(exit.status)) }
 }
 
-/// What other platforms call a thing.
-fn other_word(name: &str) -> Option<&'static str> {
+/// Maps the command names of other platforms to ours.
+fn equivalent_command(name: &str) -> Option<&'static str> {
     let words = [
         ("addons", "resource"),
         ("config", "env"),
@@ -146,6 +146,17 @@ fn other_word(name: &str) -> Option<&'static str> {
         ("rollback", "release rollback"),
     ];
     words.into_iter().find(|(word, _)| *word == name).map(|(_, ours)| ours)
+}
+
+/// The release's ID for display.
+fn release_id(release: &controller_api::Release) -> String {
+    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Parses a `KEY=VALUE` argument whose key is not empty.
+fn parse_variable(text: &str) -> Result<(String, String)> {
+    let pair = key_value(text).filter(|(key, _)| !key.is_empty());
+    pair.ok_or_else(|| Error::verbatim(format!("invalid var format: {text:?}")))
 }
 
 /// `KEY=VALUE`.

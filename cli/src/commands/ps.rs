@@ -1,33 +1,33 @@
 //! `flynn ps`: the app's jobs.
 
 use controller_api::{Job, JobState};
+use kit_terminal::Table;
 
-use crate::connection::Path;
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::{Table, ago, ending};
+use crate::render::{ago, describe_exit};
 
-/// List the app's jobs; those that are up or pending, oldest first
+/// List the app's running and pending jobs, oldest first
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn ps [-a] [-c] [-q] [-t <type>]")]
 pub(crate) struct Args {
     /// Show all jobs
     #[arg(short, long)]
     all: bool,
-    /// Show the command
+    /// Show each job's command
     #[arg(short, long)]
     command: bool,
-    /// Show ids only
+    /// Show only job IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Show jobs of this process type
+    /// Show only jobs of this process type
     #[arg(short = 't', long = "type")]
     process_type: Option<String>,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let mut jobs: Vec<Job> = controller.get(Path::of(&["apps", &app, "jobs"])).await?;
+    let mut jobs = controller.jobs(&app).await?;
     jobs.retain(|job| args.shows(job));
     jobs.sort_by_key(|job| job.created_at);
     if args.quiet {
@@ -51,7 +51,7 @@ fn table(jobs: &[Job], with_command: bool) -> Table {
     if with_command {
         header.push("COMMAND");
     }
-    // Only where there is something to say: scripts count columns.
+    // Scripts count columns, so this one appears only if it has content.
     let now = chrono::Utc::now();
     let with_reason = jobs.iter().any(|job| !reason(job, now).is_empty());
     if with_reason {
@@ -78,24 +78,24 @@ fn table(jobs: &[Job], with_command: bool) -> Table {
     table
 }
 
-/// Why a job is not up: what is in its way, or how and when it ended.
+/// Why a job is pending, or how and when it exited.
 fn reason(job: &Job, now: chrono::DateTime<chrono::Utc>) -> String {
     let error = job.host_error.clone().filter(|error| !error.is_empty());
-    let has_ended = job.state.is_some_and(|state| !state.is_active());
-    let Some(status) = job.exit_status.filter(|_| has_ended) else {
+    let has_exited = job.state.is_some_and(|state| !state.is_active());
+    let Some(status) = job.exit_status.filter(|_| has_exited) else {
         return error.unwrap_or_default();
     };
     let how = match error {
-        // Of an end by a signal the host tells the reason, which names it.
+        // The host's error already names the signal.
         Some(error) if status > 128 => error,
-        Some(error) => format!("{}: {error}", ending(status.into())),
-        None => ending(status.into()),
+        Some(error) => format!("{}: {error}", describe_exit(status.into())),
+        None => describe_exit(status.into()),
     };
     let when = ago(job.updated_at.map(|at| at.0), now);
     if when.is_empty() { how } else { format!("{how}, {when}") }
 }
 
-/// A job that has no host yet is named by its UUID alone.
+/// A job that has no host yet is identified by its UUID alone.
 pub(super) fn shown_id(job: &Job) -> String {
     let id = job.id.as_ref().map(ToString::to_string);
     id.or_else(|| job.uuid.as_ref().map(ToString::to_string)).unwrap_or_default()
@@ -106,16 +106,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_say_how_they_ended_and_when() {
+    fn reason_shows_exit_status_and_time() {
         let now: chrono::DateTime<chrono::Utc> = "2026-01-01T00:05:00Z".parse().unwrap();
         for (json, want) in [
             (r#"{"state":"up"}"#, ""),
-            (r#"{"state":"pending","host_error":"no host has room"}"#, "no host has room"),
+            (r#"{"state":"pending","host_error":"not enough memory"}"#, "not enough memory"),
             (r#"{"state":"down","exit_status":1}"#, "exit status 1, 5 minutes ago"),
             (r#"{"state":"down","exit_status":0}"#, "exit status 0, 5 minutes ago"),
             (
                 r#"{"state":"down","exit_status":143}"#,
-                "ended by signal 15 (SIGTERM), 5 minutes ago",
+                "killed by signal 15 (SIGTERM), 5 minutes ago",
             ),
             (
                 r#"{"state":"down","exit_status":137,"host_error":"killed: out of memory (limit 1 GB)"}"#,

@@ -1,4 +1,4 @@
-//! `flynn release`: what an app has run, runs, and is to run.
+//! `flynn release`: lists, creates, shows, deletes and rolls back releases.
 
 mod history;
 mod merge;
@@ -10,9 +10,8 @@ use controller_api::{Artifact, ArtifactType, Release};
 use sha2::{Digest as _, Sha512_256};
 
 use super::deploy;
-use crate::connection::{Controller, Path};
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::{Error, NOT_FOUND, Result};
 
 /// Manage releases
 #[derive(Debug, clap::Parser)]
@@ -23,7 +22,7 @@ use crate::error::{Error, Result};
     flynn release delete [-y] <id>\n\
     flynn release rollback [-y] [<id>]")]
 pub(crate) struct Args {
-    /// Show ids only
+    /// Show only release IDs
     #[arg(short, long)]
     quiet: bool,
     #[command(subcommand)]
@@ -32,49 +31,49 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Make a release of an image
+    /// Create and deploy a release from an image
     Add {
-        /// The image's kind
+        /// Type of the image
         #[arg(short = 't', long = "type", default_value = "docker")]
         kind: String,
-        /// JSON of what else the release has
+        /// JSON file with the release's other fields
         #[arg(short, long)]
         file: Option<String>,
-        /// Where the image's manifest is
+        /// URL of the image manifest
         uri: String,
     },
-    /// Show a release, the current one without an id
+    /// Show a release
     Show {
-        /// As one line of JSON
+        /// Print as JSON
         #[arg(long)]
         json: bool,
-        /// Which
+        /// Release ID; defaults to the current one
         id: Option<String>,
     },
-    /// Make a release from another one, changed by a file
+    /// Create and deploy a release by merging a JSON file into an existing one
     Update {
-        /// JSON of what changes
+        /// JSON file with the changes; - for stdin
         file: String,
-        /// Which; the current one without
+        /// Release to start from; defaults to the current one
         id: Option<String>,
-        /// Keep nothing of the old one but its images
+        /// Keep only the existing release's images
         #[arg(long)]
         clean: bool,
     },
-    /// Take a release away
+    /// Delete a release
     Delete {
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
-        /// Which
+        /// ID of the release
         id: String,
     },
     /// Deploy an earlier release
     Rollback {
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
-        /// Which; without, the one that served before the current one
+        /// Release ID; defaults to the one that served before the current one
         id: Option<String>,
     },
 }
@@ -92,27 +91,19 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-async fn releases(controller: &Controller, app: &str) -> Result<Vec<Release>> {
-    controller.get(Path::of(&["apps", app, "releases"])).await
-}
-
-fn id_of(release: &Release) -> String {
-    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
-}
-
 async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<'_>) -> Result<()> {
     let kind = match kind {
         // The original's word for an image, whatever its form.
         "docker" | "flynn" => ArtifactType::Flynn,
-        _ => return Err(Error::msg(format!("Release type {kind} not supported."))),
+        _ => return Err(Error::verbatim(format!("Release type {kind} not supported."))),
     };
     let (controller, app) = context.controller_and_app()?;
     let wanted: Release = match file {
         Some(file) => read_json(file, context)?,
         None => Release::default(),
     };
-    let artifact = described(Artifact { kind: Some(kind), uri, ..Artifact::default() }).await;
-    let artifact: Artifact = controller.post(Path::of(&["artifacts"]), &artifact).await?;
+    let artifact = with_digest(Artifact { kind: Some(kind), uri, ..Artifact::default() }).await;
+    let artifact = controller.create_artifact(&artifact).await?;
     let new = Release { artifacts: artifact.id.into_iter().collect(), ..wanted };
     let id = deploy::change(&controller, &app, context, |release| {
         *release = new.clone();
@@ -122,9 +113,9 @@ async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<
     context.stderr(format!("Created release {id}."))
 }
 
-/// Adds size and digest of the manifest, as far as it can be had from here: the controller takes only
-/// manifests it can verify, and says what it misses.
-async fn described(artifact: Artifact) -> Artifact {
+/// Adds the manifest's size and digest if it can be fetched from here. Otherwise the controller,
+/// which accepts only verifiable manifests, reports what is missing.
+async fn with_digest(artifact: Artifact) -> Artifact {
     let fetched = async {
         let client = kit_http::Client::new(&artifact.uri)?;
         client.send(kit_http::Request::get(&artifact.uri)).await?.bytes().await
@@ -145,16 +136,17 @@ async fn update(
     let (controller, app) = context.controller_and_app()?;
     let changes: Release = read_json(file, context)?;
     let chosen = match id {
-        Some(id) => Some(controller.get::<Release>(Path::of(&["releases", id])).await?),
+        Some(id) => Some(controller.release_as::<Release>(id).await?),
         None => None,
     };
     for (name, _) in changes.processes.iter().filter(|(_, process)| process.data) {
-        context.stderr(format!("WARN: `data` of process {name:?} is deprecated: use `volumes`"))?;
+        context
+            .stderr(format!("warning: `data` of process {name:?} is deprecated: use `volumes`"))?;
     }
     let id = deploy::change(&controller, &app, context, |release| {
         let old = chosen.clone().unwrap_or_else(|| std::mem::take(release));
         if old.id.is_none() {
-            return Err(Error::msg("controller: resource not found"));
+            return Err(Error::verbatim(NOT_FOUND));
         }
         let base =
             if clean { Release { artifacts: old.artifacts, ..Release::default() } } else { old };
@@ -169,5 +161,5 @@ async fn update(
 fn read_json(file: &str, context: &mut Context<'_>) -> Result<Release> {
     let text = context.read_text(file)?;
     serde_json::from_str(&text)
-        .map_err(|error| Error::msg(format!("{file} is no release: {error}")))
+        .map_err(|error| Error::msg(format!("invalid release in {file}: {error}")))
 }

@@ -1,4 +1,4 @@
-//! `flynn remote`: git remotes for an app that is there already.
+//! `flynn remote`: adds a git remote for an existing app.
 
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -13,12 +13,12 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Make a git remote for the app
+    /// Add a git remote for the app
     Add {
-        /// Its name
+        /// Name of the remote
         #[arg(default_value = "flynn")]
         remote: String,
-        /// Replace a remote of that name without asking
+        /// Replace an existing remote without confirmation
         #[arg(short, long)]
         yes: bool,
     },
@@ -34,9 +34,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let app = target.app?;
     if target.cluster.git_url.is_empty() {
         let name = target.cluster.name;
-        return Err(Error::msg(format!(
-            "cluster {name:?} was added without git: add it again without --no-git"
-        )));
+        return Err(Error::msg(format!("cluster {name:?} has no git URL"))
+            .hint("add the cluster again without --no-git"));
     }
     if !yes && git.remote_url(&remote).is_some() {
         context.stdout(format!("There is already a git remote called {remote}"))?;

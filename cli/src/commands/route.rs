@@ -1,18 +1,18 @@
-//! `flynn route`: which requests reach which of the app's processes.
+//! `flynn route`: lists, adds, updates and removes an app's routes.
 
 mod change;
 mod domain;
 mod key_pair;
-mod ordered;
+mod managed;
 mod settings;
 mod validity;
 
 use controller_api::{Route, RouteKind};
+use kit_ids::RouteId;
+use kit_terminal::Table;
 
-use crate::connection::Path;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::Table;
 
 /// Manage routes
 #[derive(Debug, clap::Parser)]
@@ -23,7 +23,7 @@ use crate::render::Table;
     flynn route update <id> [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--no-sticky] [--leader] \
 [--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] [<setting>...]\n\
     flynn route remove <id>\n\
-settings of http routes:\n\
+settings for HTTP routes:\n\
     --auto-certificate --no-auto-certificate --https-redirect --no-https-redirect --hsts <seconds>\n\
     --response-timeout <seconds> --max-body <size> --allow <networks> --add-user <name> --remove-user <name>")]
 pub(crate) struct Args {
@@ -33,16 +33,16 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Make a route
+    /// Add a route
     Add {
         #[command(subcommand)]
         route: change::NewRoute,
     },
-    /// Change a route
+    /// Update a route
     Update(change::Update),
-    /// Take a route away
+    /// Remove a route
     Remove {
-        /// As `flynn route` lists it
+        /// Route ID, as listed by `flynn route`
         id: String,
     },
 }
@@ -54,7 +54,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Update(update)) => change::update(update, context).await,
         Some(Action::Remove { id }) => {
             let (controller, app) = context.controller_and_app()?;
-            controller.delete(path_of(&app, &id)?).await?;
+            let (kind, uuid) = parse_route_id(&id)?;
+            controller.delete_route(&app, kind, &uuid).await?;
             context.stdout(format!("Route {id} removed."))
         }
     }
@@ -62,9 +63,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn list(context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let routes: Vec<Route> = controller.get(Path::of(&["apps", &app, "routes"])).await?;
+    let routes = controller.app_routes(&app).await?;
     let mut header = vec!["ROUTE", "SERVICE", "ID", "STICKY", "LEADER", "PATH"];
-    // Only where there is one: scripts count columns.
+    // Scripts count columns, so this one appears only if it has content.
     let has_certificates = routes
         .iter()
         .any(|route| route.certificate.is_some() || route.managed_certificate.is_some());
@@ -73,14 +74,14 @@ async fn list(context: &mut Context<'_>) -> Result<()> {
     }
     let mut table = Table::with_header(&header);
     let now = chrono::Utc::now();
-    let problems: Vec<String> = routes.iter().filter_map(ordered::problem).collect();
+    let problems: Vec<String> = routes.iter().filter_map(managed::problem).collect();
     for route in routes {
         let sticky = match route.kind {
             RouteKind::Http => route.sticky.to_string(),
             RouteKind::Tcp => String::new(),
         };
         let id = route.full_id().unwrap_or_default();
-        let certificate = has_certificates.then(|| ordered::shown(&route, now));
+        let certificate = has_certificates.then(|| managed::shown(&route, now));
         let mut cells =
             vec![shown(&route), route.service, id, sticky, route.leader.to_string(), route.path];
         cells.extend(certificate);
@@ -100,13 +101,16 @@ fn shown(route: &Route) -> String {
     }
 }
 
-/// The path of a route: its id has the kind in front.
-fn path_of(app: &str, id: &str) -> Result<Path> {
-    match id.split_once('/') {
-        Some((kind @ ("http" | "tcp"), uuid)) => Ok(Path::of(&["apps", app, "routes", kind, uuid])),
+/// Parses `http/<uuid>` or `tcp/<uuid>`.
+fn parse_route_id(id: &str) -> Result<(RouteKind, RouteId)> {
+    let (kind, uuid) = match id.split_once('/') {
+        Some(("http", uuid)) => (RouteKind::Http, uuid),
+        Some(("tcp", uuid)) => (RouteKind::Tcp, uuid),
         Some(_) | None => {
             let kind = id.split('/').next().unwrap_or_default();
-            Err(Error::msg(format!("Route type {kind} not supported.")))
+            return Err(Error::verbatim(format!("Route type {kind} not supported.")));
         }
-    }
+    };
+    let uuid = uuid.parse().map_err(|_| Error::msg(format!("route {id:?} not found")))?;
+    Ok((kind, uuid))
 }

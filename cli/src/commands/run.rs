@@ -1,55 +1,55 @@
-//! `flynn run`: a job of its own with the app's code and environment.
+//! `flynn run`: runs a one-off job with the app's code and environment.
 
 mod app_flag;
 
-use std::path::Path as FilePath;
+use std::path::Path;
 
-use controller_api::{Job, NewJob, Release};
+use controller_api::{NewJob, Release};
 
 use super::limit::Limit;
 use super::{deploy, deploy_command, limit};
 use crate::attached::{self, Ends};
-use crate::connection::Path;
+use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// What starts programs in images made from pushed code.
+/// The entry point of buildpack images.
 const SLUG_INIT: &str = "/runner/init";
-/// Release metadata that tells what a buildpack built for.
+/// Release metadata: the stack that a buildpack built for.
 const META_STACK: &str = "slugrunner.stack";
 
-/// Run a job
+/// Run a one-off job
 #[derive(Debug, clap::Parser)]
 #[command(
     override_usage = "flynn run [-d] [-r <release>] [-e <entrypoint>] [-u <user>] [-l] [--limits <limits>] \
     [--profiles <profiles>] [--mounts-from <proc>] [--] <command> [<argument>...]"
 )]
 pub(crate) struct Args {
-    /// Do not wait for it; its output goes to the log
+    /// Run in the background; output goes to the app's log
     #[arg(short, long)]
     detached: bool,
-    /// The release to run, in place of the app's current one
+    /// Release to run; defaults to the current one
     #[arg(short, long)]
     release: Option<String>,
-    /// Of a container image: what comes before the command in place of its ENTRYPOINT; '' for nothing
+    /// Override the container image's ENTRYPOINT; '' for none
     #[arg(short, long)]
     entrypoint: Option<String>,
-    /// The user it runs as, by name or number, in place of the image's own
+    /// User name or ID to run as; defaults to the image's user
     #[arg(short, long)]
     user: Option<String>,
-    /// Its output goes to the log too
+    /// Also send output to the app's log
     #[arg(short = 'l', long)]
     enable_log: bool,
-    /// Limits, as in memory=512MB,cpu=0.5
+    /// Resource limits, for example memory=512MB,cpu=0.5
     #[arg(long)]
     limits: Option<String>,
-    /// Sets of devices and rights, as in kvm,loop
+    /// Device and capability profiles, for example kvm,loop
     #[arg(long)]
     profiles: Option<String>,
-    /// The process type whose mounts it gets
+    /// Use the mounts of this process type
     #[arg(long)]
     mounts_from: Option<String>,
-    /// The program and its arguments; a single one with blanks or signs of the shell is a shell's command
+    /// Command and arguments; a single argument with spaces or shell syntax is run through a shell
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
@@ -59,14 +59,14 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     app_flag::check(&controller, &app, &context.words, &args.command).await?;
     let release = deploy::chosen(&controller, &app, args.release.as_deref()).await?;
     let Some(release) = release else {
-        return Err(Error::msg("No app release, specify a release with -release"));
+        return Err(Error::verbatim("No app release, specify a release with -release"));
     };
     if args.release.is_none() && release.artifacts.is_empty() {
-        return Err(Error::msg("App release has no image, push a release first"));
+        return Err(Error::verbatim("App release has no image, push a release first"));
     }
     let image = match release.artifacts.last() {
         Some(artifact) if !is_slug(&release) => {
-            let artifact = controller.find(Path::of(&["artifacts", artifact.as_str()])).await?;
+            let artifact = optional(controller.artifact(artifact).await)?;
             artifact.as_ref().map(deploy_command::entrypoint).unwrap_or_default()
         }
         Some(_) | None => Vec::new(),
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let limits = limit::read(&listed(args.limits.as_deref()), context)?;
     let job = new_job(&args, &limits, &release, image);
     if args.detached {
-        let job: Job = controller.post(Path::of(&["apps", &app, "jobs"]), &job).await?;
+        let job = controller.run_job(&app, &job).await?;
         return context.stderr(super::ps::shown_id(&job));
     }
     let term = context.environment.term.clone();
@@ -89,14 +89,14 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     attached::run(&controller, &app, &job, Ends::here(), context).await
 }
 
-/// Whether the release runs pushed code that a buildpack has built. One of a Dockerfile is an image.
+/// Whether a buildpack built the release, as opposed to a Dockerfile or an uploaded image.
 pub(super) fn is_slug(release: &Release) -> bool {
     let meta = |key: &str| release.meta.get(key);
     let is_image = meta(registry_api::META_IMAGE).is_some();
     meta(META_STACK).is_some() || (meta("git").is_some_and(|git| git == "true") && !is_image)
 }
 
-/// `entrypoint` is that of the image: as with `docker run`, it comes before the command.
+/// `entrypoint` is the image's: as with `docker run`, it comes before the command.
 fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<String>) -> NewJob {
     let is_slug = is_slug(release);
     let entrypoint = match &args.entrypoint {
@@ -106,10 +106,10 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
     };
     let mut command = args.command.clone();
     if let [only] = command.as_slice()
-        && is_for_a_shell(only)
+        && needs_shell(only)
         && args.entrypoint.as_ref().is_none_or(String::is_empty)
     {
-        // Images of others may have no other shell.
+        // Third-party images may not have bash.
         let shell = if is_slug { "bash" } else { "/bin/sh" };
         command = [shell, "-c", only].map(str::to_owned).into();
     }
@@ -121,7 +121,7 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
         release: release.id.clone(),
         release_env: true,
         disable_log: !args.detached && !args.enable_log,
-        // What controllers of old look at.
+        // Older controllers read these fields.
         entrypoint: command.iter().take(1).cloned().collect(),
         cmd: command.iter().skip(1).cloned().collect(),
         args: command,
@@ -137,15 +137,13 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
     job
 }
 
-/// Whether a word makes sense to a shell only: no program is called that.
-pub(super) fn is_for_a_shell(word: &str) -> bool {
-    word.contains(|letter: char| {
-        letter.is_whitespace() || "|&;<>()$`\\\"'*?[]{}~#!".contains(letter)
-    })
+/// Whether an argument contains shell syntax, and so cannot be an executable's name.
+pub(super) fn needs_shell(word: &str) -> bool {
+    word.contains(|c: char| c.is_whitespace() || "|&;<>()$`\\\"'*?[]{}~#!".contains(c))
 }
 
 fn is_slug_init(program: &str) -> bool {
-    FilePath::new(program) == FilePath::new(SLUG_INIT)
+    Path::new(program) == Path::new(SLUG_INIT)
 }
 
 fn listed(text: Option<&str>) -> Vec<String> {
@@ -172,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn options_come_first_and_the_rest_is_the_programs() {
+    fn options_after_the_command_are_passed_through() {
         let plain = job("run ls -l --detached", false);
         assert_eq!(plain.args, ["ls", "-l", "--detached"]);
         assert_eq!((plain.entrypoint.len(), plain.cmd.len()), (1, 2));
@@ -201,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_word_for_a_shell_is_given_to_one() {
+    fn single_argument_with_shell_syntax_uses_a_shell() {
         let text = "echo a && echo $HOME";
         assert_eq!(job("run echo~a~&&~echo~$HOME", false).args, ["/bin/sh", "-c", text]);
         assert_eq!(
@@ -214,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_begin_with_what_everybody_gets() {
+    fn limits_start_from_the_defaults() {
         let resources = job("run --limits memory=200MB,max_fd=9000 true", false).resources;
         let limit = |kind| resources.get(kind).limit;
         assert_eq!(limit(host_api::ResourceKind::Memory), Some(200 << 20));

@@ -1,4 +1,4 @@
-//! `flynn scale`: how many jobs of each process type there should be.
+//! `flynn scale`: shows and sets the number of jobs per process type.
 
 mod progress;
 mod request;
@@ -6,12 +6,12 @@ mod wait;
 
 use std::collections::BTreeMap;
 
-use controller_api::{Formation, Job, Release, ScaleRequest};
+use controller_api::{Release, ScaleRequest};
 use progress::Progress;
 use request::Request;
 
-use super::{deploy, volume};
-use crate::connection::{Controller, Path};
+use super::{deploy, release_id, volume};
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -19,32 +19,32 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn scale [-n] [-r <release>] [-a] [<type>=<spec>...]")]
 pub(crate) struct Args {
-    /// Do not wait until the jobs are there
+    /// Do not wait for scaling to complete
     #[arg(short = 'n', long)]
     no_wait: bool,
-    /// The release, when it is not the current one
+    /// Release to scale; defaults to the current one
     #[arg(short, long)]
     release: Option<String>,
     /// Show the formations of all releases
     #[arg(short, long)]
     all: bool,
-    /// How many: COUNT, and tags a host must have: COUNT,KEY=VALUE
+    /// TYPE=COUNT, optionally with required host tags: TYPE=COUNT,KEY=VALUE
     specs: Vec<String>,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.all && args.release.is_some() {
-        return Err(Error::msg("ERROR: Can't use --all in combination with --release"));
+        return Err(Error::verbatim("ERROR: Can't use --all in combination with --release"));
     }
     if args.all && !args.specs.is_empty() {
-        return Err(Error::msg("ERROR: Can't use --all when scaling"));
+        return Err(Error::verbatim("ERROR: Can't use --all when scaling"));
     }
     let (controller, app) = context.controller_and_app()?;
     if args.all {
         return show_all(&controller, &app, context).await;
     }
     let Some(release) = deploy::chosen(&controller, &app, args.release.as_deref()).await? else {
-        return Err(Error::msg("No app release, specify a release with --release"));
+        return Err(Error::verbatim("No app release, specify a release with --release"));
     };
     if args.specs.is_empty() {
         return show(&controller, &app, &release, context).await;
@@ -60,9 +60,8 @@ async fn show(
     release: &Release,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let id = id_of(release);
-    let formation: Option<Formation> =
-        controller.find(Path::of(&["apps", app, "formations", &id])).await?;
+    let Some(id) = &release.id else { return Ok(()) };
+    let formation = optional(controller.formation(app, id).await)?;
     let Some(formation) = formation else { return Ok(()) };
     let counts = formation.processes.unwrap_or_default();
     let all = release.processes.keys().map(|name| (name, counts.get(name).copied().unwrap_or(0)));
@@ -76,8 +75,8 @@ fn listed<'a>(counts: impl Iterator<Item = (&'a String, u32)>) -> String {
 /// A block for each release with a formation, newest first.
 async fn show_all(controller: &Controller, app: &str, context: &mut Context<'_>) -> Result<()> {
     let current = deploy::current(controller, app).await?.and_then(|release| release.id);
-    let releases: Vec<Release> = controller.get(Path::of(&["apps", app, "releases"])).await?;
-    let formations: Vec<Formation> = controller.get(Path::of(&["apps", app, "formations"])).await?;
+    let releases = controller.app_releases(app).await?;
+    let formations = controller.formations(app).await?;
     let by_release: BTreeMap<_, _> = formations
         .into_iter()
         .filter_map(|formation| Some((formation.release?, formation.processes)))
@@ -88,7 +87,7 @@ async fn show_all(controller: &Controller, app: &str, context: &mut Context<'_>)
             context.stdout("")?;
         }
         let mark = if release.id == current { " (current)" } else { "" };
-        context.stdout(format!("{}{mark}", id_of(release)))?;
+        context.stdout(format!("{}{mark}", release_id(release)))?;
         let counts = counts.iter().flatten().map(|(name, count)| (name, *count));
         context.stdout(listed(counts.filter(|(_, count)| *count > 0)))?;
     }
@@ -106,21 +105,21 @@ async fn change(
     let started = std::time::Instant::now();
     let waiting = if waits {
         let events = wait::subscribe(controller, app).await?;
-        let jobs: Vec<Job> = controller.get(Path::of(&["apps", app, "jobs"])).await?;
-        Some((events, Progress::of(release, &request.counts, jobs)))
+        let jobs = controller.jobs(app).await?;
+        Some((events, Progress::new(release, &request.counts, jobs)))
     } else {
         None
     };
     let body = ScaleRequest::pending(Some(request.counts), Some(request.tags));
-    let path = Path::of(&["apps", app, "scale", &id_of(release)]);
-    let answer: ScaleRequest = controller.put(path, &body).await?;
-    context.stdout(format!("scaling {}\n", changes(&answer)))?;
-    let note = answer.wanted_processes().and_then(|counts| volume::not_shared(release, counts));
+    let id = release.id.as_ref().ok_or_else(|| Error::msg("the release has no ID"))?;
+    let response = controller.put_scale(app, id, &body).await?;
+    context.stdout(format!("scaling {}\n", changes(&response)))?;
+    let note = response.wanted_processes().and_then(|counts| volume::not_shared(release, counts));
     if let Some(note) = note {
         context.stderr(note)?;
     }
     if let Some((events, progress)) = waiting {
-        wait::until_complete(events, &answer, progress, context).await?;
+        wait::until_complete(events, &response, progress, context).await?;
         context.stdout(format!(
             "\nscale completed in {}",
             crate::render::go_duration(started.elapsed())
@@ -129,7 +128,7 @@ async fn change(
     Ok(())
 }
 
-/// `web: 1=>3, worker: 0=>1`: what differs, as the controller sees it.
+/// `web: 1=>3, worker: 0=>1`: the counts that change, according to the controller.
 fn changes(request: &ScaleRequest) -> String {
     let old = |name: &String| request.old_processes.get(name).copied().unwrap_or(0);
     let new = request.wanted_processes().into_iter().flatten();
@@ -138,8 +137,4 @@ fn changes(request: &ScaleRequest) -> String {
         .map(|(name, count)| format!("{name}: {}=>{count}", old(name)))
         .collect::<Vec<_>>()
         .join(", ")
-}
-
-fn id_of(release: &Release) -> String {
-    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
 }

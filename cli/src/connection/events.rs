@@ -1,23 +1,22 @@
-//! The controller's events as one sequence: a stream that breaks is opened again after the last event
-//! seen, so that a restart of the controller is not noticed by whoever waits for a deployment.
+//! An event stream that reconnects and resumes after the last event, so that waiting commands
+//! survive a controller restart.
 
 use std::time::Duration;
 
-use controller_api::{Event, EventFilter};
-use kit_http::{EventStream, Request, SseError};
+use controller_api::{Event, EventFilter, EventStream, EventsFrom};
+use kit_http::SseError;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Controller, Path};
+use super::Controller;
 use crate::error::Error;
 
-/// How long a broken stream is tried again.
 const RECONNECT_FOR: Duration = Duration::from_secs(20);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Events that match a filter.
 pub(crate) struct Events {
     controller: Controller,
-    path: Path,
+    filter: EventFilter,
     stream: EventStream,
     last_id: i64,
 }
@@ -27,26 +26,22 @@ pub(crate) struct Events {
 pub(crate) enum EventsEnd {
     /// The deadline has passed.
     TimedOut,
-    /// The stream broke and did not come back.
+    /// The stream broke and could not be reopened.
     Failed(Error),
 }
 
-impl Controller {
-    /// Opens a stream of events. With `past`, those that were stored before come first.
-    pub(crate) async fn events(&self, filter: &EventFilter, past: bool) -> Result<Events, Error> {
-        let mut path = Path::of(&["events"]);
-        for (key, value) in filter.query() {
-            path = path.with(key, &value);
-        }
-        if past {
-            path = path.with("past", "true");
-        }
-        let stream = open(self, &path, 0).await?;
-        Ok(Events { controller: self.clone(), path, stream, last_id: 0 })
-    }
-}
-
 impl Events {
+    /// Opens the stream. With `past`, stored events come first.
+    pub(crate) async fn open(
+        controller: &Controller,
+        filter: &EventFilter,
+        past: bool,
+    ) -> Result<Self, Error> {
+        let from = if past { EventsFrom::Beginning } else { EventsFrom::Now };
+        let stream = controller.stream_events(filter, from).await?;
+        Ok(Self { controller: controller.clone(), filter: filter.clone(), stream, last_id: 0 })
+    }
+
     /// The next event, if it comes before the deadline.
     pub(crate) async fn next(&mut self, deadline: Option<Instant>) -> Result<Event, EventsEnd> {
         match deadline {
@@ -59,7 +54,7 @@ impl Events {
 
     async fn next_event(&mut self) -> Result<Event, EventsEnd> {
         loop {
-            match self.stream.next_json::<Event>().await {
+            match self.stream.next_event().await {
                 Some(Ok(event)) if event.id != 0 && event.id <= self.last_id => {}
                 Some(Ok(event)) => {
                     self.last_id = event.id;
@@ -73,24 +68,20 @@ impl Events {
 
     async fn reopen(&mut self, why: Option<SseError>) -> Result<(), EventsEnd> {
         let why = why.map(|error| error.to_string());
-        tracing::debug!(why, "event stream ended, opening it again");
+        tracing::debug!(why, "event stream closed, reconnecting");
         let give_up = Instant::now() + RECONNECT_FOR;
         loop {
             tokio::time::sleep(RECONNECT_PAUSE).await;
-            match open(&self.controller, &self.path, self.last_id).await {
+            match self.controller.stream_events(&self.filter, self.stream.resume_from()).await {
                 Ok(stream) => {
                     self.stream = stream;
                     return Ok(());
                 }
-                Err(error) if Instant::now() >= give_up => return Err(EventsEnd::Failed(error)),
+                Err(error) if Instant::now() >= give_up => {
+                    return Err(EventsEnd::Failed(error.into()));
+                }
                 Err(_) => {}
             }
         }
     }
-}
-
-async fn open(controller: &Controller, path: &Path, last_id: i64) -> Result<EventStream, Error> {
-    let name = http::HeaderName::from_static("last-event-id");
-    let request = Request::get(path.as_str()).header(name, &last_id.to_string())?;
-    Ok(controller.http.events_of(request).await?)
 }

@@ -1,5 +1,5 @@
-//! The file itself: read with keys in any case, written in the form the original wrote, atomically
-//! and readable by its owner alone, because it holds keys.
+//! Reads and writes the config file. Keys are case-insensitive, and the layout is the original's.
+//! It contains secrets, so it is written atomically with mode 0600.
 
 use std::fmt::Write as _;
 use std::fs::Permissions;
@@ -21,7 +21,7 @@ impl Rc {
     }
 
     pub(crate) fn save(&self, path: &Path) -> Result<(), RcError> {
-        // A person may keep the file elsewhere and link to it.
+        // The file may be a symbolic link.
         let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         replace(&target, self.to_text().as_bytes())
             .map_err(|source| RcError::Write { path: target, source })
@@ -35,8 +35,8 @@ impl Rc {
             Some(_) => return Err("`cluster` must be an array of tables".to_owned()),
             None => &[],
         };
-        let clusters = blocks.iter().filter_map(toml::Value::as_table).map(cluster_of).collect();
-        Ok(Self { default: text_of(&table, "default"), clusters })
+        let clusters = blocks.iter().filter_map(toml::Value::as_table).map(parse_cluster).collect();
+        Ok(Self { default: get_string(&table, "default"), clusters })
     }
 
     fn to_text(&self) -> String {
@@ -74,16 +74,16 @@ fn fields(cluster: &Cluster) -> [(&'static str, &str, bool); 8] {
     ]
 }
 
-fn cluster_of(table: &toml::Table) -> Cluster {
+fn parse_cluster(table: &toml::Table) -> Cluster {
     Cluster {
-        name: text_of(table, "name"),
-        key: text_of(table, "key"),
-        tls_pin: text_of(table, "tlspin"),
-        controller_url: text_of(table, "controllerurl"),
-        git_url: text_of(table, "giturl"),
-        image_url: text_of(table, "imageurl"),
-        docker_push_url: text_of(table, "dockerpushurl"),
-        oauth_url: text_of(table, "oauthurl"),
+        name: get_string(table, "name"),
+        key: get_string(table, "key"),
+        tls_pin: get_string(table, "tlspin"),
+        controller_url: get_string(table, "controllerurl"),
+        git_url: get_string(table, "giturl"),
+        image_url: get_string(table, "imageurl"),
+        docker_push_url: get_string(table, "dockerpushurl"),
+        oauth_url: get_string(table, "oauthurl"),
     }
 }
 
@@ -91,7 +91,7 @@ fn get<'a>(table: &'a toml::Table, key: &str) -> Option<&'a toml::Value> {
     table.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value)
 }
 
-fn text_of(table: &toml::Table, key: &str) -> String {
+fn get_string(table: &toml::Table, key: &str) -> String {
     get(table, key).and_then(toml::Value::as_str).unwrap_or_default().to_owned()
 }
 
@@ -112,7 +112,7 @@ fn quoted(text: &str) -> String {
     quoted
 }
 
-/// Replaces the file with one for its owner alone.
+/// Replaces the file atomically, with mode 0600.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
     kit_atomic_file::replace_with(path, 0o600, |file| {
         file.set_permissions(Permissions::from_mode(0o600))?;
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_file_is_for_its_owner_and_survives_a_link() {
+    fn save_sets_mode_0600_and_follows_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let (real, link) = (dir.path().join("real"), dir.path().join("link"));
         std::fs::write(&real, "").unwrap();

@@ -1,5 +1,4 @@
-//! What the golden outputs are about: app `demo` with a release, its formation and
-//! jobs.
+//! Fixtures: the app `demo` with a release, a formation and jobs.
 
 use crate::controller::Controller;
 

@@ -1,4 +1,4 @@
-//! Changes of an app while others change it, and in the order that loses nothing.
+//! Concurrent changes to an app, and the order of steps that avoids data loss.
 
 use crate::answers::*;
 use crate::controller::Controller;
@@ -8,7 +8,7 @@ const CONFLICT: &str =
     r#"{"code":"conflict","message":"another release is current","retry":false}"#;
 const BUSY: &str = r#"{"code":"validation_error","message":"Cannot create deploy, there is already one in progress for this app.","retry":false}"#;
 
-/// The first of the answers to a deployment, before the one of the population.
+/// A controller that rejects the first deployment and accepts the second.
 async fn refusing(status: u16, refusal: &str) -> Controller {
     let controller = Controller::start().await;
     let done =
@@ -25,11 +25,11 @@ async fn refusing(status: u16, refusal: &str) -> Controller {
 }
 
 #[tokio::test]
-async fn a_change_is_made_again_to_what_others_deployed_meanwhile() {
+async fn change_is_reapplied_after_a_concurrent_deployment() {
     for (status, refusal) in [(409, CONFLICT), (400, BUSY)] {
         let controller = refusing(status, refusal).await;
-        let said = TestUser::with(&controller).flynn("-a demo env set MINE=1").await;
-        TestUser::check(&said, 0, &[&format!("2| Created release {Q}.")]);
+        let output = TestUser::with(&controller).flynn("-a demo env set MINE=1").await;
+        TestUser::check(&output, 0, &[&format!("2| Created release {Q}.")]);
         let changes = controller.changes();
         assert_eq!(changes[1], format!(r#"POST /apps/demo/deploy {{"id":"{Q}","base":"{R}"}}"#));
         assert!(changes[2].contains(r#""env":{"FOO":"theirs","MINE":"1"}"#), "{}", changes[2]);
@@ -38,7 +38,7 @@ async fn a_change_is_made_again_to_what_others_deployed_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_running_deployment_is_waited_for_and_told_once() {
+async fn a_running_deployment_is_waited_for_and_reported_once() {
     let controller = demo().await;
     let running = format!(r#"{{"id":"{Q}","status":"running"}}"#);
     let ended = format!(r#"{{"id":"{Q}","status":"failed","finished_at":"2026-11-21T04:27:14Z"}}"#);
@@ -46,19 +46,19 @@ async fn a_running_deployment_is_waited_for_and_told_once() {
         .answer("GET /apps/demo/deployments", &format!("[{running}]"))
         .answer(&format!("GET /deployments/{Q}"), &running)
         .answer(&format!("GET /deployments/{Q}"), &ended);
-    let said = TestUser::with(&controller).flynn("-a demo limit set web memory=512").await;
+    let output = TestUser::with(&controller).flynn("-a demo limit set web memory=512").await;
     let lines = [
-        "2| memory=512 is taken as memory=512MB",
-        "2| Another deployment of demo is under way, waiting for its end.",
+        "2| memory=512 is interpreted as memory=512MB",
+        "2| Another deployment of demo is in progress, waiting for it to finish.",
         &format!("1| Created release {R2}"),
     ];
-    TestUser::check(&said, 0, &lines);
+    TestUser::check(&output, 0, &lines);
 }
 
 #[tokio::test]
 async fn a_database_goes_after_the_release_without_it() {
     let controller = demo().await;
-    let person = TestUser::with(&controller);
+    let user = TestUser::with(&controller);
     let resource = format!(
         r#"{{"id":"{D}","provider":"{F}","external_id":"/databases/x","env":{{"FOO":"bar"}},"apps":["{A}"]}}"#
     );
@@ -69,20 +69,20 @@ async fn a_database_goes_after_the_release_without_it() {
         .answer("GET /apps/demo/resources", &format!("[{resource}]"))
         .answer("GET /providers/postgres/removed-resources", removed)
         .answer(&delete, &resource);
-    let unasked = person.flynn("-a demo resource remove postgres").await;
+    let unasked = user.flynn("-a demo resource remove postgres").await;
     assert_eq!(unasked.status, 1);
     assert!(unasked.err.contains("-y"), "{unasked:?}");
-    let no = person.flynn_answering("-a demo resource remove postgres", "no\n").await;
+    let no = user.flynn_answering("-a demo resource remove postgres", "no\n").await;
     assert_eq!(no.status, 0);
     assert_eq!(controller.changes(), [""; 0]);
 
-    let said = person.flynn("-a demo resource remove -y postgres").await;
+    let output = user.flynn("-a demo resource remove -y postgres").await;
     let lines = [
         &format!("2| Deleted resource {D}, created release {R2}."),
-        "2| Its data can be had back until 2026-12-24 18:00 UTC: \
+        "2| You can restore it until 2026-12-24 18:00 UTC: \
          flynn -a demo resource restore postgres /databases/x",
     ];
-    TestUser::check(&said, 0, &lines);
+    TestUser::check(&output, 0, &lines);
     let changes = controller.changes();
     assert!(!changes[0].contains("FOO"), "{}", changes[0]);
     assert!(changes[1].starts_with("POST /apps/demo/deploy"));
@@ -103,9 +103,9 @@ async fn a_database_stays_when_the_release_without_it_fails() {
         &stream.replace("app_id=demo", "app_id=bad"),
         &[r#"{"id":1,"object_type":"deployment","data":{"status":"failed","error":"web did not start"}}"#],
     );
-    let said =
+    let output =
         TestUser::with(&controller).flynn(&format!("-a bad resource remove -y postgres {D}")).await;
-    TestUser::check(&said, 1, &["2| web did not start"]);
+    TestUser::check(&output, 1, &["2| web did not start"]);
     assert!(controller.changes().iter().all(|change| !change.starts_with("DELETE")));
 }
 
@@ -117,39 +117,39 @@ async fn a_second_try_uses_the_database_of_the_first() {
     controller
         .answer("GET /providers/postgres", &format!(r#"{{"id":"{F}","name":"postgres"}}"#))
         .answer("GET /apps/demo/resources", &format!("[{resource}]"));
-    let said = TestUser::with(&controller).flynn("-a demo resource add postgres").await;
+    let output = TestUser::with(&controller).flynn("-a demo resource add postgres").await;
     let lines = [
-        format!("2| Using resource {D}, which no release of demo has yet."),
+        format!("2| Using resource {D}, which is attached to demo but not in use."),
         format!("2| Created resource {D} and release {R2}."),
     ];
-    TestUser::check(&said, 0, &lines.each_ref().map(String::as_str));
+    TestUser::check(&output, 0, &lines.each_ref().map(String::as_str));
     assert!(controller.changes()[0].contains(r#""DATABASE_URL":"postgres://x""#));
 }
 
 #[tokio::test]
-async fn a_rollback_goes_to_what_served_before() {
+async fn rollback_selects_the_previously_served_release() {
     let controller = demo().await;
     let served = format!(r#"[{{"id":"{R}"}},{{"id":"{R2}"}}]"#);
     controller.answer("GET /apps/demo/releases?served=true", &served);
-    let said = TestUser::with(&controller).flynn("-a demo release rollback -y").await;
+    let output = TestUser::with(&controller).flynn("-a demo release rollback -y").await;
     let lines = [
         format!("2| Rolling back to release {R2} from {R}."),
         format!("2| Successfully rolled back to release {R2}."),
     ];
-    TestUser::check(&said, 0, &lines.each_ref().map(String::as_str));
+    TestUser::check(&output, 0, &lines.each_ref().map(String::as_str));
     let deploy = format!(r#"POST /apps/demo/deploy {{"id":"{R2}","base":"{R}"}}"#);
     assert_eq!(controller.changes(), [deploy]);
 }
 
 #[tokio::test]
-async fn variables_come_from_a_file_and_go_into_one() {
+async fn env_files_are_read_and_written() {
     let controller = demo().await;
-    let person = TestUser::with(&controller);
+    let user = TestUser::with(&controller);
     let text = "\u{feff}# mine\r\nexport A=\"one two\"\r\nKEY='a\r\nb'\r\n";
-    std::fs::write(person.home.path().join(".env"), text).expect("a file");
+    std::fs::write(user.home.path().join(".env"), text).expect("a file");
     let created = format!("2| Created release {R2}.");
-    TestUser::check(&person.flynn("-a demo env set --file .env B=2").await, 0, &[&created]);
-    let piped = person.flynn_answering("-a demo env set --file -", "C='$x'\n").await;
+    TestUser::check(&user.flynn("-a demo env set --file .env B=2").await, 0, &[&created]);
+    let piped = user.flynn_answering("-a demo env set --file -", "C='$x'\n").await;
     TestUser::check(&piped, 0, &[&created]);
     let changes = controller.changes();
     assert!(
@@ -162,5 +162,5 @@ async fn variables_come_from_a_file_and_go_into_one() {
     let listed = release().replace(r#""FOO":"bar""#, r#""A":"one two","FOO":"bar","KEY":"a\nb""#);
     controller.answer("GET /apps/listed/release", &listed);
     let lines = ["1| A='one two'", "1| FOO=bar", "1| KEY='a", "1| b'"];
-    TestUser::check(&person.flynn("-a listed env").await, 0, &lines);
+    TestUser::check(&user.flynn("-a listed env").await, 0, &lines);
 }

@@ -1,4 +1,4 @@
-//! A controller that answers what a test told it, and remembers what it was asked.
+//! A fake controller that returns scripted responses and records requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,9 +15,8 @@ pub(crate) struct Controller {
     script: Arc<Mutex<Script>>,
 }
 
-/// What is answered to a call.
 #[derive(Clone, Debug)]
-struct Answer {
+struct Reply {
     status: StatusCode,
     headers: Vec<(&'static str, String)>,
     body: String,
@@ -25,7 +24,7 @@ struct Answer {
 
 #[derive(Default)]
 struct Script {
-    answers: BTreeMap<String, Vec<Answer>>,
+    answers: BTreeMap<String, Vec<Reply>>,
     asked: Vec<String>,
 }
 
@@ -40,7 +39,8 @@ impl Controller {
         Self { url, script }
     }
 
-    /// Answers `call`, such as `GET /apps`, with JSON. Told twice, the second time it answers the second.
+    /// Responds to `call`, such as `GET /apps`, with JSON. Several responses are returned in order,
+    /// and the last one repeats.
     pub(crate) fn answer(&self, call: &str, json: &str) -> &Self {
         self.answer_status(call, 200, json)
     }
@@ -58,14 +58,14 @@ impl Controller {
     ) -> &Self {
         let status = StatusCode::from_u16(status).expect("a status");
         let headers = headers.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let answer = Answer { status, headers, body: body.to_owned() };
+        let answer = Reply { status, headers, body: body.to_owned() };
         let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
         script.answers.entry(call.to_owned()).or_default().push(answer);
         drop(script);
         self
     }
 
-    /// Answers `call` with a stream of events.
+    /// Responds to `call` with a stream of events.
     pub(crate) fn events(&self, call: &str, events: &[&str]) -> &Self {
         let stream: String = events.iter().map(|event| format!("data: {event}\n\n")).collect();
         self.answer(call, &stream)
@@ -94,13 +94,13 @@ async fn answer(State(script): State<Arc<Mutex<Script>>>, request: Request) -> R
     // The key of the tests is `kk`: user name empty, as clients have always sent it.
     let answer = match (key, answer) {
         (Some("Basic Omtr"), Some(answer)) => answer,
-        (Some("Basic Omtr"), None) => Answer::empty(StatusCode::NOT_FOUND),
-        (Some(_) | None, _) => Answer::empty(StatusCode::UNAUTHORIZED),
+        (Some("Basic Omtr"), None) => Reply::empty(StatusCode::NOT_FOUND),
+        (Some(_) | None, _) => Reply::empty(StatusCode::UNAUTHORIZED),
     };
     answer.into_response()
 }
 
-impl Answer {
+impl Reply {
     fn empty(status: StatusCode) -> Self {
         Self { status, headers: Vec::new(), body: String::new() }
     }

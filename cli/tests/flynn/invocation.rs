@@ -1,4 +1,4 @@
-//! A person's machine: a home with a config file, and `flynn` run in it.
+//! Runs `flynn` in a temporary home directory with a config file.
 
 use std::io::Cursor;
 
@@ -12,7 +12,6 @@ pub(crate) struct TestUser {
     pub(crate) environment: Environment,
 }
 
-/// What a command said.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CommandOutput {
     pub(crate) out: String,
@@ -21,7 +20,7 @@ pub(crate) struct CommandOutput {
 }
 
 impl TestUser {
-    /// A person without clusters.
+    /// A user without clusters.
     pub(crate) fn new() -> Self {
         let home = tempfile::tempdir().expect("a directory");
         let environment = Environment {
@@ -33,18 +32,18 @@ impl TestUser {
         Self { home, environment }
     }
 
-    /// A person whose only cluster is that controller's.
+    /// A user whose only cluster is that controller's.
     pub(crate) fn with(controller: &Controller) -> Self {
-        let person = Self::new();
-        person.write_rc(&format!(
+        let user = Self::new();
+        user.write_rc(&format!(
             "default = \"default\"\n\n[[cluster]]\n  Name = \"default\"\n  Key = \"kk\"\n  ControllerURL = \"{}\"\n  \
              GitURL = \"https://git.gold.test\"\n  ImageURL = \"http://127.0.0.1:3900\"\n",
             controller.url
         ));
-        person
+        user
     }
 
-    /// The same person with the image service of that controller, and docker installed.
+    /// The same user with the image service of that controller, and docker installed.
     pub(crate) fn with_images(controller: &Controller) -> Self {
         let mut user = Self::with(controller);
         user.write_rc(&user.read_rc().replace("http://127.0.0.1:3900", &controller.url));
@@ -60,7 +59,7 @@ impl TestUser {
         std::fs::read_to_string(self.home.path().join(".flynnrc")).unwrap_or_default()
     }
 
-    /// Runs `flynn` with words separated by blanks.
+    /// Runs `flynn` with words separated by spaces.
     pub(crate) async fn flynn(&self, words: &str) -> CommandOutput {
         self.flynn_answering(words, "").await
     }
@@ -76,13 +75,13 @@ impl TestUser {
         CommandOutput { out: text(out), err: text(err), status }
     }
 
-    /// Runs `flynn` and compares all it says: lines of stdout begin with `1| `, of stderr with `2| `.
+    /// Compares the whole output. Expected stdout lines start with `1| `, stderr lines with `2| `.
     #[track_caller]
-    pub(crate) fn check(said: &CommandOutput, status: u8, lines: &[&str]) {
+    pub(crate) fn check(output: &CommandOutput, status: u8, lines: &[&str]) {
         let part = |mark: &str| {
             let lines = lines.iter().filter_map(|line| line.strip_prefix(mark));
             lines.map(|line| format!("{line}\n")).collect::<String>()
         };
-        assert_eq!(said, &CommandOutput { out: part("1| "), err: part("2| "), status });
+        assert_eq!(output, &CommandOutput { out: part("1| "), err: part("2| "), status });
     }
 }

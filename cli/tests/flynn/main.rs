@@ -1,15 +1,18 @@
-//! What `flynn` prints and asks for, against a controller that answers from a script.
+//! Tests the output and requests of `flynn` against a scripted controller.
 
 mod answers;
+mod backups;
 mod certificates;
 mod changes;
 mod clusters;
 mod controller;
 mod databases;
+mod exports;
 mod golden;
 mod images;
 mod invocation;
 mod mistakes;
+mod reference;
 mod registry;
 mod volumes;
 mod wrong_app;

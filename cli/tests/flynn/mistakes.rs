@@ -1,56 +1,69 @@
-//! What people type wrongly, and the sentence that helps them on.
+//! Error messages and hints for invalid input.
 
 use crate::answers::demo;
 use crate::invocation::TestUser;
 
-/// What is said on stderr.
-async fn complaint(person: &TestUser, words: &str) -> String {
-    let said = person.flynn(words).await;
-    assert_eq!(said.status, 1, "{words}: {said:?}");
-    said.err.trim_end().to_owned()
+async fn stderr_of_failure(user: &TestUser, words: &str) -> String {
+    let output = user.flynn(words).await;
+    assert_eq!(output.status, 1, "{words}: {output:?}");
+    output.err.trim_end().to_owned()
 }
 
 #[tokio::test]
-async fn every_mistake_has_its_sentence() {
+async fn invalid_input_gets_an_error_and_a_hint() {
     let controller = demo().await;
-    let person = TestUser::with(&controller);
-    controller
-        .answer("GET /providers", r#"[{"name":"postgres"}]"#)
-        .answer_status(
-            "GET /apps/nosuch/jobs",
-            404,
-            r#"{"code":"not_found","message":"app \"nosuch\" not found"}"#,
-        )
-        .answer_status(
-            "GET /apps/nosuch/release",
-            404,
-            r#"{"code":"not_found","message":"app \"nosuch\" not found"}"#,
-        );
+    let user = TestUser::with(&controller);
+    controller.answer("GET /providers", r#"[{"name":"postgres"}]"#);
+    let missing =
+        [("flynn-not-found", "app \"nosuch\" not found"), ("flynn-not-found-kind", "app")];
+    for call in ["GET /apps/nosuch/jobs", "GET /apps/nosuch/release"] {
+        controller.answer_headers(call, 404, &missing, "");
+    }
+    // Older controllers send no kind.
+    controller.answer_headers("GET /apps/old/jobs", 404, &[("flynn-not-found", "no app")], "");
     for (words, want) in [
-        ("scael", "scael is not a flynn command. See 'flynn help'\nDid you mean 'flynn scale'?"),
-        ("config", "config is not a flynn command. See 'flynn help'\nDid you mean 'flynn env'?"),
-        ("-a nosuch ps", "app \"nosuch\" not found"),
-        ("-a nosuch env", "app \"nosuch\" not found"),
-        ("-a demo resource add redis", "no provider redis; there are: postgres"),
-        ("-a demo resource remove redis", "no provider redis; there are: postgres"),
-        ("-a demo kill", "flynn kill: <jobs>... is missing"),
-        ("-a demo env set 2X=1", "\"2X\" cannot be a variable's name: it begins with a digit"),
-        ("-a demo env set A-B=1", "\"A-B\" cannot be a variable's name: it has a dash; A_B can"),
+        (
+            "scael",
+            "scael is not a flynn command. See 'flynn help'\nhint: did you mean 'flynn scale'?",
+        ),
+        (
+            "config",
+            "config is not a flynn command. See 'flynn help'\nhint: did you mean 'flynn env'?",
+        ),
+        ("-a nosuch ps", "error: app \"nosuch\" not found"),
+        ("-a nosuch env", "error: app \"nosuch\" not found"),
+        ("-a demo resource add redis", "error: unknown provider \"redis\" (available: postgres)"),
+        (
+            "-a demo resource remove redis",
+            "error: unknown provider \"redis\" (available: postgres)",
+        ),
+        ("-a old ps", "not_found: no app"),
+        ("-a demo route remove http/z", "error: route \"http/z\" not found"),
+        ("-a demo release delete -y z", "error: release \"z\" not found"),
+        ("-a demo kill", "error: missing required argument <jobs>..."),
+        (
+            "-a demo env set 2X=1",
+            "error: invalid variable name \"2X\": must not start with a digit",
+        ),
+        (
+            "-a demo env set A-B=1",
+            "error: invalid variable name \"A-B\": must not contain a dash\nhint: use A_B",
+        ),
         (
             "-a demo deployment timeout x",
-            "error parsing timeout \"x\": it must be a whole number, as in flynn deployment timeout 120",
+            "error parsing timeout \"x\": expected an integer\nhint: for example `flynn deployment timeout 120`",
         ),
     ] {
-        assert_eq!(complaint(&person, words).await, want, "{words}");
+        assert_eq!(stderr_of_failure(&user, words).await, want, "{words}");
     }
     for (words, part) in [
         ("-a demo route add http https://shop.test", "flynn route add http shop.test"),
         ("-a demo limit set web cpu=0", "cpu=0.5"),
-        ("-a demo pg dump --format zip", "there are: custom, plain"),
+        ("-a demo pg dump --format zip", "expected one of custom, plain"),
         ("-a demo env set --file no/such/file", "no/such/file"),
     ] {
-        let complaint = complaint(&person, words).await;
-        assert!(complaint.contains(part), "{words}: {complaint}");
+        let stderr = stderr_of_failure(&user, words).await;
+        assert!(stderr.contains(part), "{words}: {stderr}");
     }
     assert_eq!(
         controller.changes(),

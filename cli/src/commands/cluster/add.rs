@@ -1,8 +1,8 @@
-//! `flynn cluster add`: the block in the config file, and what git needs to push to the cluster.
+//! `flynn cluster add`: saves a cluster in the config file and configures git to push to it.
 
 use std::ffi::OsString;
 
-use crate::connection::{Controller, Path};
+use crate::connection::connect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::{Cluster, replace_file};
@@ -10,36 +10,36 @@ use crate::rc::{Cluster, replace_file};
 /// Arguments of `cluster add`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Replace a cluster of the same name or URLs
+    /// Replace an existing cluster with the same name or URLs
     #[arg(short, long)]
     force: bool,
-    /// Make it the default
+    /// Set as the default cluster
     #[arg(short, long)]
     default: bool,
-    /// Prefix of git remotes, when it is not `https://git.<domain>`
+    /// Prefix of git remotes; defaults to `https://git.<domain>`
     #[arg(long)]
     git_url: Option<String>,
     /// Do not configure git
     #[arg(long)]
     no_git: bool,
-    /// Where images go, when it is not `https://images.<domain>`
+    /// URL of the image registry; defaults to `https://images.<domain>`
     #[arg(long)]
     image_url: Option<String>,
-    /// Where images went in older versions; kept in the file
+    /// Docker push URL of older versions; only stored in the config file
     #[arg(long)]
     docker_push_url: Option<String>,
-    /// Base64 of the SHA-256 of the cluster's certificate
+    /// Base64-encoded SHA-256 of the cluster's TLS certificate
     #[arg(short = 'p', long)]
     tls_pin: Option<String>,
-    /// A name for the cluster
+    /// Local name for the cluster
     name: String,
-    /// Its domain, or the URL of its controller
+    /// Cluster domain or controller URL
     domain: String,
-    /// Its key
+    /// Controller key
     key: String,
 }
 
-/// The most of a CA certificate that is read.
+/// Maximum size of the CA certificate.
 const MAX_CA: usize = 1 << 20;
 
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -81,34 +81,33 @@ impl Args {
     }
 }
 
-/// Lets git trust the cluster's certificate, and ask us for the key.
+/// Configures git to trust the cluster's CA and to use `flynn` as its credential helper.
 async fn configure_git(cluster: &Cluster, context: &Context<'_>) -> Result<()> {
     let git = context.environment.git();
     git.check_installed()?;
     let Some(path) = context.environment.ca_path(&cluster.name) else {
-        return Err(Error::msg("HOME is not set, so git cannot be configured: use --no-git"));
+        return Err(Error::msg("could not configure git: HOME is not set").hint("use --no-git"));
     };
-    let response = Controller::of(cluster)?.raw(Path::of(&["ca-cert"])).await?;
-    let pem = response.bytes().await?;
+    let pem = connect(cluster)?.ca_cert().await?;
     if pem.len() > MAX_CA {
         return Err(Error::msg("the cluster's CA certificate is larger than 1 MiB"));
     }
-    let folder = super::ca_folder(&path);
-    let written = std::fs::create_dir_all(&folder);
+    let directory = super::ca_directory(&path);
+    let written = std::fs::create_dir_all(&directory);
     written
         .and_then(|()| replace_file(&path, &pem))
-        .and_then(|()| replace_file(&folder.join("ca.pem"), &pem))
+        .and_then(|()| replace_file(&directory.join("ca.pem"), &pem))
         .map_err(Error::io(format!("could not write {}", path.display())))?;
     git.set_global(&format!("http.{}.sslCAInfo", cluster.git_url), path.as_os_str())?;
-    // GIT_SSL_CAINFO, where a machine sets it for all, hides the setting above, but not this one.
-    git.set_global(&format!("http.{}.sslCAPath", cluster.git_url), folder.as_os_str())?;
+    // A machine-wide GIT_SSL_CAINFO overrides the setting above, but not this one.
+    git.set_global(&format!("http.{}.sslCAPath", cluster.git_url), directory.as_os_str())?;
     let mut helper = quoted(context.environment.program.as_os_str());
     helper.push(" git-credentials");
     git.set_global(&format!("credential.{}.helper", cluster.git_url), &helper)?;
     Ok(())
 }
 
-/// git hands a helper's text to a shell: a path with characters a shell reads must be quoted.
+/// git runs the helper through a shell, so special characters must be quoted.
 fn quoted(program: &std::ffi::OsStr) -> OsString {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+".contains(byte);
     let text = program.as_encoded_bytes();
@@ -146,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_odd_path_is_quoted_for_git() {
+    fn helper_path_is_shell_quoted() {
         assert_eq!(quoted("/usr/bin/flynn".as_ref()), "/usr/bin/flynn");
         assert_eq!(quoted("/home/a b/it's".as_ref()), "'/home/a b/it'\\''s'");
     }

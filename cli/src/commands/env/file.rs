@@ -1,22 +1,21 @@
-//! Environment files (`.env`): what other tools write into them and read out of them, and what
-//! `flynn env` prints. Where tools disagree about a line, it is refused by its number.
+//! Parses environment files (`.env`) as other tools and `flynn env` write them. Lines that tools
+//! interpret differently are rejected with their line number.
 //!
-//! A line is `NAME=VALUE`, with or without `export`. Quotes around a value keep blanks, `#` and line ends;
-//! inside `"` a backslash stands before `"`, `\`, `$`, and for a line end as `\n`. Nothing is ever replaced by
-//! a variable: `$` is a letter like any other.
+//! A line is `NAME=VALUE`, optionally after `export`. Quotes preserve whitespace, `#` and newlines.
+//! Inside `"`, a backslash escapes `"`, `\` and `$`, and `\n` is a newline. Variables are never
+//! expanded.
 
 use super::name;
 
-/// What is wrong with a file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {what}")]
-pub(super) struct Mistake {
+#[error("line {line}: {reason}")]
+pub(super) struct ParseError {
     line: usize,
-    what: String,
+    reason: String,
 }
 
 /// The variables in the order of the file.
-pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, Mistake> {
+pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, ParseError> {
     let mut text = text.replace("\r\n", "\n");
     if !text.contains('\n') {
         text = text.replace('\r', "\n");
@@ -25,14 +24,15 @@ pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, Mistake> {
     let mut vars = Vec::new();
     while let Some(line) = lines.next_with_content() {
         let found = variable(line, lines.text);
-        let (name, value, rest) = found.map_err(|what| Mistake { line: lines.number(), what })?;
+        let (name, value, rest) =
+            found.map_err(|reason| ParseError { line: lines.number(), reason })?;
         vars.push((name, value));
         lines.at = rest;
     }
     Ok(vars)
 }
 
-/// The lines of a file, of which one variable may take several.
+/// A cursor over lines. One variable may span several.
 struct Lines<'a> {
     text: &'a str,
     at: usize,
@@ -64,7 +64,7 @@ fn line_of(text: &str) -> &str {
 fn variable(at: usize, text: &str) -> Result<(String, String, usize), String> {
     let line = line_of(&text[at..]);
     let Some((name, _)) = line.split_once('=') else {
-        return Err(format!("{:?} has no value: write NAME=VALUE", line.trim()));
+        return Err(format!("{:?} has no value: expected NAME=VALUE", line.trim()));
     };
     let begin = at + name.len() + 1;
     let name = name.trim();
@@ -85,14 +85,14 @@ fn variable(at: usize, text: &str) -> Result<(String, String, usize), String> {
     Ok((name.to_owned(), value, rest.min(text.len())))
 }
 
-/// A value without quotes: up to a comment, without the blanks at its end.
+/// A value without quotes: up to a comment, without trailing whitespace.
 fn plain(line: &str, follows_blank: bool, name: &str) -> Result<String, String> {
     if let Some(comment) = line.strip_prefix('#').filter(|_| follows_blank) {
         if comment.starts_with([' ', '\t']) || comment.is_empty() {
             return Ok(String::new());
         }
         return Err(format!(
-            "is {:?} the value of {name} or a comment? Write {name}='{}'",
+            "{:?} could be the value of {name} or a comment\nhint: quote the value: {name}='{}'",
             line,
             line.trim_end()
         ));
@@ -104,57 +104,57 @@ fn plain(line: &str, follows_blank: bool, name: &str) -> Result<String, String> 
     if value.matches('"').count() % 2 == 1 {
         let rest = line[comment..].trim();
         return Err(format!(
-            "is {rest:?} part of {name} or a comment? Put the value into single quotes"
+            "{rest:?} could be part of {name} or a comment\nhint: put the value in single quotes"
         ));
     }
     Ok(value.trim_end().to_owned())
 }
 
-/// A value in quotes, and its length with them and what follows on the line. As in a shell, more of it may
-/// follow: `'it'\''s'`.
+/// A quoted value, and the bytes consumed up to the end of its last line. As in a shell, adjacent
+/// quoted parts are concatenated: `'it'\''s'`.
 fn quoted(text: &str, first: char, name: &str) -> Result<(String, usize), String> {
     let mut value = String::new();
     let mut rest = text;
     loop {
-        let mut letters = rest.chars();
-        rest = match letters.next() {
-            Some('"') => double(letters.as_str(), &mut value),
+        let mut chars = rest.chars();
+        rest = match chars.next() {
+            Some('"') => double(chars.as_str(), &mut value),
             Some(quote @ ('\'' | '`')) if quote == '\'' || first == '`' => {
-                let inside = letters.as_str().split_once(quote);
+                let inside = chars.as_str().split_once(quote);
                 inside.map(|(inside, rest)| {
                     value.push_str(inside);
                     rest
                 })
             }
             Some('\\') => {
-                value.extend(letters.next());
-                Some(letters.as_str())
+                value.extend(chars.next());
+                Some(chars.as_str())
             }
             Some(_) | None => break,
         }
-        .ok_or_else(|| format!("the quote that {name} begins with is not closed"))?;
+        .ok_or_else(|| format!("unterminated quote in the value of {name}"))?;
     }
     let line = line_of(rest);
     let after = line.trim_start();
     if !after.is_empty() && !after.starts_with('#') {
-        return Err(format!("{after:?} stands behind the closing quote of {name}"));
+        return Err(format!("unexpected {after:?} after the closing quote of {name}"));
     }
     Ok((value, text.len() - rest.len() + line.len()))
 }
 
-/// Adds what stands before the closing `"` and gives what stands behind it.
+/// Appends the text up to the closing `"` and returns the rest.
 fn double<'a>(text: &'a str, value: &mut String) -> Option<&'a str> {
-    let mut letters = text.chars();
+    let mut chars = text.chars();
     loop {
-        match letters.next()? {
-            '"' => return Some(letters.as_str()),
-            '\\' => match letters.next()? {
+        match chars.next()? {
+            '"' => return Some(chars.as_str()),
+            '\\' => match chars.next()? {
                 'n' => value.push('\n'),
                 'r' => value.push('\r'),
-                letter @ ('"' | '\\' | '$' | '`') => value.push(letter),
+                c @ ('"' | '\\' | '$' | '`') => value.push(c),
                 other => value.extend(['\\', other]),
             },
-            letter => value.push(letter),
+            c => value.push(c),
         }
     }
 }
@@ -165,13 +165,13 @@ mod tests {
     use crate::commands::env::listing;
 
     fn value(line: &str) -> Result<String, String> {
-        let vars = parse(line).map_err(|mistake| mistake.to_string())?;
+        let vars = parse(line).map_err(|error| error.to_string())?;
         assert_eq!(vars.len(), 1, "{line}");
         Ok(vars[0].1.clone())
     }
 
     #[test]
-    fn values_are_what_other_tools_read() {
+    fn values_parse_as_in_other_tools() {
         for (line, want) in [
             ("A=1", "1"),
             ("  export A=1  ", "1"),
@@ -213,19 +213,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_variable_is_refused_by_its_line() {
+    fn errors_include_the_line_number() {
         for (text, want) in [
-            ("A=1\nexport MODE\n", "line 2: \"export MODE\" has no value: write NAME=VALUE"),
+            ("A=1\nexport MODE\n", "line 2: \"export MODE\" has no value: expected NAME=VALUE"),
             (
                 "A=\"1\n2\"\n2X=1",
-                "line 3: \"2X\" cannot be a variable's name: it begins with a digit",
+                "line 3: invalid variable name \"2X\": must not start with a digit",
             ),
-            ("A='x\nB=1", "line 1: the quote that A begins with is not closed"),
-            ("A=\"x\" y", "line 1: \"y\" stands behind the closing quote of A"),
-            ("\nA= #fff", "line 2: is \"#fff\" the value of A or a comment? Write A='#fff'"),
+            ("A='x\nB=1", "line 1: unterminated quote in the value of A"),
+            ("A=\"x\" y", "line 1: unexpected \"y\" after the closing quote of A"),
+            (
+                "\nA= #fff",
+                "line 2: \"#fff\" could be the value of A or a comment\nhint: quote the value: A='#fff'",
+            ),
             (
                 "A={\"a\":\"x # y\"}",
-                "line 1: is \"# y\\\"}\" part of A or a comment? Put the value into single quotes",
+                "line 1: \"# y\\\"}\" could be part of A or a comment\nhint: put the value in single quotes",
             ),
         ] {
             assert_eq!(parse(text).unwrap_err().to_string(), want, "{text}");
@@ -233,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_listed_can_be_read_back() {
+    fn listing_round_trips() {
         let values = [
             "",
             "1",
@@ -260,8 +263,8 @@ mod tests {
             "{text}printf '%s\\0' {}",
             (0..vars.len()).map(|at| format!("\"$V{at}\" ")).collect::<String>()
         );
-        let said = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
-        let said = String::from_utf8(said.stdout).unwrap();
-        assert_eq!(said.split_terminator('\0').collect::<Vec<_>>(), values);
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        let output = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(output.split_terminator('\0').collect::<Vec<_>>(), values);
     }
 }

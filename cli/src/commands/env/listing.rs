@@ -1,4 +1,4 @@
-//! Variables as `flynn env` prints them: a shell and `flynn env set --file` read the same out of it.
+//! The output of `flynn env`, which both a shell and `flynn env set --file` can read back.
 
 /// `NAME=value`, with quotes where a shell needs them.
 pub(super) fn line(name: &str, value: &str) -> String {
@@ -10,9 +10,9 @@ pub(super) fn line(name: &str, value: &str) -> String {
     format!("{name}='{}'\n", value.replace('\'', "'\\''"))
 }
 
-/// Whether a shell takes the letter as it is behind an equals sign.
-fn is_plain(letter: char) -> bool {
-    !letter.is_whitespace() && !letter.is_control() && !"'\"`\\$&|;<>()".contains(letter)
+/// Whether the character needs no quoting in a shell assignment.
+fn is_plain(c: char) -> bool {
+    !c.is_whitespace() && !c.is_control() && !"'\"`\\$&|;<>()".contains(c)
 }
 
 #[cfg(test)]

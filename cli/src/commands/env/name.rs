@@ -1,24 +1,22 @@
-//! Names of variables. Programs read any name, but shells, and with them most start scripts, only some.
+//! Validates variable names. Processes accept any name, but shells and start scripts do not.
 
-/// Why a name cannot be set.
 pub(super) fn check(name: &str) -> Result<(), String> {
-    let refused = |why: &str| Err(format!("{name:?} cannot be a variable's name: {why}"));
+    let invalid = |why: &str| Err(format!("invalid variable name {name:?}: {why}"));
     if let Some(rest) = name.strip_prefix("export ") {
-        return refused(&format!("leave `export` out and write {}=…", rest.trim()));
+        return invalid(&format!("unexpected `export`\nhint: use {}=…", rest.trim()));
     }
-    if name.starts_with(|letter: char| letter.is_ascii_digit()) {
-        return refused("it begins with a digit");
+    if name.starts_with(|c: char| c.is_ascii_digit()) {
+        return invalid("must not start with a digit");
     }
-    // A dot is for programs that look for such names, Java's above all; shells pass them on.
-    let is_allowed =
-        |letter: char| letter.is_ascii_alphanumeric() || letter == '_' || letter == '.';
-    match name.chars().find(|letter| !is_allowed(*letter)) {
-        _ if name.is_empty() => refused("it is empty"),
+    // Java programs in particular use dots in names, and shells pass them through.
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '.';
+    match name.chars().find(|c| !is_allowed(*c)) {
+        _ if name.is_empty() => invalid("must not be empty"),
         None => Ok(()),
-        Some('-') => refused(&format!("it has a dash; {} can", name.replace('-', "_"))),
-        Some(letter) => {
-            refused(&format!("only letters, digits and _ can be in it, not {letter:?}"))
+        Some('-') => {
+            invalid(&format!("must not contain a dash\nhint: use {}", name.replace('-', "_")))
         }
+        Some(c) => invalid(&format!("expected letters, digits and _, found {c:?}")),
     }
 }
 
@@ -27,18 +25,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_no_shell_reads_are_refused_with_the_reason() {
+    fn invalid_names_are_rejected_with_a_reason() {
         for name in ["A", "_a1", "node.name", "DATABASE_URL"] {
             assert_eq!(check(name), Ok(()));
         }
         for (name, why) in [
-            ("2X", "it begins with a digit"),
-            ("A-B", "it has a dash; A_B can"),
-            ("export MODE", "leave `export` out and write MODE=…"),
-            ("A B", "only letters, digits and _ can be in it, not ' '"),
-            ("", "it is empty"),
+            ("2X", "must not start with a digit"),
+            ("A-B", "must not contain a dash\nhint: use A_B"),
+            ("export MODE", "unexpected `export`\nhint: use MODE=…"),
+            ("A B", "expected letters, digits and _, found ' '"),
+            ("", "must not be empty"),
         ] {
-            assert_eq!(check(name), Err(format!("{name:?} cannot be a variable's name: {why}")));
+            assert_eq!(check(name), Err(format!("invalid variable name {name:?}: {why}")));
         }
     }
 }

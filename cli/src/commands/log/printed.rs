@@ -1,23 +1,23 @@
-//! Which lines of a log were printed, so that output goes on where it stopped after a reconnect: no line twice,
-//! none left out. Lines of one job and stream come in the order of their times.
+//! Tracks printed log lines, so that output resumes after a reconnect without gaps or duplicates.
+//! The lines of one job and stream arrive in timestamp order.
 
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, FixedOffset};
 
-/// Streams that are remembered. The longest idle ones are forgotten first; lines as old as theirs are not printed
-/// again.
+/// Maximum number of tracked streams. The one idle longest is evicted, and lines older than its
+/// last one are not printed again.
 const MAX_STREAMS: usize = 1024;
 
 type Time = DateTime<FixedOffset>;
-/// A job and what it prints to.
+/// A job ID and a stream name.
 type Source = (String, String);
 
 /// The last printed line of a source.
 #[derive(Clone, Copy, Debug)]
 struct LastLine {
     at: Time,
-    /// Printed lines that have this very time.
+    /// Printed lines with exactly this timestamp.
     lines: u32,
 }
 
@@ -37,7 +37,7 @@ impl PrintedLines {
         self.last.is_empty()
     }
 
-    /// The log comes from its beginning again. Lines before `first`, the first printed one, were not requested.
+    /// Prepares for a replay of the log. Lines before `first`, the first printed one, are skipped.
     pub(super) fn restart(&mut self, first: Option<Time>) {
         self.repeated = self.last.clone();
         self.since = self.since.max(first);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_asked_for_again_goes_on_after_the_last_printed_line() {
+    fn replay_resumes_after_the_last_printed_line() {
         let mut printed = PrintedLines::default();
         assert_eq!(new(&mut printed, &[("a", 1), ("b", 2), ("a", 2), ("a", 2)]), [true; 4]);
         printed.restart(None);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_before_the_first_one_wanted_do_not_come_late() {
+    fn replay_skips_lines_before_the_first_printed_one() {
         let mut printed = PrintedLines::default();
         assert_eq!(new(&mut printed, &[("a", 5)]), [true]);
         printed.restart(at(5));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn tracked_streams_are_bounded() {
         let mut printed = PrintedLines::default();
         for second in 0..=1024_i64 {
             assert!(printed.is_new(&format!("job-{second}"), "stdout", at(second)));

@@ -1,35 +1,33 @@
-//! `flynn release`: what the app has run, with what tells one release from another.
+//! `flynn release`: lists an app's releases with their status, commit and author.
 
 use std::collections::BTreeSet;
 
 use controller_api::{Deployment, DeploymentStatus, Release};
 use kit_ids::ReleaseId;
+use kit_terminal::Table;
 
-use super::{id_of, releases};
-use crate::commands::deploy;
-use crate::connection::Path;
+use crate::commands::{deploy, release_id};
+use crate::connection::optional;
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::{Table, ago};
+use crate::render::ago;
 
-/// Letters of a commit's name that people recognize it by.
-const COMMIT: usize = 10;
+/// Length of an abbreviated commit hash.
+const SHORT_HASH: usize = 10;
 
 pub(super) async fn list(quiet: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let releases = releases(&controller, &app).await?;
+    let releases = controller.app_releases(&app).await?;
     if quiet {
         return context
-            .print(&releases.iter().map(|release| id_of(release) + "\n").collect::<String>());
+            .print(&releases.iter().map(|release| release_id(release) + "\n").collect::<String>());
     }
     let current = deploy::current(&controller, &app).await?.and_then(|release| release.id);
-    let deployments: Option<Vec<Deployment>> =
-        controller.find(Path::of(&["apps", &app, "deployments"])).await?;
+    let deployments = optional(controller.deployments(&app).await)?;
     let history = History { releases, current, deployments: deployments.unwrap_or_default() };
     context.print(&history.table().render())
 }
 
-/// An app's releases and what became of them.
 struct History {
     releases: Vec<Release>,
     current: Option<ReleaseId>,
@@ -37,7 +35,7 @@ struct History {
 }
 
 impl History {
-    /// More than ids and times only where there is something to tell apart: scripts count columns.
+    /// Scripts count columns, so the optional ones appear only if they are informative.
     fn table(&self) -> Table {
         let has = |key: &str| self.releases.iter().any(|release| release.meta.contains_key(key));
         let (has_commits, has_authors) = (has("git.commit"), has("git.author"));
@@ -57,14 +55,14 @@ impl History {
                 Some(_) | None => "",
             };
             let meta = |key: &str| release.meta.get(key).cloned().unwrap_or_default();
-            let commit = meta("git.commit").chars().take(COMMIT).collect();
+            let commit = meta("git.commit").chars().take(SHORT_HASH).collect();
             let created = ago(release.created_at.map(|at| at.0), now);
-            row([id_of(release), created, status.to_owned(), commit, meta("git.author")]);
+            row([release_id(release), created, status.to_owned(), commit, meta("git.author")]);
         }
         table
     }
 
-    /// Releases that were tried and never came up.
+    /// Releases whose deployments all failed.
     fn failed(&self) -> BTreeSet<&ReleaseId> {
         let with = |status| {
             let ended =
@@ -94,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_can_be_told_apart() {
+    fn table_shows_status_commit_and_author() {
         let ended = |id: &str, status: &str| -> Deployment {
             serde_json::from_str(&format!(r#"{{"new_release":"{id}","status":"{status}"}}"#))
                 .unwrap()

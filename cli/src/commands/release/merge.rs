@@ -1,11 +1,10 @@
-//! How the file of `flynn release update` changes a release: maps key by key, lists as a whole,
-//! switches only on.
+//! Merges the file of `flynn release update` into a release: maps are merged by key, lists are
+//! replaced, and booleans can only be turned on.
 
 use std::collections::BTreeMap;
 
 use controller_api::{ProcessType, Release};
 
-/// `base` with what `changes` says.
 pub(super) fn merged(base: Release, changes: Release) -> Release {
     let mut release = base;
     release.env.extend(changes.env);
@@ -67,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_changes_only_what_it_names() {
+    fn omitted_fields_are_kept() {
         let old = release(
             r#"{"env":{"A":"1","B":"2"},"processes":{"echoer":{"args":["/bin/echoer"],"env":{"X":"1","Y":"2"},"omni":true}}}"#,
         );

@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_api::{EventFilter, EventType, ReleaseDeletionEvent};
 use tokio::time::Instant;
 
-use crate::connection::{EventsEnd, Path};
+use crate::connection::{Events, EventsEnd, parse_id};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -16,22 +16,23 @@ pub(super) async fn run(yes: bool, id: &str, context: &mut Context<'_>) -> Resul
     if !yes && !context.confirm(&format!("Are you sure you want to delete release {id:?}?"))? {
         return Ok(());
     }
+    let release = parse_id("release", id)?;
     let filter = EventFilter::of_app(&app).types(&[EventType::ReleaseDeletion]).object(id);
-    let mut events = controller.events(&filter, false).await?;
-    controller.delete(Path::of(&["apps", &app, "releases", id])).await?;
+    let mut events = Events::open(&controller, &filter, false).await?;
+    controller.delete_release(&app, &release).await?;
     let event = match events.next(Some(Instant::now() + TIMEOUT)).await {
         Ok(event) => event,
         Err(EventsEnd::TimedOut) => {
             return Err(Error::msg("timed out waiting for release deletion"));
         }
-        Err(EventsEnd::Failed(failure)) => return Err(failure),
+        Err(EventsEnd::Failed(error)) => return Err(error),
     };
-    let told: ReleaseDeletionEvent =
-        event.data_as().map_err(|error| Error::msg(error.to_string()))?;
-    if !told.error.is_empty() {
-        return Err(Error::msg(told.error));
+    let result: ReleaseDeletionEvent =
+        event.data_as().map_err(Error::about("invalid deletion event"))?;
+    if !result.error.is_empty() {
+        return Err(Error::msg(format!("could not delete release {id}: {}", result.error)));
     }
-    let deletion = told.release_deletion.unwrap_or_default();
+    let deletion = result.release_deletion.unwrap_or_default();
     match deletion.remaining_apps.map_or(0, |apps| apps.len()) {
         0 => {
             let files = deletion.deleted_files.map_or(0, |files| files.len());

@@ -1,26 +1,26 @@
 //! `flynn release show`.
 
-use controller_api::{Artifact, Release};
+use controller_api::Release;
+use kit_terminal::Table;
 
-use super::id_of;
-use crate::commands::deploy;
-use crate::connection::{Controller, Path};
+use crate::commands::{deploy, release_id};
+use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::{Error, Result};
-use crate::render::{Table, go_time};
+use crate::error::{Error, NOT_FOUND, Result};
+use crate::render::go_time;
 
 pub(super) async fn run(json: bool, id: Option<&str>, context: &mut Context<'_>) -> Result<()> {
-    // An id is enough: it needs no app.
+    // With an ID, no app is required.
     let (controller, release) = match id {
         Some(id) => {
             let controller = context.controller()?;
-            let release: Release = controller.get(Path::of(&["releases", id])).await?;
+            let release: Release = controller.release_as(id).await?;
             (controller, release)
         }
         None => {
             let (controller, app) = context.controller_and_app()?;
             let release = deploy::current(&controller, &app).await?;
-            (controller, release.ok_or_else(|| Error::msg("controller: resource not found"))?)
+            (controller, release.ok_or_else(|| Error::verbatim(NOT_FOUND))?)
         }
     };
     if json {
@@ -34,9 +34,9 @@ pub(super) async fn run(json: bool, id: Option<&str>, context: &mut Context<'_>)
 
 async fn table(controller: &Controller, release: &Release) -> Result<Table> {
     let mut table = Table::new();
-    table.row(["ID:".to_owned(), id_of(release)]);
+    table.row(["ID:".to_owned(), release_id(release)]);
     for (at, id) in release.artifacts.iter().enumerate() {
-        let artifact: Artifact = controller.get(Path::of(&["artifacts", id.as_str()])).await?;
+        let artifact = controller.artifact(id).await?;
         let kind = artifact.kind.map(|kind| kind.to_string()).unwrap_or_default();
         table.row([format!("Artifact[{at}]:"), format!("{kind}+{}", artifact.uri)]);
     }

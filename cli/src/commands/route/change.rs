@@ -2,40 +2,40 @@
 
 use controller_api::{Route, RouteKind};
 
-use super::{domain, key_pair, ordered, path_of, settings, validity};
-use crate::connection::Path;
+use super::{domain, key_pair, managed, parse_route_id, settings, validity};
+use crate::commands::archive::Lossless;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// What `route add` makes.
+/// Arguments of `route add`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum NewRoute {
-    /// From a domain, or a path of one
+    /// Add an HTTP route for a domain or a path
     Http {
-        /// The service; `<app>-web` without
+        /// Service to route to; defaults to `<app>-web`
         #[arg(short, long)]
         service: Option<String>,
-        /// The port, when it is not the usual one
+        /// Port to listen on, if not the default
         #[arg(short, long, default_value_t = 0)]
         port: u16,
         #[command(flatten)]
         pair: key_pair::Files,
-        /// Keep a browser on its backend
+        /// Enable cookie-based sticky sessions
         #[arg(long)]
         sticky: bool,
-        /// Only to the service's leader
+        /// Route only to the service's leader
         #[arg(long, overrides_with = "no_leader")]
         leader: bool,
-        /// To all instances
+        /// Route to all instances
         #[arg(long)]
         no_leader: bool,
-        /// Do not wait for requests of a backend that goes
+        /// Do not wait for in-flight requests when a backend stops
         #[arg(long)]
         no_drain_backends: bool,
-        /// A new connection for every request
+        /// Open a new backend connection for every request
         #[arg(long)]
         disable_keep_alives: bool,
-        /// A line in the app's log for every request: flynn log -t router
+        /// Write every request to the app's log; see `flynn log -t router`
         #[arg(long)]
         log_requests: bool,
         #[command(flatten)]
@@ -43,18 +43,18 @@ pub(super) enum NewRoute {
         /// DOMAIN or DOMAIN/PATH
         domain: String,
     },
-    /// From a port of its own
+    /// Add a TCP route on a dedicated port
     Tcp {
-        /// The service; `<app>-web` without
+        /// Service to route to; defaults to `<app>-web`
         #[arg(short, long)]
         service: Option<String>,
-        /// The port; a free one without
+        /// Port to listen on; a free one is allocated by default
         #[arg(short, long, default_value_t = 0)]
         port: u16,
-        /// Only to the service's leader
+        /// Route only to the service's leader
         #[arg(long)]
         leader: bool,
-        /// Do not wait for connections of a backend that goes
+        /// Do not wait for open connections when a backend stops
         #[arg(long)]
         no_drain_backends: bool,
     },
@@ -63,35 +63,35 @@ pub(super) enum NewRoute {
 /// Arguments of `route update`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Update {
-    /// As `flynn route` lists it
+    /// Route ID, as listed by `flynn route`
     id: String,
-    /// The service
+    /// Service to route to
     #[arg(short, long)]
     service: Option<String>,
     #[command(flatten)]
     pair: key_pair::Files,
-    /// Keep a browser on its backend
+    /// Enable cookie-based sticky sessions
     #[arg(long, conflicts_with = "no_sticky")]
     sticky: bool,
-    /// Any backend for any request
+    /// Disable sticky sessions
     #[arg(long)]
     no_sticky: bool,
-    /// Only to the service's leader
+    /// Route only to the service's leader
     #[arg(long, conflicts_with = "no_leader")]
     leader: bool,
-    /// To all instances
+    /// Route to all instances
     #[arg(long)]
     no_leader: bool,
-    /// A new connection for every request
+    /// Open a new backend connection for every request
     #[arg(long, conflicts_with = "enable_keep_alives")]
     disable_keep_alives: bool,
-    /// Connections are used again
+    /// Reuse backend connections
     #[arg(long)]
     enable_keep_alives: bool,
-    /// A line in the app's log for every request: flynn log -t router
+    /// Write every request to the app's log; see `flynn log -t router`
     #[arg(long, conflicts_with = "no_log_requests")]
     log_requests: bool,
-    /// No such lines
+    /// Stop logging requests
     #[arg(long)]
     no_log_requests: bool,
     #[command(flatten)]
@@ -115,7 +115,7 @@ pub(super) async fn add(new: NewRoute, context: &mut Context<'_>) -> Result<()> 
             domain,
             ..
         } => {
-            let (domain, path) = domain::parse(&domain).map_err(Error::msg)?;
+            let (domain, path) = domain::parse(&domain)?;
             Route {
                 port: i64::from(port),
                 certificate: pair.read(context)?,
@@ -135,19 +135,16 @@ pub(super) async fn add(new: NewRoute, context: &mut Context<'_>) -> Result<()> 
         }
     };
     warn(&route, context)?;
-    let made: Route = match controller.post(Path::of(&["apps", &app, "routes"]), &route).await {
-        Ok(made) => made,
-        Err(failure) => return Err(explained(failure, &route)),
-    };
-    let id = made.full_id().unwrap_or_default();
-    match made.kind {
+    let saved = controller.create_route(&app, &route).await?;
+    let id = saved.full_id().unwrap_or_default();
+    match saved.kind {
         RouteKind::Http => context.stdout(id)?,
-        RouteKind::Tcp => context.stdout(format!("{id} listening on port {}", made.port))?,
+        RouteKind::Tcp => context.stdout(format!("{id} listening on port {}", saved.port))?,
     }
-    ordered::wait(&controller, &app, &made, context).await
+    managed::wait(&controller, &app, &saved, context).await
 }
 
-/// Tells what is odd about the route's certificate; it is set all the same.
+/// Warns about problems with the certificate, which is installed regardless.
 fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
     let certificate = route.certificate.iter();
     let warnings = certificate
@@ -155,22 +152,14 @@ fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
     warnings.into_iter().try_for_each(|warning| context.stderr(warning))
 }
 
-/// The controller's refusal, with the reason where older ones keep it to themselves.
-fn explained(failure: Error, route: &Route) -> Error {
-    match failure.message() {
-        Some(message) if message.ends_with("Invalid route") && route.path.len() > 1 => {
-            Error::msg(format!("{message}: {}", domain::missing_root(&route.domain)))
-        }
-        Some(_) | None => failure,
-    }
-}
-
 pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let mut route: Route = controller.get(path_of(&app, &update.id)?).await?;
+    let (kind, id) = parse_route_id(&update.id)?;
+    let mut stored: Lossless<Route> = controller.route_as(&app, kind, &id).await?;
+    let route = &mut stored.value;
     match (&update.service, route.kind) {
         (Some(service), _) => service.clone_into(&mut route.service),
-        (None, RouteKind::Tcp) => return Err(Error::msg("No service name given")),
+        (None, RouteKind::Tcp) => return Err(Error::verbatim("No service name given")),
         (None, RouteKind::Http) => {}
     }
     let switch = |now: &mut bool, on: bool, off: bool| *now = on || (*now && !off);
@@ -182,19 +171,19 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     }
     if route.kind == RouteKind::Http {
         let settings = update.settings.apply(route.settings.as_ref(), context)?;
-        route.settings = settings.or(route.settings);
+        route.settings = settings.or(route.settings.take());
     }
     route.certificate = update.pair.read(context)?;
-    warn(&route, context)?;
-    let made: Route = controller.put(path_of(&app, &update.id)?, &route).await?;
-    match made.kind {
+    warn(route, context)?;
+    let saved = controller.update_route_from(&app, kind, &id, &stored).await?;
+    match saved.kind {
         RouteKind::Http => context.stdout(format!("updated {}", update.id))?,
         RouteKind::Tcp => {
-            context.stdout(format!("{} listening on port {}", update.id, made.port))?
+            context.stdout(format!("{} listening on port {}", update.id, saved.port))?
         }
     }
     match update.settings.wants_certificate() {
-        true => ordered::wait(&controller, &app, &made, context).await,
+        true => managed::wait(&controller, &app, &saved, context).await,
         false => Ok(()),
     }
 }

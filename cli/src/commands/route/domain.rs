@@ -1,14 +1,17 @@
-//! What people type as a route's domain. What can never match a request is refused with the reason and the
-//! right form; the controller has the last word.
+//! Parses the domain argument of a route. Domains that can never match a request are rejected with
+//! a corrected command; the controller validates the rest.
 
-/// A domain with the path behind it, which may be empty.
-pub(super) fn parse(text: &str) -> Result<(&str, String), String> {
-    let refused = |why: &str, right: &str| {
-        Err(format!("{text:?} is no route: {why}. Write flynn route add http {right}"))
+use crate::error::{Error, Result};
+
+/// Splits `DOMAIN[/PATH]`.
+pub(super) fn parse(text: &str) -> Result<(&str, String)> {
+    let invalid = |reason: &str, corrected: &str| {
+        Err(Error::msg(format!("invalid route {text:?}: {reason}"))
+            .hint(format!("flynn route add http {corrected}")))
     };
     if let Some((_, rest)) = text.split_once("://") {
-        return refused(
-            "it is the domain alone, without http:// or https://",
+        return invalid(
+            "expected a domain without http:// or https://",
             rest.trim_end_matches('/'),
         );
     }
@@ -19,29 +22,27 @@ pub(super) fn parse(text: &str) -> Result<(&str, String), String> {
     if let Some((name, port)) = domain.split_once(':')
         && port.bytes().all(|byte| byte.is_ascii_digit())
     {
-        return refused(
-            "apps answer on ports 80 and 443, a domain has no port of its own",
+        return invalid(
+            "a domain cannot have a port; apps are served on ports 80 and 443",
             &format!("{name}{path}"),
         );
     }
     if domain.is_empty() {
-        return refused("it has no domain", "shop.example.com");
+        return invalid("the domain is missing", "shop.example.com");
     }
     if domain.contains(char::is_whitespace) {
-        return refused("a domain has no blanks", &text.split_whitespace().collect::<String>());
+        return invalid(
+            "a domain cannot contain whitespace",
+            &text.split_whitespace().collect::<String>(),
+        );
     }
     let rest = domain.strip_prefix("*.").unwrap_or(domain);
     if rest.contains('*') && domain != "*" {
         let end = domain.rsplit('*').next().unwrap_or_default().trim_start_matches('.');
         let end = if end.is_empty() { "example.com" } else { end };
-        return refused("a star stands for the first part of a name only", &format!("'*.{end}'"));
+        return invalid("a wildcard is only allowed as the first label", &format!("'*.{end}'"));
     }
     Ok((domain, path))
-}
-
-/// Why the controller may have refused a route with a path, in the words of a next step.
-pub(super) fn missing_root(domain: &str) -> String {
-    format!("a path needs a route for the whole domain first: flynn route add http {domain}")
 }
 
 #[cfg(test)]
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn domains_and_paths_are_told_apart() {
+    fn domain_and_path_are_split() {
         for (text, domain, path) in [
             ("shop.test", "shop.test", ""),
             ("shop.test/blog", "shop.test", "/blog"),
@@ -57,12 +58,12 @@ mod tests {
             ("*", "*", ""),
             ("bücher.test", "bücher.test", ""),
         ] {
-            assert_eq!(parse(text), Ok((domain, path.to_owned())), "{text}");
+            assert_eq!(parse(text).unwrap(), (domain, path.to_owned()), "{text}");
         }
     }
 
     #[test]
-    fn what_never_matches_is_refused_with_the_right_form() {
+    fn invalid_domains_get_a_corrected_command() {
         for (text, right) in [
             ("https://shop.test/", "shop.test"),
             ("http://shop.test/blog", "shop.test/blog"),
@@ -72,8 +73,8 @@ mod tests {
             ("shop*.test", "'*.test'"),
             ("/blog", "shop.example.com"),
         ] {
-            let refusal = parse(text).unwrap_err();
-            assert!(refusal.ends_with(&format!("flynn route add http {right}")), "{refusal}");
+            let error = parse(text).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("flynn route add http {right}")), "{error}");
         }
     }
 }

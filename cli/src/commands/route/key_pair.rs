@@ -8,10 +8,10 @@ use crate::error::Error;
 /// `-c` and `-k`: both or none.
 #[derive(Debug, clap::Args)]
 pub(super) struct Files {
-    /// PEM file of the certificate and its chain; `-` for stdin
+    /// PEM file with the certificate and its chain; `-` for stdin
     #[arg(short = 'c', long)]
     tls_cert: Option<String>,
-    /// PEM file of the private key; `-` for stdin
+    /// PEM file with the private key; `-` for stdin
     #[arg(short = 'k', long)]
     tls_key: Option<String>,
 }
@@ -22,7 +22,7 @@ impl Files {
             (None, None) => return Ok(None),
             (Some(certificate), Some(key)) => (certificate, key),
             (Some(_), None) | (None, Some(_)) => {
-                return Err(Error::msg(
+                return Err(Error::verbatim(
                     "Both the TLS certificate AND private key need to be specified",
                 ));
             }

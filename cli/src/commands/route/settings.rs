@@ -1,53 +1,53 @@
 //! Options of `flynn route add http` and `flynn route update` that apply before a request reaches the app.
 
 use controller_api::{BasicUser, HttpSettings, Network};
+use kit_units::parse_binary_size;
 
 use crate::context::Context;
 use crate::error::Error;
-use crate::render::parse_binary_size;
 
 /// Redirects, limits and access.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct Flags {
-    /// Order a certificate for the domain, also in place of the route's own
+    /// Request a certificate automatically, replacing an uploaded one
     #[arg(long, conflicts_with = "no_auto_certificate")]
     auto_certificate: bool,
-    /// Order no certificate for the domain
+    /// Do not request a certificate automatically
     #[arg(long)]
     no_auto_certificate: bool,
     /// Redirect HTTP to HTTPS, once the domain has a certificate
     #[arg(long, conflicts_with = "no_https_redirect")]
     https_redirect: bool,
-    /// Serve HTTP as well
+    /// Do not redirect HTTP to HTTPS
     #[arg(long)]
     no_https_redirect: bool,
-    /// Browsers use HTTPS only for so many seconds; 0 for no such rule
+    /// Max age of the Strict-Transport-Security header; 0 disables it
     #[arg(long, value_name = "seconds")]
     hsts: Option<u32>,
-    /// Seconds that the app has for a response; 0 for the router's limit
+    /// Time limit for the app's response; 0 uses the router's default
     #[arg(long, value_name = "seconds")]
     response_timeout: Option<u32>,
-    /// The largest body of a request, such as 10MB; 0 for no limit
+    /// Maximum request body size, for example 10MB; 0 for no limit
     #[arg(long, value_name = "size")]
     max_body: Option<String>,
-    /// Only clients of these networks: 10.0.0.0/8,192.0.2.7; `all` for every client
+    /// Allow only these networks, for example 10.0.0.0/8,192.0.2.7; `all` allows every client
     #[arg(long, value_name = "networks")]
     allow: Option<String>,
-    /// Only users with a password; a new one is made for this name and shown once
+    /// Require basic auth and add this user; the generated password is shown once
     #[arg(long, value_name = "name")]
     add_user: Option<String>,
-    /// Remove a user
+    /// Remove a basic auth user
     #[arg(long, value_name = "name")]
     remove_user: Option<String>,
 }
 
 impl Flags {
-    /// Whether a certificate is to be ordered now.
+    /// Whether a certificate should be requested now.
     pub(super) fn wants_certificate(&self) -> bool {
         self.auto_certificate
     }
 
-    /// Changes the settings. None if no option was given.
+    /// Applies the flags. Returns `None` if nothing changes.
     pub(super) fn apply(
         &self,
         present: Option<&HttpSettings>,
@@ -90,7 +90,8 @@ impl Flags {
 
 fn size(text: &str) -> Result<Option<u64>, Error> {
     let size = parse_binary_size(text).and_then(|size| u64::try_from(size).ok());
-    let invalid = || Error::msg(format!("invalid size: {text:?}; write --max-body 10MB"));
+    let invalid =
+        || Error::msg(format!("invalid size {text:?}")).hint("for example --max-body 10MB");
     size.map(|size| Some(size).filter(|size| *size > 0)).ok_or_else(invalid)
 }
 
@@ -101,13 +102,17 @@ fn networks(text: &str) -> Result<Vec<Network>, Error> {
     let items = text.split([',', ' ']).filter(|item| !item.is_empty());
     let network = |item: &str| {
         let invalid = |_| {
-            let text = format!("{item:?} is no IP address or network; write --allow 10.0.0.0/8");
-            Error::msg(text)
+            Error::msg(format!("invalid IP address or network {item:?}"))
+                .hint("for example --allow 10.0.0.0/8")
         };
         item.parse().map_err(invalid)
     };
     let all: Vec<Network> = items.map(network).collect::<Result<_, _>>()?;
-    if all.is_empty() { Err(Error::msg("--allow needs networks, or all")) } else { Ok(all) }
+    if all.is_empty() {
+        Err(Error::msg("--allow requires a list of networks or `all`"))
+    } else {
+        Ok(all)
+    }
 }
 
 fn remove_user(settings: &mut HttpSettings, name: &str) -> Result<(), Error> {
@@ -124,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_networks_are_read_as_people_write_them() {
+    fn sizes_and_networks_are_parsed() {
         assert_eq!(size("10MB").ok(), Some(Some(10 << 20)));
         assert_eq!(size("0").ok(), Some(None));
         assert!(size("many").is_err());

@@ -1,4 +1,4 @@
-//! Whom a route's certificate is for, and until when.
+//! Checks the names and expiry of a route's certificate.
 
 use chrono::{DateTime, Utc};
 use controller_api::Certificate;
@@ -9,32 +9,32 @@ pub(super) fn shown(certificate: Option<&Certificate>, now: DateTime<Utc>) -> St
     let Some(certificate) = certificate.filter(|certificate| !certificate.cert.is_empty()) else {
         return String::new();
     };
-    match Leaf::from_pem(&certificate.cert).ok().as_ref().and_then(end) {
+    match Leaf::from_pem(&certificate.cert).ok().as_ref().and_then(expiry) {
         Some(end) if end < now => format!("expired {}", end.format("%Y-%m-%d")),
         Some(end) => format!("until {}", end.format("%Y-%m-%d")),
         None => "unreadable".to_owned(),
     }
 }
 
-/// What browsers will not like about a certificate for this domain.
+/// Reasons why browsers will reject the certificate for this domain.
 pub(super) fn warnings(certificate: &Certificate, domain: &str, now: DateTime<Utc>) -> Vec<String> {
-    // What cannot be read the controller refuses, with the reason.
+    // The controller rejects unparsable certificates with a reason.
     let ordered = Identity::from_pem(&certificate.cert, certificate.key.expose());
     let chain = ordered.as_ref().map_or(certificate.cert.as_str(), Identity::chain_pem);
     let Ok(leaf) = Leaf::from_pem(chain) else { return Vec::new() };
     let mut warnings = Vec::new();
-    if let Some(end) = end(&leaf).filter(|end| *end < now) {
-        warnings.push(format!("Warning: the certificate expired on {}", end.format("%Y-%m-%d")));
+    if let Some(end) = expiry(&leaf).filter(|end| *end < now) {
+        warnings.push(format!("warning: the certificate expired on {}", end.format("%Y-%m-%d")));
     }
     if !leaf.covers(domain) {
         let names =
             if leaf.names.is_empty() { "no name".to_owned() } else { leaf.names.join(", ") };
-        warnings.push(format!("Warning: the certificate is for {names}, not for {domain}"));
+        warnings.push(format!("warning: the certificate is for {names}, not for {domain}"));
     }
     warnings
 }
 
-fn end(leaf: &Leaf) -> Option<DateTime<Utc>> {
+fn expiry(leaf: &Leaf) -> Option<DateTime<Utc>> {
     DateTime::from_timestamp(i64::try_from(leaf.not_after.since_epoch().as_secs()).ok()?, 0)
 }
 
@@ -44,7 +44,7 @@ mod tests {
 
     use super::*;
 
-    /// A certificate for shop.test that holds for 180 days from 2026-01-01 on.
+    /// A certificate for shop.test that is valid for 180 days from 2026-01-01.
     fn certificate() -> Certificate {
         crate::install_tls();
         let begin = kit_clock::Wall::from_epoch(Duration::from_secs(1_767_225_600));
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_have_an_end() {
+    fn expiry_is_shown() {
         let certificate = certificate();
         assert_eq!(shown(Some(&certificate), at("2026-05-01T00:00:00Z")), "until 2026-06-30");
         assert_eq!(shown(Some(&certificate), at("2026-07-01T00:00:00Z")), "expired 2026-06-30");
@@ -71,20 +71,20 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_browsers_refuse_is_told() {
+    fn expired_or_mismatched_certificate_warns() {
         let certificate = certificate();
         let warned = |domain, time| warnings(&certificate, domain, at(time));
         assert_eq!(warned("shop.test", "2026-05-01T00:00:00Z"), [""; 0]);
         let both = warned("www.shop.test", "2026-07-01T00:00:00Z");
         let want = [
-            "Warning: the certificate expired on 2026-06-30",
-            "Warning: the certificate is for shop.test, not for www.shop.test",
+            "warning: the certificate expired on 2026-06-30",
+            "warning: the certificate is for shop.test, not for www.shop.test",
         ];
         assert_eq!(both, want);
     }
 
     #[test]
-    fn the_certificate_of_the_key_counts_in_a_chain_of_any_order() {
+    fn leaf_is_found_in_an_unordered_chain() {
         crate::install_tls();
         let begin = kit_clock::Wall::from_epoch(Duration::from_secs(1_767_225_600));
         let validity = kit_tls::Validity::starting(begin, Duration::from_secs(180 * 86_400));

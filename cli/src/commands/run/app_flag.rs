@@ -2,7 +2,7 @@
 
 use controller_api::App;
 
-use crate::connection::{Controller, Path};
+use crate::connection::{Controller, optional};
 use crate::error::{Error, Result};
 
 /// Refuses a command with `-a NAME` if `NAME` is another app. `arguments` are all words after `run`.
@@ -18,19 +18,17 @@ pub(super) async fn check(
     }
     for (position, name) in app_names(command) {
         if position == 0 {
-            return Err(Error::msg(format!(
-                "-a must come before the command: flynn -a {name} run COMMAND"
-            )));
+            return Err(Error::msg("-a must come before the command")
+                .hint(format!("flynn -a {name} run COMMAND")));
         }
-        let named: Option<App> = controller.find(Path::of(&["apps", name])).await?;
+        let named = optional(controller.app(name).await)?;
         let is_other =
             |named: App| named.name != app && named.id.is_none_or(|id| id.as_str() != app);
         if named.is_some_and(is_other) {
-            return Err(Error::msg(format!(
-                "refusing to run in {app}: the command names the app {name} with -a\n\
-                 To run in {name}: flynn -a {name} run COMMAND\n\
-                 To pass the option to the command: flynn -a {app} run -- COMMAND"
-            )));
+            let message = format!("refusing to run in {app}: the command contains -a {name}");
+            return Err(Error::msg(message)
+                .hint(format!("to run in {name}: flynn -a {name} run COMMAND"))
+                .hint(format!("to pass -a to the command: flynn -a {app} run -- COMMAND")));
         }
     }
     Ok(())
@@ -39,8 +37,8 @@ pub(super) async fn check(
 /// The values of `-a` and `--app` that can be an app's name, each with the option's position.
 fn app_names(command: &[String]) -> Vec<(usize, &str)> {
     let is_name = |name: &str| {
-        name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
-            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-')
+        name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
     let names = command.iter().enumerate().filter_map(|(position, word)| {
         let name = match word.as_str() {

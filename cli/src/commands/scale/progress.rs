@@ -1,25 +1,24 @@
-//! How near a scale request is to what was asked for, told from the app's jobs. The controller calls a request
-//! complete when all process types of the release are as wanted; of those that were not asked for, one that
-//! crashes again and again would keep it open for ever.
+//! Tracks a scale request's progress from job events. The controller completes a request only when
+//! all process types have converged, so an unrelated type in a crash loop would block it forever.
 
 use std::collections::BTreeMap;
 
 use controller_api::{Job, JobState, JobUuid, ProcessCounts, Release};
 use kit_ids::ReleaseId;
 
-/// The jobs of the process types that were asked for.
+/// The jobs of the requested process types.
 #[derive(Debug)]
 pub(super) struct Progress {
     release: Option<ReleaseId>,
     wanted: ProcessCounts,
-    /// Whether counts say how many jobs there will be: of some types it is so many on each host.
+    /// Whether the total is known. It is not for `omni` types, whose count is per host.
     is_countable: bool,
     jobs: BTreeMap<JobUuid, Job>,
 }
 
 impl Progress {
-    /// `jobs` are those that there are before the request is made.
-    pub(super) fn of(release: &Release, wanted: &ProcessCounts, jobs: Vec<Job>) -> Self {
+    /// `jobs` is the state before the request.
+    pub(super) fn new(release: &Release, wanted: &ProcessCounts, jobs: Vec<Job>) -> Self {
         let is_on_each_host =
             |name: &String| release.processes.get(name).is_none_or(|process| process.omni);
         let mut progress = Self {
@@ -29,13 +28,13 @@ impl Progress {
             jobs: BTreeMap::new(),
         };
         for job in jobs {
-            progress.note(job);
+            progress.record(job);
         }
         progress
     }
 
-    /// Takes news of a job; gives it back when it is one of those asked for.
-    pub(super) fn note(&mut self, job: Job) -> Option<&Job> {
+    /// Records a job's state. Returns the job if it has a requested type.
+    pub(super) fn record(&mut self, job: Job) -> Option<&Job> {
         if job.release != self.release || !self.wanted.contains_key(&job.process_type) {
             return None;
         }
@@ -44,7 +43,7 @@ impl Progress {
         self.jobs.get(&uuid)
     }
 
-    /// Whether as many jobs are up as were asked for, and no others are left.
+    /// Whether exactly the requested number of jobs is active, and all are up.
     pub(super) fn is_reached(&self) -> bool {
         self.is_countable
             && self.wanted.iter().all(|(name, count)| self.is_reached_by(name, *count))
@@ -57,13 +56,13 @@ impl Progress {
         states.len() == count as usize && states.iter().all(|state| *state == JobState::Up)
     }
 
-    /// How far the jobs are from what was asked for. It falls when one starts, is up, or ends that is to go.
+    /// The remaining steps. Decreases when a new job starts or comes up, or a surplus job stops.
     pub(super) fn distance(&self) -> i64 {
         self.wanted.iter().map(|(name, count)| self.distance_of(name, i64::from(*count))).sum()
     }
 
     fn distance_of(&self, name: &str, count: i64) -> i64 {
-        // Of types with jobs on every host it is not known how many there will be.
+        // The total of `omni` types is unknown.
         let target = if self.is_countable || count == 0 { count } else { u32::MAX.into() };
         let started = self.count(name, |state| matches!(state, JobState::Starting | JobState::Up));
         let up = self.count(name, |state| state == JobState::Up);
@@ -80,7 +79,7 @@ impl Progress {
         i64::try_from(counted).unwrap_or(i64::MAX)
     }
 
-    /// For each type that was asked for and is not as wanted: `27 of 30 web up`.
+    /// Describes the types that have not converged: `27 of 30 web up`.
     pub(super) fn shortfall(&self) -> String {
         let types = self.wanted.iter().filter(|(name, count)| !self.is_reached_by(name, **count));
         let texts = types.map(|(name, count)| {
@@ -124,53 +123,53 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_asked_for_counts() {
-        let mut progress = Progress::of(&release(), &wanted("web", 2), vec![job(1, "web", "up")]);
+    fn other_process_types_are_ignored() {
+        let mut progress = Progress::new(&release(), &wanted("web", 2), vec![job(1, "web", "up")]);
         assert!(!progress.is_reached());
-        assert!(progress.note(job(9, "clock", "down")).is_none());
-        assert!(progress.note(job(2, "web", "starting")).is_some());
+        assert!(progress.record(job(9, "clock", "down")).is_none());
+        assert!(progress.record(job(2, "web", "starting")).is_some());
         assert!(!progress.is_reached());
-        progress.note(job(2, "web", "up"));
+        progress.record(job(2, "web", "up"));
         assert!(progress.is_reached());
     }
 
     #[test]
-    fn jobs_that_go_are_waited_for() {
+    fn scale_down_waits_for_stopping_jobs() {
         let jobs = vec![job(1, "web", "up"), job(2, "web", "up")];
-        let mut progress = Progress::of(&release(), &wanted("web", 1), jobs);
-        progress.note(job(2, "web", "stopping"));
+        let mut progress = Progress::new(&release(), &wanted("web", 1), jobs);
+        progress.record(job(2, "web", "stopping"));
         assert!(!progress.is_reached());
-        progress.note(job(2, "web", "down"));
+        progress.record(job(2, "web", "down"));
         assert!(progress.is_reached());
     }
 
     #[test]
-    fn a_job_that_crashes_again_and_again_is_no_progress() {
-        let mut progress = Progress::of(&release(), &wanted("web", 2), vec![]);
+    fn crash_loop_is_not_progress() {
+        let mut progress = Progress::new(&release(), &wanted("web", 2), vec![]);
         let mut distances = vec![progress.distance()];
         for (n, state) in [(1, "pending"), (1, "starting"), (1, "up"), (2, "starting")] {
-            progress.note(job(n, "web", state));
+            progress.record(job(n, "web", state));
             distances.push(progress.distance());
         }
         assert_eq!(distances, [4, 4, 3, 2, 1]);
         assert_eq!(progress.shortfall(), "1 of 2 web up");
         for (n, state) in [(2, "down"), (3, "pending"), (3, "starting"), (3, "down")] {
-            progress.note(job(n, "web", state));
+            progress.record(job(n, "web", state));
             assert!(progress.distance() >= 1);
         }
         let jobs = vec![job(1, "web", "up"), job(2, "web", "up")];
-        let mut progress = Progress::of(&release(), &wanted("web", 1), jobs);
+        let mut progress = Progress::new(&release(), &wanted("web", 1), jobs);
         let mut distances = vec![progress.distance()];
         for state in ["stopping", "down"] {
-            progress.note(job(2, "web", state));
+            progress.record(job(2, "web", state));
             distances.push(progress.distance());
         }
         assert_eq!(distances, [2, 1, 0]);
     }
 
     #[test]
-    fn counts_for_each_host_are_left_to_the_controller() {
-        let progress = Progress::of(&release(), &wanted("each", 1), vec![job(1, "each", "up")]);
+    fn omni_types_are_left_to_the_controller() {
+        let progress = Progress::new(&release(), &wanted("each", 1), vec![job(1, "each", "up")]);
         assert!(!progress.is_reached());
     }
 }

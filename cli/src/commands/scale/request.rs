@@ -1,4 +1,4 @@
-//! What `flynn scale` was asked for: `web=3,disk=ssd worker=0`.
+//! Parses the arguments of `flynn scale`: `web=3,disk=ssd worker=0`.
 
 use controller_api::{ProcessCounts, ProcessTags, Release};
 
@@ -18,7 +18,7 @@ impl Request {
         for text in specs {
             let Some((name, spec)) = text.split_once('=').filter(|(name, _)| !name.is_empty())
             else {
-                return Err(Error::msg("ERROR: scale args must be of the form <typ>=<spec>"));
+                return Err(Error::verbatim("ERROR: scale args must be of the form <typ>=<spec>"));
             };
             let (count, tags) =
                 spec.split_once(',').map_or((spec, None), |(count, tags)| (count, Some(tags)));
@@ -38,15 +38,15 @@ impl Request {
         if unknown.is_empty() {
             return Ok(request);
         }
-        Err(Error::msg(format!("ERROR: unknown process types: {}", unknown.join(", "))))
+        Err(Error::verbatim(format!("ERROR: unknown process types: {}", unknown.join(", "))))
     }
 }
 
 fn quantity(count: &str, text: &str) -> Result<u32, Error> {
-    let unreadable = || Error::msg(format!("ERROR: could not parse quantity in {text:?}"));
+    let unreadable = || Error::verbatim(format!("ERROR: could not parse quantity in {text:?}"));
     let count: i64 = count.parse().map_err(|_| unreadable())?;
     if count < 0 {
-        return Err(Error::msg(format!(
+        return Err(Error::verbatim(format!(
             "ERROR: process quantities cannot be negative in {text:?}"
         )));
     }
@@ -63,11 +63,11 @@ mod tests {
             release.processes.insert(name.to_owned(), controller_api::ProcessType::default());
         }
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        Request::parse(&words, &release).map_err(|failure| failure.to_string())
+        Request::parse(&words, &release).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn counts_and_tags_are_read() {
+    fn counts_and_tags_are_parsed() {
         let request = parse("web=3,disk=ssd,fast worker=0").unwrap();
         assert_eq!(request.counts, [("web".to_owned(), 3), ("worker".to_owned(), 0)].into());
         let tags = [("disk".to_owned(), "ssd".to_owned()), ("fast".to_owned(), "true".to_owned())];
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_in_the_words_of_old() {
+    fn errors_match_the_original_client() {
         for (words, want) in [
             ("web", "ERROR: scale args must be of the form <typ>=<spec>"),
             ("web=x", "ERROR: could not parse quantity in \"web=x\""),

@@ -1,4 +1,4 @@
-//! The time between a scale request and its completion: one line for each step of a job.
+//! Waits for a scale request to complete, printing each job's state changes.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use crate::connection::{Controller, Events, EventsEnd};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// How long the command waits while no further job starts, is up or ends.
+/// How long to wait without any progress.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the controller has to call a request complete whose jobs are there.
+/// How long to wait for the completion event once the requested jobs are up.
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Opens the stream before the request is sent, so that nothing is missed.
 pub(super) async fn subscribe(controller: &Controller, app: &str) -> Result<Events> {
     let types = [EventType::Job, EventType::ScaleRequest, EventType::ScaleRequestCancelation];
-    controller.events(&EventFilter::of_app(app).types(&types), false).await
+    Events::open(controller, &EventFilter::of_app(app).types(&types), false).await
 }
 
-/// Prints the events of the jobs that were asked for until they are there.
+/// Prints job events until the requested counts are reached.
 pub(super) async fn until_complete(
     mut events: Events,
     request: &ScaleRequest,
@@ -41,12 +41,12 @@ pub(super) async fn until_complete(
         let event = match events.next(Some(settled.unwrap_or(deadline).min(deadline))).await {
             Ok(event) => event,
             Err(EventsEnd::TimedOut) if settled.is_some() => return Ok(()),
-            Err(EventsEnd::TimedOut) => return Err(too_late(&progress, started, context)?),
-            Err(EventsEnd::Failed(failure)) => return Err(failure),
+            Err(EventsEnd::TimedOut) => return Err(timeout_error(&progress, started, context)?),
+            Err(EventsEnd::Failed(error)) => return Err(error),
         };
         match event.object_type {
             Some(EventType::Job) => {
-                tell_job(&event, &mut progress, context)?;
+                print_job(&event, &mut progress, context)?;
                 let distance = progress.distance();
                 if distance < nearest {
                     (nearest, deadline) = (distance, Instant::now() + TIMEOUT);
@@ -62,34 +62,38 @@ pub(super) async fn until_complete(
     }
 }
 
-fn too_late(progress: &Progress, started: Instant, context: &mut Context<'_>) -> Result<Error> {
+fn timeout_error(
+    progress: &Progress,
+    started: Instant,
+    context: &mut Context<'_>,
+) -> Result<Error> {
     for (job, reason) in progress.reasons() {
         context.stderr(format!("{} {}: {reason}", job.process_type, shown_id(job)))?;
     }
     let (waited, idle) = (started.elapsed().as_secs(), TIMEOUT.as_secs());
-    Ok(Error::msg(format!(
+    Ok(Error::verbatim(format!(
         "timed out waiting for scale to complete (waited {waited} seconds): {}, and nothing has changed for \
-         {idle} seconds. Flynn goes on trying: `flynn ps` shows the jobs",
+         {idle} seconds",
         progress.shortfall()
-    )))
+    )).hint("the scheduler keeps trying; check the jobs with `flynn ps`"))
 }
 
-fn tell_job(event: &Event, progress: &mut Progress, context: &mut Context<'_>) -> Result<()> {
+fn print_job(event: &Event, progress: &mut Progress, context: &mut Context<'_>) -> Result<()> {
     let Ok(job) = event.data_as::<Job>() else { return Ok(()) };
-    let Some(job) = progress.note(job) else { return Ok(()) };
+    let Some(job) = progress.record(job) else { return Ok(()) };
     let time = chrono::Local::now().format("%H:%M:%S%.3f");
     let state = job.state.map(|state| state.to_string()).unwrap_or_default();
     context.stdout(format!("{time} ==> {} {} {state}", job.process_type, shown_id(job)))
 }
 
 fn is_complete(event: &Event, request: &ScaleRequest) -> Result<bool> {
-    let Ok(told) = event.data_as::<ScaleRequest>() else { return Ok(false) };
-    if told.id.is_none() || told.id != request.id {
+    let Ok(update) = event.data_as::<ScaleRequest>() else { return Ok(false) };
+    if update.id.is_none() || update.id != request.id {
         return Ok(false);
     }
-    match told.state {
+    match update.state {
         Some(ScaleState::Complete) => Ok(true),
-        Some(ScaleState::Cancelled) => Err(Error::msg("scale request cancelled")),
+        Some(ScaleState::Cancelled) => Err(Error::verbatim("scale request cancelled")),
         Some(ScaleState::Pending) | None => Ok(false),
     }
 }

@@ -1,4 +1,4 @@
-//! Times and spans as `flynn` prints them.
+//! Times and durations as `flynn` prints them.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use chrono::{DateTime, SecondsFormat, Utc};
 /// `3 minutes ago`; nothing for a time that was never set.
 pub(crate) fn ago(at: Option<DateTime<Utc>>, now: DateTime<Utc>) -> String {
     match at {
-        Some(at) if at.timestamp() > UNSET_BEFORE => format!("{} ago", rough_span(now - at)),
+        Some(at) if at.timestamp() > UNSET_BEFORE => format!("{} ago", rough_duration(now - at)),
         Some(_) | None => String::new(),
     }
 }
 
-/// Times before the year 2 mean "never" on this wire.
+/// Times before the year 2 mean "never" in the API.
 const UNSET_BEFORE: i64 = -62_104_000_000;
 
-fn rough_span(span: chrono::TimeDelta) -> String {
+fn rough_duration(span: chrono::TimeDelta) -> String {
     let (seconds, minutes) = (span.num_seconds(), span.num_minutes());
     let (hours, days) = (span.num_hours(), span.num_days());
     match () {
@@ -32,7 +32,7 @@ fn rough_span(span: chrono::TimeDelta) -> String {
     }
 }
 
-/// A span as Go prints it: `69.621597ms`, `1m30.5s`, `2h0m0s`.
+/// A duration as Go prints it: `69.621597ms`, `1m30.5s`, `2h0m0s`.
 pub(crate) fn go_duration(span: Duration) -> String {
     let nanos = span.as_nanos();
     match nanos {
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_print_as_go_does() {
+    fn durations_print_as_go_does() {
         for (nanos, want) in [
             (0, "0s"),
             (7, "7ns"),

@@ -1,0 +1,99 @@
+//! Describes usage errors. An unknown option gets no message, as in the original client: the usage
+//! on stdout lists the valid ones.
+
+use std::error::Error as _;
+
+use clap::Error;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+/// The text for stderr when the arguments of `command` are invalid.
+pub(super) fn describe(error: &Error, command: &str) -> Option<String> {
+    let (kind, argument) = (error.kind(), texts(error, ContextKind::InvalidArg));
+    let is = |kinds: &[ErrorKind]| kinds.contains(&kind);
+    let reason = if is(&[ErrorKind::MissingRequiredArgument]) {
+        format!("missing required argument {}", argument.to_lowercase())
+    } else if is(&[
+        ErrorKind::MissingSubcommand,
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+    ]) {
+        "missing subcommand".to_owned()
+    } else if is(&[ErrorKind::InvalidSubcommand]) {
+        unknown_subcommand(error)
+    } else if is(&[ErrorKind::InvalidValue, ErrorKind::ValueValidation]) {
+        invalid_value(error, &argument)
+    } else if is(&[ErrorKind::ArgumentConflict]) {
+        format!("{argument} cannot be used with {}", texts(error, ContextKind::PriorArg))
+    } else if ["-a", "--app", "-c", "--cluster"].contains(&argument.as_str()) {
+        format!("{argument} must come before the command\nhint: flynn {argument} NAME {command}")
+    } else if is(&[ErrorKind::UnknownArgument]) && !argument.starts_with('-') {
+        format!("unexpected argument {argument:?}")
+    } else {
+        return None;
+    };
+    Some(format!("error: {reason}"))
+}
+
+fn unknown_subcommand(error: &Error) -> String {
+    let name = texts(error, ContextKind::InvalidSubcommand);
+    let suggestions = texts(error, ContextKind::SuggestedSubcommand);
+    match suggestions.split(", ").next().filter(|first| !first.is_empty()) {
+        Some(first) => format!("unknown subcommand {name:?}\nhint: did you mean {first:?}?"),
+        None => format!("unknown subcommand {name:?}"),
+    }
+}
+
+fn invalid_value(error: &Error, argument: &str) -> String {
+    let value = texts(error, ContextKind::InvalidValue);
+    let valid = texts(error, ContextKind::ValidValue);
+    let invalid = format!("invalid value {value:?} for {argument}");
+    match error.source() {
+        _ if value.is_empty() => format!("{argument} requires a value"),
+        Some(cause) => format!("{invalid}: {cause}"),
+        None if valid.is_empty() => invalid,
+        None => format!("{invalid}: expected one of {valid}"),
+    }
+}
+
+fn texts(error: &Error, kind: ContextKind) -> String {
+    if let Some(ContextValue::Strings(texts)) = error.get(kind) {
+        return texts.join(", ");
+    }
+    if let Some(ContextValue::String(text)) = error.get(kind) {
+        return text.clone();
+    }
+    String::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    #[derive(Debug, Parser)]
+    struct Words {
+        #[arg(long, value_parser = ["plain", "custom"])]
+        format: Option<String>,
+        #[arg(long)]
+        port: Option<u16>,
+        domain: String,
+    }
+
+    #[test]
+    fn usage_errors_include_the_reason() {
+        let port = r#"error: invalid value "99999" for --port <PORT>: 99999 is not in 0..=65535"#;
+        let format =
+            r#"error: invalid value "tgz" for --format <FORMAT>: expected one of plain, custom"#;
+        for (words, want) in [
+            ("", Some("error: missing required argument <domain>")),
+            ("a b", Some("error: unexpected argument \"b\"")),
+            ("a --port 99999", Some(port)),
+            ("a --format tgz", Some(format)),
+            ("a -a shop", Some("error: -a must come before the command\nhint: flynn -a NAME x")),
+            ("a --bogus", None),
+        ] {
+            let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
+            let exit = crate::arguments::parse::<Words>("x", &words).unwrap_err();
+            assert_eq!(exit.reason.as_deref(), want, "{words:?}");
+            assert_eq!(exit.status, 1);
+        }
+    }
+}
