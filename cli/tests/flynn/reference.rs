@@ -1,0 +1,43 @@
+//! Generates the command reference from the help texts, and fails when the committed page is stale.
+
+use crate::invocation::TestUser;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/flynn.md");
+const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p cli --test flynn reference";
+
+/// The names in a help text's `Commands:` section.
+fn subcommands(help: &str) -> Vec<&str> {
+    let section = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    // Wrapped descriptions are indented further than names.
+    let entries =
+        section.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("     "));
+    entries.filter_map(|line| line.split_whitespace().next()).collect()
+}
+
+async fn render() -> String {
+    let user = TestUser::new();
+    let mut page = format!(
+        "# flynn command reference\n\nGenerated from the help texts. To update it, run `{UPDATE}`.\n"
+    );
+    let mut pending = vec![String::new()];
+    while let Some(command) = pending.pop() {
+        let output = user.flynn(&format!("{command} --help")).await;
+        assert_eq!(output.status, 0, "flynn{command} --help: {output:?}");
+        let level = if command.matches(' ').count() > 1 { "###" } else { "##" };
+        let lines: Vec<&str> = output.out.trim_end().lines().map(str::trim_end).collect();
+        page += &format!("\n{level} flynn{command}\n\n```text\n{}\n```\n", lines.join("\n"));
+        let names = subcommands(&output.out);
+        pending.extend(names.iter().rev().map(|name| format!("{command} {name}")));
+    }
+    page
+}
+
+#[tokio::test]
+async fn command_reference_is_up_to_date() {
+    let page = render().await;
+    assert!(page.contains("\n### flynn route add http\n"), "nested subcommands are missing");
+    if std::env::var("UPDATE_DOCS").is_ok_and(|value| value == "1") {
+        std::fs::write(PAGE, &page).unwrap();
+    }
+    assert!(std::fs::read_to_string(PAGE).unwrap() == page, "{PAGE} is stale: run `{UPDATE}`");
+}
