@@ -25,6 +25,7 @@ fn is_root(route: &Route) -> bool {
 
 /// Refuses to delete one of the platform's routes (`next` is `None`), or to change where it sends requests.
 pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>) -> Result<()> {
+    next.map_or(Ok(()), check_target)?;
     let is_platform = service_of(config, stored) == Some(stored.service.as_str())
         && is_root(stored)
         && !stored.shadowed;
@@ -42,6 +43,7 @@ pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>
 
 /// Refuses a route for a path of one of the platform's domains: it would take over part of the API.
 pub(crate) fn check_new(config: &Config, route: &Route) -> Result<()> {
+    check_target(route)?;
     if is_root(route) || service_of(config, route).is_none() {
         return Ok(());
     }
@@ -49,4 +51,26 @@ pub(crate) fn check_new(config: &Config, route: &Route) -> Result<()> {
         "cannot add a route below {}: it is part of the platform. Use another domain",
         route.domain
     )))
+}
+
+/// The blob store trusts the addresses of hosts, and cannot tell a router's TCP connection from a host's.
+fn check_target(route: &Route) -> Result<()> {
+    if route.kind != RouteKind::Tcp || !route.service.eq_ignore_ascii_case("blobstore") {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        "cannot route TCP to the service blobstore: it would expose all apps' layers without a key. Use an HTTP route",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tcp_routes_to_the_blob_store_are_refused() {
+        assert!(check_target(&Route::tcp(0, "blobstore")).is_err());
+        assert!(check_target(&Route::tcp(0, "shop-web")).is_ok());
+        assert!(check_target(&Route::http("blobs.example", "blobstore")).is_ok());
+    }
 }
