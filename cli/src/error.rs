@@ -86,7 +86,11 @@ impl Error {
 
     /// Whether the missing object is the app itself rather than, say, its release.
     pub(crate) fn is_about_the_app(&self) -> bool {
-        self.client_error().is_some_and(|error| error.missing_kind() == Some("app"))
+        let Some(error) = self.client_error().and_then(ClientError::api) else { return false };
+        // Controllers of 0d0a3d3 send only this text.
+        let has_text =
+            || error.message.starts_with("app \"") && error.message.ends_with("not found");
+        error.missing_kind().map_or_else(has_text, |kind| kind == "app")
     }
 
     pub(crate) fn status(&self) -> u8 {

@@ -64,7 +64,7 @@ pub(super) fn problem(route: &Route) -> Option<String> {
 pub(super) fn shown(route: &Route, now: DateTime<Utc>) -> String {
     match &route.managed_certificate {
         Some(managed) if !managed.issued && managed.problem.is_some() => "not issued".to_owned(),
-        Some(managed) if !managed.issued => "pending".to_owned(),
+        Some(managed) if !managed.issued => "ordered".to_owned(),
         Some(_) | None => validity::shown(route.certificate.as_ref(), now),
     }
 }
@@ -90,7 +90,7 @@ mod tests {
     fn failed_issuance_shows_reason_and_next_attempt() {
         let now = Utc::now();
         for (issued, given, cell, line) in [
-            (false, None, "pending", None),
+            (false, None, "ordered", None),
             (
                 false,
                 Some("DNS has no address"),
