@@ -28,7 +28,7 @@ await_page() {
     curl -sf --max-time 2 "$page" && return 0
     sleep 0.1
   done
-  printf '%s does not answer; the app has these processes:\n' "$page" >&2
+  printf '%s is not responding. Jobs of the app:\n' "$page" >&2
   "$bin/flynn" -c "$(cat "$data_dir/cluster")" -a hello ps >&2
   return 1
 }

@@ -15,18 +15,18 @@ check_machine() {
 
 check_options() {
   local name='[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?' option port
-  [[ $domain =~ ^$name(\.$name)*$ ]] || fail "--domain $domain is no domain name: give one such as flynn.localhost"
+  [[ $domain =~ ^$name(\.$name)*$ ]] || fail "invalid --domain $domain: expected a domain name, for example flynn.localhost"
   for option in http https; do
     port=${option}_port
-    [[ ${!port} =~ ^[1-9][0-9]{0,4}$ && ${!port} -le 65535 ]] || fail "--$option-port ${!port} is no port: give a number from 1 to 65535"
-    [[ ! ${!port} =~ ^(53|1111|1113|5000|5002)$ ]] || fail "--$option-port ${!port} is a port of the platform itself: choose another"
+    [[ ${!port} =~ ^[1-9][0-9]{0,4}$ && ${!port} -le 65535 ]] || fail "invalid --$option-port ${!port}: expected a number from 1 to 65535"
+    [[ ! ${!port} =~ ^(53|1111|1113|5000|5002)$ ]] || fail "--$option-port ${!port} is reserved for the platform: choose another"
   done
-  [ "$http_port" != "$https_port" ] || fail "--http-port and --https-port are both $http_port: choose two ports"
+  [ "$http_port" != "$https_port" ] || fail "--http-port and --https-port are both $http_port: choose different ports"
   [ -n "$external_ip" ] || awk '$2 == "00000000" {found = 1} END {exit !found}' /proc/net/route ||
-    fail 'this machine has no default route: name its address with --external-ip'
-  [[ -z $external_ip || $external_ip =~ ^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "--external-ip $external_ip is no IPv4 address"
-  [[ $data_dir != / && $data_dir != *[[:space:]]* ]] || fail "--data-dir $data_dir cannot be used: give a directory of its own, without spaces in its name"
-  [ ! -e "$data_dir" ] || [ -d "$data_dir" ] || fail "--data-dir $data_dir is no directory"
+    fail 'this machine has no default route: set its address with --external-ip'
+  [[ -z $external_ip || $external_ip =~ ^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "--external-ip $external_ip is not an IPv4 address"
+  [[ $data_dir != / && $data_dir != *[[:space:]]* ]] || fail "--data-dir $data_dir cannot be used: choose a dedicated directory without spaces in its path"
+  [ ! -e "$data_dir" ] || [ -d "$data_dir" ] || fail "--data-dir $data_dir is not a directory"
   check_kept domain "$domain"
   check_kept http-port "$http_port"
   check_kept https-port "$https_port"
@@ -39,7 +39,7 @@ check_kept() {
   local kept
   kept=$(kept "$1")
   [ -z "$kept" ] || [ "$kept" = "$2" ] ||
-    fail "the platform in $data_dir was made with --$1 $kept: leave --$1 out, or remove that platform first ($purge)"
+    fail "the platform in $data_dir was installed with --$1 $kept: omit --$1, or remove that platform first ($purge)"
 }
 
 # These files list loaded modules; modprobe finds those that can be loaded.
@@ -52,9 +52,9 @@ check_kernel() {
   for kind in mnt net pid user uts ipc cgroup; do
     [ -e "/proc/self/ns/$kind" ] || fail "this kernel has no $kind namespaces, which containers need: boot another, such as Debian's linux-image-amd64"
   done
-  [ "$(cat /proc/sys/user/max_user_namespaces)" -gt 0 ] || fail 'user namespaces are switched off here: sysctl -w user.max_user_namespaces=15000'
-  [ -e /dev/loop-control ] || modprobe -n -q loop 2>/dev/null || fail 'there are no loop devices (/dev/loop-control), which layers and disks need: load the module loop, or boot another kernel'
-  grep -q '^cgroup2\? \| cgroup2\? ' /proc/mounts || fail 'no control groups are mounted below /sys/fs/cgroup, which limits need: mount them (systemd does), then run this again'
+  [ "$(cat /proc/sys/user/max_user_namespaces)" -gt 0 ] || fail 'user namespaces are disabled: run sysctl -w user.max_user_namespaces=15000'
+  [ -e /dev/loop-control ] || modprobe -n -q loop 2>/dev/null || fail 'loop devices (/dev/loop-control) are required for layers and disks: load the loop module, or boot another kernel'
+  grep -q '^cgroup2\? \| cgroup2\? ' /proc/mounts || fail 'cgroups are required for resource limits, but none are mounted at /sys/fs/cgroup: mount them (systemd does), then run this again'
   check_network
 }
 
@@ -65,7 +65,7 @@ check_network() {
   for kind in bridge 'veth peer name flynn1' 'vxlan id 1 dev lo dstport 4789'; do
     # shellcheck disable=SC2086 # words of one command
     unshare --net ip link add flynn0 type $kind 2>/dev/null ||
-      fail "this kernel cannot make links of type ${kind%% *}, which the network of containers needs: load the module, or boot another kernel"
+      fail "this kernel cannot create links of type ${kind%% *}, which container networking requires: load the module, or boot another kernel"
   done
   ! command -v nft >/dev/null || unshare --net nft list tables >/dev/null 2>&1 ||
     fail 'this kernel has no nf_tables, which the firewall needs: load the module, or boot another kernel'
@@ -74,7 +74,7 @@ check_network() {
 check_memory() {
   local memory
   memory=$(awk '/^MemTotal/ {print int($2 / 1024)}' /proc/meminfo)
-  [ "$memory" -ge 1900 ] || fail "this machine has $memory MB of memory; 2 GB are needed"
+  [ "$memory" -ge 1900 ] || fail "this machine has $memory MB of memory; 2 GB are required"
 }
 
 check_disk() { [ -d "$data_dir/layers" ] || need_space "$data_dir" 3000 --data-dir; }
@@ -82,7 +82,7 @@ check_disk() { [ -d "$data_dir/layers" ] || need_space "$data_dir" 3000 --data-d
 need_space() {
   local free
   free=$(df -Pm "$(existing "$1")" | awk 'NR == 2 {print $4}')
-  [ "$free" -ge "$2" ] || fail "$(existing "$1") has $free MB free, and $1 needs $2: make room, or choose another place ($3)"
+  [ "$free" -ge "$2" ] || fail "$(existing "$1") has $free MB free, but $1 needs $2 MB: free up space, or choose another directory ($3)"
 }
 
 # The directory, or its nearest existing parent.
@@ -101,7 +101,7 @@ check_ports() {
     case $port in
       "$http_port") option='stop it, or choose another port with --http-port' ;;
       "$https_port") option='stop it, or choose another port with --https-port' ;;
-      *) option='stop it: the platform cannot do without this port' ;;
+      *) option='stop it: the platform requires this port' ;;
     esac
     fail "port $port is in use by $(describe "$pid"): $option"
   done

@@ -76,7 +76,7 @@ step_table() {
 
 need_root() {
   if [ "$(id -u)" -ne 0 ]; then
-    printf 'ERROR: %s makes namespaces and mounts and must run as root: try sudo %s\n' "$0" "$0" >&2
+    printf 'ERROR: %s creates namespaces and mounts and must run as root: try sudo %s\n' "$0" "$0" >&2
     exit 1
   fi
 }

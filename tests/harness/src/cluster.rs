@@ -19,7 +19,7 @@ pub const ALL: &str = "all";
 /// Arguments of `flynn-dev cluster`: which cluster, and the command.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// The cluster's directory; each has one of its own.
+    /// The cluster's data directory
     #[arg(long, env = "FLYNN_CLUSTER", default_value = "/var/tmp/flynn-cluster")]
     data_dir: PathBuf,
     #[command(subcommand)]
@@ -31,15 +31,15 @@ pub struct ClusterArgs {
 pub enum Verb {
     /// Starts N hosts, host1 to hostN, with the platform on them
     Up {
-        /// How many: 1, or at least 3
+        /// Number of hosts: 1, or at least 3
         hosts: u8,
-        /// Only the hosts
+        /// Starts the hosts without bootstrapping the platform
         #[arg(long)]
         no_bootstrap: bool,
-        /// Each host's disk
+        /// Size of each host's disk
         #[arg(long, default_value = "8G")]
         disk: String,
-        /// Where layers are kept between runs
+        /// Directory of the layer cache
         #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
         cache: PathBuf,
         #[arg(long, env = "CLUSTER_DOMAIN", default_value = "flynn.localhost")]
@@ -47,9 +47,9 @@ pub enum Verb {
     },
     /// Stops the cluster and removes its data
     Down,
-    /// Lists the hosts, their addresses and whether they are on
+    /// Lists the hosts, their addresses and their power state
     List,
-    /// A host's address
+    /// Prints a host's address
     Ip { host: String },
     /// Runs a command on a host, which must be on
     Exec {
@@ -59,9 +59,9 @@ pub enum Verb {
     },
     /// Starts one more host, which joins the cluster
     Add { host: String },
-    /// Ends all processes of a name, such as discoverd, flynn-host, scheduler, router, postgres
+    /// Kills a host's processes by name, such as discoverd, flynn-host, scheduler, router, postgres
     Kill { host: String, process: String },
-    /// Ends every process of a host, or of all, at once
+    /// Kills every process of a host, or of `all` hosts
     PowerCut { host: String },
     /// Starts a host again after a power cut, or all
     Start { host: String },
@@ -70,11 +70,11 @@ pub enum Verb {
         #[arg(value_delimiter = ',')]
         hosts: Vec<String>,
     },
-    /// Joins all hosts again
+    /// Removes all partitions
     Heal,
-    /// Stops processes of a name with SIGSTOP
+    /// Pauses a host's processes by name with SIGSTOP
     Freeze { host: String, process: String },
-    /// Resumes them, or with `all` everything on the host
+    /// Resumes frozen processes by name, or `all`
     Thaw { host: String, process: String },
     /// Sets a host's wall clock ahead by some seconds; negative numbers set it back, 0 resets it
     Clock {
@@ -84,7 +84,7 @@ pub enum Verb {
     },
     /// Fills a host's disk completely
     FillDisk { host: String },
-    /// Frees the space again
+    /// Undoes `fill-disk`
     FreeDisk { host: String },
     /// The process inside the sandbox; started by `up`
     #[command(hide = true)]

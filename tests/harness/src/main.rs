@@ -22,9 +22,9 @@ enum Command {
         #[arg(trailing_var_arg = true, required = true)]
         command: Vec<OsString>,
     },
-    /// Makes the layers of the system images, unless they are cached, and lists them
+    /// Builds the layers of the system images, unless they are cached, and lists them
     Images {
-        /// Where layers are kept between runs
+        /// Directory of the layer cache
         #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
         cache: PathBuf,
         /// The directory with the built binaries
@@ -33,7 +33,7 @@ enum Command {
         #[command(flatten)]
         selection: images::Selection,
     },
-    /// Makes only the Debian layers, which need no binaries
+    /// Builds only the Debian layers, which need no binaries
     BaseLayers {
         #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
         cache: PathBuf,
@@ -50,17 +50,17 @@ enum Command {
         /// Files that the programs expect beside them, relative to the directory of built programs
         #[arg(long)]
         beside: Vec<PathBuf>,
-        /// Static test programs; without any, only the virtual machine's disk is made
+        /// Static test programs; without any, only builds the virtual machine's disk
         programs: Vec<PathBuf>,
     },
-    /// A cluster of several hosts that stays until it is ended
+    /// Manages a local multi-host cluster that runs until it is stopped
     Cluster(cluster::ClusterArgs),
     /// Checks the repository's own rules: dependencies between crates, descriptions, references, comments
     Check {
         #[arg(long, default_value = ".")]
         root: PathBuf,
     },
-    /// Fails when something of a test run is left on this machine
+    /// Fails if a test run leaked resources on this machine
     Leftovers,
     /// The first process of a test host
     #[command(hide = true)]

@@ -41,7 +41,7 @@ fn pack(dir: &Path, out: &str) -> String {
 }
 
 #[test]
-fn a_package_has_what_a_server_needs_and_is_made_again_byte_by_byte() {
+fn packages_are_complete_and_reproducible() {
     let dir = tempfile::tempdir().unwrap();
     let sums = pack(dir.path(), "one");
     // Made at another time, and read from a directory that was made anew.
