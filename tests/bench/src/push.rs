@@ -63,7 +63,8 @@ struct WorkingCopy {
 
 impl WorkingCopy {
     fn new(platform: &Platform) -> anyhow::Result<Self> {
-        let line = platform.said.lines().find(|line| line.starts_with("flynn cluster add"));
+        let line =
+            platform.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
         let words: Vec<_> = line.context("no cluster add")?.split(' ').skip(3).collect();
         platform.flynn(&[&["cluster", "add", "--force"], &words[..]].concat())?;
         let home = platform.home().to_owned();

@@ -1,4 +1,4 @@
-//! A platform over several hosts. Images are on the first one only: the others fetch layers from it.
+//! A platform on several hosts. Only the first has the images; the others fetch layers from it.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -6,20 +6,20 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use harness::hosts::{Host, Hosts};
 
-use crate::node::{Node, binaries, in_network, tell};
+use crate::node::{Node, binaries, in_network, propagate_failure};
 use crate::platform::Platform;
 use crate::slots::{Demand, Slot};
 
-/// Each host's disk. Blocks nobody wrote cost nothing.
+/// The size of each host's sparse disk.
 const DISK: &str = "8G";
 
-/// The platform of several hosts. Clients of all of them work in the network of the first.
+/// A multi-host platform. All clients run in the first host's network namespace.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The first host, and what the bootstrap there made.
+    /// The first host, on which the bootstrap ran.
     pub platform: Platform,
     pub others: Vec<Node>,
-    /// What they hang on.
+    /// The network that connects the hosts.
     pub network: Hosts,
     prefix: String,
 }
@@ -46,7 +46,7 @@ where
     });
 }
 
-/// Runs `test` on `count` hosts whose daemons know each other, and no more than that.
+/// Runs `test` on `count` peered hosts that are not bootstrapped.
 fn on_hosts<F, T>(prefix: &str, count: usize, test: F)
 where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
@@ -64,14 +64,14 @@ where
             let mut nodes = Vec::new();
             for host in hosts {
                 host.init(&binaries()?, &peers)?;
-                let mut node = Node::seen_from_another(host)?;
+                let mut node = Node::remote(host)?;
                 node.start_daemon().await?;
                 nodes.push(node);
             }
             test(network, nodes).await
         })
     };
-    tell(std::thread::scope(|scope| scope.spawn(run).join()));
+    propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 
 fn new_host(network: &Hosts, id: &str) -> anyhow::Result<Host> {
@@ -81,7 +81,7 @@ fn new_host(network: &Hosts, id: &str) -> anyhow::Result<Host> {
 }
 
 impl Node {
-    /// Puts a new, empty disk into a host of a cluster that is off.
+    /// Replaces the disk of a stopped host with an empty one.
     pub fn lose_disk(&self) -> anyhow::Result<()> {
         self.host.lose_disk(DISK)
     }
@@ -118,38 +118,38 @@ impl Cluster {
         let host = Arc::new(new_host(&self.network, &id)?);
         self.operator(&["admit", &host.ip.to_string()])?;
         host.init(&binaries()?, &peers)?;
-        let mut node = Node::seen_from_another(host)?;
+        let mut node = Node::remote(host)?;
         node.start_daemon().await?;
         self.others.push(node);
         self.others.last_mut().context("it was just added")
     }
 
-    /// A host by its place: 0 is the first one.
-    pub fn node_mut(&mut self, place: usize) -> anyhow::Result<&mut Node> {
-        match place.checked_sub(1) {
+    /// The host at `index`, counted from 0.
+    pub fn node_mut(&mut self, index: usize) -> anyhow::Result<&mut Node> {
+        match index.checked_sub(1) {
             None => Ok(&mut self.platform.node),
-            Some(place) => self.others.get_mut(place).context("no such host"),
+            Some(index) => self.others.get_mut(index).context("no such host"),
         }
     }
 
-    /// Runs a `flynn-host` command about the cluster on the first host; gives what it printed.
+    /// Runs a cluster-wide `flynn-host` command on the first host and returns its stdout.
     pub fn operator(&self, args: &[&str]) -> anyhow::Result<String> {
         let node = &self.platform.node;
         printed(&mut node.operator(args)?).with_context(|| node.log())
     }
 
-    /// Runs `flynn` on one of the hosts, whose own router answers; gives what it printed.
+    /// Runs `flynn` on `node`, through that host's router, and returns its stdout.
     pub fn flynn_on(&self, node: &Node, args: &[&str]) -> anyhow::Result<String> {
         let (mut flynn, home) = (node.host.command(binaries()?.join("flynn")), &self.platform.home);
         printed(flynn.args(args).env("HOME", home).env("FLYNNRC", home.join("flynnrc")))
     }
 }
 
-/// What a command printed, which must succeed.
+/// Runs a command that must succeed and returns its stdout.
 pub(crate) fn printed(command: &mut Command) -> anyhow::Result<String> {
     let done = command.stdin(Stdio::null()).output()?;
-    let said = String::from_utf8_lossy(&done.stdout).into_owned();
+    let output = String::from_utf8_lossy(&done.stdout).into_owned();
     let errors = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "{command:?}: {}: {said}{errors}", done.status);
-    Ok(said)
+    ensure!(done.status.success(), "{command:?}: {}: {output}{errors}", done.status);
+    Ok(output)
 }

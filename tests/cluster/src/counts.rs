@@ -1,4 +1,4 @@
-//! What a host has of everything that jobs take and must give back.
+//! Counts of the host resources that jobs could leak.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use crate::node::Node;
 /// Scratch disks that a host keeps ready once it has had a job.
 const SPARE_DISKS: usize = 4;
 
-/// What must not grow with the number of jobs that ran.
+/// Resource counts that must not grow with the number of finished jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counts {
     cgroups: usize,
@@ -20,24 +20,23 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Whether what the next job will find ready is there.
+    /// Whether the pool of spare disks is full.
     pub fn is_ready(&self) -> bool {
         self.spare_disks == SPARE_DISKS
     }
 
-    /// Whether nothing has grown since then.
+    /// Whether no count exceeds its value in `before`.
     pub fn is_within(&self, before: &Self) -> bool {
         self.cgroups <= before.cgroups
             && self.processes <= before.processes
             && self.mounts <= before.mounts
             && self.loops <= before.loops
             && self.spare_disks <= before.spare_disks
-            // One waits for more to do for a while.
+            // One idle `nft` process lingers for a while.
             && self.firewall_programs <= 1
             && self.daemon_files <= before.daemon_files
     }
 
-    /// What there is now.
     pub fn now(node: &Node) -> Self {
         let prefix = std::env::var(harness::sandbox::PREFIX_ENV).unwrap_or_default();
         let daemon = node.host.pids("flynn-host").first().copied().unwrap_or(0);
@@ -48,8 +47,8 @@ impl Counts {
             cgroups: harness::sweep::cgroups_below(&format!("{prefix}-{}", node.host.id)),
             processes: processes.iter().sum(),
             mounts: mounts.lines().count(),
-            loops: loops_of(&node.data_dir()),
-            // Those that are mounted, each of which has an image beside it.
+            loops: count_loop_devices(&node.data_dir()),
+            // Only mounted disks count, not their image files.
             spare_disks: mounts.lines().filter(|line| line.contains("/scratch/spares/")).count(),
             firewall_programs: node.host.pids("nft").len(),
             daemon_files: listing(format!("/proc/{daemon}/fd")),
@@ -57,8 +56,8 @@ impl Counts {
     }
 }
 
-/// Loop devices of files below a folder.
-fn loops_of(dir: &Path) -> usize {
+/// Counts the loop devices backed by files under `dir`.
+fn count_loop_devices(dir: &Path) -> usize {
     let devices = std::fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let files = devices
         .filter_map(|device| std::fs::read_to_string(device.path().join("loop/backing_file")).ok());

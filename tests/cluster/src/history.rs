@@ -1,6 +1,6 @@
 //! Clients that write to an app's database all the time, and the check of what was acknowledged to them.
 //!
-//! A client keeps its connection until a write fails, so it goes on writing to a primary that was replaced.
+//! A client keeps its connection until a write fails, so it keeps writing to a deposed primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -46,7 +46,7 @@ struct Shared {
     writes: Mutex<Vec<Write>>,
 }
 
-/// The clients of one database. They end when it is dropped.
+/// The clients of one database. Dropping it stops them.
 #[derive(Debug)]
 pub struct History {
     app: String,
@@ -139,8 +139,8 @@ impl Shared {
     async fn write(&self, client: &tokio_postgres::Client, id: u64) -> anyhow::Result<()> {
         let text = transaction(id, self.started.elapsed().as_secs() / LIST_SECONDS);
         let begun = Instant::now();
-        let answer = timeout(TIMEOUT, client.simple_query(&text)).await??;
-        let mut values = answer.iter().filter_map(|message| {
+        let response = timeout(TIMEOUT, client.simple_query(&text)).await??;
+        let mut values = response.iter().filter_map(|message| {
             let SimpleQueryMessage::Row(row) = message else { return None };
             row.get(0).map(str::to_owned)
         });

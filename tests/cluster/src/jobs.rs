@@ -1,4 +1,4 @@
-//! Jobs of tests: described in a line, run to their end, with all they printed.
+//! Builds test jobs, runs them to completion and collects their output.
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use kit_ids::{HostId, JobId};
 
 use crate::Node;
 
-/// A job to be run to its end.
+/// A job to run to completion.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// The job as it will be sent.
@@ -17,13 +17,13 @@ pub struct Run {
     input: Bytes,
 }
 
-/// What became of it.
+/// A job's exit status and output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
     pub exit: u32,
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
-    /// What supervisor and init said.
+    /// Messages of the supervisor and init.
     pub init: Vec<u8>,
 }
 
@@ -44,7 +44,7 @@ impl Node {
         job.config.args = vec!["/bin/test-apps".to_owned()];
         job.config.args.extend(args.iter().map(|arg| (*arg).to_owned()));
         job.config.disable_log = true;
-        // There is none on such a host; a job that needs it would wait for it.
+        // A bare host has no discoverd, and the job would wait for it.
         job.config.env.insert("DISCOVERD".to_owned(), "none".to_owned());
         Ok(Run { job, input: Bytes::new() })
     }
@@ -67,7 +67,7 @@ impl Node {
         Ok(specs.collect())
     }
 
-    /// Runs a job to its end.
+    /// Runs a job to completion.
     pub async fn run(&self, run: &Run) -> anyhow::Result<Output> {
         let mut flags = AttachFlags::STDOUT | AttachFlags::STDERR | AttachFlags::STREAM;
         flags = flags | AttachFlags::INIT_LOG;
@@ -75,7 +75,7 @@ impl Node {
             flags = flags | AttachFlags::STDIN;
         }
         let mut attachment = self.client.attach(&AttachReq::new(&run.job.id, flags)).await?;
-        attachment.greeting().await.context("before the job is there")?;
+        attachment.greeting().await.context("attaching before the job exists")?;
         self.client.add_job(&run.job).await.with_context(|| self.log())?;
         let (mut reader, mut writer) = attachment.established().await?.split();
         let feed = async {
@@ -105,10 +105,10 @@ impl Node {
         };
         let (fed, output) = tokio::join!(feed, tokio::time::timeout(crate::TIMEOUT, collect));
         fed?;
-        output.with_context(|| format!("{:?} did not end\n{}", run.job.config.args, self.log()))?
+        output.with_context(|| format!("{:?} did not exit\n{}", run.job.config.args, self.log()))?
     }
 
-    /// Runs a program of the test-apps image to its end and gives what it printed.
+    /// Runs a command of the test-apps image to completion.
     pub async fn run_app(&self, args: &[&str]) -> anyhow::Result<Output> {
         let run = self.job(args).await?;
         self.run(&run).await

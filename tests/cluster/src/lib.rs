@@ -1,4 +1,4 @@
-//! A host with a running daemon, for tests that look at the real thing.
+//! Fixtures for end-to-end tests: real hosts, platforms and clusters.
 
 mod cluster;
 mod counts;
@@ -16,7 +16,7 @@ pub use cluster::{Cluster, on_cluster, on_restored_cluster};
 pub use counts::Counts;
 pub use history::History;
 pub use jobs::{Output, Run};
-pub use load::{Counted, Load};
+pub use load::{Load, LoadReport};
 pub use node::{Node, TIMEOUT, binaries, on_bare_host, on_host, on_small_host, until};
 pub use platform::{DOMAIN, Platform, on_platform};
 pub use released::on_released_platform;

@@ -1,4 +1,4 @@
-//! Constant load on a page, from a thread of its own, with every failure written down.
+//! Constant HTTP load from a background thread that records every failure.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -19,52 +19,51 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Enough for any page of a test.
 const RESPONSE_MAX: u64 = 64 * 1024;
 
-/// Requests one after the other, each on a connection of its own, until it is stopped.
+/// Sends sequential requests, each on a new connection, until it is stopped.
 #[derive(Debug)]
 pub struct Load {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<Counted>,
+    thread: JoinHandle<LoadReport>,
 }
 
-/// What the load met.
+/// The results of a load.
 #[derive(Clone, Debug, Default)]
-pub struct Counted {
-    /// Requests answered with 200.
-    pub answered: usize,
-    /// What went wrong with each of the others.
+pub struct LoadReport {
+    /// The number of 200 responses.
+    pub succeeded: usize,
+    /// The error of each failed request.
     pub failed: Vec<String>,
 }
 
 impl Load {
-    /// Starts asking the host's router for this host name; the caller's thread is on the host.
+    /// Starts requesting `host` from the router in the caller's network namespace.
     pub fn start(host: &str) -> Self {
-        let (stop, run) = asking(host);
+        let (stop, run) = load_loop(host);
         // A new thread is in the network of the one that starts it.
         Self { stop, thread: std::thread::spawn(run) }
     }
 
-    /// Starts asking this host's router, on this host.
+    /// Starts requesting `host` from the router of `node`.
     pub fn on(node: &Node, host: &str) -> anyhow::Result<Self> {
-        let (stop, run) = asking(host);
+        let (stop, run) = load_loop(host);
         Ok(Self { stop, thread: in_namespace(node.network()?, run)? })
     }
 
-    /// Ends the load and tells what it met.
-    pub fn stop(self) -> anyhow::Result<Counted> {
+    pub fn stop(self) -> anyhow::Result<LoadReport> {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().map_err(|_panic| anyhow::anyhow!("the load did not end well"))
+        self.thread.join().map_err(|_panic| anyhow::anyhow!("the load thread panicked"))
     }
 }
 
-/// What the thread of a load does, and what ends it.
-fn asking(host: &str) -> (Arc<AtomicBool>, impl FnOnce() -> Counted + Send + use<>) {
+/// Returns the stop flag and the thread's body.
+fn load_loop(host: &str) -> (Arc<AtomicBool>, impl FnOnce() -> LoadReport + Send + use<>) {
     let stop = Arc::new(AtomicBool::new(false));
     let (stopped, host) = (stop.clone(), host.to_owned());
     let run = move || {
-        let mut counted = Counted::default();
+        let mut counted = LoadReport::default();
         while !stopped.load(Ordering::Relaxed) {
             match request(&host) {
-                Ok(()) => counted.answered += 1,
+                Ok(()) => counted.succeeded += 1,
                 Err(error) => counted.failed.push(format!("{error:#}")),
             }
             std::thread::sleep(PAUSE);
@@ -81,10 +80,10 @@ fn request(host: &str) -> anyhow::Result<()> {
     stream.write_all(
         format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes(),
     )?;
-    let mut answer = Vec::new();
-    (&mut stream).take(RESPONSE_MAX).read_to_end(&mut answer).context("no whole answer")?;
-    if !answer.starts_with(b"HTTP/1.1 200 ") {
-        bail!("{}", String::from_utf8_lossy(&answer[..answer.len().min(200)]));
+    let mut response = Vec::new();
+    (&mut stream).take(RESPONSE_MAX).read_to_end(&mut response).context("incomplete response")?;
+    if !response.starts_with(b"HTTP/1.1 200 ") {
+        bail!("{}", String::from_utf8_lossy(&response[..response.len().min(200)]));
     }
     Ok(())
 }

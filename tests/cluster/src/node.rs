@@ -30,7 +30,7 @@ const IMAGES: [&str; 9] = [
     "registry",
 ];
 
-/// A host with its daemon. The last one to hold the host ends it.
+/// A host and its daemon. Dropping the last reference powers the host off.
 #[derive(Debug)]
 pub struct Node {
     pub host: Arc<Host>,
@@ -39,8 +39,8 @@ pub struct Node {
     daemon: Option<Child>,
 }
 
-/// Runs `test` on a fresh host whose jobs have a network, in a thread that lives in the host's network
-/// namespace: the ports of the platform answer nobody else.
+/// Runs `test` on a new host with a job network. The test's thread is in the host's network namespace, because the
+/// platform's ports are closed to outsiders.
 pub fn on_host<F, T>(id: &str, test: F)
 where
     F: FnOnce(Node) -> T + Send,
@@ -57,7 +57,7 @@ where
     });
 }
 
-/// [`on_host`] before anybody gave the host a subnet, as a bootstrap finds it.
+/// [`on_host`] without a job network, as before a bootstrap.
 pub fn on_bare_host<F, T>(id: &str, test: F)
 where
     F: FnOnce(Node) -> T + Send,
@@ -66,7 +66,7 @@ where
     on_prepared_host(id, |_node| Ok(()), test);
 }
 
-/// [`on_bare_host`] whose data directory holds only so much, written as mount(8) has it.
+/// [`on_bare_host`] with the data directory on a tmpfs of `size`, in the syntax of mount(8).
 pub fn on_small_host<F, T>(id: &str, size: &str, test: F)
 where
     F: FnOnce(Node) -> T + Send,
@@ -99,10 +99,10 @@ fn on_prepared_host<F, T>(
             test(node).await
         })
     };
-    tell(std::thread::scope(|scope| scope.spawn(run).join()));
+    propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 
-/// Runs `work` in this thread, which from now on lives in the network of the host `id`.
+/// Moves this thread into the network namespace of host `id` and runs `work`.
 pub(crate) fn in_network<T>(
     id: &str,
     work: impl Future<Output = anyhow::Result<T>>,
@@ -111,8 +111,8 @@ pub(crate) fn in_network<T>(
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-/// A test's outcome in the words of the test harness.
-pub(crate) fn tell(outcome: std::thread::Result<anyhow::Result<()>>) {
+/// Fails the calling test if its thread returned an error or panicked.
+pub(crate) fn propagate_failure(outcome: std::thread::Result<anyhow::Result<()>>) {
     match outcome {
         Ok(Ok(())) => {}
         Ok(Err(error)) => panic!("{error:?}"),
@@ -120,12 +120,12 @@ pub(crate) fn tell(outcome: std::thread::Result<anyhow::Result<()>>) {
     }
 }
 
-fn network_of(id: &str) -> anyhow::Result<File> {
+fn open_network(id: &str) -> anyhow::Result<File> {
     File::open(Path::new("/run/netns").join(id)).with_context(|| format!("the network of {id}"))
 }
 
 fn enter_network(id: &str) -> anyhow::Result<()> {
-    let namespace = network_of(id)?;
+    let namespace = open_network(id)?;
     // SAFETY: the descriptor is open for the length of the call; only this thread changes.
     if unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) } != 0 {
         return Err(std::io::Error::last_os_error()).context("cannot enter the host's network");
@@ -141,20 +141,20 @@ pub fn binaries() -> anyhow::Result<PathBuf> {
 }
 
 impl Node {
-    /// Starts the daemon of a new host, and gives it the image of the tests' own programs.
+    /// Starts the daemon of a new host and imports the test-apps image.
     pub(crate) async fn boot(&mut self) -> anyhow::Result<()> {
         self.start_daemon().await?;
         self.import("test-apps").await
     }
 
-    /// A host whose daemon somebody else has started, or will start.
+    /// Wraps a host without starting its daemon.
     pub(crate) fn on(host: Arc<Host>) -> anyhow::Result<Self> {
         let client = HostClient::new("http://127.0.0.1:1113")?;
         Ok(Self { host, client, daemon: None })
     }
 
-    /// A host of a cluster, seen from another one of it.
-    pub(crate) fn seen_from_another(host: Arc<Host>) -> anyhow::Result<Self> {
+    /// Wraps a host whose API is called from another host.
+    pub(crate) fn remote(host: Arc<Host>) -> anyhow::Result<Self> {
         let client = HostClient::new(&format!("http://{}:1113", host.ip))?;
         Ok(Self { host, client, daemon: None })
     }
@@ -173,10 +173,10 @@ impl Node {
         Ok(command)
     }
 
-    /// Starts the daemon and waits until it answers.
+    /// Starts the daemon and waits until it responds.
     pub async fn start_daemon(&mut self) -> anyhow::Result<()> {
         self.daemon = Some(self.host.daemon(&binaries()?, "daemon")?.spawn()?);
-        until("the daemon answers", async || self.client.status().await.is_ok())
+        until("the daemon responds", async || self.client.status().await.is_ok())
             .await
             .with_context(|| self.log())
     }
@@ -190,13 +190,13 @@ impl Node {
         Ok(())
     }
 
-    /// Everything of the host ends at once; then the daemon is started.
+    /// Kills all processes of the host, then starts the daemon.
     pub async fn power_cut(&mut self) -> anyhow::Result<()> {
         self.turn_off()?;
         self.start_daemon().await
     }
 
-    /// Everything of the host ends at once.
+    /// Kills all processes of the host.
     pub fn turn_off(&mut self) -> anyhow::Result<()> {
         self.host.power_cut()?;
         self.reap();
@@ -230,8 +230,8 @@ impl Node {
             *is_imported = true;
         }
         drop(is_imported);
-        let mut folder = self.host.command("mkdir");
-        self.success(folder.arg("-p").arg(self.data_dir().join("layers")))?;
+        let mut mkdir = self.host.command("mkdir");
+        self.success(mkdir.arg("-p").arg(self.data_dir().join("layers")))?;
         let copy = |options: &str, path: &str| {
             let paths = [shared.join(path), self.data_dir().join(path)];
             self.success(
@@ -252,27 +252,27 @@ impl Node {
     }
 
     pub fn network(&self) -> anyhow::Result<File> {
-        network_of(&self.host.id)
+        open_network(&self.host.id)
     }
 
-    /// What this URL answers on this host; anything but a success is an error.
+    /// Fetches `url` from this host. An error status is an error.
     pub fn get(&self, url: &str) -> anyhow::Result<String> {
         let mut curl = self.host.command("curl");
         printed(curl.args(["--silent", "--show-error", "--fail", "--max-time", "5", url]))
     }
 
-    /// What the host's own daemon (port 1113) or discoverd (port 1111) answers, whoever cannot reach it.
-    pub fn ask<T: DeserializeOwned>(&self, port: u16, path: &str) -> anyhow::Result<T> {
-        let answer = self.get(&format!("http://127.0.0.1:{port}{path}"))?;
-        serde_json::from_str(&answer).with_context(|| format!("{path} of {}", self.host.id))
+    /// Queries the host's daemon (port 1113) or discoverd (port 1111) over loopback, which works during partitions.
+    pub fn get_json<T: DeserializeOwned>(&self, port: u16, path: &str) -> anyhow::Result<T> {
+        let response = self.get(&format!("http://127.0.0.1:{port}{path}"))?;
+        serde_json::from_str(&response).with_context(|| format!("{path} of {}", self.host.id))
     }
 
     /// Runs a command that must succeed.
     pub fn success(&self, command: &mut Command) -> anyhow::Result<()> {
         let done = command.stdin(Stdio::null()).output()?;
         if !done.status.success() {
-            let said = String::from_utf8_lossy(&done.stderr);
-            bail!("{command:?}: {}: {said}\n{}", done.status, self.log());
+            let output = String::from_utf8_lossy(&done.stderr);
+            bail!("{command:?}: {}: {output}\n{}", done.status, self.log());
         }
         Ok(())
     }
@@ -299,7 +299,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if Arc::strong_count(&self.host) == 1 {
-            // Whatever is left ends with the host's first process.
+            // Killing the host's init process kills the rest.
             drop(self.host.power_cut());
         }
         self.reap();

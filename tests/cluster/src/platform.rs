@@ -15,8 +15,8 @@ pub const DOMAIN: &str = "flynn.localhost";
 pub struct Platform {
     /// The host it runs on.
     pub node: Node,
-    /// What the bootstrap printed.
-    pub said: String,
+    /// The stdout of `flynn-host bootstrap`.
+    pub bootstrap_output: String,
     pub(crate) home: PathBuf,
 }
 
@@ -30,7 +30,7 @@ where
 }
 
 impl Platform {
-    /// From a bare host to the platform.
+    /// Imports the system images and bootstraps a bare host.
     pub async fn bootstrap(node: Node) -> anyhow::Result<Self> {
         node.import_platform()?;
         Self::bootstrap_with(node, &[]).await
@@ -41,22 +41,22 @@ impl Platform {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).args(options).env("CLUSTER_DOMAIN", DOMAIN);
         let done = tokio::task::spawn_blocking(move || command.output()).await??;
-        let said = String::from_utf8_lossy(&done.stdout).into_owned();
+        let bootstrap_output = String::from_utf8_lossy(&done.stdout).into_owned();
         if !done.status.success() {
             let errors = String::from_utf8_lossy(&done.stderr);
-            bail!("bootstrap failed: {said}\n{errors}\n{}", node.log());
+            bail!("bootstrap failed: {bootstrap_output}\n{errors}\n{}", node.log());
         }
         let home = node.host.dir.join("home");
         std::fs::create_dir_all(&home)?;
-        let platform = Self { node, said, home };
+        let platform = Self { node, bootstrap_output, home };
         platform.add_cluster()?;
         Ok(platform)
     }
 
     /// The printed `flynn cluster add` line, without touching git's settings.
     fn add_cluster(&self) -> anyhow::Result<()> {
-        let line = self.said.lines().find(|line| line.starts_with("flynn cluster add"));
-        let line = line.with_context(|| format!("no cluster add in {}", self.said))?;
+        let line = self.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
+        let line = line.with_context(|| format!("no cluster add in {}", self.bootstrap_output))?;
         let mut words: Vec<_> = line.split(' ').skip(1).collect();
         words.insert(2, "--no-git");
         self.flynn(&words).map(drop)
@@ -69,7 +69,7 @@ impl Platform {
         Ok(command)
     }
 
-    /// Runs `flynn`, which must succeed; gives what it printed.
+    /// Runs `flynn`, which must succeed, and returns its stdout.
     pub fn flynn(&self, args: &[&str]) -> anyhow::Result<String> {
         let done = self.flynn_command(args)?.output()?;
         let text = String::from_utf8_lossy(&done.stdout).into_owned();
@@ -80,7 +80,7 @@ impl Platform {
         Ok(text)
     }
 
-    /// Runs SQL in an app's database; gives the rows, one in each line.
+    /// Runs SQL in an app's database and returns one row per line.
     pub fn sql(&self, app: &str, text: &str) -> anyhow::Result<String> {
         Ok(self.flynn(&["-a", app, "pg", "psql", "--", "-At", "-c", text])?.trim().to_owned())
     }
@@ -103,12 +103,12 @@ impl Platform {
 
     /// The key of the cluster.
     pub fn key(&self) -> anyhow::Result<String> {
-        let line = self.said.lines().find(|line| line.starts_with("flynn cluster add"));
+        let line = self.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
         let key = line.and_then(|line| line.split(' ').next_back());
-        key.map(str::to_owned).with_context(|| format!("no key in {}", self.said))
+        key.map(str::to_owned).with_context(|| format!("no key in {}", self.bootstrap_output))
     }
 
-    /// A home directory for commands of a person on the host.
+    /// The home directory of the test user.
     pub fn home(&self) -> &Path {
         &self.home
     }

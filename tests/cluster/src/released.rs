@@ -7,14 +7,14 @@ use anyhow::Context as _;
 use harness::hosts::Hosts;
 use host_image::{Form, Image, Images, LayerStore};
 
-use crate::node::{Node, in_network, tell};
+use crate::node::{Node, in_network, propagate_failure};
 use crate::platform::Platform;
 use crate::slots::{Demand, Slot};
 
 /// The id of the host in the archives.
 const HOST: &str = "released";
 
-/// Runs `test` as soon as the daemon answers. `tests/data/97236ce/README.md` describes the archive.
+/// Runs `test` as soon as the daemon responds. `tests/data/97236ce/README.md` describes the archive.
 pub fn on_released_platform<F, T>(archive: &Path, test: F)
 where
     F: FnOnce(Platform) -> T + Send,
@@ -36,14 +36,14 @@ where
             )?;
             substitute_layers(&node)?;
             node.start_daemon().await?;
-            let said = std::fs::read_to_string(node.data_dir().join("bootstrap.out"))?;
+            let bootstrap_output = std::fs::read_to_string(node.data_dir().join("bootstrap.out"))?;
             let home = node.host.dir.join("home");
-            test(Platform { node, said, home }).await
+            test(Platform { node, bootstrap_output, home }).await
         })
     };
     let outcome = std::thread::scope(|scope| scope.spawn(run).join());
     let removed = std::fs::remove_dir_all(directory);
-    tell(outcome);
+    propagate_failure(outcome);
     removed.expect("the host's directory is removed");
 }
 

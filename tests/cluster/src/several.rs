@@ -1,6 +1,6 @@
 //! Several hosts with daemons, discoverd on the first and an overlay on each, without a platform above.
 //!
-//! The test itself is in no host's network; it does what it has to do on a host in a thread that is.
+//! The test's own thread is outside all hosts; [`on`] runs code inside one.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -14,7 +14,7 @@ use harness::hosts::Hosts;
 use host_api::{DiscoverdConfig, Job, Port, VolumeBinding, VolumeInfo};
 use kit_ids::{HostId, JobId};
 
-use crate::node::{Node, in_network, tell, until};
+use crate::node::{Node, in_network, propagate_failure, until};
 use crate::slots::{Demand, Slot};
 
 /// Hosts that know each other, each with a subnet.
@@ -39,8 +39,8 @@ pub fn on_hosts(
         several.start(backend)?;
         test(several)
     };
-    // A host's first process ends with the thread that started it.
-    tell(std::thread::scope(|scope| scope.spawn(run).join()));
+    // A host's init process dies with the thread that started it.
+    propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 
 impl Several {
@@ -58,12 +58,12 @@ impl Several {
             let peers = ("DISCOVERD_PEERS", url.trim_start_matches("http://"));
             start_core(node, "discoverd", "CAP_NET_BIND_SERVICE", &[peers]).await?;
             let client = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
-            until("discoverd answers", async || client.ping().await.is_ok()).await?;
+            until("discoverd responds", async || client.ping().await.is_ok()).await?;
             until("the hosts are admitted", async || {
                 client.ensure_service("flynn-host", ServiceConfig::default()).await.is_ok()
             })
             .await?;
-            // Each says so itself as soon as the first one lets it.
+            // Each daemon registers itself once it is admitted.
             for addr in &addrs {
                 client.put_instance("flynn-host", &Instance::new("tcp", addr)).await?;
             }
@@ -85,7 +85,7 @@ impl Several {
     }
 }
 
-/// Waits until a host has its subnet and knows so many hosts that have one.
+/// Waits until the host has a subnet and its overlay lists `hosts` hosts.
 pub async fn knows(node: &Node, hosts: usize) -> anyhow::Result<()> {
     let known = async || {
         let network = node.client.status().await.ok()?.network?;
@@ -95,7 +95,7 @@ pub async fn knows(node: &Node, hosts: usize) -> anyhow::Result<()> {
     all.with_context(|| node.log())
 }
 
-/// Does something on a host: in its network, with a client of its own.
+/// Runs `work` in the host's network namespace, with a new client.
 pub fn on<T: Send>(
     node: &mut Node,
     work: impl AsyncFnOnce(&mut Node) -> anyhow::Result<T> + Send,
@@ -140,7 +140,7 @@ async fn start_core(
     Ok(node.client.add_job(&job).await?)
 }
 
-/// Starts a program of the test-apps image that listens on port 8080; gives its address.
+/// Starts a test-apps job that listens on port 8080 and returns its address.
 pub async fn start_app(node: &Node, program: &str, partition: &str) -> anyhow::Result<String> {
     let mut job = node.job(&[program]).await?.job;
     job.partition = partition.to_owned();
@@ -156,8 +156,7 @@ pub async fn start_app(node: &Node, program: &str, partition: &str) -> anyhow::R
     Ok(addr)
 }
 
-/// Runs `work` in a thread that lives in the network of a job on this host: the first one that runs this
-/// program of the test-apps image.
+/// Runs `work` in the network namespace of the host's first test-apps job that runs `program`.
 pub fn in_job<T: Send + 'static>(
     node: &Node,
     program: &str,
@@ -166,26 +165,26 @@ pub fn in_job<T: Send + 'static>(
     in_namespace(job_network(node, program)?, work)
 }
 
-/// The network of that job.
+/// Opens the network namespace of the first test-apps job that runs `program`.
 pub fn job_network(node: &Node, program: &str) -> anyhow::Result<File> {
     let pid = node.host.pids_in_jobs("test-apps", program).into_iter().next();
     let pid = pid.with_context(|| format!("no {program} runs on {}", node.host.id))?;
     Ok(File::open(format!("/proc/{pid}/ns/net"))?)
 }
 
-/// Runs `work` in a thread that lives in this network.
+/// Runs `work` in a new thread in this network namespace.
 pub fn in_namespace<T: Send + 'static>(
     namespace: File,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> anyhow::Result<JoinHandle<T>> {
-    let (entered, answer) = sync_channel(1);
+    let (entered, result) = sync_channel(1);
     let thread = std::thread::spawn(move || {
         // SAFETY: the descriptor is open for the length of the call; only this thread changes.
         let done = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
-        // Who did not wait for the answer wants no work either.
+        // Sending fails only if the caller is gone.
         let _ = entered.send(done);
         work()
     });
-    ensure!(answer.recv()? == 0, "cannot enter the network");
+    ensure!(result.recv()? == 0, "cannot enter the network");
     Ok(thread)
 }

@@ -1,9 +1,8 @@
-//! One platform for all tests that only use it, so that not each of them waits for a bootstrap.
+//! One platform shared by all non-destructive tests, which saves a bootstrap for each.
 //!
-//! The first test that wants it makes it, in a thread that lives on: a host's first process ends with the
-//! thread that started it. The tests take turns, in any order, each with apps of its own. One that fails
-//! takes the platform with it; the next one gets a new one. Tests that kill have platforms of their own,
-//! one at a time as well, beside this one: waiting for the world is most of what either does.
+//! The first test starts it in a long-lived thread, because a host's init process dies with the thread that started it.
+//! Tests run one at a time, in any order, each with its own apps. After a failure the platform is discarded and the
+//! next test starts a new one.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -13,7 +12,7 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use harness::hosts::{Host, Hosts};
 
-use crate::node::{Node, in_network, tell};
+use crate::node::{Node, in_network, propagate_failure};
 use crate::platform::Platform;
 use crate::slots::{Demand, Slot};
 
@@ -35,20 +34,20 @@ where
     F: FnOnce(Platform) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    let loan = shared.get_or_insert_with(|| Shared::start().expect("a platform")).loan.clone();
+    let handle = shared.get_or_insert_with(|| Shared::start().expect("a platform")).handle.clone();
     let run = || {
-        let id = loan.host.id.clone();
-        in_network(&id, async { test(loan.platform()?).await })
+        let id = handle.host.id.clone();
+        in_network(&id, async { test(handle.platform()?).await })
     };
     let outcome = std::thread::scope(|scope| scope.spawn(run).join());
     if !matches!(outcome, Ok(Ok(()))) {
-        // What the test left is nobody's business.
+        // A failed test may have left the platform in any state.
         shared.take().into_iter().for_each(Shared::end);
     }
-    tell(outcome);
+    propagate_failure(outcome);
 }
 
-/// [`on_shared_platform`] while no other test runs: for tests that measure times or keep all processors busy.
+/// [`on_shared_platform`] while no other test runs, for tests that measure latency or saturate the CPUs.
 pub fn alone_on_shared_platform<F, T>(test: F)
 where
     F: FnOnce(Platform) -> T + Send,
@@ -61,50 +60,50 @@ where
     run(&mut shared, test);
 }
 
-/// A platform and the thread that keeps it.
+/// A platform and the thread that owns it.
 struct Shared {
-    loan: Loan,
-    /// Its end is the platform's.
-    order: SyncSender<()>,
-    keeper: JoinHandle<anyhow::Result<()>>,
+    handle: Handle,
+    /// Dropping it stops the platform.
+    stop: SyncSender<()>,
+    owner: JoinHandle<anyhow::Result<()>>,
 }
 
-/// What a test needs to have the platform as its own.
+/// The parts from which each test builds its [`Platform`].
 #[derive(Clone)]
-struct Loan {
+struct Handle {
     host: Arc<Host>,
-    said: String,
+    bootstrap_output: String,
     home: PathBuf,
 }
 
 impl Shared {
     fn start() -> anyhow::Result<Self> {
-        let (order, orders) = sync_channel(1);
-        let (ready, loans) = sync_channel(1);
-        let keeper = std::thread::spawn(move || keep(&ready, &orders));
-        match loans.recv() {
-            Ok(loan) => Ok(Self { loan, order, keeper }),
+        let (stop, stopped) = sync_channel(1);
+        let (ready, handles) = sync_channel(1);
+        let owner = std::thread::spawn(move || run_platform(&ready, &stopped));
+        match handles.recv() {
+            Ok(handle) => Ok(Self { handle, stop, owner }),
             Err(_never_sent) => {
-                let ended = keeper.join().map_err(|_panic| anyhow::anyhow!("a panic"))?;
+                let ended = owner.join().map_err(|_panic| anyhow::anyhow!("a panic"))?;
                 Err(ended.err().context("it ended")?)
             }
         }
     }
 
-    /// Returns when nothing of the platform runs.
+    /// Stops the platform and waits until it has exited.
     fn end(self) {
-        drop((self.loan, self.order));
-        drop(self.keeper.join());
+        drop((self.handle, self.stop));
+        drop(self.owner.join());
     }
 }
 
-/// Makes a platform and keeps it until nobody can order its end any more.
-fn keep(ready: &SyncSender<Loan>, orders: &Receiver<()>) -> anyhow::Result<()> {
-    static MADE: Mutex<u8> = Mutex::new(0);
+/// Bootstraps a platform and runs it until the stop channel closes.
+fn run_platform(ready: &SyncSender<Handle>, stopped: &Receiver<()>) -> anyhow::Result<()> {
+    static STARTED: Mutex<u8> = Mutex::new(0);
     let number = {
-        let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
-        *made += 1;
-        *made
+        let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
+        *started += 1;
+        *started
     };
     let id = format!("shared{number}");
     let host = Hosts::in_sandbox()?.add(&id)?;
@@ -112,16 +111,24 @@ fn keep(ready: &SyncSender<Loan>, orders: &Receiver<()>) -> anyhow::Result<()> {
         let mut node = Node::on(Arc::new(host))?;
         node.boot().await?;
         let platform = Platform::bootstrap(node).await?;
-        let Platform { node, said, home } = &platform;
-        let loan = Loan { host: node.host.clone(), said: said.clone(), home: home.clone() };
-        ready.send(loan).context("nobody waits for it")?;
-        while orders.recv().is_ok() {}
+        let Platform { node, bootstrap_output, home } = &platform;
+        let handle = Handle {
+            host: node.host.clone(),
+            bootstrap_output: bootstrap_output.clone(),
+            home: home.clone(),
+        };
+        ready.send(handle).context("the test is gone")?;
+        while stopped.recv().is_ok() {}
         Ok(())
     })
 }
 
-impl Loan {
+impl Handle {
     fn platform(self) -> anyhow::Result<Platform> {
-        Ok(Platform { node: Node::on(self.host)?, said: self.said, home: self.home })
+        Ok(Platform {
+            node: Node::on(self.host)?,
+            bootstrap_output: self.bootstrap_output,
+            home: self.home,
+        })
     }
 }

@@ -1,6 +1,7 @@
 //! Every example, built twice, and one of them as a container image: `script/soak apps`. `examples.rs` has the short form
 //! that always runs.
 
+use std::io::Write as _;
 use std::net::ToSocketAddrs as _;
 use std::time::Instant;
 
@@ -9,7 +10,7 @@ use cluster_tests::Platform;
 
 use crate::examples::Example;
 
-/// The examples with what their pages say.
+/// Each example and a text on its page.
 const EXAMPLES: [(&str, &str); 11] = [
     ("hello", "Hello from Flynn on port 8080"),
     ("hits", "Hits = "),
@@ -30,21 +31,24 @@ const REGISTRIES: [(&str, &str); 3] = [
     ("dockerfile", "registry-1.docker.io"),
 ];
 
-#[expect(clippy::print_stdout, reason = "a run has to say what it left out")]
 pub(crate) async fn build_all_twice(platform: &Platform) -> anyhow::Result<()> {
     for example in EXAMPLES {
         let registry = REGISTRIES.iter().find(|(name, _)| *name == example.0);
         match registry {
             Some((name, host)) if (*host, 443).to_socket_addrs().is_err() => {
-                println!("{name}: left out, because this machine cannot resolve {host}");
+                // Written past the test harness, which captures `println!`.
+                let line = format!(
+                    "\nskipped: examples_build_and_deploy ({name}): cannot resolve {host}\n"
+                );
+                std::io::stdout().write_all(line.as_bytes())?;
             }
             _ => build_twice(platform, example).await.with_context(|| example.0)?,
         }
     }
-    as_an_image(platform, "go")
+    export_and_deploy_image(platform, "go")
 }
 
-#[expect(clippy::print_stdout, reason = "times are what a run is read for")]
+#[expect(clippy::print_stdout, reason = "soak runs report their timings")]
 async fn build_twice(
     platform: &Platform,
     (name, text): (&'static str, &str),
@@ -56,16 +60,16 @@ async fn build_twice(
     for push in ["first", "second"] {
         example.git(platform, &["commit", "-q", "--allow-empty", "-m", push])?;
         let begin = Instant::now();
-        let said = example.git(platform, &["push", "flynn", "main"])?;
-        ensure!(said.contains("=====> Application deployed"), "{said}");
+        let output = example.git(platform, &["push", "flynn", "main"])?;
+        ensure!(output.contains("=====> Application deployed"), "{output}");
         println!("{name}, {push} push: {:.1} s", begin.elapsed().as_secs_f64());
         example.until_page(platform, text).await?;
     }
     Ok(())
 }
 
-/// An example leaves the platform as a file and comes back as a container image.
-fn as_an_image(platform: &Platform, name: &str) -> anyhow::Result<()> {
+/// Exports an example as an OCI archive and deploys that to another app.
+fn export_and_deploy_image(platform: &Platform, name: &str) -> anyhow::Result<()> {
     let file = platform.home().join("example.tar");
     platform.flynn(&["-a", name, "export", "--oci", &file.to_string_lossy()])?;
     platform.flynn(&["create", "--remote", "", "example-image"])?;

@@ -1,4 +1,4 @@
-//! A container image in a file: deployed, run as it says, written into a file again and deployed from there.
+//! An image archive is deployed, runs with its configuration, and is exported and deployed again.
 
 use std::path::Path;
 
@@ -21,13 +21,13 @@ fn archive(files: &[(&str, &[u8])]) -> anyhow::Result<Vec<u8>> {
     Ok(archive.into_inner()?)
 }
 
-/// What `docker save` writes of an image that uses most instructions of a Dockerfile.
+/// Writes a `docker save` archive of an image that uses most Dockerfile instructions.
 pub(crate) fn save_image(file: &Path) -> anyhow::Result<()> {
     let program = std::fs::read(cluster_tests::binaries()?.join("test-apps"))?;
     let layer = archive(&[("bin/test-apps", &program), ("etc/passwd", PASSWD)])?;
     let config = json!({
         "architecture": "amd64", "os": "linux",
-        "rootfs": {"type": "layers", "diff_ids": [Digest::of(&layer)]},
+        "rootfs": {"type": "layers", "diff_ids": [Digest::sha256(&layer)]},
         "config": {
             "Entrypoint": ["/bin/test-apps"], "Cmd": ["hello"], "User": "web",
             "WorkingDir": "/srv/app", "ExposedPorts": {"80/tcp": {}}, "StopSignal": "SIGQUIT",
@@ -46,9 +46,9 @@ pub(crate) fn save_image(file: &Path) -> anyhow::Result<()> {
     Ok(std::fs::write(file, archive(&files)?)?)
 }
 
-pub(crate) async fn shows_its_page(platform: &Platform, app: &str) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_page(platform: &Platform, app: &str) -> anyhow::Result<()> {
     let mut page = String::new();
-    let is_shown = until("the image's page is there", async || {
+    let is_shown = until("the app responds", async || {
         page = platform.fetch(&format!("http://{app}.{DOMAIN}/")).unwrap_or_default();
         page.contains("Hello from Flynn on port 80")
     });
@@ -56,7 +56,7 @@ pub(crate) async fn shows_its_page(platform: &Platform, app: &str) -> anyhow::Re
 }
 
 #[test]
-fn an_image_in_a_file_runs_as_it_says_and_comes_back_as_one() {
+fn image_archives_are_deployed_and_exported() {
     on_shared_platform(async |platform| {
         let (first, second) =
             (platform.home().join("boxed.tar"), platform.home().join("again.tar"));
@@ -65,7 +65,7 @@ fn an_image_in_a_file_runs_as_it_says_and_comes_back_as_one() {
         let image = format!("docker-archive:{}", first.display());
         let worker = ["--process", "worker=printer"];
         platform.flynn(&[&["-a", "boxed", "deploy", "--image", &image], &worker[..]].concat())?;
-        shows_its_page(&platform, "boxed").await?;
+        wait_for_page(&platform, "boxed").await?;
         platform.flynn(&["-a", "boxed", "scale", "worker=1"])?;
         let run = |user: &[&str], file: &str| {
             platform.flynn(&[&["-a", "boxed", "run"], user, &["read", file]].concat())
@@ -80,7 +80,7 @@ fn an_image_in_a_file_runs_as_it_says_and_comes_back_as_one() {
         platform.flynn(&["create", "--remote", "", "unboxed"])?;
         let image = format!("oci-archive:{}", second.display());
         platform.flynn(&["-a", "unboxed", "deploy", "--image", &image])?;
-        shows_its_page(&platform, "unboxed").await?;
+        wait_for_page(&platform, "unboxed").await?;
         let env = platform.flynn(&["-a", "unboxed", "run", "read", "/proc/self/environ"])?;
         ensure!(env.contains("GREETING=hi"), "{env}");
         Ok(())

@@ -8,8 +8,8 @@ use cluster_tests::{
     History, Node, Platform, on_bare_host, on_platform, on_restored_cluster, until,
 };
 
-use crate::archives::{save_image, shows_its_page};
-use crate::examples::{Example, know_cluster};
+use crate::archives::{save_image, wait_for_page};
+use crate::examples::{Example, configure_git};
 use crate::update::{import_on, update_on};
 
 /// The app that is deployed from an image.
@@ -92,11 +92,11 @@ async fn create_image_app(platform: &Platform) -> anyhow::Result<()> {
         "status=none",
     ])?;
     host.run(&["chown", "--reference", starts, &upload])?;
-    shows_its_page(platform, APP).await
+    wait_for_page(platform, APP).await
 }
 
-/// Flips one byte of the file's middle; the platform must not begin.
-fn refuses_damage(node: &cluster_tests::Node, file: &Path) -> anyhow::Result<()> {
+/// Flips one byte in the middle of the backup; the bootstrap must fail.
+fn rejects_corrupt_backup(node: &cluster_tests::Node, file: &Path) -> anyhow::Result<()> {
     let mut bytes = std::fs::read(file)?;
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -104,21 +104,21 @@ fn refuses_damage(node: &cluster_tests::Node, file: &Path) -> anyhow::Result<()>
     std::fs::write(&damaged, bytes)?;
     let mut command = node.flynn_host(&["bootstrap", "--data-dir"])?;
     let done = command.arg(node.data_dir()).arg("--from-backup").arg(&damaged).output()?;
-    let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    ensure!(!done.status.success() && said.contains("the backup is damaged at "), "{said}");
+    let output = String::from_utf8_lossy(&done.stderr).into_owned();
+    ensure!(!done.status.success() && output.contains("the backup is damaged at "), "{output}");
     Ok(())
 }
 
-/// A backup into a folder stops before its disk is full, and leaves no file.
+/// A backup to a directory aborts before the disk is full, and leaves no file.
 fn refuses_full_disk(platform: &Platform) -> anyhow::Result<()> {
-    let (host, folder) = (&platform.node.host, platform.home().join("small-disk"));
-    std::fs::create_dir(&folder)?;
-    let folder = folder.to_string_lossy();
-    host.run(&["mount", "-t", "tmpfs", "-o", "size=100m", "tmpfs", &folder])?;
-    host.run(&["fallocate", "-l", "91m", &format!("{folder}/other")])?;
-    let refused = platform.flynn(&["cluster", "backup", "--to", &folder]);
-    let files = host.command("ls").args(["-A", &folder]).output()?.stdout;
-    host.run(&["umount", &folder])?;
+    let (host, dir) = (&platform.node.host, platform.home().join("small-disk"));
+    std::fs::create_dir(&dir)?;
+    let dir = dir.to_string_lossy();
+    host.run(&["mount", "-t", "tmpfs", "-o", "size=100m", "tmpfs", &dir])?;
+    host.run(&["fallocate", "-l", "91m", &format!("{dir}/other")])?;
+    let refused = platform.flynn(&["cluster", "backup", "--to", &dir]);
+    let files = host.command("ls").args(["-A", &dir]).output()?.stdout;
+    host.run(&["umount", &dir])?;
     ensure!(
         format!("{refused:?}").contains("is nearly full") && files == b"other\n",
         "{refused:?}"
@@ -127,13 +127,13 @@ fn refuses_full_disk(platform: &Platform) -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_backup_becomes_the_same_platform_on_empty_hosts() {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, settings) = (folder.path().join("backup.tar"), folder.path().join("flynnrc"));
+fn backup_restores_on_empty_hosts() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, settings) = (dir.path().join("backup.tar"), dir.path().join("flynnrc"));
     let mut saved = None;
     on_platform("original", async |platform| {
         create_image_app(&platform).await?;
-        know_cluster(&platform)?;
+        configure_git(&platform)?;
         let site = Example::new(&platform, SITE)?;
         site.git(&platform, &["push", "flynn", "main"])?;
         let commit = site.git(&platform, &["rev-parse", "HEAD"])?;
@@ -143,7 +143,7 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         history.until_written().await?;
         let (sums, begun) = (checksums(&platform, &[&platform.node])?, Instant::now());
         ensure!(sums.len() == 4 && sums[0].starts_with("50000|"), "{sums:?}");
-        let directory = folder.path().join("backups");
+        let directory = dir.path().join("backups");
         platform.flynn(&[
             "cluster",
             "backup",
@@ -161,13 +161,13 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         Ok(())
     });
     let (sums, commit, history, begun) = saved.unwrap();
-    on_bare_host("damaged", async |node| refuses_damage(&node, &file));
+    on_bare_host("damaged", async |node| rejects_corrupt_backup(&node, &file));
     let hosts = std::env::var("RESTORE_HOSTS").map_or(3, |count| count.parse().unwrap());
     on_restored_cluster("restored", hosts, &file.to_string_lossy(), async |cluster| {
         let platform = &cluster.platform;
         // Key and pin are the old ones, so that nobody has to add the cluster again.
         std::fs::copy(&settings, platform.home().join("flynnrc"))?;
-        shows_its_page(platform, APP).await?;
+        wait_for_page(platform, APP).await?;
         history.check(platform, begun)?;
         let nodes: Vec<_> = cluster.nodes().collect();
         let found = checksums(platform, &nodes)?;
@@ -176,7 +176,7 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         ensure!(env.trim() == "it's kept", "{env}");
         let meta = platform.flynn(&["-a", "controller", "meta"])?;
         ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
-        know_cluster(platform)?;
+        configure_git(platform)?;
         let site = Example::clone_app(platform, SITE)?;
         site.until_page(platform, "This page is a file.").await?;
         ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
@@ -186,7 +186,7 @@ fn a_backup_becomes_the_same_platform_on_empty_hosts() {
         import_on(last, "gitreceive", "etc/next-version")?;
         update_on(last, &[])?;
         let checked = update_on(last, &["--check"])?;
-        ensure!(checked.ends_with("all components are of this version\n"), "{checked}");
+        ensure!(checked.ends_with("all components are up to date\n"), "{checked}");
         site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
         site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
         platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;

@@ -1,5 +1,4 @@
-//! Bad input at every endpoint of a running platform: always an answer, never the server's fault, and
-//! everything runs on afterwards.
+//! Sends bad input to every endpoint of a platform: each request gets a response that is not 5xx, and nothing crashes.
 
 mod git;
 mod harm;
@@ -16,9 +15,9 @@ use base64::engine::general_purpose::STANDARD;
 use cluster_tests::on_shared_platform;
 use discoverd_api::{Client, Servers};
 
-use self::harm::Before;
+use self::harm::Snapshot;
 
-/// One service and what can be asked of it; `*` is where an id goes.
+/// A service and its endpoints; `*` stands for an ID.
 struct Surface {
     name: &'static str,
     paths: &'static [(&'static str, &'static str)],
@@ -108,7 +107,7 @@ const ROUTER: Surface = Surface {
     paths: &[("GET POST DELETE", "/*"), ("POST PUT", "/events"), ("GET", "/events?types=*")],
 };
 
-/// What nobody has ever been called, and what no id may look like.
+/// Unknown and malformed IDs.
 const IDS: [&str; 6] = [
     "nobody",
     "00000000-0000-4000-8000-00000000dead",
@@ -120,7 +119,7 @@ const IDS: [&str; 6] = [
 
 /// More than any endpoint takes.
 const OVERSIZED: usize = 40 * 1024 * 1024;
-/// Answers come soon, or the endpoint hangs.
+/// A slower response counts as a hang.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn bodies() -> Vec<Vec<u8>> {
@@ -141,7 +140,7 @@ fn bodies() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Sends a request; gives the status of the answer.
+/// Sends a request and returns the response status.
 fn status_of(
     addr: SocketAddr,
     key: &str,
@@ -157,16 +156,16 @@ fn status_of(
         body.len()
     );
     stream.write_all(head.as_bytes())?;
-    // Who refuses a body may hang up before it has all of it; the answer is there all the same.
+    // The server may respond and close the connection before it has read the whole request.
     drop(stream.write_all(body));
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut piece = [0; 512];
-    while answer.len() < 12 {
-        let count = stream.read(&mut piece).context("no answer")?;
-        ensure!(count > 0, "hung up without an answer");
-        answer.extend_from_slice(piece.get(..count).unwrap_or_default());
+    while response.len() < 12 {
+        let count = stream.read(&mut piece).context("no response")?;
+        ensure!(count > 0, "hung up without a response");
+        response.extend_from_slice(piece.get(..count).unwrap_or_default());
     }
-    let line = String::from_utf8_lossy(&answer).into_owned();
+    let line = String::from_utf8_lossy(&response).into_owned();
     let status = line.split(' ').nth(1).and_then(|word| word.parse().ok());
     status.with_context(|| format!("no status in {line:?}"))
 }
@@ -174,7 +173,7 @@ fn status_of(
 struct Prober<'a> {
     key: &'a str,
     problems: Vec<String>,
-    asked: usize,
+    sent: usize,
 }
 
 impl Prober<'_> {
@@ -184,10 +183,10 @@ impl Prober<'_> {
                 for id in IDS {
                     let path = template.replace('*', id);
                     if method == "GET" || method == "HEAD" || method == "DELETE" {
-                        self.ask(surface.name, addr, (method, &path), b"");
+                        self.send(surface.name, addr, (method, &path), b"");
                     } else {
                         for body in bodies() {
-                            self.ask(surface.name, addr, (method, &path), &body);
+                            self.send(surface.name, addr, (method, &path), &body);
                         }
                     }
                     if !template.contains('*') {
@@ -196,14 +195,14 @@ impl Prober<'_> {
                 }
                 if method == "POST" || method == "PUT" {
                     let path = template.replace('*', IDS[0]);
-                    self.ask(surface.name, addr, (method, &path), &vec![b' '; OVERSIZED]);
+                    self.send(surface.name, addr, (method, &path), &vec![b' '; OVERSIZED]);
                 }
             }
         }
     }
 
-    fn ask(&mut self, name: &str, addr: SocketAddr, what: (&str, &str), body: &[u8]) {
-        self.asked += 1;
+    fn send(&mut self, name: &str, addr: SocketAddr, what: (&str, &str), body: &[u8]) {
+        self.sent += 1;
         let (method, path) = what;
         let size = body.len();
         let start = String::from_utf8_lossy(body.get(..size.min(20)).unwrap_or_default());
@@ -231,14 +230,14 @@ async fn addr_of(
 }
 
 #[test]
-fn bad_input_is_told_and_harms_nothing() {
+fn apis_reject_bad_input() {
     on_shared_platform(async |platform| {
         let key = STANDARD.encode(format!(":{}", platform.key()?));
         let registry = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
-        let before = Before::note(&platform).await?;
+        let before = Snapshot::capture(&platform).await?;
         let controller = addr_of(&registry, "controller", None).await?;
         assert_eq!(status_of(controller, &key, ("GET", "/apps"), b"")?, 200, "the key is good");
-        let mut prober = Prober { key: &key, problems: Vec::new(), asked: 0 };
+        let mut prober = Prober { key: &key, problems: Vec::new(), sent: 0 };
         for (surface, port) in [
             (CONTROLLER, None),
             (BLOBSTORE, None),
@@ -251,7 +250,7 @@ fn bad_input_is_told_and_harms_nothing() {
         prober.probe(&HOST, SocketAddr::from(([127, 0, 0, 1], 1113)));
         prober.probe(&DISCOVERD, SocketAddr::from(([127, 0, 0, 1], 1111)));
         ensure!(prober.problems.is_empty(), "{:#?}", prober.problems);
-        ensure!(prober.asked > 1000, "only {} questions were asked", prober.asked);
-        before.has_stayed(&platform).await
+        ensure!(prober.sent > 1000, "only {} requests were sent", prober.sent);
+        before.check_unchanged(&platform).await
     });
 }

@@ -1,5 +1,5 @@
-//! Certificates on a whole platform: `flynn route add` waits for one from the test's own authority, which checks the
-//! domain at the host's router, and a client that trusts the authority gets the app's page.
+//! `flynn route add` waits for a certificate from a test CA, which validates the domain through the router. A client
+//! that trusts the CA then gets the app's page.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const APP: &str = "certified";
 const SITE: &str = "shop.test";
 
 #[test]
-fn a_route_ends_with_https() {
+fn route_add_issues_a_certificate() {
     on_shared_platform(async |platform| {
         let tasks = Tasks::root("authority");
         let ip = platform.node.host.ip;
@@ -25,7 +25,7 @@ fn a_route_ends_with_https() {
         let directory = format!("ACME_DIRECTORY={}", authority.directory());
         platform.flynn(&["-a", "controller", "env", "set", &directory])?;
         let page = certified_page(&platform, &authority, https).await;
-        // The setting stays: other tests have domains below localhost, for which nothing is ordered.
+        // The setting can stay: other tests use domains under localhost, for which no certificates are requested.
         tasks.stop();
         page
     });
@@ -42,10 +42,10 @@ async fn certified_page(
     platform.app(APP, &json!({ "web": web })).await?;
     platform.flynn(&["-a", APP, "scale", "web=1"])?;
     let mut command = platform.flynn_command(&["-a", APP, "route", "add", "http", SITE])?;
-    // The authority answers from this thread meanwhile.
+    // The CA runs on this thread, so the command must not block it.
     let done = tokio::task::spawn_blocking(move || command.output()).await??;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(said.contains("https://shop.test has its certificate, valid until"), "{said}");
+    let output = String::from_utf8_lossy(&done.stderr);
+    ensure!(output.contains("https://shop.test has a certificate, valid until"), "{output}");
     let client = Client::builder(&format!("https://{SITE}"))
         .tls(kit_tls::client_config(kit_tls::roots(authority.root_pem())?))
         .resolver(Arc::new(Always(https)))
@@ -54,7 +54,7 @@ async fn certified_page(
         let page = client.send(Request::get("/")).await?.bytes().await?;
         anyhow::Ok(String::from_utf8_lossy(&page).contains("Hello from Flynn"))
     };
-    until("the page is there", async || hello().await.unwrap_or(false)).await?;
+    until("the app responds", async || hello().await.unwrap_or(false)).await?;
     let listed = platform.flynn(&["-a", APP, "route"])?;
     ensure!(listed.contains("https:shop.test") && listed.contains("until "), "{listed}");
     Ok(())

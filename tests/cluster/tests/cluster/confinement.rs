@@ -1,10 +1,10 @@
-//! What a user job sees of its walls, and what it is told when it runs into one.
+//! The isolation and resource limits of user jobs.
 
 use cluster_tests::on_host;
 use host_api::ResourceKind;
 
 #[test]
-fn a_job_is_root_only_in_its_own_eyes() {
+fn user_jobs_are_unprivileged() {
     on_host("walls", async |node| {
         let output = node.run_app(&["probe"]).await?;
         let text = output.text();
@@ -31,7 +31,7 @@ fn a_job_is_root_only_in_its_own_eyes() {
 }
 
 #[test]
-fn limits_hold_and_are_told() {
+fn resource_limits_are_enforced() {
     on_host("limits", async |node| {
         let mut limits = node.job(&["limits"]).await?;
         limits.job.resources.set(ResourceKind::Memory, None, Some(256 << 20));
@@ -44,10 +44,11 @@ fn limits_hold_and_are_told() {
         let mut hog = node.job(&["oom"]).await?;
         hog.job.resources.set(ResourceKind::Memory, None, Some(64 << 20));
         let output = node.run(&hog).await?;
-        let said = String::from_utf8_lossy(&output.init).into_owned();
+        let output = String::from_utf8_lossy(&output.init).into_owned();
         assert!(
-            said.contains("FATAL: a container process was killed due to lack of available memory"),
-            "{said}"
+            output
+                .contains("FATAL: a container process was killed due to lack of available memory"),
+            "{output}"
         );
 
         let mut bomb = node.job(&["fork"]).await?;

@@ -1,18 +1,18 @@
-//! What people do with their database: undo a mistake from the backup, copy it for staging, change its password.
+//! Point-in-time restore, fork and credential rotation of an app's database.
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Platform, on_shared_platform, until};
 
-pub(crate) async fn until_drilled(platform: &Platform) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_restore_drill(platform: &Platform) -> anyhow::Result<()> {
     let status = || platform.flynn(&["pg", "backups"]);
-    let has_passed = async || status().is_ok_and(|said| said.contains("databases read"));
+    let has_passed = async || status().is_ok_and(|output| output.contains("databases read"));
     until("the restore drill has passed", has_passed)
         .await
         .with_context(|| format!("{:?}", status()))
 }
 
 #[test]
-fn a_dropped_table_comes_back_and_is_copied_for_staging() {
+fn databases_are_restored_and_forked() {
     on_shared_platform(async |platform| {
         let flynn = |line: &str| platform.flynn(&line.split(' ').collect::<Vec<_>>());
         flynn("create --remote= ledger")?;
@@ -22,20 +22,20 @@ fn a_dropped_table_comes_back_and_is_copied_for_staging() {
         let first =
             listed.lines().nth(1).and_then(|line| line.split(' ').next()).context("no id")?;
 
-        let folder = platform.node.host.dir.join("pg-backups");
-        let enable = format!("pg backups enable {}", folder.display());
-        let refused = flynn(&enable).err().context("the folder does not exist")?.to_string();
-        ensure!(refused.contains("the settings are as they were"), "{refused}");
-        std::fs::create_dir(&folder)?;
+        let backup_dir = platform.node.host.dir.join("pg-backups");
+        let enable = format!("pg backups enable {}", backup_dir.display());
+        let refused = flynn(&enable).err().context("the directory does not exist")?.to_string();
+        ensure!(refused.contains("the previous settings were restored"), "{refused}");
+        std::fs::create_dir(&backup_dir)?;
         flynn(&enable)?;
-        until_drilled(&platform).await?;
+        wait_for_restore_drill(&platform).await?;
 
         platform.sql("ledger", "CREATE TABLE entries AS SELECT 42")?;
         let time = platform.sql("ledger", "SELECT now()")?;
         platform.sql("ledger", "DROP TABLE entries")?;
         platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
         let dump = platform.flynn(&["-a", "ledger", "pg", "backups", "dump", &time])?;
-        ensure!(folder.join(dump.trim()).is_file(), "{dump}");
+        ensure!(backup_dir.join(dump.trim()).is_file(), "{dump}");
         flynn("pg backups disable")?;
         flynn(&format!("-a ledger resource remove -y postgres {first}"))?;
 

@@ -1,5 +1,5 @@
-//! Deploys of an app under load: nobody notices a good one, a bad one leaves the old release serving
-//! and says why, and a killed worker is no reason to stop.
+//! Deployments under load: a good one drops no request, a bad one reports its cause and leaves the old release serving,
+//! and a killed worker does not abort one.
 
 mod data;
 mod traffic;
@@ -11,34 +11,34 @@ use serde_json::json;
 use traffic::Traffic;
 
 const APP: &str = "page";
-/// How often the app is deployed while nobody may notice, unless `DEPLOYS` says otherwise.
+/// The number of zero-downtime deployments; `DEPLOYS` overrides it.
 const DEPLOYS: usize = 3;
-/// Seconds a step of a deployment may take when it shall fail by time.
+/// The deployment timeout in seconds, for deployments that must time out.
 const TIMEOUT: &str = "15";
 
-/// The strategies that nobody may notice, in turn.
+/// The zero-downtime strategies, used in turn.
 const STRATEGIES: [&str; 3] = ["all-at-once", "one-by-one", "in-batches"];
 /// Apps of the platform, which are deployed like any other.
 const SYSTEM_APPS: [&str; 4] = ["logaggregator", "blobstore", "scheduler", "controller"];
 
-/// What a release is told to do, and the reason that its deployment has to give.
+/// Each failure mode of the app and the error that its deployment must report.
 const FAILURES: [(&str, &str); 4] = [
     ("crash", "web job failed to start: it exited with status 3"),
     ("crash-later", "web job did not stay up: it exited with status 4"),
-    ("deaf", "nothing listens on port 8080 yet; the program runs"),
-    ("broken", "its health check GET / on port 8080 is answered with status 500; expected 200"),
+    ("deaf", "nothing listens on port 8080 yet; the process is running"),
+    ("broken", "its health check GET / on port 8080 returned status 500; expected 200"),
 ];
 
 #[test]
-fn deploys_drop_nothing_and_say_why_they_fail() {
+fn deploys_drop_nothing_and_report_failures() {
     on_platform("deploys", async |platform| {
         start_app(&platform).await?;
-        nobody_notices_good_ones(&platform).await?;
-        a_rollback_is_a_deploy_and_releases_go(&platform).await?;
-        bad_ones_fail_with_their_reason(&platform).await?;
-        what_is_scaled_meanwhile_stays(&platform).await?;
+        deploys_have_no_downtime(&platform).await?;
+        roll_back_and_delete_release(&platform).await?;
+        failed_deploys_report_the_cause(&platform).await?;
+        scaling_during_a_deploy_is_kept(&platform).await?;
         a_killed_worker_is_replaced(&platform).await?;
-        data::passes_from_release_to_release_and_goes_with_the_app(&platform).await?;
+        data::volume_lives_as_long_as_the_app(&platform).await?;
         the_platform_deploys_itself(&platform).await
     });
 }
@@ -51,25 +51,25 @@ async fn start_app(platform: &Platform) -> anyhow::Result<()> {
     platform.app(APP, &json!({ "web": web })).await?;
     platform.flynn(&["-a", APP, "scale", "web=3"])?;
     let page = format!("http://{APP}.{DOMAIN}/");
-    until("the page is there", async || platform.fetch(&page).is_ok()).await
+    until("the app responds", async || platform.fetch(&page).is_ok()).await
 }
 
-/// Runs `flynn` beside the traffic; its two outputs, and whether it succeeded.
+/// Runs `flynn` without blocking the runtime. Returns its stdout and stderr, and whether it succeeded.
 async fn flynn(platform: &Platform, args: &[&str]) -> anyhow::Result<(String, bool)> {
     let mut command = platform.flynn_command(&[&["-a", APP], args].concat())?;
     let done = tokio::task::spawn_blocking(move || command.output()).await??;
-    let said = [done.stdout, done.stderr].concat();
-    Ok((String::from_utf8_lossy(&said).into_owned(), done.status.success()))
+    let output = [done.stdout, done.stderr].concat();
+    Ok((String::from_utf8_lossy(&output).into_owned(), done.status.success()))
 }
 
 async fn set(platform: &Platform, variable: &str) -> anyhow::Result<()> {
-    let (said, succeeded) = flynn(platform, &["env", "set", variable]).await?;
-    ensure!(succeeded, "{variable}: {said}\n{}", platform.node.log());
+    let (output, succeeded) = flynn(platform, &["env", "set", variable]).await?;
+    ensure!(succeeded, "{variable}: {output}\n{}", platform.node.log());
     Ok(())
 }
 
 /// There is no command for an app's strategy.
-fn proceed_by(platform: &Platform, strategy: &str) -> anyhow::Result<()> {
+fn set_strategy(platform: &Platform, strategy: &str) -> anyhow::Result<()> {
     let mut curl = platform.node.host.command("curl");
     curl.args(["--silent", "--fail", "--user", &format!(":{}", platform.key()?)]);
     curl.args(["--header", "Content-Type: application/json"]);
@@ -78,72 +78,72 @@ fn proceed_by(platform: &Platform, strategy: &str) -> anyhow::Result<()> {
     platform.node.success(&mut curl)
 }
 
-async fn release_of_page(platform: &Platform) -> anyhow::Result<String> {
+async fn serving_release(platform: &Platform) -> anyhow::Result<String> {
     let page = platform.fetch(&format!("http://{APP}.{DOMAIN}/"))?;
     page.split_whitespace().last().map(str::to_owned).context("no release on the page")
 }
 
 /// Waits for the old jobs to exit, which a deployment does not.
-async fn another_than(platform: &Platform, release: &str) -> anyhow::Result<()> {
+async fn wait_until_replaced(platform: &Platform, release: &str) -> anyhow::Result<()> {
     until("no old job is left", async || {
         let listed = platform.flynn(&["-a", APP, "ps", "-a"]).unwrap_or_default();
         !listed.lines().any(|line| line.contains(release) && !line.contains(" down "))
     })
     .await?;
-    let now = release_of_page(platform).await?;
+    let now = serving_release(platform).await?;
     ensure!(now != release, "the page is still {release}");
     Ok(())
 }
 
-async fn nobody_notices_good_ones(platform: &Platform) -> anyhow::Result<()> {
+async fn deploys_have_no_downtime(platform: &Platform) -> anyhow::Result<()> {
     let deploys = std::env::var("DEPLOYS").ok().and_then(|text| text.parse().ok());
     let deploys = deploys.unwrap_or(DEPLOYS);
     let traffic = Traffic::start(&format!("{APP}.{DOMAIN}"));
     traffic.settled().await;
     for number in 0..deploys {
-        proceed_by(platform, STRATEGIES[number % STRATEGIES.len()])?;
-        let before = release_of_page(platform).await?;
+        set_strategy(platform, STRATEGIES[number % STRATEGIES.len()])?;
+        let before = serving_release(platform).await?;
         set(platform, &format!("ROUND={number}")).await?;
-        another_than(platform, &before).await?;
+        wait_until_replaced(platform, &before).await?;
     }
-    let met = traffic.stop()?;
-    ensure!(met.failed.is_empty(), "{met}\n{}", platform.node.log());
-    ensure!(met.requests > 1000 && met.slow > 20 && met.messages > 200, "{met}");
-    ensure!(met.reopened > 0, "no socket was on a job that ended: {met}");
+    let report = traffic.stop()?;
+    ensure!(report.failed.is_empty(), "{report}\n{}", platform.node.log());
+    ensure!(report.requests > 1000 && report.slow > 20 && report.messages > 200, "{report}");
+    ensure!(report.reopened > 0, "no socket was on a job that ended: {report}");
     let (listed, _) = flynn(platform, &["deployment"]).await?;
     let complete = listed.lines().filter(|line| line.contains("complete")).count();
     ensure!(complete > deploys, "{listed}");
     Ok(())
 }
 
-async fn a_rollback_is_a_deploy_and_releases_go(platform: &Platform) -> anyhow::Result<()> {
-    proceed_by(platform, STRATEGIES[0])?;
-    let before = release_of_page(platform).await?;
-    let (said, succeeded) = flynn(platform, &["release", "rollback", "-y"]).await?;
-    ensure!(succeeded && said.contains("Successfully rolled back to release"), "{said}");
-    another_than(platform, &before).await?;
-    let (said, succeeded) = flynn(platform, &["release", "delete", "-y", &before]).await?;
+async fn roll_back_and_delete_release(platform: &Platform) -> anyhow::Result<()> {
+    set_strategy(platform, STRATEGIES[0])?;
+    let before = serving_release(platform).await?;
+    let (output, succeeded) = flynn(platform, &["release", "rollback", "-y"]).await?;
+    ensure!(succeeded && output.contains("Successfully rolled back to release"), "{output}");
+    wait_until_replaced(platform, &before).await?;
+    let (output, succeeded) = flynn(platform, &["release", "delete", "-y", &before]).await?;
     let gone = format!("Deleted release {before} (deleted 0 files)");
-    ensure!(succeeded && said.contains(&gone), "{said}");
+    ensure!(succeeded && output.contains(&gone), "{output}");
     let (listed, _) = flynn(platform, &["release", "-q"]).await?;
     ensure!(!listed.contains(&before), "{listed}");
-    let current = release_of_page(platform).await?;
-    let (said, succeeded) = flynn(platform, &["release", "delete", "-y", &current]).await?;
+    let current = serving_release(platform).await?;
+    let (output, succeeded) = flynn(platform, &["release", "delete", "-y", &current]).await?;
     let refusal = "validation_error: cannot delete current app release";
-    ensure!(!succeeded && said.contains(refusal), "{said}");
+    ensure!(!succeeded && output.contains(refusal), "{output}");
     Ok(())
 }
 
-async fn bad_ones_fail_with_their_reason(platform: &Platform) -> anyhow::Result<()> {
+async fn failed_deploys_report_the_cause(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", APP, "deployment", "timeout", TIMEOUT])?;
-    let before = release_of_page(platform).await?;
+    let before = serving_release(platform).await?;
     for (mode, reason) in FAILURES {
-        let (said, succeeded) = flynn(platform, &["env", "set", &format!("MODE={mode}")]).await?;
-        ensure!(!succeeded && said.contains(reason), "{mode}: {said}\n{}", platform.node.log());
-        until("the old release alone answers", async || {
+        let (output, succeeded) = flynn(platform, &["env", "set", &format!("MODE={mode}")]).await?;
+        ensure!(!succeeded && output.contains(reason), "{mode}: {output}\n{}", platform.node.log());
+        until("the old release alone responds", async || {
             let listed = platform.flynn(&["-a", APP, "ps"]).unwrap_or_default();
             listed.lines().filter(|line| line.contains(" up ")).count() == 3
-                && release_of_page(platform).await.is_ok_and(|release| release == before)
+                && serving_release(platform).await.is_ok_and(|release| release == before)
         })
         .await?;
     }
@@ -153,8 +153,8 @@ async fn bad_ones_fail_with_their_reason(platform: &Platform) -> anyhow::Result<
     Ok(())
 }
 
-/// Up and down, while a deployment waits in vain.
-async fn what_is_scaled_meanwhile_stays(platform: &Platform) -> anyhow::Result<()> {
+/// Scales up and down while a deployment waits for a job that never becomes healthy.
+async fn scaling_during_a_deploy_is_kept(platform: &Platform) -> anyhow::Result<()> {
     for web in [4, 1, 3] {
         let scaled = async {
             until("the deployment waits", async || {
@@ -166,10 +166,10 @@ async fn what_is_scaled_meanwhile_stays(platform: &Platform) -> anyhow::Result<(
         };
         let (deployed, scaled) =
             tokio::join!(flynn(platform, &["env", "set", "MODE=deaf"]), scaled);
-        let (said, succeeded) = scaled?;
-        ensure!(succeeded && said.contains("scale completed"), "web={web}: {said}");
-        let (said, succeeded) = deployed?;
-        ensure!(!succeeded, "{said}");
+        let (output, succeeded) = scaled?;
+        ensure!(succeeded && output.contains("scale completed"), "web={web}: {output}");
+        let (output, succeeded) = deployed?;
+        ensure!(!succeeded, "{output}");
         let counts = platform.flynn(&["-a", APP, "scale"])?;
         ensure!(counts.trim() == format!("web={web}"), "web={web}: {counts}");
         until("as many jobs are up", async || {
@@ -183,9 +183,9 @@ async fn what_is_scaled_meanwhile_stays(platform: &Platform) -> anyhow::Result<(
 
 async fn a_killed_worker_is_replaced(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", APP, "deployment", "timeout", "120"])?;
-    let before = release_of_page(platform).await?;
+    let before = serving_release(platform).await?;
     let kill = async {
-        until("the deployment is under way", async || {
+        until("the deployment is in progress", async || {
             let listed = platform.flynn(&["-a", APP, "ps"]).unwrap_or_default();
             listed.lines().filter(|line| line.contains(" up ")).count() > 3
         })
@@ -199,7 +199,7 @@ async fn a_killed_worker_is_replaced(platform: &Platform) -> anyhow::Result<()> 
     let (deployed, killed) = tokio::join!(set(platform, "AFTER=death"), kill);
     deployed?;
     killed?;
-    another_than(platform, &before).await
+    wait_until_replaced(platform, &before).await
 }
 
 async fn the_platform_deploys_itself(platform: &Platform) -> anyhow::Result<()> {
@@ -212,6 +212,6 @@ async fn the_platform_deploys_itself(platform: &Platform) -> anyhow::Result<()> 
     }
     let refused = platform.flynn(&["-a", "postgres", "env", "set", "ROUND=1"]);
     let refused = format!("{:?}", refused.err().context("the only database was replaced")?);
-    ensure!(refused.contains("a database that is one server"), "{refused}");
+    ensure!(refused.contains("a single-server database"), "{refused}");
     set(platform, "AFTER=deploys-of-the-platform").await
 }

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use cluster_tests::{on_host, on_shared_platform};
 use host_api::Profile;
 
-use crate::examples::{Example, know_cluster};
+use crate::examples::{Example, configure_git};
 
 const DOCKERFILE: &str = r#"
 FROM scratch AS build
@@ -31,9 +31,9 @@ ENV COMMIT=$SOURCE_VERSION
 const TOKEN: &str = "s3cret-value";
 
 #[test]
-fn a_dockerfile_becomes_a_page() {
+fn dockerfile_push_deploys() {
     on_shared_platform(async |platform| {
-        know_cluster(&platform)?;
+        configure_git(&platform)?;
         let example = Example::new(&platform, "dockerfile")?;
         let program = cluster_tests::binaries()?.join("test-apps");
         std::fs::copy(program, example.dir().join("test-apps"))?;
@@ -53,28 +53,28 @@ fn a_dockerfile_becomes_a_page() {
 
         std::fs::create_dir(example.dir().join("notes"))?;
         std::fs::write(example.dir().join(format!("notes/{TOKEN}.txt")), "notes")?;
-        let said = push("with the notes")?;
+        let output = push("with the notes")?;
         for text in [
-            "Its Dockerfile is built. For a buildpack instead",
+            "Using the Dockerfile. To use a buildpack instead",
             "COPY --from=build /version /version",
             // The program of the first build is still there.
             "Using cache",
             "=====> Scaling initial release to web=1",
             "=====> Application deployed",
-            // Commands of a Dockerfile are no freer than an app.
+            // `RUN` steps are as confined as apps.
             "mount refused",
             "mknod refused",
             "ptrace refused",
         ] {
-            ensure!(said.contains(text), "{text} is not in {said}");
+            ensure!(output.contains(text), "{text} is not in {output}");
         }
-        ensure!(!said.contains(TOKEN), "{said}");
+        ensure!(!output.contains(TOKEN), "{output}");
         example.until_page(&platform, "Hello from Flynn on port").await?;
         let written = ["run", "--", "/bin/test-apps", "read", "/version"];
         ensure!(example.flynn(&platform, &written)?.contains("built by a command"));
 
-        let said = push("nothing new")?;
-        ensure!(said.matches("Using cache").count() >= 5, "{said}");
+        let output = push("nothing new")?;
+        ensure!(output.matches("Using cache").count() >= 5, "{output}");
         let commit = example.git(&platform, &["rev-parse", "HEAD"])?;
         let env = ["run", "--", "/bin/test-apps", "read", "/proc/self/environ"];
         let env = example.flynn(&platform, &env)?;

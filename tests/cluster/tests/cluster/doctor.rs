@@ -1,16 +1,16 @@
-//! Three hosts of which two are lost for good: `flynn-host doctor` says so, `fix` begins discoverd anew from
-//! the third, `forget` leaves nothing of the lost ones.
+//! Two of three hosts are lost permanently: `flynn-host doctor` reports it, `fix` rebuilds discoverd from the third,
+//! and `forget` removes the lost hosts.
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, on_cluster, until};
 use serde_json::Value;
 
-/// What doctor finds, by code, without what the machine under the tests may lack.
+/// The codes of doctor's findings, except those about the test machine's disk and memory.
 fn codes(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let mut command = cluster.platform.node.operator(&["doctor", "--json"])?;
-    let said = command.output()?;
-    let report: Value = serde_json::from_slice(&said.stdout)
-        .with_context(|| String::from_utf8_lossy(&said.stderr).into_owned())?;
+    let output = command.output()?;
+    let report: Value = serde_json::from_slice(&output.stdout)
+        .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
     let findings = report["findings"].as_array().context("no findings")?;
     let codes = findings.iter().filter_map(|finding| finding["code"].as_str());
     let of_machine = ["disk-full", "disk-low", "memory-low"];
@@ -18,7 +18,7 @@ fn codes(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
 }
 
 #[test]
-fn two_of_three_hosts_are_lost_for_good() {
+fn fix_recovers_from_quorum_loss() {
     on_cluster("lost", 3, async |mut cluster| {
         let mut last = Vec::new();
         let well = until("doctor finds nothing", async || {
@@ -37,7 +37,7 @@ fn two_of_three_hosts_are_lost_for_good() {
             last.first().is_some_and(|code| code == "quorum-lost")
         });
         seen.await.with_context(|| format!("{last:?}"))?;
-        ensure!(cluster.operator(&["fix"]).is_err(), "without the flag it only tells");
+        ensure!(cluster.operator(&["fix"]).is_err(), "fix must fail without the flag");
         let done = cluster.operator(&["fix", "--rebuild-discoverd", "--yes"])?;
         ensure!(done.contains("is led by lost1 again"), "{done}");
 

@@ -39,8 +39,8 @@ impl Example {
         let clone = Self { name, dir: home.join(name), home };
         std::fs::create_dir(&clone.dir)?;
         let url = format!("https://git.{DOMAIN}/{name}.git");
-        let person = ["--config=user.name=Person", "--config=user.email=person@example.test"];
-        clone.git(platform, &["clone", "--origin=flynn", person[0], person[1], &url, "."])?;
+        let developer = ["--config=user.name=Person", "--config=user.email=person@example.test"];
+        clone.git(platform, &["clone", "--origin=flynn", developer[0], developer[1], &url, "."])?;
         Ok(clone)
     }
 
@@ -62,14 +62,16 @@ impl Example {
         let mut command = platform.node.host.command("env");
         command.arg("-C").arg(&self.dir).arg(program).args(words).stdin(Stdio::null());
         command.env("HOME", &self.home).env("FLYNNRC", self.home.join("flynnrc"));
-        // A machine's own choice would hide what `flynn cluster add` told git of the cluster.
+        // This variable would override the CA that `flynn cluster add` configured for git.
         command.env_remove("GIT_SSL_CAINFO");
         let done = command.env("GIT_TERMINAL_PROMPT", "0").output()?;
-        let said = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
+        let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
         if !done.status.success() {
-            return Err(anyhow::anyhow!("{program} {words:?}: {said}").context(platform.node.log()));
+            return Err(
+                anyhow::anyhow!("{program} {words:?}: {output}").context(platform.node.log())
+            );
         }
-        Ok(said.into_owned())
+        Ok(output.into_owned())
     }
 
     /// Runs git. A push is repeated once if its build lost the connection to the npm registry, which the tests do not
@@ -96,29 +98,29 @@ impl Example {
 }
 
 /// Adds the cluster for git too.
-pub(crate) fn know_cluster(platform: &Platform) -> anyhow::Result<()> {
-    let line = platform.said.lines().find(|line| line.starts_with("flynn cluster add"));
-    let line = line.with_context(|| format!("no cluster add in {}", platform.said))?;
+pub(crate) fn configure_git(platform: &Platform) -> anyhow::Result<()> {
+    let line = platform.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
+    let line = line.with_context(|| format!("no cluster add in {}", platform.bootstrap_output))?;
     let words: Vec<_> = line.split(' ').skip(3).collect();
     platform.flynn(&[&["cluster", "add", "--force"], &words[..]].concat()).map(drop)
 }
 
 #[test]
-fn the_examples_become_pages() {
+fn examples_build_and_deploy() {
     on_shared_platform(async |platform| {
-        know_cluster(&platform)?;
+        configure_git(&platform)?;
         if std::env::var_os("ALL_EXAMPLES").is_some() {
             return crate::all_examples::build_all_twice(&platform).await;
         }
         let example = Example::new(&platform, "hello")?;
-        let said = example.git(&platform, &["push", "flynn", "main"])?;
+        let output = example.git(&platform, &["push", "flynn", "main"])?;
         for text in [
             "-----> Node.js app detected",
             "Procfile declares types -> web, clock",
-            "on the shared runtime node 22.",
+            "Using the shared runtime node 22.",
             "=====> Application deployed",
         ] {
-            ensure!(said.contains(text), "{text} is not in {said}");
+            ensure!(output.contains(text), "{text} is not in {output}");
         }
         example.until_page(&platform, "Hello from Flynn on port 8080").await?;
         let version = platform.flynn(&["-a", "hello", "run", "node", "--version"])?;
@@ -128,9 +130,9 @@ fn the_examples_become_pages() {
 
         // The second build gets the runtime from the blob store.
         example.git(&platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
-        let said = example.git(&platform, &["push", "flynn", "main"])?;
-        ensure!(said.contains("is there from the build before"), "{said}");
-        ensure!(said.contains("=====> Application deployed"), "{said}");
+        let output = example.git(&platform, &["push", "flynn", "main"])?;
+        ensure!(output.contains("Using cached Node.js"), "{output}");
+        ensure!(output.contains("=====> Application deployed"), "{output}");
 
         for (name, text) in [
             ("static", "This page is a file."),
@@ -139,8 +141,8 @@ fn the_examples_become_pages() {
             ("go", "Hello from Flynn, go1.25"),
         ] {
             let example = Example::new(&platform, name)?;
-            let said = example.git(&platform, &["push", "flynn", "main"])?;
-            ensure!(said.contains("=====> Application deployed"), "{said}");
+            let output = example.git(&platform, &["push", "flynn", "main"])?;
+            ensure!(output.contains("=====> Application deployed"), "{output}");
             example.until_page(&platform, text).await?;
             if name == "python" {
                 // Its second build runs tools from the layers of the first.

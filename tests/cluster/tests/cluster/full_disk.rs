@@ -1,18 +1,18 @@
-//! A host whose disk is full: apps go on serving, what needs the disk fails with a reason, and when there
-//! is room again everything goes on by itself and what was acknowledged is there.
+//! A host with a full disk: apps keep serving and writes fail with a clear error. Once space is freed, everything
+//! recovers by itself and no acknowledged write is lost.
 
 use anyhow::{Context as _, bail, ensure};
 use cluster_tests::{DOMAIN, Load, Platform, on_small_host, until};
 use discoverd_api::{Client, Instance, Servers, ServiceConfig};
 use serde_json::json;
 
-/// Room for the images and a platform, and little more, so that it is full soon.
+/// Just enough space for the images and a platform.
 const DISK: &str = "2200m";
-/// Apps or registrations that are tried while there is no room: some still find a hole in their file.
+/// Attempts on the full disk; some succeed by reusing free space in existing files.
 const TRIES: u16 = 2000;
 
 #[test]
-fn a_full_disk_costs_no_request_and_loses_nothing() {
+fn full_disk_drops_no_requests_or_data() {
     on_small_host("fulldisk", DISK, async |node| {
         let platform = Platform::bootstrap(node).await?;
         let port = json!({"port": 8080, "proto": "tcp", "service": {
@@ -21,7 +21,7 @@ fn a_full_disk_costs_no_request_and_loses_nothing() {
         platform.app("hello", &json!({ "web": web })).await?;
         platform.flynn(&["-a", "hello", "scale", "web=2"])?;
         let page = format!("http://hello.{DOMAIN}/");
-        until("the page is there", async || platform.fetch(&page).is_ok()).await?;
+        until("the app responds", async || platform.fetch(&page).is_ok()).await?;
         let registry = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
         registry.ensure_service("many", ServiceConfig::default()).await?;
 
@@ -32,7 +32,10 @@ fn a_full_disk_costs_no_request_and_loses_nothing() {
         let apps = apps_until_refused(&platform)?;
         jobs_until_refused(&platform).await?;
         let registered = registrations_until_refused(&registry).await?;
-        ensure!(registry.instances("hello-web").await?.len() == 2, "services are not answered");
+        ensure!(
+            registry.instances("hello-web").await?.len() == 2,
+            "discoverd does not list the instances"
+        );
         empty(&platform)?;
 
         works_again(&platform, &registry).await.with_context(|| platform.node.log())?;
@@ -45,7 +48,7 @@ fn a_full_disk_costs_no_request_and_loses_nothing() {
             ensure!(found.iter().any(|one| one.addr == addr), "{addr} is gone");
         }
         let counted = load.stop()?;
-        ensure!(counted.answered > 0 && counted.failed.is_empty(), "{counted:?}");
+        ensure!(counted.succeeded > 0 && counted.failed.is_empty(), "{counted:?}");
         Ok(())
     });
 }
@@ -58,9 +61,11 @@ async fn a_growing_volume_is_stopped(platform: &Platform) -> anyhow::Result<()> 
     leave_free(platform, 140)?;
     platform.flynn(&["-a", "hoarder", "scale", "writer=1"])?;
     let log = || platform.flynn(&["-a", "hoarder", "log"]).unwrap_or_default();
-    until("it is told why", async || log().contains("read-only until there is room"))
-        .await
-        .with_context(log)?;
+    until("the app's log has the warning", async || {
+        log().contains("read-only until space is freed")
+    })
+    .await
+    .with_context(log)?;
     platform.flynn(&["create", "--remote", "", "meanwhile"])?;
     ensure!(!log().contains("No space left"), "{}", log());
     empty(platform)?;
@@ -70,7 +75,7 @@ async fn a_growing_volume_is_stopped(platform: &Platform) -> anyhow::Result<()> 
     platform.flynn(&["-a", "hoarder", "scale", "writer=0"]).map(drop)
 }
 
-/// An app that logs without end loses its old lines before the platform loses its room.
+/// Old log lines are deleted before a noisy app fills the disk.
 async fn logs_stop_growing(platform: &Platform) -> anyhow::Result<()> {
     platform.app("loud", &json!({"talker": {"args": ["/bin/test-apps", "flood"]}})).await?;
     leave_free(platform, 120)?;
@@ -106,15 +111,15 @@ fn leave_free(platform: &Platform, megabytes: u64) -> anyhow::Result<()> {
     platform.node.success(ballast.arg(platform.node.data_dir().join("filler")))
 }
 
-/// Not a byte is left.
+/// Fills the disk to the last byte.
 fn fill(platform: &Platform) -> anyhow::Result<()> {
     let filler = platform.node.data_dir().join("filler");
     for block in ["bs=1M", "bs=4k"] {
         let mut dd = platform.node.host.command("dd");
         dd.args(["if=/dev/zero", block, "oflag=append", "conv=notrunc", "status=none"]);
         let done = dd.arg(format!("of={}", filler.display())).output()?;
-        let said = String::from_utf8_lossy(&done.stderr);
-        ensure!(said.contains("No space left"), "{said}");
+        let output = String::from_utf8_lossy(&done.stderr);
+        ensure!(output.contains("No space left"), "{output}");
     }
     Ok(())
 }
@@ -124,7 +129,7 @@ fn empty(platform: &Platform) -> anyhow::Result<()> {
     platform.node.success(platform.node.host.command("rm").arg(filler))
 }
 
-/// The names of the apps that were made.
+/// Returns the names of the created apps.
 fn apps_until_refused(platform: &Platform) -> anyhow::Result<Vec<String>> {
     let mut made = Vec::new();
     for number in 0..TRIES {
@@ -148,7 +153,7 @@ async fn jobs_until_refused(platform: &Platform) -> anyhow::Result<()> {
         let Ok(run) = platform.node.job(&["limits"]).await else { return false };
         let Err(error) = platform.node.client.add_job(&run.job).await else { return false };
         reason = format!("{error:?}");
-        // Four in the making at a time is as many as there may be, on any disk.
+        // The host starts at most four jobs at once, whatever its free space.
         !reason.contains("RateLimited")
     });
     refused.await.with_context(|| reason.clone())?;
@@ -180,7 +185,7 @@ async fn works_again(platform: &Platform, registry: &Client) -> anyhow::Result<(
     });
     works.await.with_context(|| format!("{last:?}"))?;
     let mut last = Ok(String::new());
-    let works = until("the controller makes apps", async || {
+    let works = until("the controller creates apps", async || {
         last = platform.flynn(&["create", "--remote", "", "after"]);
         last.is_ok()
     });

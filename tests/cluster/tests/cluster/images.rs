@@ -1,4 +1,4 @@
-//! Container images that are pushed as docker pushes them, by plain HTTP requests, and run as they say.
+//! Images pushed through the registry API, as docker does, are deployed with their configuration.
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
@@ -10,7 +10,7 @@ use serde_json::json;
 
 const APP: &str = "shipped";
 
-/// Somebody who pushes with the cluster's key.
+/// A registry client with the cluster key.
 struct Docker {
     registry: Client,
 }
@@ -23,7 +23,7 @@ impl Docker {
 
     /// Pushes layers (plain archives) that run `/bin/test-apps MODE`.
     async fn push(&self, tag: &str, layers: &[Vec<u8>], mode: &str) -> anyhow::Result<Response> {
-        let tars: Vec<_> = layers.iter().map(|layer| Digest::of(layer)).collect();
+        let tars: Vec<_> = layers.iter().map(|layer| Digest::sha256(layer)).collect();
         let config = json!({
             "architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": tars},
             "config": {
@@ -34,8 +34,8 @@ impl Docker {
         for blob in layers.iter().chain([&config]) {
             self.blob(blob).await?;
         }
-        let parts = layers.iter().map(|layer| Descriptor::of(OCI_LAYER, layer)).collect();
-        let manifest = Manifest::new(Descriptor::of(OCI_CONFIG, &config), parts);
+        let parts = layers.iter().map(|layer| Descriptor::from_bytes(OCI_LAYER, layer)).collect();
+        let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &config), parts);
         let path = format!("/v2/{APP}/manifests/{tag}");
         let put = Request::new(Method::PUT, &path).json(&manifest)?;
         let put = put.header(CONTENT_TYPE, OCI_MANIFEST)?.timeout(cluster_tests::TIMEOUT);
@@ -43,15 +43,15 @@ impl Docker {
     }
 
     async fn blob(&self, bytes: &[u8]) -> anyhow::Result<()> {
-        let digest = Digest::of(bytes);
+        let digest = Digest::sha256(bytes);
         let known = Request::new(Method::HEAD, &format!("/v2/{APP}/blobs/{digest}"));
         if self.registry.send(known).await.is_ok() {
             return Ok(());
         }
         let begin = Request::new(Method::POST, &format!("/v2/{APP}/blobs/uploads/"));
         let begun = self.registry.send(begin).await?;
-        let place = begun.headers().get(LOCATION).context("no place for the blob")?.to_str()?;
-        let put = Request::new(Method::PUT, &format!("{place}?digest={digest}"));
+        let location = begun.headers().get(LOCATION).context("no place for the blob")?.to_str()?;
+        let put = Request::new(Method::PUT, &format!("{location}?digest={digest}"));
         self.registry.send(put.body(bytes.to_owned())).await?;
         Ok(())
     }
@@ -71,7 +71,7 @@ fn archive(files: &[(&str, &[u8])]) -> anyhow::Result<Vec<u8>> {
 }
 
 #[test]
-fn a_pushed_image_becomes_a_page_and_the_next_one_replaces_it() {
+fn image_push_deploys() {
     on_shared_platform(async |platform| {
         platform.flynn(&["create", "--remote", "", APP])?;
         let docker = Docker::new(&platform)?;
@@ -84,7 +84,7 @@ fn a_pushed_image_becomes_a_page_and_the_next_one_replaces_it() {
         ensure!(pushed.status() == StatusCode::CREATED, "{pushed:?}");
         let page = format!("http://{APP}.{DOMAIN}/");
         let mut shown = String::new();
-        let is_shown = until("the image's page is there", async || {
+        let is_shown = until("the app responds", async || {
             shown = platform.fetch(&page).unwrap_or_default();
             shown.contains("Hello from Flynn on port 3000")
         });
@@ -98,11 +98,11 @@ fn a_pushed_image_becomes_a_page_and_the_next_one_replaces_it() {
         ensure!(read("/data/kept")?.contains("kept") && read("/data/new")?.contains("new"));
         ensure!(read("/data/old").is_err(), "a deleted file is there");
 
-        // What does not start is told, and the old image runs on.
+        // The push of an image that cannot start fails, and the old image keeps running.
         let failed = docker.push("v3", &[base], "no-such-program").await?;
         ensure!(failed.status() == StatusCode::FORBIDDEN, "{failed:?}");
-        let said = String::from_utf8_lossy(&failed.bytes().await?).into_owned();
-        ensure!(said.contains("not deployed") && said.contains("no such program"), "{said}");
+        let output = String::from_utf8_lossy(&failed.bytes().await?).into_owned();
+        ensure!(output.contains("not deployed") && output.contains("no such program"), "{output}");
         ensure!(platform.fetch(&page)?.contains("on port 3000"));
         Ok(())
     });

@@ -11,8 +11,8 @@ use kit_ids::{AppId, JobId};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-/// Jobs of the quick form; `JOBS` sets another number. Each has an app of its own, and so an address that rests for
-/// a minute afterwards; there are 253.
+/// The number of jobs; `JOBS` overrides it. Each has its own app, so it reserves one of the 253 addresses for a minute
+/// after it exits.
 const JOBS: usize = 24;
 /// Jobs that run at the same time.
 const RUNNING: usize = 6;
@@ -34,15 +34,14 @@ fn no_two_jobs_share_anything_while_the_daemon_is_interrupted() {
     on_host("restless", async |mut node| {
         let mut random = StdRng::seed_from_u64(seed);
         node.run_app(&["limits"]).await?;
-        until("what the next job will find ready is there", async || Counts::now(&node).is_ready())
-            .await?;
+        until("the spare disks are ready", async || Counts::now(&node).is_ready()).await?;
         let before = Counts::now(&node);
         let mut running: Vec<JobId> = Vec::new();
         for round in 0..jobs {
             let fault = fault(&mut random);
             let context = format!("round {round}, SEED={seed}, {fault:?}");
             let job = waiting_job(&node).await.with_context(|| context.clone())?;
-            // The moment is random: the job may be asked for, prepared or running.
+            // The fault may hit while the job is submitted, prepared or running.
             let moment = Duration::from_millis(random.random_range(0..200));
             let client = node.client.clone();
             let order = async { drop(client.add_job(&job).await) };
@@ -118,7 +117,7 @@ async fn started(node: &Node, job: &Job) -> anyhow::Result<()> {
     .with_context(|| node.log())
 }
 
-/// Looks at the processes themselves: what the daemon believes does not count.
+/// Inspects the processes directly instead of trusting the daemon.
 fn nothing_is_shared(node: &Node, jobs: usize) -> anyhow::Result<()> {
     let pids = node.host.pids_in_jobs("test-apps", "signal");
     ensure!(pids.len() == jobs, "{} of {jobs} jobs run", pids.len());

@@ -2,20 +2,20 @@
 //! where neither router nor app was touched no request fails.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Counted, DOMAIN, Load, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Load, LoadReport, Platform, on_platform, until};
 use discoverd_api::{Client, Servers};
 use serde_json::json;
 
 #[derive(Clone, Copy, Debug)]
 enum Victim {
-    /// Every process of this program that was given this word.
+    /// Every process of this program with this argument.
     Process(&'static str, &'static str),
-    /// The supervisor of one job whose program is this, given this word.
+    /// The supervisor of one job that runs this program with this argument.
     Supervisor(&'static str, &'static str),
     Daemon,
 }
 
-/// Whether requests to apps may notice.
+/// Whether requests to apps may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Apps {
     Untouched,
@@ -55,7 +55,7 @@ const SERVICES: [(&str, Option<u16>); 8] = [
 ];
 
 #[test]
-fn whoever_is_killed_comes_back_and_apps_do_not_notice() {
+fn killed_processes_recover_without_downtime() {
     on_platform("kills", async |mut platform| {
         let port = json!({"port": 8080, "proto": "tcp", "service": {
             "name": "hello-web", "create": true, "check": {"type": "tcp"}}});
@@ -75,7 +75,7 @@ fn whoever_is_killed_comes_back_and_apps_do_not_notice() {
             }
         }
 
-        // The supervisor of a job is its life, its host and its scheduler among them.
+        // Killing a supervisor kills its job, so this kills every job at once.
         let killed = platform.node.host.kill("flynn-init", "supervise");
         ensure!(killed > SERVICES.len(), "there were {killed} supervisors");
         until_recovered(&platform, &registry, "kill -9 of every supervisor").await
@@ -129,8 +129,8 @@ async fn is_recovered(platform: &Platform, registry: &Client) -> anyhow::Result<
     platform.fetch(&format!("http://hello.{DOMAIN}/")).map(drop)
 }
 
-fn none_failed(counted: &Counted, during: &str) -> anyhow::Result<()> {
-    ensure!(counted.answered > 0, "no request was answered during {during}");
+fn none_failed(counted: &LoadReport, during: &str) -> anyhow::Result<()> {
+    ensure!(counted.succeeded > 0, "no request succeeded during {during}");
     ensure!(counted.failed.is_empty(), "{during}: {counted:?}");
     Ok(())
 }

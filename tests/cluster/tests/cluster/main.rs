@@ -1,4 +1,4 @@
-//! The cluster suite: one binary, one module per room. Needs a sandbox; see README.md.
+//! The cluster suite: one binary, one module per topic. Needs a sandbox; see README.md.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod all_examples;

@@ -1,5 +1,5 @@
-//! Apps and visitors that take all they can get: the page of another app answers, and not much slower.
-//! `script/soak neighbours` also measures each kind alone.
+//! Noisy neighbours: apps and clients that exhaust their limits must not slow down another app much. `script/soak
+//! neighbours` also measures each kind alone.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
@@ -17,7 +17,7 @@ const ROUTER: ([u8; 4], u16) = ([127, 0, 0, 1], 80);
 const REQUESTS: usize = 1000;
 /// Between two requests. Without it, the quiet app would be as busy as the others.
 const PAUSE: Duration = Duration::from_millis(5);
-/// Below this, an answer counts as fast: the machine's processors may be shared.
+/// Latencies below this always pass, because the machine's CPUs may be shared.
 const FAST: Duration = Duration::from_millis(250);
 /// How long one request may take before it counts as failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,8 +27,8 @@ const VISITORS: usize = 150;
 /// Megabytes that the platform may need for all of them.
 const MORE_MEMORY: u64 = 300;
 
-/// Partition and arguments of jobs that use disk, log, connections, DNS, processes and processors as much as they may.
-/// Builds run in the partition `background`.
+/// Partition and arguments of jobs that exhaust their disk, log, connection, DNS, process and CPU limits. Builds run in
+/// the partition `background`.
 const JOBS: [(&str, &[&str]); 6] = [
     ("user", &["fill", "/tmp/fill"]),
     ("user", &["flood"]),
@@ -48,7 +48,7 @@ fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
             platform.app(app, &json!({ "web": web })).await?;
             platform.flynn(&["-a", app, "scale", "web=1"])?;
         }
-        until("the page is there", async || fetch("quiet").is_ok()).await?;
+        until("the app responds", async || fetch("quiet").is_ok()).await?;
         if std::env::var_os("LONG").is_some() {
             measure_each_kind(&platform).await?;
         }
@@ -84,7 +84,7 @@ async fn platform_state(platform: &Platform) -> anyhow::Result<(BTreeSet<kit_ids
     Ok((jobs.into_keys().collect(), kilobytes.sum::<u64>() >> 10))
 }
 
-#[expect(clippy::print_stdout, reason = "times are what a run is read for")]
+#[expect(clippy::print_stdout, reason = "soak runs report their timings")]
 async fn measure_each_kind(platform: &Platform) -> anyhow::Result<()> {
     for kind in JOBS {
         let (before, jobs) = (measure()?, start_jobs(platform, &[kind]).await?);
@@ -178,8 +178,8 @@ fn fetch(app: &str) -> anyhow::Result<()> {
     stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     let request = format!("GET / HTTP/1.1\r\nHost: {app}.{DOMAIN}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
-    let mut answer = String::new();
-    stream.take(64 << 10).read_to_string(&mut answer)?;
-    ensure!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let mut response = String::new();
+    stream.take(64 << 10).read_to_string(&mut response)?;
+    ensure!(response.starts_with("HTTP/1.1 200 "), "{response}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! One job on one host: its end, its output, its volume, and a daemon that is killed meanwhile.
+//! One job on one host: exit status, output, volumes, and a daemon restart.
 
 use std::io::Read as _;
 use std::process::Stdio;
@@ -10,16 +10,16 @@ use host_api::{JobStatus, VolumeBinding, VolumeInfo};
 #[test]
 fn a_job_outlives_the_daemon_and_its_exit_status_arrives() {
     on_host("exit", async |mut node| {
-        // The job ends when it is told to, so that the kill always comes first.
+        // The job exits only on a signal, so the daemon is always killed first.
         let mut run =
             node.flynn_host(&["run", "--image", "test-apps", "--", "/bin/test-apps", "crasher"])?;
         let mut run = run.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
-        let mut said = [0; 16];
-        run.stdout.as_mut().unwrap().read_exact(&mut said[..15])?;
-        assert_eq!(&said[..15], b"I like to crash");
+        let mut output = [0; 16];
+        run.stdout.as_mut().unwrap().read_exact(&mut output[..15])?;
+        assert_eq!(&output[..15], b"I like to crash");
         node.kill_daemon()?;
         node.start_daemon().await?;
-        // What it prints can be seen before it is known to run; the supervisor tells the new daemon.
+        // Output can arrive before the job is recorded as running; the supervisor reports it to the new daemon.
         until("the job is known to run", async || {
             let jobs = node.client.active_jobs().await.unwrap_or_default();
             jobs.values().any(|job| job.status == JobStatus::Running)
@@ -36,7 +36,7 @@ fn a_job_outlives_the_daemon_and_its_exit_status_arrives() {
 }
 
 #[test]
-fn standard_input_comes_back_byte_for_byte() {
+fn stdin_round_trips() {
     on_host("cat", async |node| {
         let sent: Vec<u8> =
             (0_u32..10 << 20).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -49,7 +49,7 @@ fn standard_input_comes_back_byte_for_byte() {
 }
 
 #[test]
-fn what_one_job_writes_to_a_volume_the_next_one_reads() {
+fn volumes_persist_between_jobs() {
     on_host("volume", async |node| {
         let volume = node.client.create_volume("default", &VolumeInfo::default()).await?;
         let binding = VolumeBinding {
@@ -72,9 +72,9 @@ fn what_one_job_writes_to_a_volume_the_next_one_reads() {
 }
 
 #[test]
-fn jobs_that_come_and_go_leave_nothing() {
+fn jobs_leak_no_resources() {
     on_host("cycles", async |node| {
-        // Of one app: an address rests for a minute before another app gets it, and there are 253.
+        // All jobs use one app, because each of the 253 addresses stays reserved for its app for a minute.
         let app = kit_ids::AppId::random().to_string();
         let run = async || {
             let mut run = node.job(&["limits"]).await?;
@@ -86,8 +86,7 @@ fn jobs_that_come_and_go_leave_nothing() {
             node.client.active_jobs().await.is_ok_and(|jobs| jobs.is_empty())
         })
         .await?;
-        until("what the next job will find ready is there", async || Counts::now(&node).is_ready())
-            .await?;
+        until("the spare disks are ready", async || Counts::now(&node).is_ready()).await?;
         let before = Counts::now(&node);
         let cycles = std::env::var("CYCLES").ok().and_then(|text| text.parse().ok()).unwrap_or(20);
         for _ in 0..cycles {

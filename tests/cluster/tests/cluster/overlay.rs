@@ -1,5 +1,5 @@
-//! Jobs on different hosts: they reach each other by their addresses, with full packets, by the rules of
-//! partitions; and nothing that ends or starts again on the way stops an open connection.
+//! Jobs on different hosts connect with full-size packets, subject to the partition rules. Restarts of the overlay or
+//! the daemon do not break open connections.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -14,17 +14,17 @@ use cluster_tests::several::{Several, in_job, knows, on, on_hosts, start_app};
 use cluster_tests::{Node, TIMEOUT, until};
 
 #[test]
-fn jobs_of_different_hosts_talk() {
+fn jobs_connect_across_hosts() {
     on_hosts(&["ovla", "ovlb", "ovlc"], "", |mut several| {
         let subnets = subnets(&mut several)?;
-        let talk = Talk::start(&mut several)?;
-        the_rules_hold(&mut several)?;
+        let connection = EchoConnection::start(&mut several)?;
+        check_partition_rules(&mut several)?;
         for number in [0, 1] {
-            restarts_change_nothing(&mut several.nodes[number], &talk)?;
+            restarts_keep_connections(&mut several.nodes[number], &connection)?;
         }
         ensure!(self::subnets(&mut several)? == subnets);
-        talk.end()?;
-        a_host_comes_back_without_quorum(&mut several, &subnets)
+        connection.end()?;
+        host_recovers_without_quorum(&mut several, &subnets)
     });
 }
 
@@ -38,20 +38,20 @@ fn subnets(several: &mut Several) -> anyhow::Result<Vec<String>> {
     several.nodes.iter_mut().map(|node| on(node, network)).collect()
 }
 
-/// One connection between jobs of two hosts on which something is said all the time.
-struct Talk {
+/// A connection between jobs on two hosts that exchanges data continuously.
+struct EchoConnection {
     stop: Arc<AtomicBool>,
-    said: Arc<AtomicU64>,
+    round_trips: Arc<AtomicU64>,
     thread: JoinHandle<std::io::Result<()>>,
 }
 
-impl Talk {
+impl EchoConnection {
     fn start(several: &mut Several) -> anyhow::Result<Self> {
         let to = on(&mut several.nodes[1], async |node| start_app(node, "echoer", "user").await)?;
         on(&mut several.nodes[0], async |node| start_app(node, "echoer", "user").await)?;
-        let (stop, said) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (stopped, count) = (stop.clone(), said.clone());
-        let talk = move || {
+        let (stop, round_trips) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (stopped, count) = (stop.clone(), round_trips.clone());
+        let connection = move || {
             let mut stream = TcpStream::connect(&to)?;
             stream.set_read_timeout(Some(TIMEOUT))?;
             // Many full packets a time.
@@ -64,32 +64,32 @@ impl Talk {
             }
             Ok(())
         };
-        let thread = in_job(&several.nodes[0], "echoer", talk)?;
-        let talk = Self { stop, said, thread };
-        talk.goes_on()?;
-        Ok(talk)
+        let thread = in_job(&several.nodes[0], "echoer", connection)?;
+        let connection = Self { stop, round_trips, thread };
+        connection.wait_for_progress()?;
+        Ok(connection)
     }
 
-    /// Waits until more was said and answered.
-    fn goes_on(&self) -> anyhow::Result<()> {
-        let (before, began) = (self.said.load(Ordering::SeqCst), std::time::Instant::now());
-        while self.said.load(Ordering::SeqCst) < before + 10 {
+    /// Waits for ten more round trips.
+    fn wait_for_progress(&self) -> anyhow::Result<()> {
+        let (before, began) = (self.round_trips.load(Ordering::SeqCst), std::time::Instant::now());
+        while self.round_trips.load(Ordering::SeqCst) < before + 10 {
             ensure!(!self.thread.is_finished(), "the connection ended");
-            ensure!(began.elapsed() < TIMEOUT, "nothing is answered any more");
+            ensure!(began.elapsed() < TIMEOUT, "the connection stalled");
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(())
     }
 
     fn end(self) -> anyhow::Result<()> {
-        self.goes_on()?;
+        self.wait_for_progress()?;
         self.stop.store(true, Ordering::SeqCst);
-        Ok(self.thread.join().map_err(|_| anyhow::anyhow!("the talk panicked"))??)
+        Ok(self.thread.join().map_err(|_| anyhow::anyhow!("the echo thread panicked"))??)
     }
 }
 
 /// A user job of the first host dials what there is on the third, and a system job after it.
-fn the_rules_hold(several: &mut Several) -> anyhow::Result<()> {
+fn check_partition_rules(several: &mut Several) -> anyhow::Result<()> {
     let there = &mut several.nodes[2];
     let user = on(there, async |node| start_app(node, "ping", "user").await)?;
     let system = on(there, async |node| start_app(node, "ping", "system").await)?;
@@ -126,23 +126,23 @@ fn the_rules_hold(several: &mut Several) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Overlay and daemon of a host end at once and come back, while its jobs talk.
-fn restarts_change_nothing(node: &mut Node, talk: &Talk) -> anyhow::Result<()> {
+/// Kills and restarts a host's overlay and daemon while the connection is in use.
+fn restarts_keep_connections(node: &mut Node, connection: &EchoConnection) -> anyhow::Result<()> {
     let before = entries(node)?;
     ensure!(before.contains("dev flannel.1"), "{before}");
     ensure!(node.host.kill_in_jobs("flynn-core", "overlay") > 0, "no overlay to kill");
-    talk.goes_on()?;
+    connection.wait_for_progress()?;
     on(node, async |node| {
         until("the overlay is back", async || {
             !node.host.pids_in_jobs("flynn-core", "overlay").is_empty()
         })
         .await?;
         node.kill_daemon()?;
-        talk.goes_on()?;
+        connection.wait_for_progress()?;
         node.start_daemon().await?;
         knows(node, 3).await
     })?;
-    talk.goes_on()?;
+    connection.wait_for_progress()?;
     let after = entries(node)?;
     ensure!(before == after, "before {before}\nafter {after}");
     Ok(())
@@ -162,10 +162,7 @@ fn entries(node: &Node) -> anyhow::Result<String> {
 }
 
 /// The only voter is gone, and a host loses power and with it all that its kernel knew.
-fn a_host_comes_back_without_quorum(
-    several: &mut Several,
-    subnets: &[String],
-) -> anyhow::Result<()> {
+fn host_recovers_without_quorum(several: &mut Several, subnets: &[String]) -> anyhow::Result<()> {
     several.nodes[0].kill_daemon()?;
     ensure!(several.nodes[0].host.kill_supervisor_of("flynn-core", "discoverd"));
     let cut = &mut several.nodes[1];

@@ -1,5 +1,5 @@
-//! `flynn-host update --file` on three hosts, with real packages: one host after the other, a host on which the
-//! package fails returns to the old one, and jobs go on. Each host has its own `/usr` and its own database of dpkg.
+//! `flynn-host update --file` with real packages on three hosts: hosts update one at a time, a failed host rolls back,
+//! and jobs keep running. Each host has its own `/usr` and dpkg database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,7 +18,7 @@ use host_api::{ActiveJob, HostStatus};
 const OBSTACLE: &str = "/usr/obstacle";
 
 #[test]
-fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
+fn package_updates_are_rolling_and_roll_back() {
     on_hosts(&["pkga", "pkgb", "pkgc"], "", |mut several| {
         let dir = tempfile::tempdir()?;
         let (works, broken) = (dir.path().join("stripped"), binaries()?.join("test-apps"));
@@ -30,18 +30,21 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
         }
         let (nodes, jobs) = (&several.nodes, jobs_of(&several.nodes)?);
 
-        let said = failure(&nodes[0], &works)?;
-        ensure!(said.contains("is no Debian package"), "{said}");
+        let output = failure(&nodes[0], &works)?;
+        ensure!(output.contains("is not a Debian package"), "{output}");
 
-        let said = failure(&nodes[0], &package(dir.path(), "2", &broken)?)?;
-        ensure!(said.contains("the update to 2 has failed, and this host keeps 1"), "{said}");
-        ensure!(!said.contains("host is up"), "it shows lines of the old daemon: {said}");
+        let output = failure(&nodes[0], &package(dir.path(), "2", &broken)?)?;
+        ensure!(output.contains("the update to 2 failed, and this host keeps 1"), "{output}");
+        ensure!(!output.contains("host is up"), "it shows lines of the old daemon: {output}");
         ensure!(versions(nodes)? == ["1", "1", "1"]);
 
         let third = package(dir.path(), "3", &works)?;
         nodes[1].host.run(&["touch", OBSTACLE])?;
-        let said = failure(&nodes[0], &third)?;
-        ensure!(said.contains("stopped at host pkgb") && said.contains("an obstacle"), "{said}");
+        let output = failure(&nodes[0], &third)?;
+        ensure!(
+            output.contains("stopped at host pkgb") && output.contains("an obstacle"),
+            "{output}"
+        );
         ensure!(versions(nodes)? == ["3", "1", "1"]);
 
         nodes[1].host.run(&["rm", OBSTACLE])?;
@@ -64,8 +67,11 @@ fn hosts_are_updated_in_turn_and_return_from_a_package_that_fails() {
         let mut again = several.nodes[0].host.command("/usr/bin/flynn-host");
         again.env("FLYNN_HOST_CONFIG", several.nodes[0].host.config_path());
         again.args(["update", "--data-dir"]);
-        let said = format!("{:?}", run(again.arg(several.nodes[0].data_dir())));
-        ensure!(said.starts_with("Err") && said.contains("the update is incomplete"), "{said}");
+        let output = format!("{:?}", run(again.arg(several.nodes[0].data_dir())));
+        ensure!(
+            output.starts_with("Err") && output.contains("the update is incomplete"),
+            "{output}"
+        );
         Ok(())
     });
 }
@@ -120,7 +126,7 @@ fn install_first(node: &mut Node, package: &Path) -> anyhow::Result<()> {
         host.run(&["mount", "-t", "tmpfs", "tmpfs", "/run/systemd"])?;
     }
     run(host.command("dpkg").arg("--install").arg(package))?;
-    let status: HostStatus = node.ask(host_api::PORT, "/host/status")?;
+    let status: HostStatus = node.get_json(host_api::PORT, "/host/status")?;
     node.kill_daemon()?;
     let mut start = host.command("/usr/bin/flynn-host");
     start.env("FLYNN_HOST_CONFIG", host.config_path());
@@ -135,7 +141,7 @@ fn update(node: &Node, package: &Path) -> Command {
     command
 }
 
-/// What an update says that must fail.
+/// Runs an update that must fail and returns its output.
 fn failure(node: &Node, package: &Path) -> anyhow::Result<String> {
     Ok(run(&mut update(node, package)).err().context("the update has succeeded")?.to_string())
 }
@@ -143,7 +149,7 @@ fn failure(node: &Node, package: &Path) -> anyhow::Result<String> {
 /// The installed version on each host, whose daemon must be the installed program.
 fn versions(nodes: &[Node]) -> anyhow::Result<Vec<String>> {
     let version = |node: &Node| {
-        let status: HostStatus = node.ask(host_api::PORT, "/host/status")?;
+        let status: HostStatus = node.get_json(host_api::PORT, "/host/status")?;
         let program = run(node.host.command("readlink").arg(format!("/proc/{}/exe", status.pid)))?;
         ensure!(program == "/usr/bin/flynn-host\n", "{} runs {program}", node.host.id);
         run(node.host.command("dpkg-query").args(["--show", "--showformat=${Version}", "flynn"]))
@@ -155,7 +161,7 @@ fn jobs_of(nodes: &[Node]) -> anyhow::Result<BTreeSet<String>> {
     let mut all = BTreeSet::new();
     for node in nodes {
         let jobs: BTreeMap<String, ActiveJob> =
-            node.ask(host_api::PORT, "/host/jobs?active=true")?;
+            node.get_json(host_api::PORT, "/host/jobs?active=true")?;
         all.extend(jobs.into_keys());
     }
     Ok(all)
@@ -163,7 +169,7 @@ fn jobs_of(nodes: &[Node]) -> anyhow::Result<BTreeSet<String>> {
 
 fn run(command: &mut Command) -> anyhow::Result<String> {
     let done = command.output()?;
-    let said = String::from_utf8_lossy(&done.stdout).into_owned();
-    ensure!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
-    Ok(said)
+    let output = String::from_utf8_lossy(&done.stdout).into_owned();
+    ensure!(done.status.success(), "{output}{}", String::from_utf8_lossy(&done.stderr));
+    Ok(output)
 }

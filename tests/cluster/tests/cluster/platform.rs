@@ -29,7 +29,7 @@ fn running(platform: &Platform, app: &str, process: &str) -> usize {
 }
 
 #[test]
-fn an_imported_image_becomes_a_page_and_survives_a_power_cut() {
+fn deployed_app_survives_a_power_cut() {
     on_platform("platform", async |mut platform| {
         let gateway = bridge_address(&platform).await?;
         let external = platform.node.host.ip.to_string();
@@ -43,7 +43,7 @@ fn an_imported_image_becomes_a_page_and_survives_a_power_cut() {
         let scaled = platform.flynn(&["-a", "hello", "scale", "web=3"])?;
         assert!(scaled.contains("scale completed"), "{scaled}");
         let page = format!("http://hello.{DOMAIN}/");
-        until("the page is there", async || platform.fetch(&page).is_ok()).await?;
+        until("the app responds", async || platform.fetch(&page).is_ok()).await?;
         assert!(platform.fetch(&page)?.contains("Hello from Flynn on port 8080"));
         assert_eq!(running(&platform, "hello", "web"), 3);
 

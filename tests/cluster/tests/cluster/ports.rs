@@ -48,6 +48,9 @@ fn only_the_routers_ports_respond_outside_the_cluster() {
                 output(machine.command("ip").args(["addr", "add", &ip, "dev", "eth0", "nodad"]))?;
             }
             addresses.push(HOST_V6.parse()?);
+        } else {
+            let line = "\nskipped: only_the_routers_ports_respond_outside_the_cluster (IPv6): the kernel has no IPv6\n";
+            std::io::Write::write_all(&mut std::io::stdout(), line.as_bytes())?;
         }
         // A neighbour can route the host's other addresses, such as the bridge's, through it.
         let gateway = host.ip.to_string();

@@ -172,7 +172,7 @@ fn only_the_new_release_gets_requests_after_a_deploy() {
             }
         }
         let counted = load.stop()?;
-        ensure!(counted.failed.is_empty() && counted.answered > 0, "{counted:?}");
+        ensure!(counted.failed.is_empty() && counted.succeeded > 0, "{counted:?}");
         platform.flynn(&["-a", "cutover", "delete", "-y"]).map(drop)
     });
 }

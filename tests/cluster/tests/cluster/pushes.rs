@@ -1,5 +1,4 @@
-//! `git push` on a real platform: through the router, with the certificate and the key that
-//! `flynn cluster add` told git of.
+//! `git push` through the router, with the certificate and key that `flynn cluster add` configured.
 
 mod cuts;
 
@@ -9,27 +8,29 @@ use std::process::Stdio;
 use anyhow::{Context as _, bail, ensure};
 use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
 
-/// A person with a repository on the host.
-struct Person {
+/// A developer with a repository on the host.
+struct Developer {
     dir: PathBuf,
     home: PathBuf,
 }
 
-impl Person {
-    /// Tells flynn and git of the cluster, and makes an app with a remote.
+impl Developer {
+    /// Configures flynn and git for the cluster, and creates an app with a remote.
     fn new(platform: &Platform, app: &str) -> anyhow::Result<Self> {
-        let line = platform.said.lines().find(|line| line.starts_with("flynn cluster add"));
-        let line = line.with_context(|| format!("no cluster add in {}", platform.said))?;
+        let line =
+            platform.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
+        let line =
+            line.with_context(|| format!("no cluster add in {}", platform.bootstrap_output))?;
         let words: Vec<_> = line.split(' ').skip(3).collect();
         platform.flynn(&[&["cluster", "add", "--force"], &words[..]].concat())?;
         let home = platform.home().to_owned();
-        let person = Self { dir: home.join("work"), home };
-        std::fs::create_dir_all(&person.dir)?;
-        person.git(platform, &["init", "--quiet", "--initial-branch=master"])?;
-        person.git(platform, &["config", "user.name", "Person"])?;
-        person.git(platform, &["config", "user.email", "person@example.test"])?;
-        person.flynn(platform, &["create", app])?;
-        Ok(person)
+        let developer = Self { dir: home.join("work"), home };
+        std::fs::create_dir_all(&developer.dir)?;
+        developer.git(platform, &["init", "--quiet", "--initial-branch=master"])?;
+        developer.git(platform, &["config", "user.name", "Person"])?;
+        developer.git(platform, &["config", "user.email", "person@example.test"])?;
+        developer.flynn(platform, &["create", app])?;
+        Ok(developer)
     }
 
     fn command(&self, platform: &Platform, program: &str, args: &[&str]) -> std::process::Command {
@@ -49,11 +50,11 @@ impl Person {
 
     fn git(&self, platform: &Platform, args: &[&str]) -> anyhow::Result<String> {
         let done = self.command(platform, "git", args).output()?;
-        let said = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
+        let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
         if !done.status.success() {
-            bail!("git {args:?}: {said}");
+            bail!("git {args:?}: {output}");
         }
-        Ok(said.into_owned())
+        Ok(output.into_owned())
     }
 
     /// A commit whose page says `text`.
@@ -87,14 +88,14 @@ async fn until_page(platform: &Platform, url: &str, text: &str) -> anyhow::Resul
 }
 
 #[test]
-fn a_push_becomes_a_page_and_the_next_one_replaces_it() {
+fn git_push_deploys() {
     on_shared_platform(async |platform| {
-        let person = Person::new(&platform, "pushed")?;
-        let remotes = person.git(&platform, &["remote", "-v"])?;
+        let developer = Developer::new(&platform, "pushed")?;
+        let remotes = developer.git(&platform, &["remote", "-v"])?;
         ensure!(remotes.contains(&format!("https://git.{DOMAIN}/pushed.git (push)")), "{remotes}");
-        person.commit(&platform, "first")?;
-        let said = person.git(&platform, &["push", "flynn", "master"]);
-        let said = said.with_context(|| platform.node.log())?;
+        developer.commit(&platform, "first")?;
+        let output = developer.git(&platform, &["push", "flynn", "master"]);
+        let output = output.with_context(|| platform.node.log())?;
         for text in [
             "-----> Building pushed...",
             "-----> Static site app detected",
@@ -104,24 +105,24 @@ fn a_push_becomes_a_page_and_the_next_one_replaces_it() {
             "=====> Application deployed",
             "* [new branch]      master -> master",
         ] {
-            ensure!(said.contains(text), "{text} is not in {said}");
+            ensure!(output.contains(text), "{text} is not in {output}");
         }
         let page = format!("http://pushed.{DOMAIN}/");
         until_page(&platform, &page, "first").await?;
 
-        person.commit(&platform, "second")?;
-        let said = person.git(&platform, &["push", "flynn", "master"]);
-        let said = said.with_context(|| platform.node.log())?;
-        ensure!(said.contains("=====> Application deployed"), "{said}");
+        developer.commit(&platform, "second")?;
+        let output = developer.git(&platform, &["push", "flynn", "master"]);
+        let output = output.with_context(|| platform.node.log())?;
+        ensure!(output.contains("=====> Application deployed"), "{output}");
         until_page(&platform, &page, "second").await?;
 
-        let refused = person.git(&platform, &["push", "flynn", "master:other"]);
+        let refused = developer.git(&platform, &["push", "flynn", "master:other"]);
         let refused = format!("{:?}", refused.err().context("another branch was deployed")?);
         ensure!(refused.contains("must include a change to the master branch"), "{refused}");
-        std::fs::remove_dir_all(person.dir.join(".git/refs/remotes")).ok();
+        std::fs::remove_dir_all(developer.dir.join(".git/refs/remotes")).ok();
         let url = format!("https://git.{DOMAIN}/pushed.git");
         let stranger = ["-c", "credential.helper=", "ls-remote", &url];
-        ensure!(person.git(&platform, &stranger).is_err(), "no key was needed");
+        ensure!(developer.git(&platform, &stranger).is_err(), "no key was needed");
         Ok(())
     });
 }

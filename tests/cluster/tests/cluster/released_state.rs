@@ -7,7 +7,7 @@ use cluster_tests::{
     DOMAIN, Platform, on_released_platform, on_restored_cluster, on_shared_platform, until,
 };
 
-use crate::examples::{Example, know_cluster};
+use crate::examples::{Example, configure_git};
 use crate::update::update;
 
 /// A file of `tests/data`.
@@ -31,7 +31,7 @@ fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
     on_restored_cluster("oldbackup", 1, &backup.to_string_lossy(), async |cluster| {
         let platform = &cluster.platform;
         ensure!(platform.sql("shop", "SELECT count(*) FROM offers")? == "1");
-        has_everything(platform).await?;
+        check_fixture_apps(platform).await?;
         push_site(platform).await
     });
 }
@@ -51,16 +51,16 @@ fn an_export_of_0d0a3d3_is_imported() {
 fn start_and_update(archive: &str) {
     on_released_platform(&data(archive), async |platform| {
         let apps = || platform.flynn(&["apps"]);
-        let listed = until("the controller answers", async || apps().is_ok()).await;
+        let listed = until("the controller responds", async || apps().is_ok()).await;
         listed.with_context(|| format!("{:?}", apps()))?;
-        has_everything(&platform).await?;
+        check_fixture_apps(&platform).await?;
         // Its releases store no plan. The update finds the same work with the bootstrap's record and without it.
         let with_record = update(&platform, &["--check"])?;
         std::fs::remove_file(platform.node.data_dir().join("bootstrap.json"))?;
         let without = update(&platform, &["--check"])?;
         ensure!(with_record == without, "{with_record}\n{without}");
         update(&platform, &["--restart-database"])?;
-        has_everything(&platform).await?;
+        check_fixture_apps(&platform).await?;
         let limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user";
         for (app, connections) in [("controller", "-1"), ("blobstore", "-1"), ("shop", "100")] {
             ensure!(platform.sql(app, limit)? == connections, "the connection limit of {app}");
@@ -70,7 +70,7 @@ fn start_and_update(archive: &str) {
 }
 
 async fn push_site(platform: &Platform) -> anyhow::Result<()> {
-    know_cluster(platform)?;
+    configure_git(platform)?;
     let site = Example::clone_app(platform, "site")?;
     std::fs::write(site.dir().join("index.html"), "after the update")?;
     site.git(platform, &["commit", "-q", "-a", "-m", "next"])?;
@@ -84,7 +84,7 @@ async fn until_page(platform: &Platform, name: &str, text: &str) -> anyhow::Resu
     shown.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))
 }
 
-async fn has_everything(platform: &Platform) -> anyhow::Result<()> {
+async fn check_fixture_apps(platform: &Platform) -> anyhow::Result<()> {
     until_page(platform, "site", "This page is a file.").await?;
     until_page(platform, "store", "Hello from Flynn").await?;
     ensure!(platform.sql("shop", "SELECT count(*), sum(n) FROM orders")? == "1000|500500");

@@ -35,7 +35,7 @@ fn a_restore_reports_problems_by_app() {
         for expected in [
             "bootstrapping complete",
             "warning: the database of app stale: restored as NOT VALID: ALTER TABLE public.offers",
-            "the database of app unreachable is empty, because its backup had failed",
+            "the database of app unreachable is empty, because its backup failed",
         ] {
             ensure!(output.contains(expected), "{expected:?} is missing: {output}");
         }

@@ -19,13 +19,13 @@ use serde_json::json;
 /// Jobs of the app, once there are hosts for them.
 const WANTED: usize = 3;
 
-/// How long and how often things happen.
+/// Durations and counts of the short or the long form.
 #[derive(Clone, Copy, Debug)]
-struct Times {
+struct Parameters {
     long: bool,
-    /// How long a process is frozen: longer than a registration lives without a sign.
+    /// How long a process is frozen: longer than a registration's TTL.
     frozen: Duration,
-    /// How often a host comes and goes, and how long each is.
+    /// How often a host flaps, and how long each phase lasts.
     flaps: u32,
     flap: Duration,
     /// Between the starts of two hosts after a power cut.
@@ -36,8 +36,8 @@ struct Times {
     batch: usize,
 }
 
-impl Times {
-    fn of_this_run() -> Self {
+impl Parameters {
+    fn from_env() -> Self {
         let seconds = Duration::from_secs;
         if std::env::var_os("LONG").is_some() {
             let crowd = std::env::var("CROWD").ok().and_then(|text| text.parse().ok());
@@ -67,21 +67,21 @@ impl Times {
 /// Runs `test` on a cluster that has grown from one host to three, with a job of the app on each.
 fn on_three_hosts(
     prefix: &str,
-    test: impl AsyncFnOnce(&mut Cluster, Times) -> anyhow::Result<()> + Send,
+    test: impl AsyncFnOnce(&mut Cluster, Parameters) -> anyhow::Result<()> + Send,
 ) {
     on_cluster(prefix, 1, async |mut cluster| {
         app(&cluster).await?;
-        members::one_becomes_three(&mut cluster).await.context("three hosts")?;
-        test(&mut cluster, Times::of_this_run()).await
+        members::grow_to_three_hosts(&mut cluster).await.context("three hosts")?;
+        test(&mut cluster, Parameters::from_env()).await
     });
 }
 
 #[test]
 fn the_cluster_survives_host_failures() {
     on_three_hosts("failing", async |cluster, times| {
-        faults::leaders_host_is_cut_off(cluster, times).await.context("partition")?;
+        faults::leaders_host_is_partitioned(cluster, times).await.context("partition")?;
         faults::databases_host_is_lost(cluster, times).await.context("lost host")?;
-        faults::host_comes_and_goes(cluster, times).await.context("flapping")?;
+        faults::host_flaps(cluster, times).await.context("flapping")?;
         faults::disk_is_full(cluster).await.context("full disk")
     });
 }
@@ -89,9 +89,9 @@ fn the_cluster_survives_host_failures() {
 #[test]
 fn the_cluster_survives_pauses_and_clock_skew() {
     on_three_hosts("frozen", async |cluster, times| {
-        faults::processes_stand_still(cluster, times).await.context("frozen processes")?;
-        faults::control_plane_stands_still(cluster, times).await.context("frozen control plane")?;
-        faults::clocks_are_wrong(cluster, times).await.context("clock skew")
+        faults::processes_are_frozen(cluster, times).await.context("frozen processes")?;
+        faults::control_plane_is_frozen(cluster, times).await.context("frozen control plane")?;
+        faults::clocks_are_skewed(cluster, times).await.context("clock skew")
     });
 }
 
@@ -99,9 +99,9 @@ fn the_cluster_survives_pauses_and_clock_skew() {
 fn the_cluster_grows_shrinks_and_survives_a_power_cut() {
     on_three_hosts("growing", async |cluster, times| {
         sharing::schedulers_share_hosts(cluster, times).await.context("two schedulers")?;
-        members::come_and_vote(cluster, 5).await.context("five hosts")?;
-        crowd::comes_and_goes(cluster, times).await.context("many jobs")?;
-        members::one_is_replaced_and_two_leave(cluster).await.context("leaving hosts")?;
+        members::add_voters(cluster, 5).await.context("five hosts")?;
+        crowd::scale_up_and_down(cluster, times).await.context("many jobs")?;
+        members::replace_one_and_remove_two(cluster).await.context("leaving hosts")?;
         faults::power_fails(cluster, times).await.context("power cut")
     });
 }
@@ -111,19 +111,19 @@ fn the_database_fails_over() {
     // This test adds the other hosts itself, while its clients write.
     on_cluster("chain", 1, async |mut cluster| {
         app(&cluster).await?;
-        databases::chain_fails_over(&mut cluster, Times::of_this_run()).await
+        databases::chain_fails_over(&mut cluster, Parameters::from_env()).await
     });
 }
 
 /// A figure for docs/reliability.md.
-#[expect(clippy::print_stdout, reason = "what a run is read for")]
+#[expect(clippy::print_stdout, reason = "soak runs report their figures")]
 fn note(text: &str) {
     println!("{text}");
 }
 
-/// A tenth of the memory a host can promise.
+/// A tenth of a host's allocatable memory.
 fn tenth_of_a_host(status: &host_api::HostStatus) -> anyhow::Result<i64> {
-    let memory = status.resources.context("a host knows what it has")?.memory;
+    let memory = status.resources.context("the host reports no resources")?.memory;
     Ok(i64::try_from(memory.total / 10)?)
 }
 
@@ -136,8 +136,8 @@ async fn app(cluster: &Cluster) -> anyhow::Result<()> {
         let memory = json!({"request": memory, "limit": memory + (64 << 20)});
         json!({"args": ["/bin/test-apps", "signal"], "resources": {"memory": memory}})
     };
-    // Many small ones, and some that are promised a large part of a host.
-    let status = cluster.platform.node.ask(1113, "/host/status")?;
+    // Many small jobs, and some that reserve a large part of a host.
+    let status = cluster.platform.node.get_json(1113, "/host/status")?;
     let (sleeper, busy) = (idle(16 << 20), idle(tenth_of_a_host(&status)?));
     let processes = json!({ "web": web, "sleeper": sleeper, "busy": busy });
     cluster.platform.app("hello", &processes).await?;

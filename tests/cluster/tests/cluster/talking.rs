@@ -1,4 +1,4 @@
-//! Talking to apps: their logs, one-off jobs, databases; and that a daemon's sudden end costs nothing.
+//! Logs, one-off jobs and database commands, also across crashes of the daemon and the log aggregator.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,14 +12,14 @@ const APP: &str = "demo";
 const PROGRAM: &str = "/bin/test-apps";
 
 #[test]
-fn apps_are_talked_to() {
+fn logs_run_and_psql_survive_restarts() {
     on_platform("talking", async |mut platform| {
         platform.app(APP, &json!({"printer": {"args": [PROGRAM, "printer"]}})).await?;
-        three_jobs_are_one_log(&platform).await?;
+        log_merges_jobs(&platform).await?;
         one_off_jobs_print_fail_and_are_logged(&platform).await?;
-        fifty_megabytes_come_back_equal(&platform)?;
+        run_round_trips_large_input(&platform)?;
         signals_reach_the_program(&platform).await?;
-        databases_are_asked(&platform).await?;
+        psql_dump_and_restore_work(&platform).await?;
         no_line_is_lost_with_the_daemon(&mut platform).await?;
         an_attached_job_outlives_the_daemon(&mut platform).await?;
         let job = no_line_is_lost_with_the_aggregator(&platform).await?;
@@ -32,12 +32,12 @@ fn apps_are_talked_to() {
 }
 
 #[test]
-fn people_watch_and_type() {
+fn log_follows_and_run_attaches_a_tty() {
     on_shared_platform(async |platform| {
         platform.app(APP, &json!({"printer": {"args": [PROGRAM, "printer"]}})).await?;
         lines_are_followed(&platform).await?;
         a_followed_log_outlives_its_aggregator(&platform).await?;
-        a_terminal_is_one_at_both_ends(&platform).await
+        run_allocates_a_tty(&platform).await
     });
 }
 
@@ -58,7 +58,7 @@ fn counted(count: u32) -> String {
     (1..=count).map(|number| format!("line {number}\n")).collect()
 }
 
-async fn three_jobs_are_one_log(platform: &Platform) -> anyhow::Result<()> {
+async fn log_merges_jobs(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", APP, "scale", "printer=3"])?;
     let jobs = || {
         let lines = log(platform, &["-t", "printer"]).unwrap_or_default();
@@ -69,7 +69,7 @@ async fn three_jobs_are_one_log(platform: &Platform) -> anyhow::Result<()> {
     let come = until("lines of three jobs are there", async || jobs().len() == 3).await;
     come.with_context(|| format!("{:?}\n{}", log(platform, &[]), platform.node.log()))?;
     let one = log(platform, &["-n", "1"])?;
-    let (time, rest) = one.split_once(' ').context("a time stands first")?;
+    let (time, rest) = one.split_once(' ').context("no timestamp")?;
     let micros = time.split_once('.').map_or(0, |(_, fraction)| fraction.len());
     ensure!(time.ends_with('Z') && micros == 7, "{one:?}");
     ensure!(rest.starts_with("app[printer.") && rest.ends_with("]: I like to print\n"), "{one:?}");
@@ -85,7 +85,7 @@ async fn one_off_jobs_print_fail_and_are_logged(platform: &Platform) -> anyhow::
     ensure!(log(platform, &["-t", "", "-r"])?.is_empty(), "jobs are logged when asked for");
     let done = run(platform, &["-l", PROGRAM, "lines", "5"])?.stdin(Stdio::null()).output()?;
     expect(&done, 0, &counted(5))?;
-    // At once, without waiting: the end of a job is told after its lines have left.
+    // No polling: a job's exit is reported only after its log is delivered.
     ensure!(log(platform, &["-t", "", "-r"])? == counted(5), "{}", log(platform, &[])?);
     let job = detached(platform, &[PROGRAM, "lines", "2000"])?;
     until("the detached job's log is complete", async || {
@@ -96,7 +96,7 @@ async fn one_off_jobs_print_fail_and_are_logged(platform: &Platform) -> anyhow::
     Ok(())
 }
 
-/// Starts a job nobody waits for; gives its id.
+/// Starts a detached job and returns its ID.
 fn detached(platform: &Platform, args: &[&str]) -> anyhow::Result<String> {
     let done = run(platform, &[&["-d"], args].concat())?.output()?;
     ensure!(done.status.success() && done.stdout.is_empty(), "{done:?}");
@@ -104,16 +104,16 @@ fn detached(platform: &Platform, args: &[&str]) -> anyhow::Result<String> {
 }
 
 fn expect(done: &Output, status: i32, stdout: &str) -> anyhow::Result<()> {
-    let said = text(&done.stdout);
-    if done.status.code() == Some(status) && said == stdout {
+    let output = text(&done.stdout);
+    if done.status.code() == Some(status) && output == stdout {
         return Ok(());
     }
-    let count = said.lines().count();
-    let first_wrong = said.lines().zip(stdout.lines()).find(|(got, want)| got != want);
+    let count = output.lines().count();
+    let first_wrong = output.lines().zip(stdout.lines()).find(|(got, want)| got != want);
     bail!("{}, {count} lines, {first_wrong:?}: {}", done.status, text(&done.stderr))
 }
 
-fn fifty_megabytes_come_back_equal(platform: &Platform) -> anyhow::Result<()> {
+fn run_round_trips_large_input(platform: &Platform) -> anyhow::Result<()> {
     let path = platform.home().join("input");
     let mut seed = 1_u64;
     let mut bytes = Vec::with_capacity(50 << 20);
@@ -131,18 +131,18 @@ fn fifty_megabytes_come_back_equal(platform: &Platform) -> anyhow::Result<()> {
 }
 
 async fn signals_reach_the_program(platform: &Platform) -> anyhow::Result<()> {
-    let path = platform.home().join("said");
+    let path = platform.home().join("output");
     let mut command = run(platform, &[PROGRAM, "signal"])?;
     let child = command.stdin(Stdio::null()).stdout(File::create(&path)?).spawn()?;
-    let said = || std::fs::read_to_string(&path).unwrap_or_default();
-    until("the program runs", async || said() == "ready\n").await?;
+    let output = || std::fs::read_to_string(&path).unwrap_or_default();
+    until("the program runs", async || output() == "ready\n").await?;
     let pids = platform.node.host.pids("flynn");
     ensure!(pids.len() == 1, "{pids:?}");
     // SAFETY: a signal to a process of this test's host that nobody has waited for.
     ensure!(unsafe { libc::kill(pids[0], libc::SIGINT) } == 0);
     let done = child.wait_with_output()?;
     ensure!(done.status.code() == Some(0), "{done:?}");
-    ensure!(said() == "ready\ngot signal: interrupt\n", "{:?}", said());
+    ensure!(output() == "ready\ngot signal: interrupt\n", "{:?}", output());
     Ok(())
 }
 
@@ -150,25 +150,25 @@ async fn lines_are_followed(platform: &Platform) -> anyhow::Result<()> {
     let path = platform.home().join("followed");
     let mut command = platform.flynn_command(&["-a", APP, "log", "-f", "-r", "-t", ""])?;
     let mut child = command.stdin(Stdio::null()).stdout(File::create(&path)?).spawn()?;
-    let said = || std::fs::read_to_string(&path).unwrap_or_default();
+    let output = || std::fs::read_to_string(&path).unwrap_or_default();
     let mut jobs = 0;
     // The first job may print before the command follows.
     let come = until("a followed line comes", async || {
         jobs += 1;
-        detached(platform, &[PROGRAM, "lines", "1"]).is_ok() && said().contains("line 1\n")
+        detached(platform, &[PROGRAM, "lines", "1"]).is_ok() && output().contains("line 1\n")
     });
     come.await?;
     detached(platform, &[PROGRAM, "paced", "5", "10"])?;
-    let come = until("five more come in order", async || said().ends_with(&counted(5))).await;
+    let come = until("five more come in order", async || output().ends_with(&counted(5))).await;
     child.kill()?;
     child.wait()?;
-    come.with_context(|| format!("{jobs} jobs: {:?}", said()))
+    come.with_context(|| format!("{jobs} jobs: {:?}", output()))
 }
 
 /// `script` gives the command a terminal, and types what comes on its own standard input.
-async fn a_terminal_is_one_at_both_ends(platform: &Platform) -> anyhow::Result<()> {
+async fn run_allocates_a_tty(platform: &Platform) -> anyhow::Result<()> {
     let path = platform.home().join("typed");
-    let said = || std::fs::read_to_string(&path).unwrap_or_default();
+    let output = || std::fs::read_to_string(&path).unwrap_or_default();
     let start = |program: &str| -> anyhow::Result<Child> {
         let flynn = platform.flynn_command(&["-a", APP, "run", PROGRAM, program])?;
         let mut words = vec![flynn.get_program().to_string_lossy().into_owned()];
@@ -183,26 +183,26 @@ async fn a_terminal_is_one_at_both_ends(platform: &Platform) -> anyhow::Result<(
     };
     let mut child = start("signal")?;
     let mut keyboard = child.stdin.take().context("piped")?;
-    let ready = until("the program is ready", async || said() == "ready\r\n").await;
-    ready.with_context(|| format!("{:?}", said()))?;
+    let ready = until("the program is ready", async || output() == "ready\r\n").await;
+    ready.with_context(|| format!("{:?}", output()))?;
     // Ctrl-C is a byte here, and a signal there.
     keyboard.write_all(b"\x03")?;
     let done = wait(child).await?;
-    ensure!(said().ends_with("got signal: interrupt\r\n"), "{:?}", said());
+    ensure!(output().ends_with("got signal: interrupt\r\n"), "{:?}", output());
     ensure!(done.status.code() == Some(0), "{done:?}");
-    // Whoever leaves a terminal stops its job.
+    // Disconnecting from a terminal stops its job.
     let child = start("printer")?;
     let up = || {
         let jobs = platform.flynn(&["-a", APP, "ps", "-q"]).unwrap_or_default();
         jobs.lines().count()
     };
-    until("the job runs", async || up() == 1 && said().contains("print")).await?;
+    until("the job runs", async || up() == 1 && output().contains("print")).await?;
     ensure!(platform.node.host.kill("flynn", PROGRAM) == 1);
     wait(child).await?;
     until("the job was stopped", async || up() == 0).await
 }
 
-async fn databases_are_asked(platform: &Platform) -> anyhow::Result<()> {
+async fn psql_dump_and_restore_work(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", APP, "resource", "add", "postgres"])?;
     let env = platform.flynn(&["-a", APP, "env"])?;
     for key in ["DATABASE_URL=postgres://", "PGHOST=leader.postgres.discoverd", "FLYNN_POSTGRES="] {
@@ -210,7 +210,7 @@ async fn databases_are_asked(platform: &Platform) -> anyhow::Result<()> {
     }
     let psql = |sql: &str| {
         let args = ["-a", APP, "pg", "psql", "--", "--no-psqlrc", "-tAc", sql];
-        platform.flynn(&args).map(|said| said.trim().to_owned())
+        platform.flynn(&args).map(|output| output.trim().to_owned())
     };
     psql("CREATE TABLE hits (n int); INSERT INTO hits VALUES (7)")?;
     ensure!(psql("SELECT n FROM hits")? == "7");
@@ -247,20 +247,20 @@ async fn an_attached_job_outlives_the_daemon(platform: &mut Platform) -> anyhow:
         let path = platform.home().join("attached");
         let mut command = run(platform, &[flags, &[PROGRAM, "paced", "4000", "1000"]].concat())?;
         let child = command.stdin(Stdio::null()).stdout(File::create(&path)?).spawn()?;
-        let said = || std::fs::read_to_string(&path).unwrap_or_default();
-        until("the job prints", async || said().lines().count() > 500).await?;
+        let output = || std::fs::read_to_string(&path).unwrap_or_default();
+        until("the job prints", async || output().lines().count() > 500).await?;
         platform.node.kill_daemon()?;
         platform.node.start_daemon().await?;
         let done = wait(child).await?;
-        let done = Output { stdout: said().into_bytes(), ..done };
+        let done = Output { stdout: output().into_bytes(), ..done };
         expect(&done, 0, &counted(4000)).with_context(|| format!("{flags:?}"))?;
     }
     Ok(())
 }
 
-/// The command's end; one that does not come ends the command.
+/// Waits for the command, and kills it on timeout.
 async fn wait(mut child: Child) -> anyhow::Result<Output> {
-    let ended = until("the command ends", async || !matches!(child.try_wait(), Ok(None))).await;
+    let ended = until("the command exits", async || !matches!(child.try_wait(), Ok(None))).await;
     if ended.is_err() {
         child.kill()?;
     }
@@ -275,33 +275,33 @@ async fn no_line_is_lost_with_the_aggregator(platform: &Platform) -> anyhow::Res
     until("the log is complete", async || is_complete()).await?;
     let killed = platform.node.host.kill_in_jobs("flynn-component", "logaggregator");
     ensure!(killed > 0, "there was no aggregator to kill");
-    until("the aggregator is away", async || !is_complete()).await?;
+    until("the aggregator is down", async || !is_complete()).await?;
     let back = until("the log is complete again", async || is_complete()).await;
     back.with_context(|| platform.node.log())?;
     Ok(job)
 }
 
-/// Whoever follows goes on with the next aggregator, after the line that came last.
+/// A follower resumes at the next aggregator, after the last line it received.
 async fn a_followed_log_outlives_its_aggregator(platform: &Platform) -> anyhow::Result<()> {
     let job = detached(platform, &[PROGRAM, "paced", "4000", "400"])?;
     let path = platform.home().join("outlived");
     let mut command =
         platform.flynn_command(&["-a", APP, "log", "-f", "-n", "10000", "-r", "-j", &job])?;
     let mut child = command.stdin(Stdio::null()).stdout(File::create(&path)?).spawn()?;
-    let said = || std::fs::read_to_string(&path).unwrap_or_default();
-    let begun = until("lines are followed", async || said().lines().count() > 300).await;
+    let output = || std::fs::read_to_string(&path).unwrap_or_default();
+    let begun = until("lines are followed", async || output().lines().count() > 300).await;
     let killed = platform.node.host.kill_in_jobs("flynn-component", "logaggregator");
-    let complete = until("the last line came", async || said().contains("line 4000\n")).await;
+    let complete = until("the last line came", async || output().contains("line 4000\n")).await;
     child.kill()?;
     child.wait()?;
     begun.with_context(|| platform.node.log())?;
     ensure!(killed > 0, "there was no aggregator to kill");
     complete
-        .with_context(|| format!("{} lines\n{}", said().lines().count(), platform.node.log()))?;
+        .with_context(|| format!("{} lines\n{}", output().lines().count(), platform.node.log()))?;
     ensure!(
-        said() == counted(4000),
+        output() == counted(4000),
         "{} lines: lost, twice or out of order",
-        said().lines().count()
+        output().lines().count()
     );
     Ok(())
 }

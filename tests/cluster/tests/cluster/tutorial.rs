@@ -3,12 +3,12 @@
 use anyhow::ensure;
 use cluster_tests::{on_shared_platform, until};
 
-use crate::examples::{Example, know_cluster};
+use crate::examples::{Example, configure_git};
 
 #[test]
-fn the_guide_to_the_first_app_is_true() {
+fn first_app_guide_works() {
     on_shared_platform(async |platform| {
-        know_cluster(&platform)?;
+        configure_git(&platform)?;
         let app = Example::new(&platform, "hits")?;
         let flynn = |words: &[&str]| app.flynn(&platform, words);
         ensure!(app.git(&platform, &["remote", "-v"])?.contains("git.flynn.localhost/hits.git"));
@@ -17,9 +17,9 @@ fn the_guide_to_the_first_app_is_true() {
         ensure!(added.contains("Created resource"), "{added}");
         ensure!(flynn(&["env"])?.contains("DATABASE_URL=postgres://"), "no database");
 
-        let said = app.git(&platform, &["push", "flynn", "main:master"])?;
+        let output = app.git(&platform, &["push", "flynn", "main:master"])?;
         for text in ["-----> Node.js app detected", "=====> Application deployed"] {
-            ensure!(said.contains(text), "{text} is not in {said}");
+            ensure!(output.contains(text), "{text} is not in {output}");
         }
         app.until_page(&platform, "Hits = ").await?;
         ensure!(flynn(&["ps"])?.lines().filter(|line| line.contains("web")).count() == 1);
@@ -54,8 +54,8 @@ fn the_guide_to_the_first_app_is_true() {
         let procfile = std::fs::read_to_string(app.dir().join("Procfile"))? + process;
         std::fs::write(app.dir().join("Procfile"), procfile)?;
         app.git(&platform, &["commit", "-qam", "Another greeting, and a clock"])?;
-        let said = app.git(&platform, &["push", "flynn", "main:master"])?;
-        ensure!(said.contains("=====> Application deployed"), "{said}");
+        let output = app.git(&platform, &["push", "flynn", "main:master"])?;
+        ensure!(output.contains("=====> Application deployed"), "{output}");
         app.until_page(&platform, "Good day from Flynn").await?;
         let listed = flynn(&["ps"])?;
         ensure!(listed.lines().filter(|line| line.contains("web")).count() == 3, "{listed}");

@@ -25,7 +25,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         platform.flynn(&["-a", "hello", "scale", "web=1"])?;
         platform.sql("hello", "CREATE TABLE kept AS SELECT 42")?;
         let host = format!("hello.{DOMAIN}");
-        until("the page is there", async || platform.fetch(&format!("http://{host}/")).is_ok())
+        until("the app responds", async || platform.fetch(&format!("http://{host}/")).is_ok())
             .await?;
         let load = Load::start(&host);
 
@@ -34,8 +34,8 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         let with_record = update(&platform, &["--check"])?;
         std::fs::remove_file(&record)?;
         std::fs::write(platform.node.data_dir().join("up.conf"), "http-port=8080\n")?;
-        let said = update(&platform, &["--check"])?;
-        ensure!(said == with_record && !said.contains("controller"), "{said}");
+        let output = update(&platform, &["--check"])?;
+        ensure!(output == with_record && !output.contains("controller"), "{output}");
         platform.sql("controller", NEXT_MIGRATION)?;
 
         for (image, program, app) in [
@@ -43,9 +43,10 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
             ("component", "usr/bin/flynn-component", "controller"),
         ] {
             import_with(&platform, image, program)?;
-            let said = update(&platform, &["--restart-database"]).err().context("it is broken")?;
-            let expected = format!("{app} was returned to its old release");
-            ensure!(format!("{said:#}").contains(&expected), "{said:#}");
+            let output =
+                update(&platform, &["--restart-database"]).err().context("it is broken")?;
+            let expected = format!("{app} was rolled back to its previous release");
+            ensure!(format!("{output:#}").contains(&expected), "{output:#}");
             ensure!(platform.sql("hello", "TABLE kept")? == "42");
         }
 
@@ -55,8 +56,8 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         for image in ["core", "component", "postgres", "gitreceive", "registry"] {
             import_with(&platform, image, "etc/next-version")?;
         }
-        let said = update(&platform, &[])?;
-        ensure!(said.contains("postgres keeps its release"), "{said}");
+        let output = update(&platform, &[])?;
+        ensure!(output.contains("postgres keeps its release"), "{output}");
         kill_update_while_database_is_stopped(&platform).await?;
         std::fs::remove_file(&record)?;
         update(&platform, &["--restart-database"])?;
@@ -66,10 +67,10 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         })
         .await?;
         let counted = load.stop()?;
-        ensure!(counted.failed.is_empty() && counted.answered > 0, "{counted:?}");
+        ensure!(counted.failed.is_empty() && counted.succeeded > 0, "{counted:?}");
         ensure!(platform.sql("hello", "TABLE kept")? == "42");
-        let said = update(&platform, &["--check"])?;
-        ensure!(said.ends_with("all components are of this version\n"), "{said}");
+        let output = update(&platform, &["--check"])?;
+        ensure!(output.ends_with("all components are up to date\n"), "{output}");
         platform.flynn(&["-a", "hello", "scale", "web=2"]).map(drop)
     });
 }
@@ -137,7 +138,7 @@ pub(crate) fn update(platform: &Platform, options: &[&str]) -> anyhow::Result<St
 pub(crate) fn update_on(node: &Node, options: &[&str]) -> anyhow::Result<String> {
     let mut command = node.operator(&["update", "--data-dir"])?;
     let done = command.arg(node.data_dir()).args(options).output()?;
-    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-    ensure!(done.status.success(), "{said}");
-    Ok(said)
+    let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    ensure!(done.status.success(), "{output}");
+    Ok(output)
 }

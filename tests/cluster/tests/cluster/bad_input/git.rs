@@ -11,8 +11,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use super::addr_of;
-use super::harm::Before;
-use super::wire::{Case, Want, ask};
+use super::harm::Snapshot;
+use super::wire::{Case, Want, send};
 
 const APP: &str = "badgit";
 const ANONYMOUS: Want = Want::Text(401, "Authentication required\n");
@@ -26,34 +26,34 @@ const FETCH: &str = "/badgit.git/git-upload-pack";
 const LARGE: usize = 40 << 20;
 
 #[test]
-fn gitreceive_refuses_what_no_git_sends() {
+fn gitreceive_rejects_malformed_requests() {
     on_shared_platform(async |platform| {
         platform.flynn(&["create", "--remote", "", APP])?;
-        let before = Before::note(&platform).await?;
+        let before = Snapshot::capture(&platform).await?;
         let registry = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
         let addr = addr_of(&registry, "gitreceive", None).await?;
-        let asker = Asker::new(&platform)?;
-        let mut cases = asker.keys();
-        cases.extend(asker.paths());
-        cases.extend(asker.bodies());
-        cases.extend(asker.heads());
+        let builder = CaseBuilder::new(&platform)?;
+        let mut cases = builder.keys();
+        cases.extend(builder.paths());
+        cases.extend(builder.bodies());
+        cases.extend(builder.heads());
         let problems: Vec<_> =
-            cases.iter().filter_map(|case| case.problem(ask(addr, case))).collect();
+            cases.iter().filter_map(|case| case.problem(send(addr, case))).collect();
         ensure!(problems.is_empty(), "{problems:#?}");
-        ensure!(cases.len() > 80, "only {} questions", cases.len());
+        ensure!(cases.len() > 80, "only {} cases", cases.len());
         let refs =
-            ask(addr, &asker.case("refs afterwards", ("GET", REFS), "", b"", Want::Harmless));
+            send(addr, &builder.case("refs afterwards", ("GET", REFS), "", b"", Want::Harmless));
         let refs = String::from_utf8_lossy(&refs?).into_owned();
         ensure!(refs.contains(" capabilities^{}"), "there are refs: {refs}");
-        before.has_stayed(&platform).await
+        before.check_unchanged(&platform).await
     });
 }
 
-struct Asker {
+struct CaseBuilder {
     key: String,
 }
 
-impl Asker {
+impl CaseBuilder {
     fn new(platform: &Platform) -> anyhow::Result<Self> {
         let key = platform.key().context("no key")?;
         Ok(Self { key: STANDARD.encode(format!("git:{key}")) })
@@ -145,7 +145,7 @@ impl Asker {
         cases
     }
 
-    /// git says in its answer what it thinks of these; the status comes before it has.
+    /// git reports these errors in the response body, after the status was sent.
     fn bodies(&self) -> Vec<Case> {
         let command = packet(&format!(
             "{} {} refs/heads/master\0 report-status\n",
@@ -187,7 +187,7 @@ impl Asker {
         cases
     }
 
-    /// Bodies that say they are gzip.
+    /// Bodies with a gzip content encoding.
     fn packed(&self, path: &str) -> Vec<Case> {
         let more = "Content-Encoding: gzip\r\n";
         let packed = |bytes: &[u8]| -> Vec<u8> {
@@ -207,7 +207,7 @@ impl Asker {
         ]
     }
 
-    /// Requests that end too early, or say other things than they do.
+    /// Truncated requests and invalid framing.
     fn broken(&self, path: &str) -> Vec<Case> {
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: test\r\nAuthorization: Basic {}\r\n\
@@ -215,9 +215,9 @@ impl Asker {
             self.key
         );
         vec![
-            Case::broken_off("short", format!("{head}Content-Length: 1000\r\n\r\n0000")),
-            Case::broken_off("no chunk", format!("{head}Transfer-Encoding: chunked\r\n\r\n")),
-            Case::broken_off(
+            Case::truncated("short", format!("{head}Content-Length: 1000\r\n\r\n0000")),
+            Case::truncated("no chunk", format!("{head}Transfer-Encoding: chunked\r\n\r\n")),
+            Case::truncated(
                 "half a chunk",
                 format!("{head}Transfer-Encoding: chunked\r\n\r\nff\r\n0000"),
             ),

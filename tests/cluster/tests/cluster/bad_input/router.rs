@@ -11,11 +11,11 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::json;
 
-use super::harm::Before;
-use super::wire::{Case, Want, ask, connect, rest};
+use super::harm::Snapshot;
+use super::wire::{Case, Want, connect, rest, send};
 
 const APP: &str = "badpage";
-/// Connections that begin a request and then say nothing.
+/// Connections that stall in the middle of a request.
 const SLOW: usize = 200;
 const NOT_FOUND: Want = Want::Text(404, "Not Found\n");
 const NO_HOST: Want = Want::Text(400, "400 Bad Request: missing required Host header");
@@ -23,12 +23,12 @@ const HTTP: ([u8; 4], u16) = ([127, 0, 0, 1], 80);
 const HTTPS: ([u8; 4], u16) = ([127, 0, 0, 1], 443);
 
 #[test]
-fn the_router_refuses_what_no_browser_sends() {
+fn router_rejects_malformed_requests() {
     on_shared_platform(async |platform| {
         start_page(&platform).await?;
-        let before = Before::note(&platform).await?;
+        let before = Snapshot::capture(&platform).await?;
         let (http, https) = (SocketAddr::from(HTTP), SocketAddr::from(HTTPS));
-        // They are held until all the others have been answered.
+        // These stay open until all other cases have run.
         let slow = (0..SLOW).map(|number| begin(if number % 2 == 0 { http } else { https }));
         let slow: Vec<_> = slow.collect::<std::io::Result<_>>()?;
         let mut cases = lines();
@@ -36,21 +36,21 @@ fn the_router_refuses_what_no_browser_sends() {
         cases.extend(lengths());
         cases.extend(chunks());
         cases.extend(heads());
-        cases.extend(leavings());
+        cases.extend(upgrades());
         let tls = kit_tls::client_config_unverified();
         let mut problems = Vec::new();
         for case in &cases {
-            problems.extend(case.problem(ask(http, case)));
-            let answer = ask_tls(https, &tls, &format!("{APP}.{DOMAIN}"), case);
-            problems.extend(case.problem(answer).map(|problem| format!("with TLS: {problem}")));
+            problems.extend(case.problem(send(http, case)));
+            let response = send_tls(https, &tls, &format!("{APP}.{DOMAIN}"), case);
+            problems.extend(case.problem(response).map(|problem| format!("with TLS: {problem}")));
         }
         problems.extend(not_tls(https));
         problems.extend(odd_tls(https, &tls));
         ensure!(problems.is_empty(), "{problems:#?}");
-        ensure!(cases.len() > 60, "only {} questions", cases.len());
+        ensure!(cases.len() > 60, "only {} cases", cases.len());
         drop(slow);
         platform.fetch(&format!("http://{APP}.{DOMAIN}/"))?;
-        before.has_stayed(&platform).await
+        before.check_unchanged(&platform).await
     });
 }
 
@@ -61,7 +61,7 @@ async fn start_page(platform: &Platform) -> anyhow::Result<()> {
     platform.app(APP, &json!({ "web": web })).await?;
     platform.flynn(&["-a", APP, "scale", "web=1"])?;
     let page = format!("http://{APP}.{DOMAIN}/");
-    until("the page is there", async || platform.fetch(&page).is_ok()).await
+    until("the app responds", async || platform.fetch(&page).is_ok()).await
 }
 
 fn begin(addr: SocketAddr) -> std::io::Result<std::net::TcpStream> {
@@ -146,7 +146,7 @@ fn absolute(target: &str, host: &str) -> String {
     format!("GET http://{target}/ HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")
 }
 
-/// Lengths that leave open where a request ends. The second request is never answered.
+/// Ambiguous framing (request smuggling). The second request must get no response.
 fn lengths() -> Vec<Case> {
     let second = to_page("GET /second HTTP/1.1", "");
     let length = second.len();
@@ -200,15 +200,15 @@ fn chunks() -> Vec<Case> {
         "0\r\nContent-Length: 5\r\n\r\n",
     ] {
         let shown: String = body.chars().take(20).collect();
-        cases.push(Case::broken_off(&format!("chunk {shown:?}"), format!("{head}{body}")));
+        cases.push(Case::truncated(&format!("chunk {shown:?}"), format!("{head}{body}")));
     }
     for body in ["", "5", "5\r\n", "5\r\nab", "5\r\nabcde\r\n", "0\r\n"] {
-        cases.push(Case::broken_off(&format!("end at {body:?}"), format!("{head}{body}")));
+        cases.push(Case::truncated(&format!("end at {body:?}"), format!("{head}{body}")));
     }
     let short = to_page("POST / HTTP/1.1", "Content-Length: 9223372036854775807\r\n");
-    cases.push(Case::broken_off("less than promised", short + "ab"));
-    cases.push(Case::broken_off("half a head", "GET / HTTP/1.1\r\nHost: x\r\nX"));
-    cases.push(Case::broken_off("nothing", ""));
+    cases.push(Case::truncated("less than promised", short + "ab"));
+    cases.push(Case::truncated("half a head", "GET / HTTP/1.1\r\nHost: x\r\nX"));
+    cases.push(Case::truncated("nothing", ""));
     cases
 }
 
@@ -230,8 +230,8 @@ fn heads() -> Vec<Case> {
     ]
 }
 
-/// Requests to leave HTTP/1.1, which the page does not grant.
-fn leavings() -> Vec<Case> {
+/// Protocol upgrades that the app does not accept.
+fn upgrades() -> Vec<Case> {
     let leaving = |more: &str| {
         format!(
             "GET / HTTP/1.1\r\nHost: {APP}.{DOMAIN}\r\nConnection: upgrade, close\r\n{more}\r\n"
@@ -255,8 +255,8 @@ fn leavings() -> Vec<Case> {
     ]
 }
 
-/// [`ask`] within TLS; the host name of the handshake is `name`.
-fn ask_tls(
+/// [`send`] within TLS; the host name of the handshake is `name`.
+fn send_tls(
     addr: SocketAddr,
     config: &Arc<ClientConfig>,
     name: &str,
@@ -269,7 +269,7 @@ fn ask_tls(
         stream.conn.complete_io(&mut stream.sock)?;
     }
     drop(stream.write_all(&case.request));
-    if case.breaks_off {
+    if case.half_closes {
         stream.conn.send_close_notify();
         drop(stream.conn.complete_io(&mut stream.sock));
         drop(stream.sock.shutdown(std::net::Shutdown::Write));
@@ -277,22 +277,22 @@ fn ask_tls(
     rest(&mut stream)
 }
 
-/// Bytes that are no TLS are answered by an alert, or by nothing.
+/// Non-TLS bytes get an alert or no response.
 fn not_tls(addr: SocketAddr) -> Vec<String> {
     let hello = [b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03".as_slice(), &[0x5a; 40]].concat();
     let record = [b"\x17\x03\x03\xff\xff".as_slice(), &[0; 70_000]].concat();
     let cases = [
-        Case::broken_off("HTTP to the TLS port", to_page("GET / HTTP/1.1", "")),
-        Case::broken_off("half a hello", hello),
-        Case::broken_off("a record before the handshake", record),
-        Case::broken_off("zeros", vec![0; 10_000]),
-        Case::broken_off("nothing", ""),
+        Case::truncated("HTTP to the TLS port", to_page("GET / HTTP/1.1", "")),
+        Case::truncated("half a hello", hello),
+        Case::truncated("a record before the handshake", record),
+        Case::truncated("zeros", vec![0; 10_000]),
+        Case::truncated("nothing", ""),
     ];
     let mut problems = Vec::new();
     for case in &cases {
-        match ask(addr, case) {
-            Ok(answer) if answer.first().is_none_or(|kind| *kind == 0x15) => {}
-            answer => problems.push(format!("{}: {answer:?}", case.name)),
+        match send(addr, case) {
+            Ok(response) if response.first().is_none_or(|kind| *kind == 0x15) => {}
+            response => problems.push(format!("{}: {response:?}", case.name)),
         }
     }
     problems
@@ -309,13 +309,13 @@ fn odd_tls(addr: SocketAddr, config: &Arc<ClientConfig>) -> Vec<String> {
     };
     let mut problems = Vec::new();
     for name in ["nobody.test", "x.nobody.test"] {
-        if ask_tls(addr, config, name, &plain).is_ok() {
+        if send_tls(addr, config, name, &plain).is_ok() {
             problems.push(format!("a handshake for {name} succeeds"));
         }
     }
     // Without a name the platform's own certificate is shown, and the Host header counts.
     let mut served = |what: &str, config: &Arc<ClientConfig>, name: &str| {
-        let problem = plain.problem(ask_tls(addr, config, name, &plain));
+        let problem = plain.problem(send_tls(addr, config, name, &plain));
         problems.extend(problem.map(|problem| format!("{what}{problem}")));
     };
     served("no name", config, "127.0.0.1");
@@ -329,10 +329,10 @@ fn odd_tls(addr: SocketAddr, config: &Arc<ClientConfig>) -> Vec<String> {
         ("a frame of 16 MB", [preface, b"\xff\xff\xff\0\0\0\0\0\x01"].concat()),
         ("headers that are no HPACK", [preface, HTTP2_HEADERS].concat()),
     ] {
-        let case = Case::broken_off(what, frames);
-        match ask_tls(addr, &http2, &page, &case) {
-            Ok(answer) if !answer.starts_with(b"HTTP/1.1 5") => {}
-            answer => problems.push(format!("HTTP/2, {what}: {answer:?}")),
+        let case = Case::truncated(what, frames);
+        match send_tls(addr, &http2, &page, &case) {
+            Ok(response) if !response.starts_with(b"HTTP/1.1 5") => {}
+            response => problems.push(format!("HTTP/2, {what}: {response:?}")),
         }
     }
     problems

@@ -1,66 +1,66 @@
-//! Bytes to a server, and all that it answers until it hangs up: what no HTTP client would send.
+//! Sends raw bytes to a server and reads until it closes the connection.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Answers come soon, or the server hangs.
+/// A slower response counts as a hang.
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// More than any answer of a test.
-const ANSWER_MAX: u64 = 4 << 20;
+/// Larger than any expected response.
+const RESPONSE_MAX: u64 = 4 << 20;
 
-/// What is sent and what may come of it.
+/// A request and its expected result.
 pub(super) struct Case {
     pub(super) name: String,
     pub(super) request: Vec<u8>,
     pub(super) want: Want,
     /// The client closes its side after the request.
-    pub(super) breaks_off: bool,
+    pub(super) half_closes: bool,
 }
 
-/// What may come of a request.
+/// The acceptable responses to a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Want {
-    /// One answer with this status.
+    /// One response with this status.
     Status(u16),
-    /// One answer with this status and text.
+    /// One response with this status and body.
     Text(u16, &'static str),
-    /// One answer that says it is the client's fault, or none.
+    /// One 4xx response, or none.
     Refused,
-    /// At most one answer, which says it is nobody's fault or the client's.
+    /// At most one response, which is not 5xx.
     Harmless,
 }
 
 impl Case {
     pub(super) fn new(name: &str, request: impl Into<Vec<u8>>, want: Want) -> Self {
-        Self { name: name.to_owned(), request: request.into(), want, breaks_off: false }
+        Self { name: name.to_owned(), request: request.into(), want, half_closes: false }
     }
 
     /// The client closes its side after the request.
-    pub(super) fn broken_off(name: &str, request: impl Into<Vec<u8>>) -> Self {
-        Self { breaks_off: true, ..Self::new(name, request, Want::Harmless) }
+    pub(super) fn truncated(name: &str, request: impl Into<Vec<u8>>) -> Self {
+        Self { half_closes: true, ..Self::new(name, request, Want::Harmless) }
     }
 
-    /// What is wrong with the answer, if anything is.
-    pub(super) fn problem(&self, answer: std::io::Result<Vec<u8>>) -> Option<String> {
-        let answer = match answer {
-            Ok(answer) => String::from_utf8_lossy(&answer).into_owned(),
+    /// Describes the mismatch, if the response is not acceptable.
+    pub(super) fn problem(&self, response: std::io::Result<Vec<u8>>) -> Option<String> {
+        let response = match response {
+            Ok(response) => String::from_utf8_lossy(&response).into_owned(),
             Err(error) => return Some(format!("{}: {error}", self.name)),
         };
-        let answers = answer.matches("HTTP/1.").count();
+        let responses = response.matches("HTTP/1.").count();
         let status: Option<u16> =
-            answer.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5)?.parse().ok());
+            response.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5)?.parse().ok());
         let is_fine = match (self.want, status) {
-            (Want::Status(want), Some(got)) => answers == 1 && got == want,
+            (Want::Status(want), Some(got)) => responses == 1 && got == want,
             (Want::Text(want, text), Some(got)) => {
-                answers == 1 && got == want && answer.ends_with(&format!("\r\n\r\n{text}"))
+                responses == 1 && got == want && response.ends_with(&format!("\r\n\r\n{text}"))
             }
-            (Want::Refused, Some(got)) => answers == 1 && (400..500).contains(&got),
-            (Want::Harmless, Some(got)) => answers == 1 && (200..500).contains(&got),
-            (Want::Refused | Want::Harmless, None) => answer.is_empty(),
+            (Want::Refused, Some(got)) => responses == 1 && (400..500).contains(&got),
+            (Want::Harmless, Some(got)) => responses == 1 && (200..500).contains(&got),
+            (Want::Refused | Want::Harmless, None) => response.is_empty(),
             (Want::Status(_) | Want::Text(..), None) => false,
         };
-        let shown: String = answer.chars().take(300).collect();
+        let shown: String = response.chars().take(300).collect();
         (!is_fine).then(|| format!("{}: not {:?}: {shown:?}", self.name, self.want))
     }
 }
@@ -73,25 +73,26 @@ pub(super) fn connect(addr: SocketAddr) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sends a case's request over a connection of its own; all that comes until the server hangs up.
-pub(super) fn ask(addr: SocketAddr, case: &Case) -> std::io::Result<Vec<u8>> {
+/// Sends the request on a new connection and returns everything received.
+pub(super) fn send(addr: SocketAddr, case: &Case) -> std::io::Result<Vec<u8>> {
     let mut stream = connect(addr)?;
-    // Who refuses a request may hang up before it has all of it; the answer is there all the same.
+    // The server may respond and close the connection before it has read the whole request.
     drop(stream.write_all(&case.request));
-    if case.breaks_off {
+    if case.half_closes {
         drop(stream.shutdown(Shutdown::Write));
     }
     rest(&mut stream)
 }
 
-/// What comes until the server hangs up, in whatever manner.
+/// Reads until the server closes or resets the connection.
 pub(super) fn rest(stream: &mut impl Read) -> std::io::Result<Vec<u8>> {
-    let mut answer = Vec::new();
-    match stream.take(ANSWER_MAX).read_to_end(&mut answer) {
+    let mut response = Vec::new();
+    match stream.take(RESPONSE_MAX).read_to_end(&mut response) {
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-            let shown = String::from_utf8_lossy(answer.get(..200).unwrap_or(&answer)).into_owned();
-            Err(std::io::Error::other(format!("no end of the answer: {shown:?}")))
+            let shown =
+                String::from_utf8_lossy(response.get(..200).unwrap_or(&response)).into_owned();
+            Err(std::io::Error::other(format!("the response timed out: {shown:?}")))
         }
-        Ok(_) | Err(_) => Ok(answer),
+        Ok(_) | Err(_) => Ok(response),
     }
 }

@@ -1,4 +1,4 @@
-//! An app that keeps data: each release goes on with what the last one left, and nothing stays of a deleted app.
+//! An app's volume passes from release to release and is deleted with the app.
 
 use anyhow::ensure;
 use cluster_tests::{Platform, until};
@@ -6,9 +6,7 @@ use serde_json::json;
 
 const APP: &str = "diary";
 
-pub(super) async fn passes_from_release_to_release_and_goes_with_the_app(
-    platform: &Platform,
-) -> anyhow::Result<()> {
+pub(super) async fn volume_lives_as_long_as_the_app(platform: &Platform) -> anyhow::Result<()> {
     let before = platform.node.client.volumes().await?.len();
     let worker = json!({"args": ["/bin/test-apps", "diary", "/data/starts"]});
     platform.app(APP, &json!({ "worker": worker })).await?;

@@ -1,5 +1,5 @@
-//! What users do to an app: about 200 short requests a second, on connections that stay and on new
-//! ones, twenty long requests and twenty WebSockets. Every failure is written down.
+//! Simulated user traffic: about 200 short requests per second on reused and new connections, twenty long requests and
+//! twenty WebSockets. Every failure is recorded.
 
 use std::fmt;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
-/// Threads of short requests, half of them with connections that stay.
-const ASKERS: u64 = 10;
+/// Threads that send short requests, half of them with keep-alive.
+const CLIENTS: u64 = 10;
 /// Their pause between requests.
 const PAUSE: Duration = Duration::from_millis(45);
 /// Long requests at a time, and WebSockets.
 const LONG: u64 = 20;
-/// How long any answer may take.
+/// The timeout of each response.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE: u8 = 0x88;
 
@@ -27,9 +27,9 @@ pub(super) struct Traffic {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What came of it.
+/// The counts and failures of the traffic.
 #[derive(Debug, Default)]
-pub(super) struct Met {
+pub(super) struct TrafficReport {
     pub(super) requests: u64,
     pub(super) slow: u64,
     pub(super) messages: u64,
@@ -38,7 +38,7 @@ pub(super) struct Met {
     pub(super) failed: Vec<String>,
 }
 
-impl fmt::Display for Met {
+impl fmt::Display for TrafficReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { requests, slow, messages, reopened, failed } = self;
         write!(
@@ -81,14 +81,14 @@ impl Traffic {
                 threads.push(std::thread::spawn(move || shared.repeat(work)));
             }
         };
-        run(ask_again, ASKERS / 2);
-        run(ask_anew, ASKERS - ASKERS / 2);
-        run(ask_slowly, LONG);
+        run(request_with_keep_alive, CLIENTS / 2);
+        run(request_on_new_connection, CLIENTS - CLIENTS / 2);
+        run(request_slow_page, LONG);
         run(talk, LONG);
         Self { shared, threads }
     }
 
-    /// Waits until everything of it has begun.
+    /// Waits until requests and WebSocket messages are flowing.
     pub(super) async fn settled(&self) {
         let begun = || {
             self.shared.requests.load(Ordering::Relaxed) > 100
@@ -99,13 +99,13 @@ impl Traffic {
         }
     }
 
-    pub(super) fn stop(self) -> anyhow::Result<Met> {
+    pub(super) fn stop(self) -> anyhow::Result<TrafficReport> {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
             thread.join().map_err(|_panic| anyhow::anyhow!("a thread of the traffic panicked"))?;
         }
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Ok(Met {
+        Ok(TrafficReport {
             requests: count(&self.shared.requests),
             slow: count(&self.shared.slow),
             messages: count(&self.shared.messages),
@@ -139,10 +139,10 @@ impl Shared {
 }
 
 /// One connection, as long as the router keeps it.
-fn ask_again(shared: &Shared) -> anyhow::Result<()> {
+fn request_with_keep_alive(shared: &Shared) -> anyhow::Result<()> {
     let mut connection = shared.connect()?;
     while !shared.is_over() {
-        let stays = ask(shared, &mut connection, "/", "keep-alive").context("kept connection")?;
+        let stays = send(shared, &mut connection, "/", "keep-alive").context("kept connection")?;
         shared.requests.fetch_add(1, Ordering::Relaxed);
         std::thread::sleep(PAUSE);
         if !stays {
@@ -152,21 +152,21 @@ fn ask_again(shared: &Shared) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn ask_anew(shared: &Shared) -> anyhow::Result<()> {
-    ask(shared, &mut shared.connect()?, "/", "close").context("new connection")?;
+fn request_on_new_connection(shared: &Shared) -> anyhow::Result<()> {
+    send(shared, &mut shared.connect()?, "/", "close").context("new connection")?;
     shared.requests.fetch_add(1, Ordering::Relaxed);
     std::thread::sleep(PAUSE);
     Ok(())
 }
 
-fn ask_slowly(shared: &Shared) -> anyhow::Result<()> {
-    ask(shared, &mut shared.connect()?, "/slow/5000", "close").context("long request")?;
+fn request_slow_page(shared: &Shared) -> anyhow::Result<()> {
+    send(shared, &mut shared.connect()?, "/slow/5000", "close").context("long request")?;
     shared.slow.fetch_add(1, Ordering::Relaxed);
     Ok(())
 }
 
-/// Answers whether the connection stays.
-fn ask(
+/// Returns whether the connection can be reused.
+fn send(
     shared: &Shared,
     connection: &mut BufReader<TcpStream>,
     path: &str,
@@ -180,7 +180,7 @@ fn ask(
     let length = head.lines().find_map(|line| line.strip_prefix("content-length:"));
     let length: usize = length.context("no length")?.trim().parse()?;
     let mut body = vec![0; length];
-    connection.read_exact(&mut body).context("no whole body")?;
+    connection.read_exact(&mut body).context("incomplete body")?;
     ensure!(body.starts_with(b"Hello from Flynn"), "another page");
     Ok(keep == "keep-alive" && !head.contains("connection: close"))
 }
@@ -190,15 +190,15 @@ fn read_head(connection: &mut BufReader<TcpStream>) -> anyhow::Result<String> {
     let mut head = String::new();
     loop {
         let before = head.len();
-        let read = connection.read_line(&mut head).context("no answer")?;
-        ensure!(read > 0, "the connection ended before the answer: {head:?}");
+        let read = connection.read_line(&mut head).context("no response")?;
+        ensure!(read > 0, "the connection ended before the response: {head:?}");
         if head[before..].trim().is_empty() {
             return Ok(head.to_ascii_lowercase());
         }
     }
 }
 
-/// One WebSocket: messages that have to come back, until the app closes it in order.
+/// Exchanges echo messages on one WebSocket until the app closes it cleanly.
 fn talk(shared: &Shared) -> anyhow::Result<()> {
     let mut socket = shared.connect()?;
     let request = format!(
@@ -214,10 +214,10 @@ fn talk(shared: &Shared) -> anyhow::Result<()> {
         // An empty mask leaves the text as it is.
         let mut frame = vec![0x81, 0x80 | 5, 0, 0, 0, 0];
         frame.extend(b"hello");
-        // The app may have closed the socket meanwhile, which its frame tells.
+        // If the app has closed the socket, its close frame is read below.
         drop(socket.get_mut().write_all(&frame));
         let mut begin = [0; 2];
-        socket.read_exact(&mut begin).context("a socket ended without a word")?;
+        socket.read_exact(&mut begin).context("a WebSocket closed without a close frame")?;
         let mut payload = vec![0; usize::from(begin[1] & 0x7f)];
         socket.read_exact(&mut payload).context("a frame was cut")?;
         match begin[0] {

@@ -1,6 +1,5 @@
-//! Pushes that are cut short at any moment, by the end of gitreceive or of the whole host: afterwards the
-//! app runs the old release or the new one, entirely; nothing of the push is left over, and the next
-//! push works.
+//! Pushes interrupted at random by killing gitreceive or the host. Afterwards the app runs entirely the old or the new
+//! release, nothing leaks, and the next push works.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -12,13 +11,13 @@ use controller_api::{Client, JobState, META_APP_NAME, META_TYPE, Release};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::{Person, until_page};
+use super::{Developer, until_page};
 
 const APP: &str = "hello";
-/// How often the power goes, unless `PUSH_CUTS` says otherwise.
+/// The number of power cuts; `PUSH_CUTS` overrides it.
 const POWER_CUTS: usize = 2;
 
-/// What ends in the middle of a push.
+/// What is killed during a push.
 #[derive(Clone, Copy, Debug)]
 enum Cut {
     /// Every process of gitreceive.
@@ -30,33 +29,33 @@ enum Cut {
 /// A platform, and who pushes to it.
 struct World {
     platform: Platform,
-    person: Person,
+    developer: Developer,
     controller: Client,
 }
 
 #[test]
-fn pushes_that_are_cut_short_leave_the_old_release_or_the_new_one() {
+fn interrupted_pushes_are_atomic() {
     on_platform("cutpushes", async |platform| {
         let seed: u64 = number("SEED").unwrap_or_else(rand::random);
         println!("SEED={seed}");
         let power_cuts = number("PUSH_CUTS").unwrap_or(POWER_CUTS);
-        let person = Person::new(&platform, APP)?;
-        person.commit(&platform, "text-0")?;
+        let developer = Developer::new(&platform, APP)?;
+        developer.commit(&platform, "text-0")?;
         let started = Instant::now();
-        let said = person.git(&platform, &["push", "flynn", "master"]);
-        said.with_context(|| platform.node.log())?;
+        let output = developer.git(&platform, &["push", "flynn", "master"]);
+        output.with_context(|| platform.node.log())?;
         let usual = started.elapsed();
         until_page(&platform, &page(), "text-0").await?;
         let controller = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
-        let mut world = World { platform, person, controller };
+        let mut world = World { platform, developer, controller };
         let mut random = StdRng::seed_from_u64(seed);
         let cuts = std::iter::once(Cut::Gitreceive).chain([Cut::Power].repeat(power_cuts));
         for (round, what) in cuts.enumerate() {
             let delay = (usual * 3 / 2).mul_f64(random.random());
             let context = format!("round {round}, SEED={seed}, {what:?} after {delay:?}");
             let outcome = world.round(round, what, delay).await;
-            let came_of_it = outcome.with_context(|| format!("{context} of {usual:?}"))?;
-            println!("{context} of {usual:?}: {came_of_it}");
+            let summary = outcome.with_context(|| format!("{context} of {usual:?}"))?;
+            println!("{context} of {usual:?}: {summary}");
         }
         world.nothing_is_left_on_the_host().await
     });
@@ -71,11 +70,11 @@ fn page() -> String {
 }
 
 impl World {
-    /// A push that is cut short, what must hold then, and another one. Tells what came of the first.
+    /// Interrupts a push, checks the app and pushes again. Returns which release the first push left.
     async fn round(&mut self, round: usize, what: Cut, delay: Duration) -> anyhow::Result<String> {
         let releases = self.controller.app_releases(APP).await?.len();
         let texts = [format!("text-{}", 2 * round), format!("text-{}", 2 * round + 1)];
-        self.person.commit(&self.platform, &texts[1])?;
+        self.developer.commit(&self.platform, &texts[1])?;
         self.cut(what, delay).await?;
         let mut last = Ok(String::new());
         let settled = until("the app has settled", async || {
@@ -86,15 +85,15 @@ impl World {
         let made = self.controller.app_releases(APP).await?.len() - releases;
         ensure!(made <= 1, "one push made {made} releases");
         let next = format!("text-{}", 2 * round + 2);
-        self.person.commit(&self.platform, &next)?;
-        self.person.push_again(&self.platform).await?;
+        self.developer.commit(&self.platform, &next)?;
+        self.developer.push_again(&self.platform).await?;
         until_page(&self.platform, &page(), &next).await?;
         last
     }
 
-    /// Ends something in the middle of a push.
+    /// Starts a push and interrupts it after `delay`.
     async fn cut(&mut self, what: Cut, delay: Duration) -> anyhow::Result<()> {
-        let mut push = self.person.command(&self.platform, "git", &["push", "flynn", "master"]);
+        let mut push = self.developer.command(&self.platform, "git", &["push", "flynn", "master"]);
         let mut push = push.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         tokio::time::sleep(delay).await;
         match what {
@@ -105,14 +104,13 @@ impl World {
             }
         }
         // A push that was over already is fine; one that hangs is not.
-        let ended = until("git ends", async || matches!(push.try_wait(), Ok(Some(_)))).await;
+        let ended = until("git exits", async || matches!(push.try_wait(), Ok(Some(_)))).await;
         drop(push.kill());
         drop(push.wait());
         ended
     }
 
-    /// One release, entirely: the app's current one is of the last revision or the one before, its
-    /// formation is the only one, its job the only one, and its page is what people see.
+    /// Checks that exactly one release, of the last or the previous commit, has a formation, runs and serves.
     async fn settled(&self, texts: &[String; 2]) -> anyhow::Result<String> {
         let deployments = self.controller.deployments(APP).await?;
         let going = deployments.iter().filter(|one| one.finished_at.is_none()).count();
@@ -121,7 +119,7 @@ impl World {
         self.runs_nothing_but(&release).await?;
         let commit = release.meta.get("git.commit").context("a release without its commit")?;
         for (revision, text) in ["HEAD~1", "HEAD"].into_iter().zip(texts) {
-            if self.person.git(&self.platform, &["rev-parse", revision])?.trim() == commit {
+            if self.developer.git(&self.platform, &["rev-parse", revision])?.trim() == commit {
                 let shown = self.platform.fetch(&page())?;
                 ensure!(shown.contains(text), "{text} is not in {shown}");
                 return Ok(format!("the release of {revision}"));
@@ -152,7 +150,7 @@ impl World {
         Ok(())
     }
 
-    /// What ended jobs had is given back: their folders and scratch disks.
+    /// The directories and scratch disks of exited jobs are deleted.
     async fn nothing_is_left_on_the_host(&self) -> anyhow::Result<()> {
         let mut left = Vec::new();
         let gone = until("nothing of ended jobs is left", async || {

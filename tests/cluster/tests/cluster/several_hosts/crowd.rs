@@ -4,15 +4,15 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, Counts, until};
 
 use super::recovery::{count_of, logs, until_recovered};
-use super::{Times, note};
+use super::{Parameters, note};
 
-pub(super) async fn comes_and_goes(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
-    // Whatever is made once and kept is made by the first few.
+pub(super) async fn scale_up_and_down(cluster: &Cluster, times: Parameters) -> anyhow::Result<()> {
+    // Warm up, so that resources that are allocated once are in the baseline.
     scale(cluster, 6).await?;
     scale(cluster, 0).await?;
     let nodes: Vec<_> = cluster.nodes().collect();
     let counts = || nodes.iter().map(|node| Counts::now(node)).collect::<Vec<_>>();
-    until("what the next jobs will find ready is there", async || {
+    until("the spare disks are ready", async || {
         nodes.iter().all(|node| Counts::now(node).is_ready())
     })
     .await
@@ -36,7 +36,7 @@ pub(super) async fn comes_and_goes(cluster: &Cluster, times: Times) -> anyhow::R
 async fn scale(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
     let to = format!("sleeper={count}");
     cluster.platform.flynn(&["-a", "hello", "scale", "--no-wait", &to])?;
-    // However many there are, as long as they become more (or fewer) it goes on.
+    // The timeout restarts whenever the count changes.
     let mut last = None;
     while last != Some(count) {
         let before = last;

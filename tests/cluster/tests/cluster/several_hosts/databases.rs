@@ -9,21 +9,24 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, History, Node, until};
 use serde_json::Value;
 
-use super::recovery::{logs, place_of, until_recovered_with};
-use super::{Times, members, note};
+use super::recovery::{find_host, logs, until_recovered_with};
+use super::{Parameters, members, note};
 
-/// Where the status of a server names the one with a role.
+/// JSON pointers to each role in a server's status.
 const PRIMARY: &str = "/peer/state/primary";
 const SYNC: &str = "/peer/state/sync";
 const ASYNC: &str = "/peer/state/async/0";
 
-/// One server becomes three, and the primary's host is turned off: no acknowledged write is lost. The long form goes on
-/// with all other faults and with what operators do.
-pub(super) async fn chain_fails_over(cluster: &mut Cluster, times: Times) -> anyhow::Result<()> {
+/// Scales from one server to three and turns off the primary's host: no acknowledged write is lost. The long form adds
+/// all other faults and operator actions.
+pub(super) async fn chain_fails_over(
+    cluster: &mut Cluster,
+    times: Parameters,
+) -> anyhow::Result<()> {
     cluster.platform.flynn(&["create", "--remote=", "bank"])?;
     cluster.platform.flynn(&["-a", "bank", "resource", "add", "postgres"])?;
     let mut history = History::start(&cluster.platform, "bank")?;
-    members::one_becomes_three(cluster).await?;
+    members::grow_to_three_hosts(cluster).await?;
     cluster.others.iter().try_for_each(|node| history.add_client(node))?;
     cluster.platform.flynn(&["-a", "postgres", "scale", "postgres=3"])?;
     until_synced(cluster).await?;
@@ -49,11 +52,11 @@ pub(super) async fn chain_fails_over(cluster: &mut Cluster, times: Times) -> any
 async fn recover(cluster: &Cluster, history: &History, fault: &str) -> anyhow::Result<()> {
     until_synced(cluster).await.with_context(|| format!("after: {fault}"))?;
     until_recovered_with(cluster, 3, fault).await?;
-    let places = || [PRIMARY, SYNC, ASYNC].map(|role| place_of_role(cluster, role).ok());
-    let spread = async || (0..3).all(|place| places().contains(&Some(place)));
+    let indexes = || [PRIMARY, SYNC, ASYNC].map(|role| host_with_role(cluster, role).ok());
+    let spread = async || (0..3).all(|index| indexes().contains(&Some(index)));
     until("each host has a server", spread)
         .await
-        .with_context(|| format!("{fault}: {:?}", places()))?;
+        .with_context(|| format!("{fault}: {:?}", indexes()))?;
     until_synced(cluster).await?;
     history.until_written().await?;
     let writes =
@@ -69,18 +72,18 @@ fn count_volumes(cluster: &Cluster) -> anyhow::Result<usize> {
     Ok(listed.lines().filter(is_on_a_host).count())
 }
 
-/// What the primary tells of itself.
+/// The status of the primary.
 fn primary(node: &Node) -> anyhow::Result<Value> {
-    let leader: discoverd_api::Instance = node.ask(1111, "/services/postgres/leader")?;
+    let leader: discoverd_api::Instance = node.get_json(1111, "/services/postgres/leader")?;
     let url = format!("http://{}:5433/status", leader.host().context("no address")?);
     Ok(serde_json::from_str(&node.get(&url)?)?)
 }
 
-fn place_of_role(cluster: &Cluster, role: &str) -> anyhow::Result<usize> {
+fn host_with_role(cluster: &Cluster, role: &str) -> anyhow::Result<usize> {
     let status = primary(&cluster.platform.node)?;
     let job = status.pointer(&format!("{role}/meta/FLYNN_JOB_ID")).and_then(Value::as_str);
     let job = job.with_context(|| format!("no {role} in {status}"))?;
-    place_of(cluster, |node| Ok(job.starts_with(&format!("{}-", node.host.id))))
+    find_host(cluster, |node| Ok(job.starts_with(&format!("{}-", node.host.id))))
 }
 
 /// Waits until the primary accepts writes, its sync confirms them, and there is one more copy.
@@ -108,9 +111,10 @@ async fn until_synced(cluster: &Cluster) -> anyhow::Result<()> {
     synced.await.with_context(|| format!("{}\n{}", seen["peer"]["state"], log()))
 }
 
-/// How many servers answer and do what their role asks for.
+/// Counts the servers that report a healthy status.
 fn ready_servers(node: &Node) -> anyhow::Result<usize> {
-    let servers: Vec<discoverd_api::Instance> = node.ask(1111, "/services/postgres/instances")?;
+    let servers: Vec<discoverd_api::Instance> =
+        node.get_json(1111, "/services/postgres/instances")?;
     let hosts = servers.iter().filter_map(discoverd_api::Instance::host);
     Ok(hosts
         .filter(|host| node.get(&format!("http://{host}:5433/.well-known/status")).is_ok())

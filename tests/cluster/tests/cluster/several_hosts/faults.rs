@@ -1,4 +1,4 @@
-//! What is done to hosts.
+//! Faults injected into hosts.
 
 use std::collections::BTreeSet;
 use std::time::{Instant, SystemTime};
@@ -9,38 +9,41 @@ use host_api::{HostHealth, Job};
 use kit_ids::{HostId, JobId};
 
 use super::recovery::{
-    Downs, job_of, jobs_on, loads, logs, name, place_of, place_of_job, place_of_leading_scheduler,
-    place_of_raft_leader, raft_leader, stop, until_page_on, until_recovered, web_on,
+    DownWatcher, find_host, host_with_job, jobs_on, loads, logs, name, raft_leader,
+    raft_leader_host, scheduler_leader_host, stop, test_job, until_page_on, until_recovered,
+    web_on,
 };
-use super::{Times, WANTED, note};
+use super::{Parameters, WANTED, note};
 
-/// After a host was silent for so long its jobs run elsewhere; the scheduler's default.
+/// The scheduler's default for the seconds after which an unreachable host's jobs are replaced.
 const LOST_AFTER: f32 = 30.0;
 
-/// Connections a router may hold to the jobs of one host, each of which may cost a request when the host is
-/// gone without a word: its workers keep one or two for each job.
+/// A router's pooled connections to the jobs of one host. Each may fail one request when the host vanishes.
 const HELD: usize = 4;
 
 /// All hosts but this one.
-fn others(cluster: &Cluster, place: usize) -> Vec<&Node> {
+fn others(cluster: &Cluster, index: usize) -> Vec<&Node> {
     let all = cluster.nodes().enumerate();
-    all.filter(|(at, _)| *at != place).map(|(_, node)| node).collect()
+    all.filter(|(at, _)| *at != index).map(|(_, node)| node).collect()
 }
 
-fn node(cluster: &Cluster, place: usize) -> anyhow::Result<&Node> {
-    cluster.nodes().nth(place).context("no such host")
+fn node(cluster: &Cluster, index: usize) -> anyhow::Result<&Node> {
+    cluster.nodes().nth(index).context("no such host")
 }
 
-/// The host of discoverd's leader, and where there is one the scheduler's, reaches nobody until its jobs
-/// run elsewhere. When it is back there are as many as before, and nobody else was marked down.
-pub(super) async fn leaders_host_is_cut_off(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
-    let database = place_of_job(cluster, "postgres", "postgres")?;
-    let place = leader_apart_from(cluster, database).await?;
-    let (cut, rest) = (node(cluster, place)?, others(cluster, place));
+/// Partitions the host of discoverd's leader until its jobs are replaced. After healing, the job count is as before and
+/// no other instance was marked down.
+pub(super) async fn leaders_host_is_partitioned(
+    cluster: &Cluster,
+    times: Parameters,
+) -> anyhow::Result<()> {
+    let database = host_with_job(cluster, "postgres", "postgres")?;
+    let index = leader_apart_from(cluster, database).await?;
+    let (cut, rest) = (node(cluster, index)?, others(cluster, index));
     let there = web_on([cut])?;
-    let (loads, downs) = (loads(&rest)?, Downs::on(rest[0])?);
+    let (loads, downs) = (loads(&rest)?, DownWatcher::on(rest[0])?);
     let started = Instant::now();
-    // The others go together, and reach each other.
+    // The other hosts stay connected to each other.
     let together: Vec<_> = rest.iter().map(|node| node.host.id.as_str()).collect();
     cluster.network.partition(&together)?;
     until("the others have a leader of their own", async || {
@@ -48,7 +51,7 @@ pub(super) async fn leaders_host_is_cut_off(cluster: &Cluster, times: Times) -> 
     })
     .await?;
     note(&format!("another leader after {:.1} s", started.elapsed().as_secs_f32()));
-    // There its own jobs answer, once its router knows that the others' cannot be reached.
+    // The isolated router serves from local jobs once it finds the others unreachable.
     until_page_on(cut).await?;
     until("all jobs run on the hosts that are left", async || {
         web_on(rest.iter().copied()).is_ok_and(|web| web.len() == WANTED)
@@ -73,21 +76,21 @@ pub(super) async fn leaders_host_is_cut_off(cluster: &Cluster, times: Times) -> 
     stop(loads, HELD)
 }
 
-/// The place of discoverd's leader, which shall not be this one: as long as it is, its server is killed.
-async fn leader_apart_from(cluster: &Cluster, place: usize) -> anyhow::Result<usize> {
+/// Kills discoverd on the host at `index` until another host leads, and returns that host's index.
+async fn leader_apart_from(cluster: &Cluster, index: usize) -> anyhow::Result<usize> {
     let found = || {
         let leader = raft_leader(&cluster.platform.node)?;
-        place_of(cluster, |node| Ok(node.host.ip.to_string() == leader))
+        find_host(cluster, |node| Ok(node.host.ip.to_string() == leader))
     };
     let mut leader = found();
     until("another host leads", async || {
-        if matches!(leader, Ok(leader) if leader == place) {
-            let Ok(node) = node(cluster, place) else { return false };
-            // It is not there for a moment after the last time.
+        if matches!(leader, Ok(leader) if leader == index) {
+            let Ok(node) = node(cluster, index) else { return false };
+            // The process may still be restarting after the last kill.
             drop(node.host.signal("discoverd", libc::SIGKILL));
         }
         leader = found();
-        matches!(leader, Ok(leader) if leader != place)
+        matches!(leader, Ok(leader) if leader != index)
     })
     .await?;
     let found = leader?;
@@ -96,33 +99,35 @@ async fn leader_apart_from(cluster: &Cluster, place: usize) -> anyhow::Result<us
 }
 
 /// How long lost jobs may be missing, also when the database and the leading scheduler were lost with them.
-const MISSING_AT_MOST: f32 = 60.0;
+const MAX_RESCHEDULE_SECONDS: f32 = 60.0;
 
-/// The database's host ends, and with it the leading scheduler and a job of the app. The job runs elsewhere while
-/// the host is away. Apps serve on; the control plane says what is missing, and recovers when the host is back.
+/// Turns off the host with the database, the leading scheduler and a job of the app. The job is replaced and apps keep
+/// serving. The controller reports the outage and recovers with the host.
 pub(super) async fn databases_host_is_lost(
     cluster: &mut Cluster,
-    times: Times,
+    times: Parameters,
 ) -> anyhow::Result<()> {
-    let place = place_of_job(cluster, "postgres", "postgres")?;
-    scheduler_leads_on(cluster, place).await?;
-    ensure!(!web_on([node(cluster, place)?])?.is_empty(), "no job of the app beside the database");
-    let lost = format!("{}:1113", node(cluster, place)?.host.ip);
-    let (loads, downs) =
-        (loads(&others(cluster, place))?, Downs::of("flynn-host", others(cluster, place)[0])?);
+    let index = host_with_job(cluster, "postgres", "postgres")?;
+    scheduler_leads_on(cluster, index).await?;
+    ensure!(!web_on([node(cluster, index)?])?.is_empty(), "no job of the app beside the database");
+    let lost = format!("{}:1113", node(cluster, index)?.host.ip);
+    let (loads, downs) = (
+        loads(&others(cluster, index))?,
+        DownWatcher::for_service("flynn-host", others(cluster, index)[0])?,
+    );
     let started = Instant::now();
-    cluster.node_mut(place)?.turn_off()?;
-    let rest = others(cluster, place);
-    let mut said = String::new();
-    until("flynn says what is missing", async || {
-        said = match cluster.flynn_on(rest[0], &["apps"]) {
+    cluster.node_mut(index)?.turn_off()?;
+    let rest = others(cluster, index);
+    let mut output = String::new();
+    until("flynn reports the outage", async || {
+        output = match cluster.flynn_on(rest[0], &["apps"]) {
             Ok(listed) => listed,
             Err(error) => format!("{error:#}"),
         };
-        said.contains("database is not available")
+        output.contains("database is not available")
     })
     .await
-    .with_context(|| said.clone())?;
+    .with_context(|| output.clone())?;
     for node in &rest {
         until_page_on(node).await.with_context(|| logs(cluster))?;
     }
@@ -137,12 +142,12 @@ pub(super) async fn databases_host_is_lost(
     .with_context(|| logs(cluster))?;
     let missing = started.elapsed().as_secs_f32();
     note(&format!("without database and leading scheduler, lost jobs answer after {missing:.1} s"));
-    ensure!(missing < MISSING_AT_MOST, "lost jobs were missing for {missing:.1} s");
+    ensure!(missing < MAX_RESCHEDULE_SECONDS, "lost jobs were missing for {missing:.1} s");
     if times.long {
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     }
     let off = started.elapsed();
-    cluster.node_mut(place)?.start_daemon().await?;
+    cluster.node_mut(index)?.start_daemon().await?;
     let back = Instant::now();
     until_recovered(cluster, "the database's host was lost").await?;
     let down = downs.stop()?;
@@ -155,14 +160,14 @@ pub(super) async fn databases_host_is_lost(
     stop(loads, HELD)
 }
 
-/// Ends leading schedulers until the one on this host leads.
-async fn scheduler_leads_on(cluster: &Cluster, place: usize) -> anyhow::Result<()> {
-    let mut leading = place_of_leading_scheduler(cluster).await?;
-    while leading != place {
+/// Stops leading schedulers until the one on this host leads.
+async fn scheduler_leads_on(cluster: &Cluster, index: usize) -> anyhow::Result<()> {
+    let mut leading = scheduler_leader_host(cluster).await?;
+    while leading != index {
         node(cluster, leading)?.host.signal("scheduler", libc::SIGTERM)?;
         let before = leading;
         until("another scheduler leads", async || {
-            let found = place_of_leading_scheduler(cluster).await;
+            let found = scheduler_leader_host(cluster).await;
             leading = found.unwrap_or(before);
             leading != before
         })
@@ -171,16 +176,15 @@ async fn scheduler_leads_on(cluster: &Cluster, place: usize) -> anyhow::Result<(
     until_recovered(cluster, "another scheduler leads").await
 }
 
-/// A host that neither leads nor holds the database comes and goes: nobody else is marked down and no
-/// request fails that did not touch it.
-pub(super) async fn host_comes_and_goes(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
-    let database = place_of_job(cluster, "postgres", "postgres")?;
-    let leader = place_of_raft_leader(cluster).await?;
+/// A host without a leader or the database flaps: no other instance is marked down, and only requests to it fail.
+pub(super) async fn host_flaps(cluster: &Cluster, times: Parameters) -> anyhow::Result<()> {
+    let database = host_with_job(cluster, "postgres", "postgres")?;
+    let leader = raft_leader_host(cluster).await?;
     let mut nodes = cluster.nodes().enumerate();
-    let place = nodes.find(|(place, _)| *place != database && *place != leader);
-    let (place, flapping) = place.context("three hosts")?;
-    let (rest, there) = (others(cluster, place), web_on([flapping])?);
-    let (loads, downs) = (loads(&rest)?, Downs::on(rest[0])?);
+    let index = nodes.find(|(index, _)| *index != database && *index != leader);
+    let (index, flapping) = index.context("three hosts")?;
+    let (rest, there) = (others(cluster, index), web_on([flapping])?);
+    let (loads, downs) = (loads(&rest)?, DownWatcher::on(rest[0])?);
     for _ in 0..times.flaps {
         cluster.network.partition(&[&flapping.host.id])?;
         tokio::time::sleep(times.flap).await;
@@ -195,17 +199,20 @@ pub(super) async fn host_comes_and_goes(cluster: &Cluster, times: Times) -> anyh
 
 /// discoverd, the daemon and the scheduler of a host are frozen for longer than a registration lives.
 /// Nobody restarts anything for it, and no request fails.
-pub(super) async fn processes_stand_still(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
+pub(super) async fn processes_are_frozen(
+    cluster: &Cluster,
+    times: Parameters,
+) -> anyhow::Result<()> {
     for process in ["discoverd", "flynn-host", "scheduler"] {
         // The discoverd and the scheduler that lead; any daemon.
-        let place = match process {
-            "discoverd" => place_of_raft_leader(cluster).await?,
-            "scheduler" => place_of_leading_scheduler(cluster).await?,
+        let index = match process {
+            "discoverd" => raft_leader_host(cluster).await?,
+            "scheduler" => scheduler_leader_host(cluster).await?,
             _ => 1,
         };
-        let (standing, rest) = (node(cluster, place)?, others(cluster, place));
+        let (standing, rest) = (node(cluster, index)?, others(cluster, index));
         let before = everything(cluster)?;
-        let (loads, downs) = (loads(&rest)?, Downs::on(rest[0])?);
+        let (loads, downs) = (loads(&rest)?, DownWatcher::on(rest[0])?);
         standing.host.freeze(process)?;
         tokio::time::sleep(times.frozen).await;
         standing.host.thaw(process)?;
@@ -219,22 +226,22 @@ pub(super) async fn processes_stand_still(cluster: &Cluster, times: Times) -> an
     Ok(())
 }
 
-/// Controller, scheduler, database and discoverd are frozen on all hosts at once: pages are answered as
-/// before, and when all go on nothing was marked down and nothing was restarted.
-pub(super) async fn control_plane_stands_still(
+/// Freezes the controller, scheduler, database and discoverd on all hosts: apps keep serving, and nothing is marked
+/// down or restarted afterwards.
+pub(super) async fn control_plane_is_frozen(
     cluster: &Cluster,
-    times: Times,
+    times: Parameters,
 ) -> anyhow::Result<()> {
     let nodes: Vec<_> = cluster.nodes().collect();
     let before = everything(cluster)?;
-    let (loads, downs) = (loads(&nodes)?, Downs::on(nodes[0])?);
+    let (loads, downs) = (loads(&nodes)?, DownWatcher::on(nodes[0])?);
     for process in ["controller", "scheduler", "postgres", "discoverd"] {
         for node in nodes.iter().filter(|node| !node.host.processes(process).is_empty()) {
             node.host.freeze(process)?;
         }
     }
     tokio::time::sleep(times.frozen).await;
-    // In no good order: who asks goes on before who answers.
+    // The worst order: clients resume before their servers.
     for process in ["controller", "scheduler", "discoverd", "postgres"] {
         for node in nodes.iter().filter(|node| !node.host.processes(process).is_empty()) {
             node.host.thaw(process)?;
@@ -250,19 +257,18 @@ pub(super) async fn control_plane_stands_still(
 
 /// The wall clocks of everything on the host of discoverd's leader are an hour ahead, and right again; then those
 /// of the host where the scheduler leads an hour behind. Nothing expires, and nothing is restarted.
-pub(super) async fn clocks_are_wrong(cluster: &Cluster, times: Times) -> anyhow::Result<()> {
-    let of_leader = place_of_raft_leader(cluster).await?;
-    for (place, seconds) in [(of_leader, 3600), (place_of_leading_scheduler(cluster).await?, -3600)]
-    {
+pub(super) async fn clocks_are_skewed(cluster: &Cluster, times: Parameters) -> anyhow::Result<()> {
+    let of_leader = raft_leader_host(cluster).await?;
+    for (index, seconds) in [(of_leader, 3600), (scheduler_leader_host(cluster).await?, -3600)] {
         let what = format!("a clock was {seconds} s off");
-        let (wrong, before) = (node(cluster, place)?, everything(cluster)?);
+        let (wrong, before) = (node(cluster, index)?, everything(cluster)?);
         let nodes: Vec<_> = cluster.nodes().collect();
-        let (loads, downs) = (loads(&nodes)?, Downs::on(nodes[(place + 1) % nodes.len()])?);
+        let (loads, downs) = (loads(&nodes)?, DownWatcher::on(nodes[(index + 1) % nodes.len()])?);
         wrong.host.set_clock(seconds)?;
         let off = seconds_ahead(wrong)?;
         ensure!((off - i64::from(seconds)).abs() < 60, "{off} s off, not {seconds}");
-        let said = cluster.platform.node.operator(&["doctor", "--json"])?.output()?.stdout;
-        ensure!(String::from_utf8_lossy(&said).contains("clock-skew"), "the doctor sees it");
+        let output = cluster.platform.node.operator(&["doctor", "--json"])?.output()?.stdout;
+        ensure!(String::from_utf8_lossy(&output).contains("clock-skew"), "the doctor sees it");
         tokio::time::sleep(times.frozen).await;
         until_recovered(cluster, &what).await?;
         wrong.host.set_clock(0)?;
@@ -280,7 +286,7 @@ pub(super) async fn clocks_are_wrong(cluster: &Cluster, times: Times) -> anyhow:
 
 /// How far a daemon's clock is ahead of ours.
 fn seconds_ahead(node: &Node) -> anyhow::Result<i64> {
-    let health: HostHealth = node.ask(1113, "/host/health")?;
+    let health: HostHealth = node.get_json(1113, "/host/health")?;
     let there = health.now.wall().context("a time")?.since_epoch();
     let here = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
     Ok(i64::try_from(there.as_secs())? - i64::try_from(here.as_secs())?)
@@ -298,22 +304,22 @@ fn everything(cluster: &Cluster) -> anyhow::Result<BTreeSet<String>> {
     Ok(found)
 }
 
-/// A host without a free byte takes no new jobs and says why; what runs there runs on, others take what is
-/// wanted meanwhile, and once there is room it takes jobs again.
+/// A host with a full disk rejects new jobs with the cause. Its jobs keep running, new ones go to other hosts, and it
+/// accepts jobs again once space is freed.
 pub(super) async fn disk_is_full(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let database = place_of_job(cluster, "postgres", "postgres")?;
-    let place = (0..WANTED).find(|place| *place != database).context("three hosts")?;
+    let database = host_with_job(cluster, "postgres", "postgres")?;
+    let index = (0..WANTED).find(|index| *index != database).context("three hosts")?;
     let before = everything(cluster)?;
-    let full = node(cluster, place)?;
+    let full = node(cluster, index)?;
     let loads = loads(&cluster.nodes().collect::<Vec<_>>())?;
     full.host.fill_disk()?;
-    let job = job_of(cluster, full, &["signal"]).await?;
+    let job = test_job(cluster, full, &["signal"]).await?;
     let mut reason = String::new();
     until("new jobs are refused", async || {
         let Ok(job) = with_new_id(&job, full) else { return false };
         let Err(error) = put(full, &job) else { return false };
         reason = format!("{error:#}");
-        // Before that as many may be in the making as there may be, on any disk.
+        // Earlier errors may come from the limit on concurrent starts.
         reason.contains("No space left")
     })
     .await
@@ -359,27 +365,27 @@ fn put(node: &Node, job: &Job) -> anyhow::Result<()> {
     curl.args(["--silent", "--show-error", "--fail-with-body", "--max-time", "10"]);
     curl.args(["--header", "Content-Type: application/json", "--request", "PUT", "--data-binary"]);
     let done = curl.arg(serde_json::to_string(job)?).arg(url).output()?;
-    let said = String::from_utf8_lossy(&done.stdout);
-    ensure!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
+    let output = String::from_utf8_lossy(&done.stdout);
+    ensure!(done.status.success(), "{output}{}", String::from_utf8_lossy(&done.stderr));
     Ok(())
 }
 
-/// Every host ends at once; they start in another order, some time apart.
-pub(super) async fn power_fails(cluster: &mut Cluster, times: Times) -> anyhow::Result<()> {
+/// All hosts lose power at once and start one by one, in varying order.
+pub(super) async fn power_fails(cluster: &mut Cluster, times: Parameters) -> anyhow::Result<()> {
     let orders: &[[usize; WANTED]] = if times.long {
         &[[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]
     } else {
         &[[2, 1, 0]]
     };
     for order in orders {
-        for place in order {
-            cluster.node_mut(*place)?.turn_off()?;
+        for index in order {
+            cluster.node_mut(*index)?.turn_off()?;
         }
-        for (number, place) in order.iter().enumerate() {
+        for (number, index) in order.iter().enumerate() {
             if number > 0 {
                 tokio::time::sleep(times.apart).await;
             }
-            cluster.node_mut(*place)?.start_daemon().await?;
+            cluster.node_mut(*index)?.start_daemon().await?;
         }
         let started = Instant::now();
         for node in cluster.nodes() {

@@ -6,10 +6,9 @@ use cluster_tests::{Cluster, Node, binaries, until};
 use super::WANTED;
 use super::recovery::{EVERYWHERE, jobs_on, loads, logs, name, stop, until_recovered, web_on};
 
-/// A single host becomes three while its only job serves. What there is one of on a single host is scaled,
-/// and the app has a job on each.
-pub(super) async fn one_becomes_three(cluster: &mut Cluster) -> anyhow::Result<()> {
-    come_and_vote(cluster, WANTED).await?;
+/// Grows one host to three while its only job serves, then scales the system apps and runs the app on each host.
+pub(super) async fn grow_to_three_hosts(cluster: &mut Cluster) -> anyhow::Result<()> {
+    add_voters(cluster, WANTED).await?;
     cluster.platform.flynn(&["-a", "controller", "scale", "web=2", "worker=2"])?;
     let two = [
         ("postgres", "web=2"),
@@ -26,11 +25,11 @@ pub(super) async fn one_becomes_three(cluster: &mut Cluster) -> anyhow::Result<(
     let images = cluster.platform.node.client.images().await?;
     let manifest = images["test-apps"]["uri"].as_str().context("an artifact has a URI")?;
     cluster.others[0].get(manifest).context("controllers on other hosts read manifests")?;
-    vote_and_share_the_work(cluster)
+    check_voters_and_spread(cluster)
 }
 
 /// Three voters, one of which leads, and a job of the app on each host.
-fn vote_and_share_the_work(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_voters_and_spread(cluster: &Cluster) -> anyhow::Result<()> {
     let votes: Vec<_> = cluster.nodes().map(|node| vote(cluster, &node.host.id)).collect();
     let leaders = votes.iter().filter(|vote| *vote == "peer (leader)").count();
     let peers = votes.iter().filter(|vote| *vote == "peer").count();
@@ -41,15 +40,15 @@ fn vote_and_share_the_work(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Hosts come and vote until there are so many voters, under load.
-pub(super) async fn come_and_vote(cluster: &mut Cluster, wanted: usize) -> anyhow::Result<()> {
+/// Adds and promotes hosts under load until there are `wanted` voters.
+pub(super) async fn add_voters(cluster: &mut Cluster, wanted: usize) -> anyhow::Result<()> {
     let loads = loads(&cluster.nodes().collect::<Vec<_>>())?;
     while cluster.nodes().count() < wanted {
         cluster.add().await?;
         let node = cluster.others.last().context("it was just added")?;
         until_joined(cluster, node).await?;
         ensure!(vote(cluster, &node.host.id) == "proxy", "a new host votes");
-        until_told(cluster, "promote", node).await?;
+        change_raft_role(cluster, "promote", node).await?;
         until("it votes", async || vote(cluster, &node.host.id).starts_with("peer")).await?;
     }
     let all = until("all vote", async || voters(cluster) == wanted).await;
@@ -57,9 +56,8 @@ pub(super) async fn come_and_vote(cluster: &mut Cluster, wanted: usize) -> anyho
     stop(loads, 0)
 }
 
-/// A voter is lost for good and replaced by a new host with its address; it and another one give their
-/// votes back, are emptied and leave. All under load.
-pub(super) async fn one_is_replaced_and_two_leave(cluster: &mut Cluster) -> anyhow::Result<()> {
+/// Under load, replaces a lost voter with a new host at the same address, then demotes, drains and removes two hosts.
+pub(super) async fn replace_one_and_remove_two(cluster: &mut Cluster) -> anyhow::Result<()> {
     let loads = loads(&cluster.nodes().take(WANTED).collect::<Vec<_>>())?;
     // Another machine in its place: the same address, nothing on its disk.
     let peers: Vec<_> = cluster.nodes().map(|node| node.host.ip).collect();
@@ -70,7 +68,7 @@ pub(super) async fn one_is_replaced_and_two_leave(cluster: &mut Cluster) -> anyh
     dead.start_daemon().await?;
     let replaced = cluster.others.last().context("five hosts")?;
     until_joined(cluster, replaced).await.context("the replaced one")?;
-    until_told(cluster, "promote", replaced).await?;
+    change_raft_role(cluster, "promote", replaced).await?;
     until("the replaced one votes", async || {
         vote(cluster, &replaced.host.id).starts_with("peer") && voters(cluster) == 5
     })
@@ -80,7 +78,7 @@ pub(super) async fn one_is_replaced_and_two_leave(cluster: &mut Cluster) -> anyh
     while cluster.others.len() >= WANTED {
         let node = cluster.others.last().context("there is one")?;
         let (id, ip) = (node.host.id.clone(), node.host.ip.to_string());
-        until_told(cluster, "demote", node).await?;
+        change_raft_role(cluster, "demote", node).await?;
         until("it votes no longer", async || vote(cluster, &id) == "proxy").await?;
         cluster.operator(&["drain", &id])?;
         until("its jobs run elsewhere", async || {
@@ -97,8 +95,8 @@ pub(super) async fn one_is_replaced_and_two_leave(cluster: &mut Cluster) -> anyh
     stop(loads, 0)
 }
 
-/// Has a host's vote changed; while discoverd changes its leader that is refused and asked again.
-async fn until_told(cluster: &Cluster, what: &str, node: &Node) -> anyhow::Result<()> {
+/// Promotes or demotes a host, retrying while discoverd elects a leader.
+async fn change_raft_role(cluster: &Cluster, what: &str, node: &Node) -> anyhow::Result<()> {
     let mut last = Ok(String::new());
     let told = until("a vote is changed", async || {
         last = cluster.operator(&[what, &node.host.ip.to_string()]);
@@ -117,7 +115,7 @@ async fn until_joined(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     joined.await.with_context(|| logs(cluster))
 }
 
-/// What `flynn-host list` says of a host's vote; nothing where it does not list the host.
+/// The host's Raft role in `flynn-host list`; empty if it is not listed.
 fn vote(cluster: &Cluster, id: &str) -> String {
     let listed = cluster.operator(&["list"]).unwrap_or_default();
     let row = listed.lines().find(|line| line.split_whitespace().next() == Some(id));

@@ -1,4 +1,4 @@
-//! What there is on the hosts of a cluster, asked of each of them on itself, and when it has recovered.
+//! Queries each host of a cluster locally, and checks whether the cluster has recovered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::several::in_namespace;
-use cluster_tests::{Cluster, Counted, DOMAIN, Load, Node, until};
+use cluster_tests::{Cluster, DOMAIN, Load, LoadReport, Node, until};
 use discoverd_api::{Client, EventKind, Instance, RaftLeader, Servers};
 use host_api::{ActiveJob, Job, JobStatus};
 use kit_ids::{HostId, JobId};
@@ -17,14 +17,14 @@ use super::{WANTED, note};
 /// Apps of the platform with one job on every host.
 pub(super) const EVERYWHERE: [&str; 4] = ["discoverd", "flannel", "router", "scheduler"];
 
-/// The jobs a host has that have not ended.
+/// The starting and running jobs of a host.
 pub(super) fn jobs_on(node: &Node) -> anyhow::Result<Vec<ActiveJob>> {
-    let all: BTreeMap<String, ActiveJob> = node.ask(1113, "/host/jobs")?;
+    let all: BTreeMap<String, ActiveJob> = node.get_json(1113, "/host/jobs")?;
     let lives = |job: &ActiveJob| matches!(job.status, JobStatus::Starting | JobStatus::Running);
     Ok(all.into_values().filter(lives).collect())
 }
 
-/// What the controller calls a job: its app and its process type.
+/// A job's app name and process type.
 pub(super) fn name(job: &ActiveJob) -> (&str, &str) {
     let meta = |key| job.job.meta(key).unwrap_or_default();
     (meta("flynn-controller.app_name"), meta("flynn-controller.type"))
@@ -59,7 +59,11 @@ pub(super) fn count_of<'a>(
 }
 
 /// A job for this host that runs a program of the test-apps image, of layers the host has or finds at another one.
-pub(super) async fn job_of(cluster: &Cluster, on: &Node, program: &[&str]) -> anyhow::Result<Job> {
+pub(super) async fn test_job(
+    cluster: &Cluster,
+    on: &Node,
+    program: &[&str],
+) -> anyhow::Result<Job> {
     let mut job = Job::new(JobId::random(&on.host.id.parse::<HostId>()?));
     job.mountspecs = cluster.platform.node.layers("test-apps").await?;
     job.partition = "user".to_owned();
@@ -89,8 +93,8 @@ pub(super) async fn until_recovered_with(
     recovered.with_context(|| format!("after {after}: {last:?}\n{}", logs(cluster)))
 }
 
-/// As many jobs as wanted, each with an address of its own; every host's discoverd and the controller say
-/// the same; every host's router answers; no job of the platform runs twice where it may run once.
+/// The app has the wanted jobs with distinct addresses, discoverd and the controller agree, every router responds, and
+/// no system job is duplicated.
 fn is_recovered(cluster: &Cluster, databases: usize) -> anyhow::Result<()> {
     let web = web_on(cluster.nodes())?;
     ensure!(web.len() == WANTED, "not {WANTED} jobs: {web:?}");
@@ -111,7 +115,7 @@ fn is_recovered(cluster: &Cluster, databases: usize) -> anyhow::Result<()> {
         for app in EVERYWHERE {
             ensure!(names.iter().any(|(name, _)| name == app), "no {app} on {}", node.host.id);
         }
-        let registered: Vec<Instance> = node.ask(1111, "/services/hello-web/instances")?;
+        let registered: Vec<Instance> = node.get_json(1111, "/services/hello-web/instances")?;
         let registered: BTreeSet<_> = registered.into_iter().map(|one| one.addr).collect();
         ensure!(registered == web, "{} knows {registered:?}, not {web:?}", node.host.id);
         ensure!(page_on(node)?.contains("Hello from Flynn"), "not the page");
@@ -131,16 +135,16 @@ pub(super) fn page_on(node: &Node) -> anyhow::Result<String> {
 /// Waits until this host's router answers.
 pub(super) async fn until_page_on(node: &Node) -> anyhow::Result<()> {
     let mut last = Ok(String::new());
-    let there = until("the host's router answers", async || {
+    let there = until("the host's router responds", async || {
         last = page_on(node);
         last.is_ok()
     });
-    there.await.with_context(|| format!("{last:?}\n{}\n{}", ways(node), node.log()))
+    there.await.with_context(|| format!("{last:?}\n{}\n{}", reachability(node), node.log()))
 }
 
 /// What this host knows of the app's jobs, and which of them it reaches without a router.
-fn ways(node: &Node) -> String {
-    let known: anyhow::Result<Vec<Instance>> = node.ask(1111, "/services/hello-web/instances");
+fn reachability(node: &Node) -> String {
+    let known: anyhow::Result<Vec<Instance>> = node.get_json(1111, "/services/hello-web/instances");
     let tried = known.as_ref().map(|known| {
         let try_one =
             |one: &Instance| (one.addr.clone(), node.get(&format!("http://{}/", one.addr)));
@@ -151,43 +155,43 @@ fn ways(node: &Node) -> String {
 
 /// The address of the host that leads discoverd, as this host knows it.
 pub(super) fn raft_leader(node: &Node) -> anyhow::Result<String> {
-    let leader: RaftLeader = node.ask(1111, "/raft/leader")?;
+    let leader: RaftLeader = node.get_json(1111, "/raft/leader")?;
     Ok(leader.host.split(':').next().unwrap_or_default().to_owned())
 }
 
-/// The place of the host of which `is_it` holds.
-pub(super) fn place_of(
+/// The index of the first host that matches `predicate`.
+pub(super) fn find_host(
     cluster: &Cluster,
-    is_it: impl Fn(&Node) -> anyhow::Result<bool>,
+    predicate: impl Fn(&Node) -> anyhow::Result<bool>,
 ) -> anyhow::Result<usize> {
-    for (place, node) in cluster.nodes().enumerate() {
-        if is_it(node)? {
-            return Ok(place);
+    for (index, node) in cluster.nodes().enumerate() {
+        if predicate(node)? {
+            return Ok(index);
         }
     }
     anyhow::bail!("it is none of the hosts\n{}", logs(cluster))
 }
 
-/// The place of the host whose job this is.
-pub(super) fn place_of_job(cluster: &Cluster, app: &str, process: &str) -> anyhow::Result<usize> {
-    place_of(cluster, |node| Ok(jobs_on(node)?.iter().any(|job| name(job) == (app, process))))
+/// The index of the host that runs this job.
+pub(super) fn host_with_job(cluster: &Cluster, app: &str, process: &str) -> anyhow::Result<usize> {
+    find_host(cluster, |node| Ok(jobs_on(node)?.iter().any(|job| name(job) == (app, process))))
 }
 
-/// The place of the host whose scheduler leads.
-pub(super) async fn place_of_leading_scheduler(cluster: &Cluster) -> anyhow::Result<usize> {
+/// The index of the host whose scheduler leads.
+pub(super) async fn scheduler_leader_host(cluster: &Cluster) -> anyhow::Result<usize> {
     once("a scheduler leads", || leading_scheduler(cluster)).await
 }
 
-/// The place of the host whose discoverd leads, as soon as one does.
-pub(super) async fn place_of_raft_leader(cluster: &Cluster) -> anyhow::Result<usize> {
+/// Waits for a discoverd leader and returns its host's index.
+pub(super) async fn raft_leader_host(cluster: &Cluster) -> anyhow::Result<usize> {
     once("a discoverd leads", || {
         let leader = raft_leader(&cluster.platform.node)?;
-        place_of(cluster, |node| Ok(node.host.ip.to_string() == leader))
+        find_host(cluster, |node| Ok(node.host.ip.to_string() == leader))
     })
     .await
 }
 
-/// What is found, as soon as it can be: on a busy machine a leader may just be changing.
+/// Retries `find` until it succeeds, because an election may be in progress.
 async fn once<T>(what: &str, find: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut found = find();
     until(what, async || {
@@ -202,52 +206,52 @@ async fn once<T>(what: &str, find: impl Fn() -> anyhow::Result<T>) -> anyhow::Re
 
 fn leading_scheduler(cluster: &Cluster) -> anyhow::Result<usize> {
     let leader: Instance =
-        cluster.platform.node.ask(1111, "/services/controller-scheduler/leader")?;
+        cluster.platform.node.get_json(1111, "/services/controller-scheduler/leader")?;
     let ip = leader.addr.split(':').next().unwrap_or_default();
-    place_of(cluster, |node| {
+    find_host(cluster, |node| {
         let jobs = jobs_on(node)?;
         let mut own = jobs.iter().filter(|job| name(job).0 == "scheduler");
         Ok(own.any(|job| job.internal_ip.is_some_and(|own| own.to_string() == ip)))
     })
 }
 
-/// Load on the routers of these hosts, each asked on the host itself.
+/// Starts a local load on the router of each host.
 pub(super) fn loads(nodes: &[&Node]) -> anyhow::Result<Vec<Load>> {
     nodes.iter().map(|node| Load::on(node, &format!("hello.{DOMAIN}"))).collect()
 }
 
-/// Ends the loads, each of which may have met only so many failures. One asks one thing at a time.
+/// Stops the loads. Each may have had at most `failures` failed requests.
 pub(super) fn stop(loads: Vec<Load>, failures: usize) -> anyhow::Result<()> {
-    let all: Vec<Counted> = loads.into_iter().map(Load::stop).collect::<Result<_, _>>()?;
+    let all: Vec<LoadReport> = loads.into_iter().map(Load::stop).collect::<Result<_, _>>()?;
     for counted in all {
-        note(&format!("{} answered, {:?} failed", counted.answered, counted.failed));
-        ensure!(counted.answered > 0, "nothing was answered");
+        note(&format!("{} answered, {:?} failed", counted.succeeded, counted.failed));
+        ensure!(counted.succeeded > 0, "no request succeeded");
         ensure!(counted.failed.len() <= failures, "{counted:?}");
     }
     Ok(())
 }
 
-/// The ends of all hosts' logs.
+/// The tails of all hosts' logs.
 pub(super) fn logs(cluster: &Cluster) -> String {
     cluster.nodes().map(|node| format!("{}:\n{}\n", node.host.id, node.log())).collect()
 }
 
-/// Instances of a service that are marked down, as one host hears it.
+/// Records the instances of a service that one host sees marked down.
 #[derive(Debug)]
-pub(super) struct Downs {
+pub(super) struct DownWatcher {
     seen: Arc<Mutex<BTreeSet<String>>>,
     thread: JoinHandle<anyhow::Result<()>>,
     end: oneshot::Sender<()>,
 }
 
-impl Downs {
+impl DownWatcher {
     /// Starts listening at a host's own discoverd: to the app's web jobs.
     pub(super) fn on(node: &Node) -> anyhow::Result<Self> {
-        Self::of("hello-web", node)
+        Self::for_service("hello-web", node)
     }
 
     /// Starts listening at a host's own discoverd.
-    pub(super) fn of(service: &'static str, node: &Node) -> anyhow::Result<Self> {
+    pub(super) fn for_service(service: &'static str, node: &Node) -> anyhow::Result<Self> {
         let (seen, (end, ended)) = (Arc::<Mutex<BTreeSet<String>>>::default(), oneshot::channel());
         let heard = Arc::clone(&seen);
         let listen = async move {
@@ -264,7 +268,7 @@ impl Downs {
             };
             tokio::select! {
                 () = hear => {}
-                // Whoever asked has enough, or is gone.
+                // The watcher was stopped or dropped.
                 _ = ended => {}
             }
             anyhow::Ok(())
@@ -285,7 +289,7 @@ impl Downs {
     /// What was marked down.
     pub(super) fn stop(self) -> anyhow::Result<BTreeSet<String>> {
         drop(self.end);
-        self.thread.join().map_err(|_panic| anyhow::anyhow!("the watch did not end well"))??;
+        self.thread.join().map_err(|_panic| anyhow::anyhow!("the watch thread panicked"))??;
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(seen.clone())
     }

@@ -5,32 +5,32 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, History, Node, until};
 
-use super::{ASYNC, PRIMARY, SYNC, count_volumes, place_of_role, primary, recover, until_synced};
+use super::{ASYNC, PRIMARY, SYNC, count_volumes, host_with_role, primary, recover, until_synced};
 use crate::several_hosts::note;
 use crate::several_hosts::recovery::{logs, page_on};
 
-/// The longest time without a change through the controller after the primary's host is gone.
-const MOST_WITHOUT_CHANGES: Duration = Duration::from_secs(60);
-/// How long a fault lasts after writes go on: longer than a registration lives.
+/// How long the controller may reject writes after the primary's host is lost.
+const MAX_CONTROLLER_DOWNTIME: Duration = Duration::from_secs(60);
+/// How long a fault lasts after writes resume: longer than a registration's TTL.
 const DURATION: Duration = Duration::from_secs(12);
 const ROLES: [&str; 3] = [PRIMARY, SYNC, ASYNC];
 
-/// Apps and the controller go on with another primary.
+/// Apps and the controller fail over to another primary.
 pub(super) async fn primarys_host_is_off(
     cluster: &mut Cluster,
     history: &History,
 ) -> anyhow::Result<()> {
-    let (place, fault) = (place_of_role(cluster, PRIMARY)?, "the primary's host is off");
+    let (index, fault) = (host_with_role(cluster, PRIMARY)?, "the primary's host is off");
     cluster.platform.flynn(&["-a", "hello", "meta", "set", "before=kept"])?;
     let started = Instant::now();
-    cluster.node_mut(place)?.turn_off()?;
-    writes_go_on(cluster, history, fault).await?;
-    let other = cluster.nodes().nth((place + 1) % 3).context("three hosts")?;
+    cluster.node_mut(index)?.turn_off()?;
+    wait_for_writes(cluster, history, fault).await?;
+    let other = cluster.nodes().nth((index + 1) % 3).context("three hosts")?;
     let change = || cluster.flynn_on(other, &["-a", "hello", "meta", "set", "after=kept"]);
-    let changed = until("changes go on", async || change().is_ok()).await;
+    let changed = until("the controller accepts writes", async || change().is_ok()).await;
     changed.with_context(|| format!("{:?}\n{}", change(), logs(cluster)))?;
-    ensure!(started.elapsed() < MOST_WITHOUT_CHANGES, "no changes for {:?}", started.elapsed());
-    cluster.node_mut(place)?.start_daemon().await?;
+    ensure!(started.elapsed() < MAX_CONTROLLER_DOWNTIME, "no changes for {:?}", started.elapsed());
+    cluster.node_mut(index)?.start_daemon().await?;
     recover(cluster, history, fault).await?;
     ensure!(count_volumes(cluster)? == 3, "a reboot caused a copy of the database");
     let changes = cluster.platform.flynn(&["-a", "hello", "meta"])?;
@@ -48,7 +48,7 @@ pub(super) async fn processes_fail(cluster: &Cluster, history: &History) -> anyh
         let mut pids = node.host.processes("postgres");
         pids.retain(|pid| programs.iter().any(|program| runs(*pid, program)));
         signal(&pids, libc::SIGKILL)?;
-        writes_go_on(cluster, history, &fault).await?;
+        wait_for_writes(cluster, history, &fault).await?;
         recover(cluster, history, &fault).await?;
     }
     for (role, with_driver) in [(PRIMARY, true), (SYNC, true), (PRIMARY, false)] {
@@ -60,7 +60,7 @@ pub(super) async fn processes_fail(cluster: &Cluster, history: &History) -> anyh
             pids.extend(node.host.processes("postgres"));
         }
         signal(&pids, libc::SIGSTOP)?;
-        writes_go_on(cluster, history, &fault).await?;
+        wait_for_writes(cluster, history, &fault).await?;
         signal(&pids, libc::SIGCONT)?;
         recover(cluster, history, &fault).await?;
     }
@@ -71,7 +71,7 @@ pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::
     for role in ROLES {
         let fault = format!("partition of {role}");
         cluster.network.partition(&[&host_of(cluster, role)?.host.id])?;
-        writes_go_on(cluster, history, &fault).await?;
+        wait_for_writes(cluster, history, &fault).await?;
         tokio::time::sleep(DURATION).await;
         cluster.network.heal()?;
         recover(cluster, history, &fault).await?;
@@ -104,11 +104,11 @@ pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> an
     cluster.platform.flynn(&["-a", "scheduler", "env", "set", "STAND_IN_AFTER=35"])?;
     cluster.node_mut(2)?.turn_off()?;
     until("two hosts have three servers", async || {
-        ROLES.iter().all(|role| place_of_role(cluster, role).is_ok_and(|place| place < 2))
+        ROLES.iter().all(|role| host_with_role(cluster, role).is_ok_and(|index| index < 2))
     })
     .await?;
     until_synced(cluster).await?;
-    let (primary, sync) = (place_of_role(cluster, PRIMARY)?, place_of_role(cluster, SYNC)?);
+    let (primary, sync) = (host_with_role(cluster, PRIMARY)?, host_with_role(cluster, SYNC)?);
     ensure!(primary != sync, "the sync is on the primary's host");
     cluster.node_mut(2)?.start_daemon().await?;
     recover(cluster, history, "a host was lost").await?;
@@ -118,26 +118,26 @@ pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> an
 }
 
 pub(super) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
-    let primary = place_of_role(cluster, PRIMARY)?;
-    (0..3).try_for_each(|place| cluster.node_mut(place)?.turn_off())?;
+    let primary = host_with_role(cluster, PRIMARY)?;
+    (0..3).try_for_each(|index| cluster.node_mut(index)?.turn_off())?;
     for other in [1, 2] {
         cluster.node_mut((primary + other) % 3)?.start_daemon().await?;
     }
     let fault = "power cut of all hosts, and the primary's starts last";
-    writes_go_on(cluster, history, fault).await?;
+    wait_for_writes(cluster, history, fault).await?;
     cluster.node_mut(primary)?.start_daemon().await?;
     recover(cluster, history, fault).await
 }
 
-async fn writes_go_on(cluster: &Cluster, history: &History, fault: &str) -> anyhow::Result<()> {
+async fn wait_for_writes(cluster: &Cluster, history: &History, fault: &str) -> anyhow::Result<()> {
     let pause =
         history.until_written().await.with_context(|| format!("{fault}\n{}", logs(cluster)))?;
-    note(&format!("{fault}: writes go on after {pause:.1?}"));
+    note(&format!("{fault}: writes resumed after {pause:.1?}"));
     Ok(())
 }
 
 fn host_of<'a>(cluster: &'a Cluster, role: &str) -> anyhow::Result<&'a Node> {
-    cluster.nodes().nth(place_of_role(cluster, role)?).context("no such host")
+    cluster.nodes().nth(host_with_role(cluster, role)?).context("no such host")
 }
 
 fn runs(pid: i32, program: &str) -> bool {

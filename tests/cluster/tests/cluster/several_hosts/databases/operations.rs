@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, History, until};
 
-use super::{PRIMARY, place_of_role, recover, until_synced};
-use crate::database_backups::until_drilled;
-use crate::examples::{Example, know_cluster};
+use super::{PRIMARY, host_with_role, recover, until_synced};
+use crate::database_backups::wait_for_restore_drill;
+use crate::examples::{Example, configure_git};
 use crate::several_hosts::note;
 use crate::several_hosts::recovery::{loads, stop};
 use crate::update::{import_with, update};
@@ -16,21 +16,21 @@ use crate::update::{import_with, update};
 const HINTS: [&str; 8] = [
     "the database is not available, try again",
     "may be restarting: try again",
-    "A part of the platform was not available: push again",
-    "the connection to the job broke (push again)",
-    "as in a restart of the controller: push again",
-    "Flynn goes on trying",
+    "A platform component was unavailable: push again",
+    "the connection to the job failed (push again)",
+    "because the controller restarted: push again",
+    "the scheduler keeps trying",
     "the remote end hung up",
     "returned error: 503",
 ];
 
 /// The primary's host is turned off at several moments of a push and a scale request.
 pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
-    know_cluster(&cluster.platform)?;
+    configure_git(&cluster.platform)?;
     let site = Example::new(&cluster.platform, "static")?;
     site.git(&cluster.platform, &["push", "flynn", "main"])?;
     for (round, delay) in [200, 1200, 4000].map(Duration::from_millis).into_iter().enumerate() {
-        let place = primary_on_another_host(cluster).await?;
+        let index = primary_on_another_host(cluster).await?;
         let (platform, loads) = (&cluster.platform, loads(&[&cluster.platform.node])?);
         site.git(platform, &["commit", "-q", "--allow-empty", "-m", "next"])?;
         let push = || site.git(platform, &["push", "flynn", "main"]);
@@ -39,13 +39,13 @@ pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> 
         std::thread::scope(|scope| {
             let commands = [scope.spawn(push), scope.spawn(scale)];
             std::thread::sleep(delay);
-            cluster.others[place - 1].host.power_cut()?;
+            cluster.others[index - 1].host.power_cut()?;
             commands.into_iter().try_for_each(|command| succeeds_or_hints(command.join().unwrap()))
         })?;
         note(&format!("push and scale ended after {:.1?}", started.elapsed()));
         // The request that the lost host was answering.
         stop(loads, 1)?;
-        cluster.node_mut(place)?.power_cut().await?;
+        cluster.node_mut(index)?.power_cut().await?;
         recover(cluster, history, "the primary's host is off during a push").await?;
         site.git(&cluster.platform, &["push", "flynn", "main"]).context("the repeated push")?;
     }
@@ -55,19 +55,19 @@ pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> 
 fn succeeds_or_hints(outcome: anyhow::Result<String>) -> anyhow::Result<()> {
     let Err(error) = outcome else { return Ok(()) };
     // The error's cause is the command's own output.
-    let said = error.root_cause().to_string();
-    note(&said);
-    ensure!(HINTS.iter().any(|hint| said.contains(hint)), "no hint: {said}");
+    let output = error.root_cause().to_string();
+    note(&output);
+    ensure!(HINTS.iter().any(|hint| output.contains(hint)), "no hint: {output}");
     Ok(())
 }
 
-/// An update replaces all components and database servers. Pages and the backup go on through it.
+/// An update replaces all components and database servers without interrupting requests or the backup.
 pub(super) async fn update_platform(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
-    let (platform, folder) = (&cluster.platform, tempfile::tempdir()?);
+    let (platform, backup_dir) = (&cluster.platform, tempfile::tempdir()?);
     platform.flynn(&["create", "--remote=", "ledger"])?;
     platform.flynn(&["-a", "ledger", "resource", "add", "postgres"])?;
-    platform.flynn(&["pg", "backups", "enable", &folder.path().to_string_lossy()])?;
-    until_drilled(platform).await?;
+    platform.flynn(&["pg", "backups", "enable", &backup_dir.path().to_string_lossy()])?;
+    wait_for_restore_drill(platform).await?;
     platform.sql("ledger", "CREATE TABLE entries AS SELECT 1 AS n")?;
     let before = platform.sql("ledger", "SELECT now()")?;
     let loads = loads(&cluster.nodes().collect::<Vec<_>>())?;
@@ -75,8 +75,8 @@ pub(super) async fn update_platform(cluster: &Cluster, history: &History) -> any
         import_with(platform, image, "etc/next-version")?;
     }
     update(platform, &[])?;
-    let said = update(platform, &["--check"])?;
-    ensure!(said.ends_with("all components are of this version\n"), "{said}");
+    let output = update(platform, &["--check"])?;
+    ensure!(output.ends_with("all components are up to date\n"), "{output}");
     recover(cluster, history, "an update").await?;
     stop(loads, 0)?;
     platform.sql("ledger", "UPDATE entries SET n = 2")?;
@@ -92,8 +92,8 @@ pub(super) async fn remove_primarys_host(
     cluster: &mut Cluster,
     history: &History,
 ) -> anyhow::Result<()> {
-    let place = primary_on_another_host(cluster).await?;
-    let mut leaving = cluster.others.remove(place - 1);
+    let index = primary_on_another_host(cluster).await?;
+    let mut leaving = cluster.others.remove(index - 1);
     let ip = leaving.host.ip.to_string();
     cluster.operator(&["drain", &leaving.host.id])?;
     until("its vote is gone", async || cluster.operator(&["demote", &ip]).is_ok()).await?;
@@ -107,11 +107,11 @@ pub(super) async fn remove_primarys_host(
     Ok(())
 }
 
-/// Moves the primary away from the first host, where commands run; gives its place.
+/// Moves the primary off the first host, where commands run, and returns its host's index.
 async fn primary_on_another_host(cluster: &Cluster) -> anyhow::Result<usize> {
-    if place_of_role(cluster, PRIMARY)? == 0 {
+    if host_with_role(cluster, PRIMARY)? == 0 {
         cluster.platform.flynn(&["pg", "failover"])?;
         until_synced(cluster).await?;
     }
-    place_of_role(cluster, PRIMARY)
+    host_with_role(cluster, PRIMARY)
 }
