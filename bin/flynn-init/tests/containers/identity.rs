@@ -236,8 +236,7 @@ fn jobs_with_different_id_ranges_cannot_read_each_others_files() {
 fn the_jobs_id_range_owns_its_user_namespace() {
     const NS_GET_OWNER_UID: libc::Ioctl = 0xb704;
     let mut job = Job::new(&["wait"]);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     let frame = crate::support::until(
         &mut client,
         |frame| matches!(frame, SupervisorFrame::Notice(Notice::State(report)) if report.state == State::Running),

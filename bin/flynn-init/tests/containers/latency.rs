@@ -142,8 +142,7 @@ fn plain_process() -> u64 {
 /// The memory of a process from /proc.
 fn resident(supervisor: bool) -> String {
     let mut job = Job::new(&["wait"]);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     let children = format!("/proc/{0}/task/{0}/children", job.supervisor());
     let init = std::fs::read_to_string(children).unwrap();
@@ -164,8 +163,7 @@ fn resident(supervisor: bool) -> String {
 fn launch_to_exit() -> Duration {
     let mut job = Job::new(&["exit", "0"]).with(|spec| spec.resume_at_once = false);
     let start = Instant::now();
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::Resume).unwrap();
     follow(client);
     start.elapsed()

@@ -42,8 +42,7 @@ fn a_job_waits_until_it_is_resumed() {
         spec.resume_at_once = false;
         spec.env = vec![("A".to_owned(), "1".to_owned()), ("PATH".to_owned(), "/bin".to_owned())];
     });
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_state(&mut client, State::Ready);
     client.call(Order::Signal { signal: 15 }, drop).unwrap().unwrap_err();
     client.call(Order::Resume, drop).unwrap().unwrap();
@@ -77,8 +76,7 @@ fn programs_start_in_the_working_directory() {
 #[test]
 fn signals_reach_the_program() {
     let mut job = Job::new(&["trap"]);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: None, init: None }).unwrap();
     until_output(&mut client, "waiting");
     client.call(Order::Signal { signal: libc::SIGTERM }, drop).unwrap().unwrap();
@@ -95,8 +93,7 @@ fn signals_reach_the_program_of_a_shell() {
     fs::copy(folder.join("jobprobe"), folder.join("sh")).unwrap();
     job.spec.args[0] = "sh".to_owned();
     job.spec.env = vec![("PATH".to_owned(), "/bin".to_owned())];
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: None, init: None }).unwrap();
     until_output(&mut client, "waiting");
     client.call(Order::Signal { signal: libc::SIGTERM }, drop).unwrap().unwrap();
@@ -111,8 +108,7 @@ fn signals_reach_the_program_of_a_shell() {
 #[test]
 fn a_program_of_another_user_is_signalled_too() {
     let mut job = Job::new(&["wait"]).with(|spec| (spec.uid, spec.gid) = (5000, 5000));
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     client.call(Order::Signal { signal: libc::SIGKILL }, drop).unwrap().unwrap();
     let outcome = job.follow(client);
@@ -123,8 +119,7 @@ fn a_program_of_another_user_is_signalled_too() {
 #[test]
 fn terminating_the_supervisor_terminates_the_program() {
     let mut job = Job::new(&["trap"]);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: None, init: None }).unwrap();
     until_output(&mut client, "waiting");
     kill(job.supervisor());
@@ -145,8 +140,7 @@ fn orphans_are_reaped() {
 fn killing_the_supervisor_kills_all_processes() {
     let mut job = Job::new(&["forks"]).with(|spec| spec.cgroup.pids = 20);
     job.spec.args = ["jobprobe", "wait"].map(str::to_owned).into();
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     let procs = job.cgroup_dirs().iter().map(|dir| dir.join("cgroup.procs")).collect::<Vec<_>>();
     assert_eq!(lines(&procs[0]), 2);
@@ -165,8 +159,7 @@ fn lines(file: &Path) -> usize {
 #[test]
 fn a_supervisor_does_not_keep_mounts_of_the_host_busy() {
     let mut job = Job::new(&["wait"]);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     let kept = |point: &str| {
         job.spec.job_dir.starts_with(point)
@@ -197,8 +190,7 @@ fn a_job_in_the_hosts_pid_namespace_ends_with_all_its_processes() {
 #[test]
 fn a_second_client_can_connect_to_a_job() {
     let mut job = Job::new(&["wait"]);
-    job.launch();
-    let mut first = job.connect();
+    let mut first = job.launch_and_connect();
     until_running(&mut first);
     drop(first);
     let mut second = job.connect();

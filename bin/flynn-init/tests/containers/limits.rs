@@ -68,8 +68,7 @@ fn cpu_limits_are_set_and_usage_is_reported() {
         spec.cgroup.cpu_shares = 768;
         spec.cgroup.cpu_quota = Some(CpuQuota { quota_us: 50_000, period_us: 100_000 });
     });
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     let read = |name: &str| {
         let found = job
@@ -98,8 +97,7 @@ fn cpu_limits_are_set_and_usage_is_reported() {
 fn a_process_killed_without_memory_is_reported_while_the_job_runs() {
     let mut job = Job::new(&["hog", "500"])
         .with(|spec| (spec.cgroup.memory, spec.resume_at_once) = (Bytes::mib(64), false));
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::Resume).unwrap();
     let frame = crate::support::until(&mut client, |frame| {
         matches!(frame, SupervisorFrame::Notice(Notice::OutOfMemory { .. }))

@@ -99,8 +99,7 @@ fn a_service_is_registered_renewed_and_deregistered() {
         spec.discoverd = Some(discoverd.url());
         spec.instance_meta = [("FLYNN_JOB_ID".to_owned(), "h-u".to_owned())].into();
     });
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until(&mut client, |frame| matches!(frame, SupervisorFrame::Notice(Notice::ServiceUp { .. })));
     let instance = "PUT /services/app-web/instances/064e7fa5bf5dc48faf91cddd43bf656e";
     assert_eq!(
@@ -128,8 +127,7 @@ fn a_health_check_decides_when_a_service_is_up() {
             spec.services = vec![service(&addr, Some(check))];
             spec.discoverd = Some(discoverd.url());
         });
-        job.launch();
-        let mut client = job.connect();
+        let mut client = job.launch_and_connect();
         until(&mut client, |frame| {
             matches!(frame, SupervisorFrame::Notice(Notice::ServiceUp { .. }))
         });
@@ -154,8 +152,7 @@ fn a_command_in_the_job_decides_when_a_service_is_up() {
     job.spec.discoverd = Some(discoverd.url());
     // The check has the rights of the program.
     (job.spec.uid, job.spec.gid) = (5000, 5000);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     let failing = |frame: &SupervisorFrame| {
         let SupervisorFrame::Notice(Notice::State(report)) = frame else { return false };
         let problem = report.services.first().and_then(|service| service.problem.as_deref());
@@ -198,8 +195,7 @@ fn a_service_is_registered_when_discoverd_starts_later_or_moves() {
         spec.services = vec![service("192.0.2.1:80", None)];
         spec.discoverd = Some(format!("http://{}", free_addr()));
     });
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     let discoverd = Discoverd::start(TcpListener::bind("127.0.0.1:0").unwrap());
     client.call(Order::SetDiscoverd { urls: discoverd.url() }, drop).unwrap().unwrap();
@@ -221,8 +217,7 @@ fn https_health_checks_are_done_by_the_daemon() {
         spec.services = vec![service("192.0.2.1:443", Some(check))];
         spec.discoverd = Some(discoverd.url());
     });
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     let frame =
         until(&mut client, |frame| matches!(frame, SupervisorFrame::Notice(Notice::HttpsCheck(_))));
     let SupervisorFrame::Notice(Notice::HttpsCheck(asked)) = frame else { unreachable!() };
@@ -268,8 +263,7 @@ fn the_reason_why_a_service_is_not_up_is_reported() {
             spec.env.push(("PORT".to_owned(), port.clone()));
             spec.network = network;
         });
-        job.launch();
-        let mut client = job.connect();
+        let mut client = job.launch_and_connect();
         assert_eq!(next_problem(&mut client), Some(want));
         client.call(Order::Signal { signal: 9 }, drop).unwrap().unwrap();
         let outcome = job.follow(client);
@@ -295,8 +289,7 @@ fn a_failed_health_check_is_reported_until_it_succeeds() {
         let check = HealthCheck { path: "/health".to_owned(), ..fast(CheckKind::Http) };
         spec.services = vec![service(&addr, Some(check))];
     });
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     let want =
         format!("its health check GET /health on port {port} returned status 503; expected 200");
     assert_eq!(next_problem(&mut client), Some(want));

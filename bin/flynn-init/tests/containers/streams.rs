@@ -17,8 +17,7 @@ fn lines(count: usize) -> Vec<u8> {
 fn input_and_output_of_ten_megabytes_are_unchanged() {
     let mut job =
         Job::new(&["copy"]).with(|spec| (spec.open_stdin, spec.resume_at_once) = (true, false));
-    job.launch();
-    let client = job.connect();
+    let client = job.launch_and_connect();
     let mut writer = job.connect();
     writer.send(Order::Resume).unwrap();
     let sent = lines(10 * MIB + 3);
@@ -41,8 +40,7 @@ fn input_and_output_of_ten_megabytes_are_unchanged() {
 fn a_slow_reader_blocks_the_program_and_loses_no_output() {
     let mut job = Job::new(&["pour", &(20 * MIB).to_string()])
         .with(|spec| (spec.resume_at_once, spec.spool_bytes) = (false, Bytes::mib(1)));
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: Some(0), init: Some(0) }).unwrap();
     client.send(Order::Resume).unwrap();
     let mut control = job.connect();
@@ -68,8 +66,7 @@ fn stdout_end(control: &mut Client) -> u64 {
 fn output_continues_where_a_lost_client_stopped() {
     let mut job =
         Job::new(&["pour", &(3 * MIB).to_string()]).with(|spec| spec.resume_at_once = false);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: None, init: None }).unwrap();
     client.send(Order::Resume).unwrap();
     let mut got = Vec::new();
@@ -118,8 +115,7 @@ fn old_output_without_a_reader_is_dropped_and_counted() {
     let mut job = Job::new(&["pour", &(2 * MIB).to_string()])
         .with(|spec| (spec.spool_bytes, spec.open_stdin) = (Bytes::kib(256), true));
     job.spec.args = ["jobprobe", "wait"].map(str::to_owned).into();
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     client
         .send(Order::OpenOutput { stdout: Some(OUTPUT_END), stderr: None, init: Some(0) })
@@ -136,8 +132,7 @@ fn requests_for_dropped_output_get_its_length() {
         .with(|spec| (spec.spool_bytes, spec.tty, spec.open_stdin) = (Bytes::kib(64), true, true));
     // This connection keeps the supervisor running until the test has read the terminal's output.
     job.spec.resume_at_once = false;
-    job.launch();
-    let mut control = job.connect();
+    let mut control = job.launch_and_connect();
     control.send(Order::Resume).unwrap();
     until(
         &mut control,
@@ -153,8 +148,7 @@ fn standard_streams_can_be_opened_by_name_by_any_user() {
         let mut job = Job::new(&["reopen"]).with(|spec| {
             (spec.uid, spec.gid, spec.open_stdin, spec.resume_at_once) = (uid, uid, true, false)
         });
-        job.launch();
-        let mut client = job.connect();
+        let mut client = job.launch_and_connect();
         client.write(&ClientFrame::StdinEnd).unwrap();
         client.send(Order::Resume).unwrap();
         // Input that arrives before the program starts is buffered.
@@ -174,8 +168,7 @@ fn standard_streams_can_be_opened_by_name_by_any_user() {
 fn input_of_a_disconnected_client_arrives() {
     let mut job =
         Job::new(&["copy"]).with(|spec| (spec.open_stdin, spec.resume_at_once) = (true, false));
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     let mut writer = job.connect();
     let sent = lines(3 * MIB);
     let feed = sent.clone();
@@ -199,8 +192,7 @@ fn without_standard_input_reads_return_the_end() {
 fn a_terminal_has_the_requested_size() {
     let mut job = Job::new(&["terminal"])
         .with(|spec| (spec.tty, spec.open_stdin, spec.uid) = (true, true, 1000));
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: None, init: None }).unwrap();
     until_output(&mut client, "tty true true true");
     client.call(Order::Resize { height: 24, width: 80 }, drop).unwrap().unwrap();
@@ -213,8 +205,7 @@ fn a_terminal_has_the_requested_size() {
 #[test]
 fn a_job_without_terminal_has_no_size() {
     let mut job = Job::new(&["wait"]);
-    job.launch();
-    let mut client = job.connect();
+    let mut client = job.launch_and_connect();
     until_running(&mut client);
     client.call(Order::Resize { height: 1, width: 1 }, drop).unwrap().unwrap_err();
     client.call(Order::Signal { signal: 9 }, drop).unwrap().unwrap();

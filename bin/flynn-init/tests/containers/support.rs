@@ -139,6 +139,11 @@ impl Job {
         self.try_connect().expect("the job ended before the connection")
     }
 
+    pub(crate) fn launch_and_connect(&mut self) -> Client {
+        self.launch();
+        self.connect()
+    }
+
     /// Runs the job to its end, and returns its output.
     pub(crate) fn run(mut self) -> Outcome {
         self.launch();

@@ -1,14 +1,10 @@
 //! How servers form one cluster: its first voters create it once, all others join, and a server
 //! that lost its disk does not create a second one.
 
-use discoverd_api::{EventKind, Instance, ServiceConfig, ServiceMeta};
+use discoverd_api::{EventKind, ServiceConfig, ServiceMeta};
 
-use crate::support::{until, with_timeout};
+use crate::support::{instance, until, with_timeout};
 use crate::test_cluster::TestCluster;
-
-fn instance(n: u16) -> Instance {
-    Instance::new("tcp", &format!("10.0.0.1:{n}"))
-}
 
 async fn has_instances(cluster: &TestCluster, n: u8, count: usize) {
     until(&format!("{count} instances at {n}"), async || {

@@ -6,12 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use discoverd_api::{Instance, ServiceConfig};
 use kit_tasks::Tasks;
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, instance, until};
 use crate::test_cluster::TestCluster;
-
-fn instance(n: u16) -> Instance {
-    Instance::new("tcp", &format!("10.0.0.1:{n}"))
-}
 
 #[tokio::test]
 async fn a_cluster_grows_to_five_voters_and_shrinks_to_one_under_writes() {

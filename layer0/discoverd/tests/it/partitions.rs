@@ -6,12 +6,8 @@ use std::time::Duration;
 
 use discoverd_api::{EventKind, Instance, ServiceConfig};
 
-use crate::support::{ManualClock, until, with_timeout};
+use crate::support::{ManualClock, instance, until, with_timeout};
 use crate::test_cluster::{N, TestCluster};
-
-fn instance(n: u16) -> Instance {
-    Instance::new("tcp", &format!("10.0.0.1:{n}"))
-}
 
 /// Waits until all running servers have the same instances of `web`.
 async fn all_equal(cluster: &TestCluster, count: usize) {

@@ -3,14 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use discoverd_api::{Instance, ServiceConfig};
+use discoverd_api::ServiceConfig;
 
-use crate::support::until;
+use crate::support::{instance, until};
 use crate::test_cluster::{N, TestCluster};
-
-fn instance(n: u16) -> Instance {
-    Instance::new("tcp", &format!("10.0.0.1:{n}"))
-}
 
 async fn count(cluster: &TestCluster, n: N) -> usize {
     cluster.client(n).instances("web").await.unwrap().len()

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use discoverd::{Config, Deps};
-use discoverd_api::{Client, Servers};
+use discoverd_api::{Client, Instance, Servers};
 use kit_clock::{Clock, Mono, Wall};
 use kit_tasks::{Running, Tasks};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -155,4 +155,8 @@ impl Clock for ManualClock {
     fn wall(&self) -> Wall {
         Wall::from_epoch(Duration::from_secs(1_795_235_098))
     }
+}
+
+pub(crate) fn instance(n: u16) -> Instance {
+    Instance::new("tcp", &format!("10.0.0.1:{n}"))
 }

@@ -1,7 +1,7 @@
 //! The captured answers of the original, byte for byte. Intentional differences are 404 and 409
 //! instead of 500.
 
-use crate::mock_host::{Machine, TIMEOUT};
+use crate::mock_host::{Machine, next_event};
 
 const JOB: &str = r#"{"mountspecs":[{"type":"squashfs","id":"l1","url":"http://x/y","size":1,"hashes":{"sha256":"aa"}}],"config":{"args":["true"],"volumes":[{"target":"/data","volume":"v1","writeable":true}],"env":{"FLYNN_APP_ID":"app1"}}}"#;
 
@@ -83,8 +83,7 @@ async fn a_job_waits_for_its_network() {
         }
     }
     for want in ["create", "stop"] {
-        let event =
-            tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap().unwrap().unwrap();
+        let event = next_event(&mut events).await;
         assert_eq!(serde_json::to_value(event.event).unwrap(), want);
     }
     let (_, job) = host.ask("GET", "/host/jobs/host1-j1", "").await;

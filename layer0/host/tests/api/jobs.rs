@@ -2,20 +2,11 @@
 
 use host_api::frame::{Greeting, ServerFrame, Stream};
 use host_api::{
-    ActiveJob, AttachFlags, AttachReq, Attachment, EventKind, JobEvents, JobStatus,
-    META_PREDECESSOR, META_RESTARTS, VolumeBinding, VolumeInfo,
+    ActiveJob, AttachFlags, AttachReq, Attachment, EventKind, JobStatus, META_PREDECESSOR,
+    META_RESTARTS, VolumeBinding, VolumeInfo,
 };
 
-use crate::mock_host::{Machine, TIMEOUT};
-
-async fn kinds_until(events: &mut JobEvents, last: EventKind) -> Vec<EventKind> {
-    let mut kinds = Vec::new();
-    while kinds.last() != Some(&last) {
-        let next = tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap();
-        kinds.push(next.unwrap().unwrap().event);
-    }
-    kinds
-}
+use crate::mock_host::{Machine, TIMEOUT, kinds_until, next_event};
 
 /// Everything an attached job prints, and its last frame.
 async fn read_all(attached: Attachment) -> (String, Option<ServerFrame>) {
@@ -97,8 +88,7 @@ async fn a_job_of_the_host_is_restarted_with_the_id_of_its_predecessor() {
     host.client.add_job(&job).await.unwrap();
     let mut created = Vec::new();
     while created.len() < 3 {
-        let event =
-            tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap().unwrap().unwrap();
+        let event = next_event(&mut events).await;
         if event.event == EventKind::Create {
             created.push(event.job.unwrap().job);
         }
@@ -127,8 +117,7 @@ async fn a_stop_between_two_crashes_ends_the_restarts() {
     // The witness has the same delays: after two more of its restarts, one of the other job would have come.
     let mut restarts = (0, 0);
     while restarts.1 < restarts.0 + 2 {
-        let event =
-            tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap().unwrap().unwrap();
+        let event = next_event(&mut events).await;
         let Some(job) = event.job.filter(|_| event.event == EventKind::Stop) else { continue };
         if job.job.meta("origin") == Some("host1-stopped") {
             restarts.0 += 1;
@@ -187,8 +176,7 @@ async fn a_restarted_job_keeps_its_temporary_volumes() {
     host.client.add_job(&job).await.unwrap();
     let mut started = 0;
     while started < 3 {
-        let event =
-            tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap().unwrap().unwrap();
+        let event = next_event(&mut events).await;
         assert_ne!(event.event, EventKind::Error, "{event:?}");
         if event.event == EventKind::Start {
             started += 1;
@@ -257,8 +245,7 @@ async fn the_reason_why_a_job_is_not_up_is_reported_and_logged() {
         host.client.add_job(&job).await.unwrap();
         let mut errors = Vec::new();
         while errors.len() < 2 {
-            let event = tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap();
-            let event = event.unwrap().unwrap();
+            let event = next_event(&mut events).await;
             if event.event == EventKind::Note {
                 let active = event.job.unwrap();
                 assert_eq!(active.status, JobStatus::Running);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use host_api::{HostClient, Job, Mountspec};
+use host_api::{Event, EventKind, HostClient, Job, JobEvents, Mountspec};
 use host_container::protocol::{
     ClientFrame, Decoder, ExitRecord, JobSpec, Notice, Order, SOCKET_NAME, ServiceReport, State,
     StateReport, Stream, SupervisorFrame,
@@ -23,7 +23,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Address of the bridge, in the test that has one.
 pub(crate) const BRIDGE: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 1);
-/// Address of the jobs.
 pub(crate) const JOB_IP: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 9);
 
 /// A mock network, which gives every job the same address.
@@ -429,4 +428,17 @@ impl Running {
         let status = response.status().as_u16();
         (status, String::from_utf8(response.bytes().await.unwrap().to_vec()).unwrap())
     }
+}
+
+pub(crate) async fn next_event(events: &mut JobEvents) -> Event {
+    tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap().unwrap().unwrap()
+}
+
+/// Reads events up to the first of the kind `last`, and returns their kinds.
+pub(crate) async fn kinds_until(events: &mut JobEvents, last: EventKind) -> Vec<EventKind> {
+    let mut kinds = Vec::new();
+    while kinds.last() != Some(&last) {
+        kinds.push(next_event(events).await.event);
+    }
+    kinds
 }

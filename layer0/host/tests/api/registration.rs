@@ -12,7 +12,7 @@ use kit_tasks::Tasks;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::mock_host::{BRIDGE, JOB_IP, Machine, TIMEOUT};
+use crate::mock_host::{BRIDGE, JOB_IP, Machine, TIMEOUT, kinds_until};
 
 type Written = Arc<Mutex<Vec<(String, Value)>>>;
 
@@ -82,12 +82,7 @@ async fn a_job_can_only_register_in_services_of_its_own_app() {
     job.config.ports = vec![Port { port: 80, proto: "tcp".to_owned(), service: Some(service) }];
     let mut events = host.client.events(Some(&job.id)).await.unwrap();
     host.client.add_job(&job).await.unwrap();
-    loop {
-        let event = tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap();
-        if event.unwrap().unwrap().event == EventKind::Start {
-            break;
-        }
-    }
+    kinds_until(&mut events, EventKind::Start).await;
     let env = machine.supervisors.specs()[0].env.clone();
     let reported = env.iter().find(|(key, _)| key == "DISCOVERD").map(|(_, url)| url.clone());
     assert_eq!(reported, Some(format!("http://{BRIDGE}:1111")));
@@ -133,12 +128,7 @@ async fn database_servers_cannot_use_the_host_api() {
         job.metadata.insert("flynn-controller.app_name".to_owned(), app.to_owned());
         let mut events = host.client.events(Some(&job.id)).await.unwrap();
         host.client.add_job(&job).await.unwrap();
-        loop {
-            let event = tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap();
-            if event.unwrap().unwrap().event == EventKind::Start {
-                break;
-            }
-        }
+        kinds_until(&mut events, EventKind::Start).await;
         let api = host.url.strip_prefix("http://").unwrap().parse().unwrap();
         for path in ["/host/jobs", "/host/credential/key"] {
             let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");

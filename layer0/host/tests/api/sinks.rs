@@ -11,7 +11,7 @@ use kit_tasks::Tasks;
 use serde_json::json;
 use tokio_util::codec::FramedRead;
 
-use crate::mock_host::{Machine, Running, TIMEOUT};
+use crate::mock_host::{Machine, Running, TIMEOUT, kinds_until};
 
 const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 
@@ -82,12 +82,7 @@ async fn print(machine: &Machine, host: &Running, id: &str, text: &str) {
     job.metadata.insert("flynn-controller.type".to_owned(), "web".to_owned());
     let mut events = host.client.events(Some(&job.id)).await.unwrap();
     host.client.add_job(&job).await.unwrap();
-    loop {
-        let next = tokio::time::timeout(TIMEOUT, events.next_event()).await.unwrap();
-        if next.unwrap().unwrap().event == EventKind::Cleanup {
-            return;
-        }
-    }
+    kinds_until(&mut events, EventKind::Cleanup).await;
 }
 
 #[tokio::test]
