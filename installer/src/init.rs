@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 
 use crate::CONFIG_FILE;
 
-/// Arguments of `init`.
 #[derive(Debug, Args)]
 pub struct InitArgs {
     /// Comma-separated IP addresses of all initial hosts (the same list on each), or of some members of a

@@ -21,7 +21,6 @@ use crate::{DATA_DIR, ImportImages, service, start};
 /// Where the package installs the system images.
 pub(crate) const IMAGES: &str = "/usr/share/flynn/images";
 
-/// Arguments of `install`.
 #[derive(Debug, Args)]
 pub struct InstallArgs {
     /// Cluster domain. Apps get subdomains of it, which must resolve to this machine. [default: flynn.localhost]

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use host_api::{HostClient, HostStatus};
+use kit_atomic_file::unless_missing;
 use rustix::process::{Pid, Signal};
 
 use operator::{hinted, stdout};
@@ -24,7 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Lines of the log that are shown when the daemon does not start.
 const SHOWN_LINES: usize = 20;
 
-/// Arguments of `start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
     /// Directory for state, layers, volumes and scratch disks.
@@ -129,10 +129,7 @@ pub async fn stop(data_dir: &Path) -> anyhow::Result<()> {
     if service::is_enabled() {
         service::disable().await?;
     }
-    match fs::remove_file(&dir.pid_file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    Ok(unless_missing(fs::remove_file(&dir.pid_file))?)
 }
 
 pub(crate) fn client() -> anyhow::Result<HostClient> {

@@ -17,7 +17,6 @@ use crate::install::{IMAGES, platform_options};
 use crate::start::Restart;
 use crate::{DATA_DIR, ImportImages, start};
 
-/// Arguments of `update`.
 #[derive(Debug, Args)]
 pub struct UpdateArgs {
     /// First install this .deb package on every host, one at a time.

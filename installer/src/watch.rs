@@ -11,7 +11,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// A daemon that ran this long resets the back-off.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 
-/// Arguments of `watch`.
 #[derive(Debug, Args)]
 pub struct WatchArgs {
     /// Arguments for `flynn-host daemon`.

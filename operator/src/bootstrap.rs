@@ -9,7 +9,6 @@ use clap::Args;
 
 use crate::{Target, hinted, stdout};
 
-/// Arguments of `bootstrap`.
 #[derive(Debug, Args)]
 pub struct BootstrapArgs {
     /// Minimum number of hosts to wait for.

@@ -10,7 +10,6 @@ use crate::hosts::Hosts;
 use crate::output::pairs;
 use crate::stdout;
 
-/// Arguments of `tags`.
 #[derive(Debug, Args)]
 pub struct TagsArgs {
     #[command(subcommand)]

@@ -7,7 +7,6 @@ use kit_terminal::Table;
 use crate::hosts::Hosts;
 use crate::{Target, hinted, stdout};
 
-/// Arguments of `credential`.
 #[derive(Debug, Args)]
 pub struct CredentialArgs {
     #[command(subcommand)]

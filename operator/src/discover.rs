@@ -8,7 +8,6 @@ use serde::Serialize;
 
 use crate::stdout;
 
-/// Arguments of `discover`.
 #[derive(Debug, Args)]
 pub struct DiscoverArgs {
     /// Print each service's leader, instances and metadata as JSON.

@@ -15,7 +15,6 @@ use crate::{Target, doctor, hinted, stdout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Arguments of `drain`.
 #[derive(Debug, Args)]
 pub struct DrainArgs {
     /// Host ID.

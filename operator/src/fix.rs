@@ -21,7 +21,6 @@ const CONFIRMATION: &str = "rebuild";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Arguments of `fix`.
 #[derive(Debug, Args)]
 pub struct FixArgs {
     /// Minimum number of hosts that must respond before anything is changed.

@@ -22,7 +22,6 @@ const PING: Duration = Duration::from_secs(2);
 /// Attempts to update the leases, which the overlays modify concurrently.
 const MAX_ATTEMPTS: usize = 10;
 
-/// Arguments of `forget`.
 #[derive(Debug, Args)]
 pub struct ForgetArgs {
     /// Remove the host even if it is still running.

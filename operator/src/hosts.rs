@@ -18,7 +18,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[error("invalid ID")]
 pub(crate) struct InvalidJobId;
 
-/// A host and its client.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     pub(crate) id: String,

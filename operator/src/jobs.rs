@@ -9,7 +9,6 @@ use kit_terminal::Table;
 use crate::hosts::{Hosts, InvalidJobId};
 use crate::stdout;
 
-/// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub struct PsArgs {
     /// Include jobs that have exited.
@@ -20,7 +19,6 @@ pub struct PsArgs {
     quiet: bool,
 }
 
-/// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct StopArgs {
     /// Job IDs.
@@ -28,7 +26,6 @@ pub struct StopArgs {
     ids: Vec<String>,
 }
 
-/// Arguments of `signal`.
 #[derive(Debug, Args)]
 pub struct SignalArgs {
     /// Job ID.
@@ -37,7 +34,6 @@ pub struct SignalArgs {
     signal: String,
 }
 
-/// Arguments of `inspect`.
 #[derive(Debug, Args)]
 pub struct InspectArgs {
     /// Omit environment variables.

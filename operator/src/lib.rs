@@ -39,7 +39,6 @@ pub struct Target {
     pub configured_hosts: Vec<Ipv4Addr>,
 }
 
-/// A command with its arguments.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Start the platform on hosts whose daemons are running.

@@ -23,14 +23,12 @@ pub struct MemberArgs {
     ips: Vec<Ipv4Addr>,
 }
 
-/// Arguments of `promote`.
 #[derive(Debug, Args)]
 pub struct PromoteArgs {
     /// IP, IP:PORT or URL of a discoverd server.
     addr: String,
 }
 
-/// Arguments of `demote`.
 #[derive(Debug, Args)]
 pub struct DemoteArgs {
     /// Remove the server through the remaining ones if it does not respond.

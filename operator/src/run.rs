@@ -29,7 +29,6 @@ const REATTACH_PAUSE: Duration = Duration::from_millis(200);
 /// Input chunks buffered in memory; the rest waits in the pipe.
 const INPUT_QUEUE: usize = 8;
 
-/// Arguments of `run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// ID of the host to run on. Defaults to a random host.
@@ -55,7 +54,6 @@ pub struct RunArgs {
     command: Vec<String>,
 }
 
-/// Arguments of `log`.
 #[derive(Debug, Args)]
 pub struct LogArgs {
     /// Include messages from the supervisor and init.

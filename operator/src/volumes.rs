@@ -9,7 +9,6 @@ use crate::hosts::Hosts;
 use crate::output::pairs;
 use crate::stdout;
 
-/// Arguments of `volume`.
 #[derive(Debug, Args)]
 pub struct VolumeArgs {
     #[command(subcommand)]

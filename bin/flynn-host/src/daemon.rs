@@ -15,7 +15,6 @@ use serde::Deserialize;
 /// Services that builds use, each build with its own token.
 const BUILD_SERVICES: [&str; 3] = ["blobstore", "controller", "registry"];
 
-/// The daemon's flags.
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 pub(crate) struct DaemonArgs {

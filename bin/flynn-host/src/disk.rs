@@ -19,7 +19,6 @@ const PROCESS_TYPE: &str = "flynn-controller.type";
 /// How many volumes are listed individually.
 const SHOWN: usize = 20;
 
-/// Arguments of `disk`.
 #[derive(Debug, Args)]
 pub(crate) struct DiskArgs {
     /// The daemon's data directory.

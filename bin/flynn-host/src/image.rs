@@ -12,7 +12,6 @@ use operator::stdout;
 /// The default host API URL in an image's artifact.
 pub(crate) const LOCAL_URL: &str = "http://127.0.0.1:1113";
 
-/// Arguments of `image`.
 #[derive(Debug, Args)]
 pub(crate) struct ImageArgs {
     /// The daemon's data directory.

@@ -13,10 +13,6 @@ use crate::{LayerId, ManifestError, TemplateError, layer_url};
 /// Meta key of artifacts whose files the cluster's blobstore has.
 pub const BLOBSTORE_META: &str = "blobstore";
 
-/// Meta key of the platform's own images, which garbage collection keeps.
-pub const SYSTEM_IMAGE_META: &str = "flynn.system-image";
-
-/// What an artifact is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ArtifactKind {

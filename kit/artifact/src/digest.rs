@@ -10,9 +10,7 @@ use crate::{Layer, LayerId};
 /// A hash algorithm that verification knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HashAlgorithm {
-    /// SHA-256.
     Sha256,
-    /// SHA-512.
     Sha512,
     /// SHA-512/256, the one of layer and manifest ids.
     Sha512_256,

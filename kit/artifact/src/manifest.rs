@@ -9,7 +9,6 @@ use crate::artifact::is_zero;
 use crate::digest::Hashes;
 use crate::{LayerId, ManifestId, canonical_json};
 
-/// The media type of manifests.
 pub const MANIFEST_TYPE: &str = "application/vnd.flynn.image.manifest.v1+json";
 
 /// The media type of layers that are squashfs files.

@@ -29,6 +29,14 @@ pub fn replace_with(
     File::open(directory(path))?.sync_all()
 }
 
+/// Treats a missing file or directory as success.
+pub fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
 fn write_new(
     path: &Path,
     mode: u32,

@@ -21,7 +21,6 @@ const FORM: &str = "build1";
 /// A prefix of the payload in the HMAC, so that HMACs for other purposes are no valid tokens.
 const CONTEXT: &[u8] = b"flynn build token 1\0";
 
-/// The scope of a build token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuildScope {
     /// The app that is built.
@@ -33,7 +32,6 @@ pub struct BuildScope {
 }
 
 impl BuildScope {
-    /// The lifetime of a token.
     pub const LIFETIME: Duration = Duration::from_secs(3600);
 }
 
@@ -46,7 +44,6 @@ pub enum TokenError {
     /// The token was not made with one of the keys.
     #[error("the build token's signature is wrong")]
     Signature,
-    /// The token has expired.
     #[error("the build token has expired")]
     Expired,
 }

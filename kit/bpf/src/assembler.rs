@@ -190,7 +190,6 @@ impl Assembler {
         self.push(SHIFT_RIGHT, to, 0, 0, bits);
     }
 
-    /// Jumps to the label.
     pub fn jump(&mut self, label: Label) {
         self.jump_with(JUMP, Register::R0, 0, 0, label);
     }

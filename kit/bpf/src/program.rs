@@ -12,7 +12,6 @@ const ATTACH: i32 = 8;
 const TEST_RUN: i32 = 10;
 const CGROUP_DEVICE: u32 = 6;
 const CGROUP_CONNECT: u32 = 10;
-/// Size of the verifier's log.
 const LOG_SIZE: usize = 64 << 10;
 /// How much of the log's end the error contains.
 const LOG_SHOWN: usize = 600;

@@ -63,7 +63,6 @@ impl Wall {
         self.0
     }
 
-    /// Time since the epoch.
     pub fn since_epoch(self) -> Duration {
         Duration::from_nanos(self.0)
     }

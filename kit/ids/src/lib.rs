@@ -42,12 +42,10 @@ macro_rules! uuid_ids {
         pub struct $name(String);
 
         impl $name {
-            /// The id as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// Creates a random id.
             #[cfg(feature = "random")]
             pub fn random() -> Self {
                 Self(uuid::Uuid::new_v4().to_string())
@@ -92,32 +90,25 @@ macro_rules! text_form {
 }
 
 uuid_ids! {
-    /// Id of an app.
     AppId,
     /// Id of an artifact: an image or a slug.
     ArtifactId,
-    /// Id of a deployment.
     DeploymentId,
     /// Id of a provider of resources, such as the PostgreSQL appliance.
     ProviderId,
-    /// Id of a release.
     ReleaseId,
     /// Id of a resource, such as a database.
     ResourceId,
-    /// Id of a route.
     RouteId,
     /// Id of a request to scale a formation.
     ScaleRequestId,
-    /// Id of a volume.
     VolumeId,
 }
 
-/// Id of a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostId(String);
 
 impl HostId {
-    /// The id as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -150,7 +141,6 @@ text_form!(HostId);
 pub struct JobId(String);
 
 impl JobId {
-    /// The id as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -40,9 +40,7 @@ pub struct UnknownUser {
 /// The contents of an image's account files; empty if a file is missing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Accounts<'a> {
-    /// `/etc/passwd`.
     pub passwd: &'a str,
-    /// `/etc/group`.
     pub group: &'a str,
 }
 

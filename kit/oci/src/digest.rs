@@ -45,11 +45,6 @@ impl Digest {
         hasher.finish()
     }
 
-    /// The old name of [`Self::sha256`].
-    pub fn of(bytes: &[u8]) -> Self {
-        Self::sha256(bytes)
-    }
-
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }

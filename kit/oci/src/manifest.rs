@@ -42,11 +42,6 @@ impl Descriptor {
         Self::new(media_type, Digest::sha256(bytes), bytes.len() as u64)
     }
 
-    /// The old name of [`Self::from_bytes`].
-    pub fn of(media_type: &str, bytes: &[u8]) -> Self {
-        Self::from_bytes(media_type, bytes)
-    }
-
     pub fn new(media_type: &str, digest: Digest, size: u64) -> Self {
         Self {
             media_type: media_type.to_owned(),

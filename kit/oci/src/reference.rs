@@ -77,7 +77,6 @@ fn is_component(text: &str) -> bool {
 }
 
 impl Tag {
-    /// `latest`.
     pub fn latest() -> Self {
         Self("latest".to_owned())
     }

@@ -18,7 +18,6 @@ impl Priority {
         (value <= 191).then_some(Self(value))
     }
 
-    /// The priority as a number.
     pub fn get(self) -> u8 {
         self.0
     }

@@ -138,7 +138,6 @@ impl Tasks {
     }
 }
 
-/// The text of a panic's payload.
 fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
     let literal = payload.downcast_ref::<&str>().copied();
     literal.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")

@@ -18,7 +18,6 @@ impl Table {
         Self::default()
     }
 
-    /// A table that starts with a header.
     pub fn with_header(cells: &[&str]) -> Self {
         let mut table = Self::new();
         table.row(cells.iter().copied());

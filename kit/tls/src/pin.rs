@@ -24,7 +24,6 @@ pub enum ParsePinError {
 }
 
 impl Pin {
-    /// The pin of a certificate.
     pub fn of(leaf: &CertificateDer<'_>) -> Self {
         Self(Sha256::digest(leaf.as_ref()).into())
     }

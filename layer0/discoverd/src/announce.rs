@@ -23,7 +23,6 @@ const SERVICE: &str = "discoverd";
 const POLL: Duration = Duration::from_millis(500);
 /// How often to ask the host whether its name servers have changed.
 const FOLLOW: Duration = Duration::from_secs(5);
-/// Timeout of requests to the host.
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval of this server's own heartbeats.
 const HEARTBEAT: Duration = Duration::from_secs(5);

@@ -34,7 +34,6 @@ pub struct Config {
     /// The job this server runs in; empty outside of one.
     pub job_id: String,
     pub leases: LeaseConfig,
-    /// The timing of the log.
     pub raft: RaftTiming,
     /// How often leases are checked.
     pub expiry_interval: Duration,

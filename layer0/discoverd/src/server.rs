@@ -72,7 +72,6 @@ pub enum StartError {
     /// The server cannot listen on an address.
     #[error("cannot listen on {addr}")]
     Listen { addr: SocketAddr, source: std::io::Error },
-    /// No address is configured.
     #[error("no address to listen on is configured")]
     NoAddress,
     /// The log cannot be started.

@@ -23,7 +23,6 @@ pub(crate) enum Change {
     Commands(Vec<Command>),
 }
 
-/// The state of one server.
 #[derive(Debug)]
 pub(crate) struct State {
     inner: Mutex<Inner>,

@@ -42,7 +42,6 @@ const STOP_GRACE: Duration = Duration::from_secs(20);
 /// What a daemon is started with.
 #[derive(Debug)]
 pub struct Deps {
-    /// The network of jobs.
     pub network: Arc<dyn NetworkDriver>,
     /// Starts a supervisor for each job.
     pub launcher: Arc<dyn Launcher>,
@@ -113,14 +112,12 @@ impl Daemon {
     }
 }
 
-/// Opens the network of a host.
 pub async fn open_network(
     config: host_network::Config,
 ) -> Result<Arc<dyn NetworkDriver>, host_network::NetworkError> {
     Ok(Arc::new(Network::open(config).await?))
 }
 
-/// Starts the daemon of a host.
 pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     let tasks = deps.tasks.child("host");
     let listeners = listen(&config.listen).await?;

@@ -21,7 +21,6 @@ use crate::store::StoreError;
 /// Delay between two rounds of asking peers for discoverd's address.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
-/// Timeout of a request to one peer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The addresses of all other members.

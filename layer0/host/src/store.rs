@@ -23,7 +23,6 @@ pub(crate) type Table = TableDefinition<'static, &'static str, &'static [u8]>;
 pub(crate) const JOBS: Table = TableDefinition::new("jobs");
 /// Jobs that left the list.
 pub(crate) const OLD_JOBS: Table = TableDefinition::new("old-jobs");
-/// The records of volumes.
 pub(crate) const VOLUMES: Table = TableDefinition::new("volumes");
 /// Ranges of user ids by app or job.
 pub(crate) const RANGES: Table = TableDefinition::new("uid-ranges");

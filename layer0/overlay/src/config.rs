@@ -13,7 +13,6 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The address at which other hosts reach this one. Each lease has another one.
     pub external_ip: Ipv4Addr,
-    /// URL of the host daemon.
     pub host_url: String,
     /// Id of the job in which the overlay runs. Empty outside of a job.
     pub job_id: String,

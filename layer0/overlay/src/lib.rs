@@ -35,7 +35,6 @@ pub use registry::RegistryError;
 /// Name of the service in discoverd. Clients of the original use it.
 pub const SERVICE: &str = "flannel";
 
-/// An error during the start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The port is in use, or the address is not one of this host.

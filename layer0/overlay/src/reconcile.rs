@@ -43,7 +43,6 @@ pub struct OverlayState {
     pub connection_error: Option<String>,
 }
 
-/// The state of the loop.
 pub(crate) struct Reconciler {
     config: Arc<Config>,
     http_port: u16,
@@ -57,7 +56,6 @@ pub(crate) struct Reconciler {
     acquisition: Option<Acquisition>,
 }
 
-/// The result of a round.
 enum Round {
     Settled,
     LostRace(Retry),

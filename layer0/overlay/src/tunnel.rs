@@ -144,7 +144,6 @@ fn mac_of(link: &LinkMessage) -> Option<&[u8]> {
     })
 }
 
-/// The MTU of a link.
 pub(crate) fn mtu_of(link: &LinkMessage) -> Option<u32> {
     link.attributes.iter().find_map(|attribute| {
         if let LinkAttribute::Mtu(mtu) = attribute { Some(*mtu) } else { None }

@@ -105,7 +105,6 @@ impl Finding {
     }
 }
 
-/// The findings as text.
 pub(crate) fn text(findings: &[Finding]) -> String {
     findings.iter().map(paragraph).collect()
 }

@@ -24,7 +24,6 @@ use crate::{Target, stdout};
 /// The port of discoverd on every host.
 pub(crate) const DISCOVERD_PORT: u16 = 1111;
 
-/// Arguments of `doctor`.
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
     /// Print the findings as JSON.

@@ -33,7 +33,6 @@ pub(crate) enum NoResponse {
     Unreachable(String),
 }
 
-/// The response of a host's daemon.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostResponse {
     pub(crate) version: String,
@@ -47,7 +46,6 @@ pub(crate) struct HostResponse {
     pub(crate) machine: Option<Machine>,
 }
 
-/// The state of a machine.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Machine {
     pub(crate) data_dir: String,
@@ -81,7 +79,6 @@ pub(crate) struct JobReport {
     pub(crate) error: Option<String>,
 }
 
-/// The state of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum JobState {
     #[default]
@@ -109,7 +106,6 @@ pub(crate) struct Server {
     pub(crate) response: Option<ServerResponse>,
 }
 
-/// The response of a discoverd server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerResponse {
     /// The leader, if it knows one.

@@ -68,7 +68,6 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of these servers.
     pub fn new(servers: &Servers) -> Result<Self, DiscoverdError> {
         let http = kit_http::Client::builder_any(servers.urls().iter().cloned());
         Ok(Self { http: http.request_timeout(REQUEST_TIMEOUT).build()? })
@@ -233,7 +232,6 @@ impl Client {
         Ok(())
     }
 
-    /// The leader of the Raft cluster.
     pub async fn raft_leader(&self) -> Result<RaftLeader, DiscoverdError> {
         self.call(|| Ok(Request::get("/raft/leader"))).await
     }

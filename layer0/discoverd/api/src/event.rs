@@ -9,7 +9,6 @@ use crate::{Instance, ServiceMeta};
 /// One record of an event stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Name of the service.
     pub service: String,
     pub kind: EventKind,
     /// The instance concerned. A leader event without an instance means that there is no leader.
@@ -36,7 +35,6 @@ impl Event {
         Self { service: service.to_owned(), kind, instance: Some(instance), service_meta: None }
     }
 
-    /// A change of leader.
     pub fn leader(service: &str, instance: Option<Instance>) -> Self {
         Self { service: service.to_owned(), kind: EventKind::Leader, instance, service_meta: None }
     }

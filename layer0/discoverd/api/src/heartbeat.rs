@@ -95,7 +95,6 @@ impl Heartbeat {
     }
 }
 
-/// The state of the heartbeat task.
 struct HeartbeatTask {
     client: Client,
     service: String,

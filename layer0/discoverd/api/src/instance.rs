@@ -55,7 +55,6 @@ impl Instance {
         split_host_port(&self.addr).ok().map(|(host, _)| host)
     }
 
-    /// The port of the address.
     pub fn port(&self) -> Option<u16> {
         split_host_port(&self.addr).ok().and_then(|(_, port)| port.parse().ok())
     }
@@ -80,7 +79,6 @@ impl Instance {
 /// Why an instance is refused. The texts are part of the API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InstanceError {
-    /// `proto` is empty.
     #[error("discoverd: proto must be set")]
     NoProto,
     /// `proto` has characters other than lower-case letters and digits.
@@ -107,12 +105,10 @@ pub enum InstanceError {
 pub struct InstanceId(String);
 
 impl InstanceId {
-    /// The id as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether the id is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -23,7 +23,6 @@ enum DiscoverdName<'a> {
 }
 
 impl DiscoverdResolver {
-    /// A resolver that uses this client.
     pub fn new(client: Client) -> Self {
         Self { client }
     }

@@ -17,7 +17,6 @@ pub struct ServiceName(String);
 /// Why a service name is invalid. The texts are part of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceNameError {
-    /// The name is empty.
     #[error("discoverd: service name must not be empty")]
     Empty,
     /// The name has characters other than `[a-z0-9-]`.
@@ -26,7 +25,6 @@ pub enum ServiceNameError {
 }
 
 impl ServiceName {
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -71,7 +71,6 @@ pub enum Answer {
 /// Why a command was refused. The texts are part of the API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The service exists already.
     #[error("discoverd: service {:?} already exists", .0.as_str())]
     ServiceExists(Name),
     /// The service does not exist or never had an instance.

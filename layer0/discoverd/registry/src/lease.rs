@@ -12,7 +12,6 @@ use kit_clock::Mono;
 
 use crate::{Id, InstanceRef, LogIndex, Name};
 
-/// The timing of leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseConfig {
     /// How long after its last heartbeat an instance expires.
@@ -45,7 +44,6 @@ impl LeaseConfig {
     }
 }
 
-/// An event that affects leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseEvent {
     /// This server leads in a new term. Contains all instances.
@@ -72,7 +70,6 @@ pub enum LeaseEffect {
     Expire(Vec<InstanceRef>),
 }
 
-/// The reason for a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutReason {
     /// The first lease may expire then.

@@ -36,7 +36,6 @@ pub struct LeasedRegistry {
     config: LeaseConfig,
     /// The term for which the leases were last set up.
     term: Option<u64>,
-    /// Time of the last check.
     last_check: Mono,
     /// How long the caller was to wait until the next check.
     planned: Duration,
@@ -60,7 +59,6 @@ impl LeasedRegistry {
         }
     }
 
-    /// The registry, for reading.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }

@@ -43,7 +43,6 @@ impl Registry {
         Snapshot { applied: self.applied, services }
     }
 
-    /// Creates a registry from a snapshot.
     pub fn restore(snapshot: Snapshot) -> Self {
         let Snapshot { applied, services } = snapshot;
         let services = services.into_iter().map(|image| (image.name.clone(), service(image)));

@@ -12,7 +12,6 @@ use rand::seq::SliceRandom as _;
 use super::name::{self, QueryName};
 use super::zone::{Endpoint, FoundService, Zone};
 
-/// The transport of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
     /// UDP, over which answers must be short.

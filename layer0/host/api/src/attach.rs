@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::omit::empty;
 
-/// The protocol of the upgrade.
 pub const UPGRADE_PROTOCOL: &str = "flynn-attach/0";
 
 /// The body of `POST /attach`.

@@ -49,7 +49,6 @@ pub struct ContainerConfig {
     /// the place of `uid` and `gid`.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub user: String,
-    /// Use the host's network.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub host_network: bool,
     /// Use the host's process ids.
@@ -139,7 +138,6 @@ pub struct Port {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Service {
-    /// Name of the service.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub name: String,
     /// Create the service first.
@@ -150,7 +148,6 @@ pub struct Service {
     pub check: Option<HealthCheck>,
 }
 
-/// The health check of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {
@@ -169,7 +166,6 @@ pub struct HealthCheck {
     /// How long `kill_down` waits at first.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub start_timeout: Nanoseconds,
-    /// Path of the request.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub path: String,
     /// Host header of the request.
@@ -223,7 +219,6 @@ pub struct Device {
     pub minor: i64,
     /// Any of `r`, `w`, `m`.
     pub permissions: String,
-    /// Mode of the node.
     pub file_mode: u32,
     /// Owner of the node.
     pub uid: u32,

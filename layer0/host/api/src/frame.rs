@@ -35,7 +35,6 @@ impl Greeting {
         }
     }
 
-    /// The greeting of a byte.
     pub fn from_byte(byte: u8) -> Option<Self> {
         match byte {
             SUCCESS => Some(Self::Attached),
@@ -66,7 +65,6 @@ impl Stream {
         }
     }
 
-    /// The stream of a number.
     pub fn from_number(number: u8) -> Option<Self> {
         [Self::Stdout, Self::Stderr, Self::Init]
             .into_iter()

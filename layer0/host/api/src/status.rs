@@ -26,7 +26,6 @@ pub struct HostStatus {
     /// Its settings for the network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkConfig>,
-    /// Version of the daemon.
     pub version: String,
     /// The daemon's arguments; `null` when there are none.
     #[serde(default)]
@@ -158,7 +157,6 @@ pub struct ResourceCheck {
     pub ports: Vec<HostPort>,
 }
 
-/// A port of the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostPort {
@@ -201,7 +199,6 @@ pub struct Command {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullInfo {
-    /// Name of the image.
     pub name: String,
     /// One of `image` and `layer`.
     #[serde(rename = "type")]

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::Timestamp;
 use crate::omit::empty;
 
-/// A volume of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeInfo {

@@ -13,6 +13,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use kit_atomic_file::unless_missing;
 use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags};
 
 use crate::protocol::{JobSpec, SOCKET_NAME};
@@ -50,10 +51,7 @@ fn sealed_spec(spec: &JobSpec) -> io::Result<OwnedFd> {
 /// The job's socket. It is bound through a descriptor of its directory, because socket paths are
 /// limited to 108 bytes.
 fn listen(job_dir: &Path) -> io::Result<UnixListener> {
-    match std::fs::remove_file(job_dir.join(SOCKET_NAME)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    unless_missing(std::fs::remove_file(job_dir.join(SOCKET_NAME)))?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let dir = rustix::fs::open(job_dir, flags, Mode::empty())?;
     UnixListener::bind(format!("/proc/self/fd/{}/{SOCKET_NAME}", dir.as_raw_fd()))

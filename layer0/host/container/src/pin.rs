@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use kit_atomic_file::unless_missing;
 use rustix::fs::fstatfs;
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
 use rustix::thread::{
@@ -52,10 +53,7 @@ pub fn remove_pinned_mount_namespace(pin: &Path) -> io::Result<()> {
     if is_namespace(pin)? {
         unmount(pin, UnmountFlags::DETACH)?;
     }
-    match fs::remove_file(pin) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    unless_missing(fs::remove_file(pin))?;
     match unmount(folder(pin)?, UnmountFlags::DETACH) {
         // Not a mount point: nothing was pinned since the last boot.
         Ok(()) | Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOENT) => Ok(()),

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 
 use crate::LayerKey;
 
-/// A layer in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredLayer {
     pub key: LayerKey,

@@ -13,7 +13,6 @@ use sha2::{Digest as _, Sha256, Sha512, Sha512_256};
 const SHORT_HEX: usize = 64;
 const CHUNK: usize = 256 * 1024;
 
-/// The description of a layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layer {
     /// Its id at the controller; only for messages.
@@ -84,7 +83,6 @@ impl FromStr for LayerKey {
 }
 
 impl Layer {
-    /// The layer's key in the store.
     pub fn key(&self) -> Result<LayerKey, LayerError> {
         for (algorithm, prefix, length) in [
             ("sha512_256", "", SHORT_HEX),

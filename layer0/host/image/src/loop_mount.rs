@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use rustix::ioctl::{Ioctl, IoctlOutput, Opcode, Setter, ioctl};
 use rustix::mount::MountFlags;
 
-/// The type of the file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileSystem {
     /// A layer, mounted read-only.

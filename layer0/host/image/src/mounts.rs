@@ -73,7 +73,6 @@ impl Drop for Mounted {
 }
 
 impl LayerMounts {
-    /// The mounts of a store.
     pub fn new(store: LayerStore) -> Self {
         Self { store, users: Arc::default(), most_idle: IDLE }
     }

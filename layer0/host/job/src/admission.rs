@@ -84,7 +84,6 @@ impl Ledger {
         self.generation += 1;
     }
 
-    /// Releases a job's reservation.
     pub fn release(&mut self, job: &JobId) {
         if let Some(had) = self.jobs.remove(job) {
             self.reserved.memory.0 = self.reserved.memory.0.saturating_sub(had.memory.0);

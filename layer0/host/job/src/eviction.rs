@@ -8,7 +8,6 @@ use kit_ids::JobId;
 /// How many ended jobs of one app stay in the list.
 pub const KEPT_PER_APP: usize = 25;
 
-/// A job that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndedJob {
     pub job: JobId,

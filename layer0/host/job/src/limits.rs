@@ -65,7 +65,6 @@ impl Default for WireDefaults {
 /// The limits and the reservation of one job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Limit of its memory.
     pub memory: Bytes,
     /// CPU weight; the use of an idle processor is not limited.
     pub cpu: Millicpu,

@@ -10,7 +10,6 @@ use kit_backoff::Backoff;
 pub struct Outcome {
     /// The job has `resurrect`.
     pub resurrect: bool,
-    /// A stop was requested.
     pub stop_requested: bool,
     /// How long its program ran.
     pub ran_for: Duration,

@@ -6,10 +6,10 @@ use kit_clock::Wall;
 /// Exit statuses above this one name the signal that ended the program.
 const SIGNALLED: i32 = 128;
 
-/// The status of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Status {
     /// Accepted; its program does not run yet.
+    #[default]
     Starting,
     Running,
     /// Its program ended with exit status 0, or by a signal after a stop was requested.
@@ -27,11 +27,6 @@ impl Status {
             Self::Starting | Self::Running => false,
             Self::Done | Self::Crashed | Self::Failed => true,
         }
-    }
-
-    /// Whether the job can be stopped.
-    pub fn can_stop(self) -> bool {
-        !self.has_ended()
     }
 
     /// Whether there is a program that a signal can reach.
@@ -60,7 +55,6 @@ pub enum Event {
         /// Why, in words for people.
         reason: String,
     },
-    /// A stop was requested.
     StopRequested,
     /// The stop was requested before the job had a container; it gets none.
     StoppedBeforeStart,
@@ -80,8 +74,7 @@ pub enum Change {
     Failed,
 }
 
-/// The state of one job.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobState {
     pub status: Status,
     /// Whether a stop was requested.
@@ -93,19 +86,6 @@ pub struct JobState {
     pub exit_status: Option<i32>,
     /// Why it failed, is not up or ended.
     pub error: Option<String>,
-}
-
-impl Default for JobState {
-    fn default() -> Self {
-        Self {
-            status: Status::Starting,
-            stop_requested: false,
-            started_at: None,
-            ended_at: None,
-            exit_status: None,
-            error: None,
-        }
-    }
 }
 
 impl JobState {

@@ -5,6 +5,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use kit_atomic_file::unless_missing;
+
 use crate::names::BridgeName;
 
 const IPV4: &str = "/proc/sys/net/ipv4";
@@ -42,8 +44,5 @@ pub(crate) fn set_up_job() -> io::Result<()> {
 
 /// Writes a setting that the kernel may not have.
 fn write_if_present(path: PathBuf, value: &str) -> io::Result<()> {
-    match std::fs::write(path, value) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    unless_missing(std::fs::write(path, value))
 }

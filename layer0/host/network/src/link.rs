@@ -41,7 +41,6 @@ pub enum LinkError {
     /// A request was refused.
     #[error("cannot {action} {object}")]
     Request {
-        /// The action that failed.
         action: &'static str,
         /// The link or address that it was about.
         object: String,
@@ -183,7 +182,6 @@ pub(crate) async fn add_pair(
     request("isolate bridge port", &name, handle.link().set_port(isolated).execute()).await
 }
 
-/// Brings a link up.
 pub(crate) async fn bring_up(handle: &Handle, name: &str) -> Result<(), LinkError> {
     let index = index_of(handle, name).await?;
     let up = LinkUnspec::new_with_index(index).up().build();

@@ -79,7 +79,6 @@ pub enum NetworkError {
         to: Subnet,
         jobs: usize,
     },
-    /// No address for the job.
     #[error(transparent)]
     NoAddress(#[from] NoAddress),
     /// The firewall was not changed.
@@ -91,7 +90,6 @@ pub enum NetworkError {
     /// A file, a namespace or a kernel setting could not be read or written.
     #[error("cannot {action}")]
     Io {
-        /// The action that failed.
         action: &'static str,
         /// What the system said.
         source: io::Error,

@@ -22,7 +22,6 @@ pub enum NftError {
     /// The program is missing or cannot be run.
     #[error("cannot run {program}: is the package nftables installed?")]
     Run {
-        /// The program that failed.
         program: String,
         /// What the system said.
         source: std::io::Error,

@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use kit_atomic_file::unless_missing;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::Addresses;
@@ -63,10 +64,7 @@ impl StateFile {
     }
 
     pub(crate) fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(self.dir.join(FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            other => other,
-        }
+        unless_missing(fs::remove_file(self.dir.join(FILE)))
     }
 }
 

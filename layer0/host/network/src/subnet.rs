@@ -75,7 +75,6 @@ impl Subnet {
         AddressRange { first: first.into(), last: last.into(), bridge: self.bridge_ip }
     }
 
-    /// Whether `ip` is in the subnet.
     pub fn contains(self, ip: Ipv4Addr) -> bool {
         self.network() <= ip && ip <= self.broadcast()
     }

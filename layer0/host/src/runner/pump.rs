@@ -20,7 +20,6 @@ pub(super) struct Pump {
 /// Whether the log may already contain lines of the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LogStart {
-    /// The job is new.
     New,
     /// An earlier daemon has logged part of its output.
     Resumed,

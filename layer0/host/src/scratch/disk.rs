@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use host_image::{FileSystem, mount_file};
+use kit_atomic_file::unless_missing;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
@@ -56,7 +57,7 @@ impl Disk {
             self.remove()?;
             return Err(error);
         }
-        remove_if_there(fs::remove_dir(&self.mount_point))
+        unless_missing(fs::remove_dir(&self.mount_point))
             .map_err(io_error("remove", &self.mount_point))
     }
 
@@ -72,16 +73,9 @@ impl Disk {
     pub(super) fn remove(&self) -> Result<(), ScratchError> {
         // Detaches a busy mount; its loop device disappears with the last user.
         let _ = rustix::mount::unmount(&self.mount_point, UnmountFlags::DETACH);
-        remove_if_there(fs::remove_dir(&self.mount_point))
+        unless_missing(fs::remove_dir(&self.mount_point))
             .map_err(io_error("remove", &self.mount_point))?;
-        remove_if_there(fs::remove_file(&self.image)).map_err(io_error("remove", &self.image))
-    }
-}
-
-fn remove_if_there(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
+        unless_missing(fs::remove_file(&self.image)).map_err(io_error("remove", &self.image))
     }
 }
 

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use kit_atomic_file::unless_missing;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
@@ -37,8 +38,5 @@ pub(super) fn hold(mount_point: &Path) -> io::Result<()> {
 
 /// Gives the space back.
 pub(super) fn release(mount_point: &Path) -> io::Result<()> {
-    match std::fs::remove_file(mount_point.join(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    unless_missing(std::fs::remove_file(mount_point.join(FILE)))
 }

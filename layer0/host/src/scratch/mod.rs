@@ -42,7 +42,6 @@ pub(crate) struct Scratch {
     in_progress: parking_lot::Mutex<BTreeMap<JobId, Arc<DiskCreation>>>,
 }
 
-/// The creation of one disk.
 #[derive(Debug, Default)]
 struct DiskCreation {
     in_use: parking_lot::Mutex<()>,

@@ -57,7 +57,6 @@ struct Running {
     progress: watch::Receiver<Progress>,
 }
 
-/// The progress of a sink.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     /// Connected, and all older lines are sent.

@@ -131,7 +131,6 @@ impl Config {
     }
 }
 
-/// Checks a configured bound.
 fn check_bound(
     field: &'static str,
     ip: Ipv4Addr,

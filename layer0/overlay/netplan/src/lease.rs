@@ -82,7 +82,6 @@ impl Backend {
         }
     }
 
-    /// The kind of this backend.
     pub fn kind(self) -> BackendKind {
         match self {
             Self::Alloc => BackendKind::Alloc,
@@ -93,7 +92,6 @@ impl Backend {
 }
 
 impl BackendKind {
-    /// All kinds of backends.
     pub const ALL: [Self; 3] = [Self::Alloc, Self::HostGw, Self::Vxlan];
 
     /// The name in the configuration and in leases.

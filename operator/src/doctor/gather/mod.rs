@@ -22,7 +22,6 @@ use self::discovery::ServerResult;
 use self::hosts::HostResult;
 use super::report::{ClusterReport, Discovery, HostReport, Server};
 
-/// Connect and request timeouts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Rounds of querying newly discovered hosts.
@@ -146,7 +145,6 @@ fn registry(ip: Ipv4Addr, port: u16) -> Result<Client, ClientError> {
     short_timeout_client(&format!("http://{ip}:{port}"))
 }
 
-/// A client with short timeouts.
 fn short_timeout_client(url: &str) -> Result<Client, ClientError> {
     Client::builder(url).connect_timeout(CONNECT_TIMEOUT).request_timeout(REQUEST_TIMEOUT).build()
 }

@@ -130,7 +130,6 @@ async fn status(client: &Client) -> Observation {
     }
 }
 
-/// The responses of a controller.
 struct ControllerResponse {
     seen: Observation,
     formations: Option<Vec<ExpandedFormation>>,

@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use kit_atomic_file::unless_missing;
+
 /// `parts` as one relative path of plain names.
 pub(super) fn relative(parts: &[&str]) -> io::Result<PathBuf> {
     let joined = parts.join("/");
@@ -29,10 +31,7 @@ pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
 
 /// As [`write`], where the file may not exist on this kernel.
 pub(super) fn write_if_there(path: &Path, text: &str) -> io::Result<()> {
-    match write(path, text) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    unless_missing(write(path, text))
 }
 
 /// The number in a file of one number.

@@ -112,7 +112,6 @@ impl JobCgroup {
         })
     }
 
-    /// The text of `memory.stat`.
     pub fn memory_stat(&self) -> Option<String> {
         fs::read_to_string(self.memory_files()?.0.join("memory.stat")).ok()
     }

@@ -7,6 +7,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use kit_atomic_file::unless_missing;
+
 use super::files::{self, write};
 use super::hierarchy::Cgroups;
 use super::job::children;
@@ -52,10 +54,7 @@ pub(super) fn kill_members(trees: &Cgroups, path: &Path) -> io::Result<()> {
     // read as well, because processes may be only there.
     if let Some(unified) = &trees.unified {
         let kill = unified.join(path).join("cgroup.kill");
-        match write(&kill, "1") {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        unless_missing(write(&kill, "1"))?;
     }
     for dir in trees.dirs(path) {
         for _ in 0..KILL_ROUNDS {
@@ -84,10 +83,7 @@ pub(super) fn remove_tree(dir: &Path) -> io::Result<()> {
     for child in children(dir) {
         remove_tree(&child)?;
     }
-    match fs::remove_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    unless_missing(fs::remove_dir(dir))
 }
 
 fn members_below(dir: &Path) -> Vec<i32> {

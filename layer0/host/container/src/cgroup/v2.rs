@@ -21,7 +21,6 @@ pub(super) fn make(root: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Applies the limits of `spec`.
 pub(super) fn limit(dir: &Path, spec: &CgroupSpec) -> io::Result<()> {
     let available = controllers(dir);
     if available.iter().any(|name| name == "memory") {

@@ -83,7 +83,6 @@ pub(crate) struct CommandCheck {
 /// How the command of a health check ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CommandResult {
-    /// The `check` of the request.
     pub(crate) check: u32,
     /// Whether its status was 0.
     pub(crate) healthy: bool,

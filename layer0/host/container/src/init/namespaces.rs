@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
+use kit_atomic_file::unless_missing;
 use kit_units::Bytes;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::mount::{
@@ -153,11 +154,4 @@ fn bind_read_only(path: &Path) -> io::Result<()> {
 fn make_read_only(path: &str) -> io::Result<()> {
     let mount = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     sys::set_mount_attributes(mount.as_fd(), ATTR_RDONLY, None, false)
-}
-
-fn unless_missing(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }

@@ -46,7 +46,6 @@ impl Stream {
         }
     }
 
-    /// The stream of a number.
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|stream| stream.number() == number)
     }
@@ -103,7 +102,6 @@ pub enum Order {
     },
     /// The answer to a [`Notice::HttpsCheck`].
     HttpsResult {
-        /// The `check` of the notice.
         check: u32,
         /// Whether the answer was the expected one.
         healthy: bool,
@@ -116,7 +114,6 @@ pub enum Order {
 pub enum Notice {
     /// The answer to a request; `error` is `None` on success.
     Reply {
-        /// Id of the request.
         id: u32,
         /// What went wrong, if anything did.
         error: Option<String>,
@@ -181,7 +178,6 @@ pub struct HttpsCheck {
     pub expect_status: u16,
     /// Text that must occur.
     pub expect_text: String,
-    /// Timeout of the check.
     pub timeout: Duration,
 }
 

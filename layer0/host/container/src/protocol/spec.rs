@@ -174,7 +174,6 @@ pub struct BindMount {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkSpec {
-    /// The host's own network.
     Host,
     /// A network namespace prepared by the daemon, named by a path such as a pinned nsfs file.
     Namespace(PathBuf),
@@ -229,7 +228,6 @@ pub struct Rlimits {
     pub max_procs: Option<(u64, u64)>,
 }
 
-/// Kind of a device node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceKind {
@@ -250,7 +248,6 @@ pub struct Device {
     pub minor: Option<u32>,
     /// Any of `r`, `w`, `m`.
     pub access: String,
-    /// Mode of the node.
     #[serde(default)]
     pub file_mode: u32,
     /// Owner of the node inside the job.
@@ -276,7 +273,6 @@ pub struct ServiceSpec {
     pub check: Option<HealthCheck>,
 }
 
-/// Kind of a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckKind {
@@ -303,7 +299,6 @@ pub struct HealthCheck {
     pub kill_down: bool,
     /// How long after the start `kill_down` has no effect; 10 s.
     pub start_timeout: Duration,
-    /// Path of the request.
     pub path: String,
     /// Host header of the request.
     pub host: String,

@@ -72,7 +72,6 @@ enum Step {
     Idle,
 }
 
-/// The registration of one service.
 #[derive(Debug)]
 pub(super) struct Registration {
     spec: ServiceSpec,

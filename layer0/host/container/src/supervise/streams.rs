@@ -139,7 +139,6 @@ impl Streams {
         }
     }
 
-    /// Marks the end of the input.
     pub(super) fn end_input(&mut self) {
         if self.is_terminal {
             self.push_input(&[TERMINAL_EOF]);
