@@ -75,7 +75,7 @@ fn one_main_process(release: &Release) -> ProcessCounts {
 pub(super) fn entrypoint(artifact: &Artifact) -> Vec<String> {
     let manifest = artifact.manifest.clone().unwrap_or_default();
     let manifest = serde_json::from_value::<ImageManifest>(manifest).unwrap_or_default();
-    ImageFacts::of(&manifest).entrypoint
+    ImageFacts::from_manifest(&manifest).entrypoint
 }
 
 /// Uploads the parts of the image that the cluster does not have.

@@ -76,11 +76,6 @@ impl ImageFacts {
         }
     }
 
-    /// The old name of [`Self::from_manifest`].
-    pub fn of(manifest: &ImageManifest) -> Self {
-        Self::from_manifest(manifest)
-    }
-
     fn to_meta(&self) -> BTreeMap<String, String> {
         let health = self.health.as_ref().map(HealthConfig::from);
         let texts = |list: &[String]| (!list.is_empty()).then(|| text(&list)).flatten();

@@ -98,7 +98,9 @@ impl Attached {
                         attachment = anew;
                         continue;
                     }
-                    Err(error) => format!("cannot reach the job's host: {error}"),
+                    Err(error) => format!(
+                        "cannot reach the job's host: {error}. Check the job with `flynn ps`, then try again"
+                    ),
                 },
             };
             // The client may have disconnected.
