@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use builder::Output;
+use builder::{Output, User};
 
-use super::fixture::{Captured, DETECT_ALL, ENV_DIR, Fixture, tar, user};
+use super::fixture::{Captured, DETECT_ALL, ENV_DIR, Fixture, tar};
 
 #[tokio::test]
 async fn the_first_matching_built_in_buildpack_is_used() {
@@ -81,9 +81,8 @@ async fn a_buildpack_may_be_on_a_plain_web_server() {
 
 #[tokio::test]
 async fn a_failed_compile_sets_the_exit_status() {
-    let mut fixture = Fixture::new().await;
     let compile = "echo out; echo '  raw error' >&2; exit 42";
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let done = fixture.build(&[("a", "")]).await;
     assert_eq!(done.failure(), ("bin/compile of test failed with status 42".into(), 42));
     assert_eq!(done.err, "  raw error\n");
@@ -158,9 +157,8 @@ async fn the_platforms_ssh_key_can_be_used_but_not_read() {
 
 #[tokio::test]
 async fn the_cache_persists_between_builds() {
-    let mut fixture = Fixture::new().await;
     let compile = "if [ -f $2/a ]; then n=$(cat $2/a); echo cached: $n; echo $((n+1)) >$2/a; else echo 0 >$2/a; fi; mkdir -p $2/foo/bar";
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     for want in [None, Some("cached: 0\n"), Some("cached: 1\n")] {
         let done = fixture.build(&[("a", "")]).await.ok();
         assert_eq!(done.out.contains("cached"), want.is_some(), "{}", done.out);
@@ -301,11 +299,10 @@ async fn a_full_disk_is_reported() {
 
 #[tokio::test]
 async fn a_cancelled_build_leaves_no_process() {
-    let mut fixture = Fixture::new().await;
     let compile = "sleep 3600 & echo $! >$2/pid.new; mv $2/pid.new $2/pid; wait";
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let config = fixture.config();
-    assert_eq!(config.user, Some(user()));
+    assert_eq!(config.user, Some(User::FLYNN));
     let pid = config.directories.tmp.join("cache/pid");
     let output = Output::new(Captured::default(), Captured::default());
     let source = std::io::Cursor::new(tar(&[("a", "")]));

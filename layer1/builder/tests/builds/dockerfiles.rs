@@ -4,7 +4,7 @@ use std::fs;
 
 use builder::{Config, Dockerfile};
 
-use super::fixture::{DETECT_ALL, ENV_DIR, Fixture, TOKEN, tar};
+use super::fixture::{ENV_DIR, Fixture, TOKEN, tar};
 
 const BUILDAH: &str = r#"
 storage=$2 words=" $* "
@@ -127,9 +127,8 @@ async fn a_missing_dockerfile_is_reported() {
 
 #[tokio::test]
 async fn storage_written_by_a_buildpack_is_discarded() {
-    let mut fixture = Fixture::new().await;
     let compile = "mkdir $2/storage; echo 41 >$2/storage/count";
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     fixture.build(&[("a", "")]).await.ok();
     fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
     let config = config(&mut fixture);

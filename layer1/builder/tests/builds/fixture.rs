@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use builder::{BuildError, Config, Directories, Output, User};
+use builder::{BuildError, Config, Directories, Output};
 use kit_tasks::Tasks;
 use serde_json::Value;
 
@@ -47,11 +47,17 @@ impl Fixture {
         Self { dir, fakes, url, tasks, builds: 0, env: BTreeMap::new() }
     }
 
+    /// A fixture whose built-in buildpack accepts every app and runs `compile`.
+    pub(crate) async fn with_compile(compile: &str) -> Self {
+        let fixture = Self::new().await;
+        fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+        fixture
+    }
+
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         self.env.insert(name.to_owned(), value.to_owned());
     }
 
-    /// Installs a built-in buildpack.
     pub(crate) fn built_in_buildpack(&self, name: &str, scripts: &[(&str, &str)]) {
         write_scripts(&self.dir.path().join("own").join(name), scripts);
     }
@@ -66,14 +72,8 @@ impl Fixture {
             git(&directory, arguments);
         }
         // git rejects repositories that another user owns.
-        assert!(
-            Command::new("chown")
-                .args(["-R", "5000:5000"])
-                .arg(&directory)
-                .status()
-                .unwrap()
-                .success()
-        );
+        let chown = Command::new("chown").args(["-R", "5000:5000"]).arg(&directory).status();
+        assert!(chown.unwrap().success());
         format!("file://{}", directory.display())
     }
 
@@ -153,13 +153,8 @@ impl Fixture {
             fs::write(&file, blob).unwrap();
             let to = self.dir.path().join("unpacked");
             drop(fs::remove_dir_all(&to));
-            let unpack = Command::new("unsquashfs")
-                .arg("-q")
-                .arg("-n")
-                .arg("-d")
-                .arg(&to)
-                .arg(&file)
-                .output();
+            let unpack =
+                Command::new("unsquashfs").args(["-q", "-n", "-d"]).arg(&to).arg(&file).output();
             assert!(unpack.unwrap().status.success());
             collect(&to, &to, &mut found);
         }
@@ -252,9 +247,4 @@ impl Write for Captured {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// The user that test buildpacks run as.
-pub(crate) fn user() -> User {
-    User::FLYNN
 }

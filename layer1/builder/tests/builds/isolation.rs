@@ -10,10 +10,9 @@ use super::fixture::{APP, DETECT_ALL, Fixture, tar};
 
 #[tokio::test]
 async fn a_daemon_of_the_build_is_killed() {
-    let mut fixture = Fixture::new().await;
     let compile = r#"setsid bash -c 'echo $$ > "$0"; exec sleep 600' "$1/pid" >/dev/null 2>&1 &
         until [ -s "$1/pid" ]; do sleep 0.01; done"#;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let mut config = fixture.config();
     // No other test uses this user.
     (config.user, config.is_user_exclusive) = (Some(User { uid: 5917, gid: 5917 }), true);
@@ -90,8 +89,7 @@ fn assert_genuine(fixture: &Fixture) {
 
 #[tokio::test]
 async fn build_code_cannot_write_the_record_of_runtimes() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", INSTALL)]);
+    let mut fixture = Fixture::with_compile(INSTALL).await;
     let record = forge_layer(&fixture).to_string();
     for last in ["fail", "succeed"] {
         let done = fixture.build(&[("record", &record), (last, "")]).await;
@@ -106,8 +104,7 @@ async fn build_code_cannot_write_the_record_of_runtimes() {
 
 #[tokio::test]
 async fn a_forged_layer_in_the_cache_does_not_enter_the_slug() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", INSTALL)]);
+    let mut fixture = Fixture::with_compile(INSTALL).await;
     let record = forge_layer(&fixture).to_string();
     fs::write(fixture.dir.path().join(".flynn-runtimes.json"), record).unwrap();
     shell(&fixture, "tar -czf cache.tgz .flynn-runtimes.json");
@@ -133,8 +130,7 @@ async fn a_forged_layer_in_the_cache_does_not_enter_the_slug() {
 
 #[tokio::test]
 async fn a_mounted_runtime_is_not_packed_again() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", INSTALL)]);
+    let mut fixture = Fixture::with_compile(INSTALL).await;
     fixture.build(&[("a", "")]).await.ok();
     let layer = fixture.newest_artifact()["manifest"]["rootfs"][0]["layers"][0].clone();
     fixture.set("MOUNTED_RUNTIME_LAYERS", layer["id"].as_str().unwrap());

@@ -75,7 +75,6 @@ async fn the_same_source_twice_is_one_layer_and_two_artifacts() {
 
 #[tokio::test]
 async fn a_runtime_is_a_separate_layer_and_is_restored() {
-    let mut fixture = Fixture::new().await;
     let compile = r#"
         to=$FLYNN_RUNTIMES/lang/1.2.3
         if [ -d "$to" ]; then
@@ -86,7 +85,7 @@ async fn a_runtime_is_a_separate_layer_and_is_restored() {
         fi
         [ -f "$1/unused" ] || echo lang 1.2.3 >> "$FLYNN_RUNTIMES/used"
         [ ! -f "$1/missing" ] || echo lang 9 >> "$FLYNN_RUNTIMES/used""#;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let first = fixture.build(&[("a", "1")]).await.ok();
     assert!(first.out.contains("Using the shared runtime lang 1.2.3"), "{}", first.out);
     let second = fixture.build(&[("a", "2")]).await.ok();
@@ -119,7 +118,6 @@ async fn a_runtime_is_a_separate_layer_and_is_restored() {
 
 #[tokio::test]
 async fn a_failed_build_saves_its_cache_and_runtimes() {
-    let mut fixture = Fixture::new().await;
     let compile = r#"
         for name in lang compiler; do
           if [ -d "$FLYNN_RUNTIMES/$name/1" ]; then echo "$name is there"; else
@@ -131,7 +129,7 @@ async fn a_failed_build_saves_its_cache_and_runtimes() {
         [ -f "$2/kept" ] && echo cache is there; touch "$2/kept"
         echo later 1 >> "$FLYNN_RUNTIMES/$([ -f "$1/bad" ] && echo used || echo none)"
         [ ! -f "$1/bad" ]"#;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let failed = fixture.build(&[("bad", "")]).await;
     assert_eq!(failed.failure().0, "bin/compile of test failed with status 1");
     for _ in 0..2 {
@@ -154,11 +152,10 @@ async fn a_failed_build_saves_its_cache_and_runtimes() {
 
 #[tokio::test]
 async fn a_missing_library_is_reported() {
-    let mut fixture = Fixture::new().await;
     let compile = r#"
         mkdir -p "$FLYNN_RUNTIMES/shell/1"; cp /bin/bash "$FLYNN_RUNTIMES/shell/1/"
         cp /bin/bash "$1/tool"; echo shell 1 >> "$FLYNN_RUNTIMES/used""#;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let cache = fixture.dir.path().join("ld.so.cache");
     for (known, is_missing) in
         [("/lib/libtinfo.so.6\0/lib/libc.so.6\0", false), ("/lib/libc.so.6\0", true)]
@@ -175,8 +172,7 @@ async fn a_missing_library_is_reported() {
 
 #[tokio::test]
 async fn slugignore_excludes_files() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
+    let mut fixture = Fixture::with_compile("true").await;
     let source = [
         (".slugignore", "# comment\nfoo\n\n  bar\n"),
         ("foo", ""),
@@ -197,8 +193,7 @@ async fn slugignore_excludes_files() {
 
 #[tokio::test]
 async fn uploads_are_tried_three_times() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
+    let mut fixture = Fixture::with_compile("true").await;
     *fixture.fakes.refusals.lock().unwrap() = 2;
     fixture.build(&[("a", "1")]).await.ok();
     *fixture.fakes.refusals.lock().unwrap() = 3;
@@ -211,8 +206,7 @@ async fn uploads_are_tried_three_times() {
 
 #[tokio::test]
 async fn links_outside_the_source_are_rejected() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
+    let mut fixture = Fixture::with_compile("true").await;
     let mut source = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Symlink);

@@ -1,6 +1,6 @@
 //! Source preparation: subdirectories, text encodings and repositories without an app.
 
-use super::fixture::{DETECT_ALL, ENV_DIR, Fixture};
+use super::fixture::{ENV_DIR, Fixture};
 
 const BY_PACKAGE: (&str, &str) = ("bin/detect", "[ -f $1/package.json ] && echo Test");
 
@@ -39,9 +39,8 @@ async fn project_path_is_suggested_and_applied() {
 
 #[tokio::test]
 async fn windows_text_files_are_normalized() {
-    let mut fixture = Fixture::new().await;
     let compile = "cat $1/package.json; test ! -f $1/data || od -c $1/data | head -n 1";
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    let mut fixture = Fixture::with_compile(compile).await;
     let source = [
         ("procfile.txt", "\u{feff}# how to start\r\n\r\nWeb:\tnode server.js\r\n"),
         ("package.json", "\u{feff}{\"a\": 1}\r\n"),
@@ -61,8 +60,7 @@ async fn windows_text_files_are_normalized() {
 
 #[tokio::test]
 async fn a_missing_web_process_is_reported() {
-    let mut fixture = Fixture::new().await;
-    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", "true")]);
+    let mut fixture = Fixture::with_compile("true").await;
     for (source, has_web) in [
         (vec![("a", "")], false),
         (vec![("Procfile", "worker: w\n")], false),

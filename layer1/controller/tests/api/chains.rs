@@ -12,6 +12,7 @@ use kit_tasks::Tasks;
 use serde_json::{Value, json};
 
 use crate::platform::{TestPlatform, config, id_of, until_finished};
+use crate::support::serve;
 
 /// A data volume with its server.
 #[derive(Debug)]
@@ -96,11 +97,6 @@ impl Chain {
             self.order.push(free);
         }
     }
-}
-
-async fn serve(tasks: &Tasks, router: Router) -> std::net::SocketAddr {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr()
 }
 
 /// Starts a server's own API.

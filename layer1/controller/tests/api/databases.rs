@@ -11,12 +11,7 @@ use kit_pg::test_server::TestDatabase;
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
 
-use crate::support::{DEADLINE, KEY, client, config, send};
-
-async fn serve(tasks: &Tasks, router: Router) -> std::net::SocketAddr {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr()
-}
+use crate::support::{DEADLINE, KEY, client, config, send, serve};
 
 /// A discoverd that knows a chain of two: the primary, whose API notes what it is asked, and a sync that is off.
 async fn start_discoverd(tasks: &Tasks, asked: Arc<Mutex<Vec<Value>>>) -> discoverd_api::Client {

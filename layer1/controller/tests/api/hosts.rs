@@ -9,15 +9,10 @@ use kit_tasks::Tasks;
 use serde_json::Value;
 
 use crate::examples::demo;
-use crate::support::{DEADLINE, Server};
+use crate::support::{DEADLINE, Server, serve};
 
 /// What the host was asked: method and body.
 type Requests = Arc<Mutex<Vec<(String, Value)>>>;
-
-async fn serve(tasks: &Tasks, router: Router) -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr().to_string()
-}
 
 /// The address of a discoverd that knows one host, which notes what it is asked.
 async fn cluster(tasks: &Tasks, requests: Requests) -> String {
@@ -37,14 +32,14 @@ async fn cluster(tasks: &Tasks, requests: Requests) -> String {
 
 /// The address of a discoverd that lists `host` as host0.
 pub(crate) async fn discoverd_with(tasks: &Tasks, host: Router) -> String {
-    let host = serve(tasks, host).await;
+    let host = serve(tasks, host).await.to_string();
     let instance = serde_json::json!([{
         "id": discoverd_api::instance_id("http", &host), "addr": host, "proto": "http",
         "meta": {"id": "host0"}, "index": 1,
     }]);
     let discoverd =
         Router::new().route("/services/flynn-host/instances", get(async move || Json(instance)));
-    serve(tasks, discoverd).await
+    serve(tasks, discoverd).await.to_string()
 }
 
 #[tokio::test]
@@ -119,7 +114,7 @@ async fn host(
     let routes = Router::new()
         .route("/host/status", get(async move || Json(status)))
         .route("/host/jobs/{id}", put(add));
-    let addr = serve(tasks, routes).await;
+    let addr = serve(tasks, routes).await.to_string();
     let id = discoverd_api::instance_id("http", &addr);
     serde_json::json!({"id": id, "addr": addr, "proto": "http", "meta": {"id": name}, "index": 1})
 }
@@ -136,7 +131,7 @@ async fn a_one_off_job_goes_where_there_is_room_and_on_when_it_is_refused() {
     ]);
     let discoverd =
         Router::new().route("/services/flynn-host/instances", get(async move || Json(instances)));
-    let servers = discoverd_api::Servers::parse(&serve(&tasks, discoverd).await);
+    let servers = discoverd_api::Servers::parse(&serve(&tasks, discoverd).await.to_string());
     let discoverd = discoverd_api::Client::new(&servers).unwrap();
     let server = Server::start_with(|config| config.discoverd = Some(discoverd)).await;
     let (_, release) = demo(&server).await;

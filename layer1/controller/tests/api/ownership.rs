@@ -1,10 +1,8 @@
 //! What an app may be called and may claim: names that DNS can hold, limits under which something can start,
 //! services that no other app has.
 
-use kit_pg::test_server::TestDatabase;
-
 use crate::examples::demo;
-use crate::support::Server;
+use crate::support::{Server, database_at_v3};
 
 #[tokio::test]
 async fn numbers_and_names_out_of_range_are_refused_by_name() {
@@ -129,13 +127,7 @@ const BEFORE: &str = r#"
 
 #[tokio::test]
 async fn apps_stored_with_one_service_between_them_keep_working() {
-    let database = TestDatabase::create().await;
-    let first_three: kit_pg::Migrations = &[
-        ("V1__objects", include_str!("../../migrations/V1__objects.sql")),
-        ("V2__worker", include_str!("../../migrations/V2__worker.sql")),
-        ("V3__scheduler_turn", include_str!("../../migrations/V3__scheduler_turn.sql")),
-    ];
-    kit_pg::migrate(database.settings(), first_three).await.unwrap();
+    let database = database_at_v3().await;
     let before = database.pool().client().await.unwrap();
     before.batch_execute(BEFORE).await.unwrap();
     let server = Server::start_on(database, |_| {}).await;

@@ -58,7 +58,6 @@ async fn remove(
     "{}"
 }
 
-/// Waits until it is so.
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !is_so().await {

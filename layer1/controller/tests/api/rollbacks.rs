@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use controller_api::{DeploymentStatus, EventType};
-use kit_pg::test_server::TestDatabase;
 use kit_tasks::Tasks;
 
 use crate::fake_scheduler::JobBehaviour;
 use crate::platform::{TestPlatform, id_of, until_finished};
-use crate::support::{DEADLINE, KEY, config};
+use crate::support::{DEADLINE, KEY, config, database_at_v3};
 
 #[tokio::test]
 async fn releases_that_served_are_known_from_those_that_never_did() {
@@ -110,13 +109,7 @@ const BEFORE: &str = "\
 
 #[tokio::test]
 async fn what_was_stored_before_tells_which_releases_served_and_what_is_under_way() {
-    let database = TestDatabase::create().await;
-    let first_three: kit_pg::Migrations = &[
-        ("V1__objects", include_str!("../../migrations/V1__objects.sql")),
-        ("V2__worker", include_str!("../../migrations/V2__worker.sql")),
-        ("V3__scheduler_turn", include_str!("../../migrations/V3__scheduler_turn.sql")),
-    ];
-    kit_pg::migrate(database.settings(), first_three).await.unwrap();
+    let database = database_at_v3().await;
     let client = database.pool().client().await.unwrap();
     client.batch_execute(BEFORE).await.unwrap();
     let tasks = Tasks::root("upgraded");

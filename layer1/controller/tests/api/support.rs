@@ -101,7 +101,6 @@ impl Server {
 }
 
 impl Answer {
-    /// The body as JSON.
     pub(crate) fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
     }
@@ -152,7 +151,6 @@ pub(crate) fn accepting(path: &str, accept: &str) -> Request {
     Request::get(path).header(ACCEPT, accept).expect("a header")
 }
 
-/// A request with this header.
 pub(crate) fn with_header(request: Request, name: &'static str, value: &str) -> Request {
     request.header(HeaderName::from_static(name), value).expect("a header")
 }
@@ -196,4 +194,22 @@ fn time_length(text: &str) -> Option<usize> {
     .abs()
     .lt(&3600)
     .then_some(length)
+}
+
+/// Serves a fake API on a free local port.
+pub(crate) async fn serve(tasks: &Tasks, router: axum::Router) -> std::net::SocketAddr {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr()
+}
+
+/// A database with only the first three migrations applied.
+pub(crate) async fn database_at_v3() -> TestDatabase {
+    let database = TestDatabase::create().await;
+    let migrations: kit_pg::Migrations = &[
+        ("V1__objects", include_str!("../../migrations/V1__objects.sql")),
+        ("V2__worker", include_str!("../../migrations/V2__worker.sql")),
+        ("V3__scheduler_turn", include_str!("../../migrations/V3__scheduler_turn.sql")),
+    ];
+    kit_pg::migrate(database.settings(), migrations).await.unwrap();
+    database
 }

@@ -13,12 +13,10 @@ const FILE: &str = r#"{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_app_json_sets_up_a_new_app_once() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     work.write("app.json", FILE);
     work.commit("two").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    let said = work.push_ok(&world.url(), &["master"]).await;
     for line in [
         "not set: TOKEN (of the bank)",
         "Ignoring unsupported keys in app.json: addons",
@@ -54,8 +52,7 @@ async fn an_app_json_sets_up_a_new_app_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_app_json_ends_the_push_before_the_build() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     work.write("app.json", "{\n  \"env\": {},\n}");
     work.commit("two").await;
     let (accepted, said) = work.push(&world.url(), &["master"]).await;

@@ -62,15 +62,13 @@ fn entry(mode: u32, link: Option<Vec<u8>>, bytes: Vec<u8>) -> Entry {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_thousand_odd_files_arrive_as_they_are() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let mut want = odd_tree(&work, 5000);
     want.insert(b"Procfile".to_vec(), entry(0o644, None, b"web: run\n".to_vec()));
     work.write(".gitignore", "x");
     work.commit("odd").await;
     let time: u64 = work.git(&["show", "-s", "--format=%ct"]).await.parse().unwrap();
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let state = world.controller.snapshot();
     let files = state.builds[0].files();
     want.values_mut().for_each(|entry| entry.time = time);
@@ -84,8 +82,7 @@ async fn five_thousand_odd_files_arrive_as_they_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_commit_is_the_same_archive() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     world.controller.state().plan.exit = 1;
     for _ in 0..2 {
         assert!(!work.push(&world.url(), &["master"]).await.0);
@@ -97,15 +94,13 @@ async fn the_same_commit_is_the_same_archive() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fifty_megabytes_arrive() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     for number in 0..512 {
         let name = format!("noise{number}");
         std::fs::write(work.dir.join(name), noise(number, 100 << 10)).unwrap();
     }
     work.commit("large").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let sent = world.controller.state().builds[0].files();
     for number in [0, 255, 511] {
         let name = format!("noise{number}");
@@ -132,8 +127,7 @@ async fn submodules_are_left_to_the_build_job() {
     ])
     .await;
     work.commit("with a part").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let state = world.controller.snapshot();
     assert!(!state.builds[0].files().contains_key(&b"lib/part/Procfile"[..]));
     let list = state.builds[0].request["env"][slug::SUBMODULES_VARIABLE].as_str().unwrap();
@@ -158,8 +152,7 @@ async fn a_build_gets_only_the_deploy_key_of_its_app() {
         let release = serde_json::json!({"id": "00000000-0000-4000-8000-00000000aaaa", "env": {"BUILD_SSH_KEY": own}});
         world.controller.state().releases.push(release);
         let work = world.repository("work").await;
-        let (accepted, said) = work.push(&world.url(), &["master"]).await;
-        assert!(accepted, "{said}");
+        let said = work.push_ok(&world.url(), &["master"]).await;
         assert_eq!(said.contains("SSH_CLIENT_KEY_APPS=demo"), apps.is_empty(), "{said}");
         let state = world.controller.snapshot();
         assert_eq!(state.builds[0].request["env"]["SSH_CLIENT_KEY"].as_str(), want);
@@ -197,21 +190,18 @@ async fn a_submodule_that_cannot_be_had_is_named_with_its_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_named_config_is_no_repository() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     work.write("config/x", "y");
     work.write("HEAD", "ref: refs/heads/x");
     work.commit("odd names").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     assert_eq!(world.controller.state().builds[0].files()[&b"config/x"[..]].bytes, b"y");
     world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_that_lead_out_are_told_and_left_out() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     std::fs::create_dir(work.dir.join("docs")).unwrap();
     for (name, target) in
         [("docs/data", "/var/data"), ("docs/up", "../../x"), ("docs/run", "/app/Procfile")]
@@ -219,8 +209,7 @@ async fn links_that_lead_out_are_told_and_left_out() {
         symlink(target, work.dir.join(name)).unwrap();
     }
     work.commit("links").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    let said = work.push_ok(&world.url(), &["master"]).await;
     assert!(
         said.contains("docs/data -> /var/data") && said.contains("docs/up -> ../../x"),
         "{said}"

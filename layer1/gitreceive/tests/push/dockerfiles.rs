@@ -11,8 +11,7 @@ async fn a_dockerfile_is_built_in_a_job_that_may_mount() {
     let work = world.repository("work").await;
     work.write("Dockerfile", "FROM scratch\n");
     let commit = work.commit("two").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    let said = work.push_ok(&world.url(), &["master"]).await;
     assert!(said.contains("flynn env set BUILD_WITH=buildpack"), "{said}");
     assert!(said.contains("Scaling initial release to web=1"), "{said}");
 
@@ -35,7 +34,7 @@ async fn a_dockerfile_is_built_in_a_job_that_may_mount() {
 async fn an_app_of_buildpacks_stays_one_until_it_is_changed() {
     let world = World::start_with(&[("DOCKERBUILDER_IMAGE_ID", DOCKERBUILDER)], |_| {}).await;
     let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    work.push_ok(&world.url(), &["master"]).await;
     work.write("Dockerfile", "FROM scratch\n");
     work.commit("two").await;
     let (accepted, said) = work.push(&world.url(), &["master"]).await;

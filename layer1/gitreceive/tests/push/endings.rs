@@ -13,8 +13,7 @@ fn is_revoked(world: &World, build: usize) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_build_token_is_revoked_after_failed_and_successful_builds() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let url = world.url();
     for (build, exit) in [(0, 1), (1, 0)] {
         world.controller.state().plan.exit = exit;
@@ -35,8 +34,7 @@ async fn the_build_token_is_revoked_after_failed_and_successful_builds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_who_interrupts_a_push_ends_its_build() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     world.controller.hold.send_replace(true);
     let mut pushing = work.command(&["push", &world.url(), "master"]);
     let mut git = pushing.process_group(0).spawn().unwrap();
@@ -52,15 +50,13 @@ async fn a_person_who_interrupts_a_push_ends_its_build() {
     until("the token is revoked", || is_revoked(&world, 0)).await;
 
     world.controller.hold.send_replace(false);
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_stops_ends_its_builds() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     world.controller.hold.send_replace(true);
     let url = world.url();
     let stop = async {
@@ -77,8 +73,7 @@ async fn a_server_that_stops_ends_its_builds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_connection_to_the_build_is_no_success() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     // A host's answer that is no exit status.
     world.controller.state().plan.exit = u32::MAX;
     let (accepted, said) = work.push(&world.url(), &["master"]).await;
@@ -88,21 +83,19 @@ async fn a_lost_connection_to_the_build_is_no_success() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_without_a_blob_store_is_refused_before_anything_is_sent() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     world.blobs.fail(true);
     let (accepted, said) = work.push(&world.url(), &["master"]).await;
     assert!(!accepted && said.contains("500"), "{said}");
     assert!(world.controller.state().builds.is_empty());
     world.blobs.fail(false);
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    work.push_ok(&world.url(), &["master"]).await;
     world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_stored_is_not_deployed_and_can_be_pushed_again() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     world.controller.hold.send_replace(true);
     let url = world.url();
     let lose = async {
@@ -115,8 +108,7 @@ async fn what_cannot_be_stored_is_not_deployed_and_can_be_pushed_again() {
     assert!(!accepted && said.contains("Error storing the repository"), "{said}");
     assert!(world.controller.state().releases.is_empty());
     world.blobs.fail(false);
-    let (accepted, said) = work.push(&url, &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&url, &["master"]).await;
     work.git(&["clone", "--quiet", &url, "../clone"]).await;
     world.stop().await;
 }
@@ -126,7 +118,7 @@ async fn a_push_that_is_too_large_is_refused() {
     let world =
         World::start_with(&[], |config| config.limits.body = kit_units::Bytes::kib(64)).await;
     let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    work.push_ok(&world.url(), &["master"]).await;
     std::fs::write(work.dir.join("noise"), noise(1, 400_000)).unwrap();
     work.commit("large").await;
     let (accepted, said) = work.push(&world.url(), &["master"]).await;

@@ -90,10 +90,9 @@ fn rpc(path: &str, body: Vec<u8>, encoding: Option<&str>) -> Request {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_requests_are_read_and_what_is_not_compressed_is_an_error() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let commit = work.git(&["rev-parse", "HEAD"]).await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    work.push_ok(&world.url(), &["master"]).await;
     let known = keyed(&world, KEY);
     let want = format!("want {commit}\n");
     let wish = format!("{:04x}{want}00000009done\n", want.len() + 4).into_bytes();

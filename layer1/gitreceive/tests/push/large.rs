@@ -9,8 +9,7 @@ async fn push_noise(world: &World, work: &Work, seed: u64, length: usize) {
     work.git(&["config", "core.compression", "0"]).await;
     std::fs::write(work.dir.join("noise"), noise(seed, length)).unwrap();
     work.commit("noise").await;
-    let (accepted, said) = work.push(&world.url(), &["--force", "master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["--force", "master"]).await;
 }
 
 /// Clones from a server that has nothing cached.
@@ -24,8 +23,7 @@ async fn assert_complete(world: &World, work: &Work) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_transfers_only_what_is_new() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     push_noise(&world, &work, 1, 9 * MIB).await;
     assert_eq!(world.blobs.names(), [format!("/repos/{APP}.tar")], "a small one is one archive");
     push_noise(&world, &work, 2, 9 * MIB).await;

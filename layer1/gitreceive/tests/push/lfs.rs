@@ -12,8 +12,7 @@ const BATCH: &str = "/demo.git/info/lfs/objects/batch";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_was_uploaded_is_built_and_one_that_was_not_is_named() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let contents = b"a film\n".repeat(50_000);
     let oid = hex::encode(Sha256::digest(&contents));
     let size = contents.len();
@@ -51,8 +50,7 @@ async fn a_file_that_was_uploaded_is_built_and_one_that_was_not_is_named() {
     let request = Request::get(download["href"].as_str().unwrap());
     assert!(client.send(request).await.unwrap().bytes().await.unwrap() == contents);
 
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let files = world.controller.state().builds[0].files();
     assert!(files[&b"media/film.mp4"[..]].bytes == contents);
     world.stop().await;

@@ -7,11 +7,9 @@ use crate::world::{World, told, url};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_push_builds_releases_and_scales() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let commit = work.git(&["rev-parse", "HEAD"]).await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    let said = work.push_ok(&world.url(), &["master"]).await;
     assert_eq!(
         told(&said),
         [
@@ -64,8 +62,7 @@ async fn the_build_job_gets_what_it_needs_and_no_key() {
         "id": "00000000-0000-4000-8000-00000000aaaa",
         "env": {"FOO": "bar", "BUILDPACK_URL": "http://pack"}}));
     let work = world.repository("work").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let state = world.controller.snapshot();
     let request = &state.builds[0].request;
     assert_eq!(request["args"], json!(["/builder/build.sh"]));
@@ -102,14 +99,12 @@ async fn the_build_job_gets_what_it_needs_and_no_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_push_keeps_what_the_release_had_and_sends_only_what_is_new() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master"]).await;
     world.controller.state().releases[0]["processes"]["web"]["ports"][0]["port"] = json!(9090);
     work.write("a", "b");
     let commit = work.commit("two").await;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    let said = work.push_ok(&world.url(), &["master"]).await;
     assert!(!said.contains("Scaling initial"), "{said}");
     assert!(said.contains("=====> Application deployed"), "{said}");
     let state = world.controller.snapshot();
@@ -126,9 +121,8 @@ async fn a_second_push_keeps_what_the_release_had_and_sends_only_what_is_new() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_that_ends_during_a_push_does_not_make_the_app_one_that_never_ran() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master"]).await;
     work.commit("two").await;
     world.controller.hold.send_replace(true);
     let url = world.url();
@@ -147,8 +141,7 @@ async fn a_deployment_that_ends_during_a_push_does_not_make_the_app_one_that_nev
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_master_and_main_are_deployed_and_others_go_along() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     work.git(&["tag", "v1"]).await;
     for (pushed, help) in [
         ("master:foo", "To deploy foo: git push flynn foo:master"),
@@ -162,12 +155,11 @@ async fn only_master_and_main_are_deployed_and_others_go_along() {
     assert!(world.controller.state().builds.is_empty());
     assert!(world.blobs.names().is_empty());
 
-    assert!(work.push(&world.url(), &["master", "master:foo"]).await.0);
+    work.push_ok(&world.url(), &["master", "master:foo"]).await;
     let refs = work.git(&["ls-remote", &world.url()]).await;
     assert!(refs.contains("refs/heads/foo") && refs.contains("refs/heads/master"), "{refs}");
     work.commit("two").await;
-    let (accepted, said) = work.push(&world.url(), &["master:main"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master:main"]).await;
     assert_eq!(world.controller.state().releases.len(), 2);
     let (accepted, said) = work.push(&world.url(), &[":master"]).await;
     assert!(!accepted && said.contains("cannot delete the master branch"), "{said}");
@@ -176,10 +168,8 @@ async fn only_master_and_main_are_deployed_and_others_go_along() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clone_of_an_app_that_knows_only_main_is_checked_out() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
-    let (accepted, said) = work.push(&world.url(), &["master:main"]).await;
-    assert!(accepted, "{said}");
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master:main"]).await;
     work.git(&["clone", "--quiet", &world.url(), "../clone"]).await;
     let files = std::fs::read_dir(world.dir.path().join("clone")).unwrap().count();
     assert_eq!(files, 2, "Procfile and .git");
@@ -204,8 +194,7 @@ async fn only_a_terminal_gets_escape_sequences() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let plan = |change: &dyn Fn(&mut crate::controller::Plan)| {
         let mut plan = crate::controller::Plan::default();
         change(&mut plan);
@@ -236,15 +225,13 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
 
     world.controller.state().releases.clear();
     plan(&|_| {});
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pushes_to_one_app_take_turns_and_a_stale_one_is_refused_before_its_build() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let other = world.repository("other").await;
     other.commit("of the other").await;
     world.controller.hold.send_replace(true);

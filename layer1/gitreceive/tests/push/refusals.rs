@@ -16,8 +16,7 @@ async fn refused(world: &World, work: &Work, refs: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shallow_clone_pushes_where_the_platform_has_the_rest() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     work.write("a", "2");
     work.commit("two").await;
     let origin = format!("file://{}", work.dir.display());
@@ -30,14 +29,12 @@ async fn a_shallow_clone_pushes_where_the_platform_has_the_rest() {
     let said = refused(&world, &shallow, &["HEAD:master"]).await;
     assert!(said.contains("git fetch --unshallow"), "{said}");
     shallow.git(&["fetch", "--quiet", "--unshallow"]).await;
-    let (accepted, said) = shallow.push(&world.url(), &["HEAD:master"]).await;
-    assert!(accepted, "{said}");
+    shallow.push_ok(&world.url(), &["HEAD:master"]).await;
 
     work.write("a", "3");
     let commit = work.commit("three").await;
     let shallow = clone("shallow-again").await;
-    let (accepted, said) = shallow.push(&world.url(), &["--force", "HEAD:master"]).await;
-    assert!(accepted, "{said}");
+    shallow.push_ok(&world.url(), &["--force", "HEAD:master"]).await;
     work.git(&["clone", "--quiet", &world.url(), "../whole"]).await;
     assert_eq!(work.git(&["-C", "../whole", "rev-parse", "HEAD"]).await, commit);
     assert_eq!(work.git(&["-C", "../whole", "rev-list", "--count", "HEAD"]).await, "3");
@@ -46,16 +43,14 @@ async fn a_shallow_clone_pushes_where_the_platform_has_the_rest() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_branch_takes_commits_only() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     work.git(&["tag", "-a", "v2", "-m", "second"]).await;
     let said = refused(&world, &work, &["master", "v2:refs/heads/side"]).await;
     assert!(said.contains("git push flynn 'v2^{}:refs/heads/side'"), "{said}");
     let tree = work.git(&["rev-parse", "HEAD^{tree}"]).await;
     let said = refused(&world, &work, &[&format!("{tree}:refs/heads/master")]).await;
     assert!(said.contains(&format!("must be a commit, and {tree} is a tree")), "{said}");
-    let (accepted, said) = work.push(&world.url(), &["v2^{}:refs/heads/master", "v2"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["v2^{}:refs/heads/master", "v2"]).await;
     let refs = work.git(&["ls-remote", &world.url()]).await;
     assert!(refs.contains("refs/tags/v2"), "{refs}");
     work.commit("three").await;
@@ -67,15 +62,13 @@ async fn a_branch_takes_commits_only() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn branches_that_cannot_both_be_there_are_refused() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master", "master:a"]).await.0);
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master", "master:a"]).await;
     work.commit("two").await;
     let said = refused(&world, &work, &["master", "master:refs/heads/a/b"]).await;
     assert!(said.contains("'refs/heads/a' exists") && said.contains("rename or delete"), "{said}");
     // One goes, the other comes: that is possible in one push.
-    let (accepted, said) = work.push(&world.url(), &["master", ":a", "master:c/b"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master", ":a", "master:c/b"]).await;
     let refs = work.git(&["ls-remote", &world.url()]).await;
     assert!(refs.contains("refs/heads/c/b") && !refs.contains("refs/heads/a\n"), "{refs}");
     world.stop().await;
@@ -93,8 +86,7 @@ async fn object(work: &Work, kind: &str, bytes: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_objects_are_refused_and_harmless_faults_of_old_programs_are_not() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let blob = object(&work, "blob", b"x").await;
     let id = (0..40).step_by(2).map(|at| u8::from_str_radix(&blob[at..at + 2], 16).unwrap());
     let tree = [&b"100644 .git\0"[..], &id.collect::<Vec<_>>()].concat();
@@ -106,8 +98,7 @@ async fn damaged_objects_are_refused_and_harmless_faults_of_old_programs_are_not
     let tree = work.git(&["rev-parse", "HEAD^{tree}"]).await;
     let old = format!("tree {tree}\nauthor x <y> 0 -7\ncommitter x <y> 0 -7\n\nold\n");
     let old = object(&work, "commit", old.as_bytes()).await;
-    let (accepted, said) = work.push(&world.url(), &[&format!("{old}:refs/heads/master")]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &[&format!("{old}:refs/heads/master")]).await;
     world.stop().await;
 }
 
@@ -117,7 +108,7 @@ async fn a_repository_that_could_not_be_opened_again_is_refused_and_can_be_made_
         World::start_with(&[], |config| config.limits.repository = kit_units::Bytes::kib(300))
             .await;
     let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    work.push_ok(&world.url(), &["master"]).await;
     let first = work.git(&["rev-parse", "HEAD"]).await;
     for (seed, is_too_large) in [(1, false), (2, true)] {
         std::fs::write(work.dir.join("noise"), noise(seed, 200_000)).unwrap();
@@ -126,14 +117,13 @@ async fn a_repository_that_could_not_be_opened_again_is_refused_and_can_be_made_
             let said = refused(&world, &work, &["master"]).await;
             assert!(said.contains("over its size limit"), "{said}");
         } else {
-            assert!(work.push(&world.url(), &["master"]).await.0);
+            work.push_ok(&world.url(), &["master"]).await;
         }
     }
     // The same file without the older one in its history.
     work.git(&["reset", "--quiet", "--soft", &first]).await;
     work.commit("large, once").await;
-    let (accepted, said) = work.push(&world.url(), &["--force", "master"]).await;
-    assert!(accepted, "{said}");
+    let said = work.push_ok(&world.url(), &["--force", "master"]).await;
     assert!(told(&said).contains(&"=====> Application deployed"), "{said}");
     world.stop().await;
 }

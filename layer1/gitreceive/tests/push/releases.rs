@@ -7,9 +7,8 @@ use crate::world::{World, told};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_configured_during_a_push_stays() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
-    assert!(work.push(&world.url(), &["master"]).await.0);
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master"]).await;
     work.commit("two").await;
     world.controller.hold.send_replace(true);
     let url = world.url();
@@ -38,8 +37,7 @@ async fn what_is_configured_during_a_push_stays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let layer = |digit: &str| {
         let id = digit.repeat(64);
         json!({"id": id, "type": "application/vnd.flynn.image.squashfs.v1", "length": 1, "hashes": {"sha512_256": id}})
@@ -53,8 +51,7 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
     for digit in ["a", "b", "c", "d"] {
         world.blobs.put(&path(digit), Vec::new());
     }
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     world.blobs.remove(&path("d"));
     work.commit("two").await;
     let (accepted, said) = work.push(&world.url(), &["master"]).await;
@@ -73,8 +70,7 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
     // The layers of an unverified slug are not mounted.
     world.controller.state().plan.is_unverified = true;
     world.blobs.put(&path("d"), Vec::new());
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let request = world.controller.state().builds[2].request.clone();
     assert_eq!(request["artifacts"], json!([BUILDER]));
     assert!(request["env"].get("MOUNTED_RUNTIME_LAYERS").is_none());
@@ -83,8 +79,7 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_release_command_runs_once_and_its_failure_deploys_nothing() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     {
         let mut state = world.controller.state();
         state.plan.types = "web,release";
@@ -97,8 +92,7 @@ async fn the_release_command_runs_once_and_its_failure_deploys_nothing() {
     assert_eq!(work.git(&["ls-remote", &world.url()]).await, "");
 
     world.controller.state().plan.command_exit = 0;
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let state = world.controller.snapshot();
     assert_eq!(state.commands.len(), 2, "one for each push");
     let command = &state.commands[1];
@@ -111,8 +105,7 @@ async fn the_release_command_runs_once_and_its_failure_deploys_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_without_a_web_process_says_so() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     for types in ["", "worker"] {
         world.controller.state().plan.types = types;
         work.commit("again").await;
@@ -125,15 +118,13 @@ async fn a_build_without_a_web_process_says_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_of_another_app_is_left_to_it() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     {
         let mut state = world.controller.state();
         state.plan.types = "web,admin-web";
         state.plan.taken_service = "demo-admin-web";
     }
-    let (accepted, said) = work.push(&world.url(), &["master"]).await;
-    assert!(accepted, "{said}");
+    work.push_ok(&world.url(), &["master"]).await;
     let release = world.controller.snapshot().releases.remove(0);
     let admin = &release["processes"]["admin-web"];
     assert_eq!(admin["service"], "demo--admin-web");
@@ -145,8 +136,7 @@ async fn a_service_of_another_app_is_left_to_it() {
 /// Repositories of format 1 have no record of their push, but an index and logs of refs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repository_that_an_older_version_stored_is_pushed_to() {
-    let world = World::start().await;
-    let work = world.repository("work").await;
+    let (world, work) = World::with_repository().await;
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_dir_all(".git", work.dir.join(".git")).unwrap();
     world.blobs.put(&format!("/repos/{APP}.tar"), archive.into_inner().unwrap());

@@ -30,6 +30,13 @@ impl World {
         Self::start_with(&[], |_| {}).await
     }
 
+    /// Starts a server and creates a repository with one commit.
+    pub(crate) async fn with_repository() -> (Self, Work) {
+        let world = Self::start().await;
+        let work = world.repository("work").await;
+        (world, work)
+    }
+
     pub(crate) async fn start_with(
         more: &[(&str, &str)],
         change: impl FnOnce(&mut Config),
@@ -163,6 +170,13 @@ impl Work {
     pub(crate) async fn push(&self, url: &str, refs: &[&str]) -> (bool, String) {
         let done = self.command(&[&["push", url], refs].concat()).output().await.unwrap();
         (done.status.success(), said(&done))
+    }
+
+    /// Pushes, asserts that the push is accepted, and returns git's output.
+    pub(crate) async fn push_ok(&self, url: &str, refs: &[&str]) -> String {
+        let (accepted, output) = self.push(url, refs).await;
+        assert!(accepted, "git push {refs:?}: {output}");
+        output
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) {

@@ -44,17 +44,7 @@ impl Listener {
 #[tokio::test]
 async fn a_backend_is_up_then_down_then_drained() {
     let router = Router::start().await;
-    let (free, wait) = tokio::sync::watch::channel(false);
-    let backend = Backend::script(move |mut connection| {
-        let mut wait = wait.clone();
-        async move {
-            while connection.read_request().await.is_some() {
-                drop(wait.wait_for(|free| *free).await);
-                drop(connection.write(ok("done").as_bytes()).await);
-            }
-        }
-    })
-    .await;
+    let (backend, free) = Backend::blocked("done").await;
     let other = Backend::named("other").await;
     let both = Instances {
         backends: vec![instance(backend.addr, "h-1"), instance(other.addr, "h-2")],

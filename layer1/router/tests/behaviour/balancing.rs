@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use router::Instances;
 use router_api::Route;
-use tokio::sync::watch;
 
 use crate::support::*;
 
@@ -65,17 +64,7 @@ async fn a_request_is_not_repeated_after_a_backend_accepted_it() {
 #[tokio::test]
 async fn the_busy_backend_gets_none_of_the_next_requests() {
     let router = Router::start().await;
-    let (free, wait) = watch::channel(false);
-    let busy = Backend::script(move |mut connection| {
-        let mut wait = wait.clone();
-        async move {
-            while connection.read_request().await.is_some() {
-                drop(wait.wait_for(|free| *free).await);
-                drop(connection.write(ok("busy").as_bytes()).await);
-            }
-        }
-    })
-    .await;
+    let (busy, free) = Backend::blocked("busy").await;
     router.route_to(http_route(1, "h", "web"), &[busy.addr]).await;
     let mut blocked = Vec::new();
     for _ in 0..10 {

@@ -12,7 +12,6 @@ use http::HeaderMap;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::SendRequest;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use router_api::{Certificate, Route};
 use tokio::sync::mpsc;
 
@@ -56,12 +55,7 @@ async fn serve(router: &Router, backend: SocketAddr) -> String {
 
 async fn client(router: &Router, certificate: &str) -> SendRequest<StreamBody<Frames>> {
     let stream = crate::tls::handshake(router.https(), "h.x", certificate, &[b"h2"]).await.unwrap();
-    let (sender, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
-            .await
-            .unwrap();
-    router.tasks.spawn_until_stop("h2", async move { drop(connection.await) });
-    sender
+    http2::client(&router.tasks, stream).await
 }
 
 const ECHO: &str = "/demo/Echo";

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Frame;
 use hyper::client::conn::http2::SendRequest;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use router_api::{Certificate, Route};
 
@@ -228,12 +227,7 @@ async fn ask(router: &Router, method: &str, rest: &str) -> u16 {
 
 async fn connect(router: &Router, cert: &str) -> SendRequest<Full<Bytes>> {
     let stream = crate::tls::handshake(router.https(), "h.x", cert, &[b"h2"]).await.unwrap();
-    let (sender, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
-            .await
-            .unwrap();
-    router.tasks.spawn_until_stop("h2", async move { drop(connection.await) });
-    sender
+    http2::client(&router.tasks, stream).await
 }
 
 async fn ask_http2(

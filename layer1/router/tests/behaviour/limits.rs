@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use router_api::Route;
 
 use crate::support::*;
@@ -166,11 +165,7 @@ async fn a_stream_that_nobody_reads_ends_alone() {
     let route = Route { certificate, ..http_route(1, "h.x", "web") };
     router.route_to(route, &[backend.addr]).await;
     let stream = crate::tls::handshake(router.https(), "h.x", &own.0, &[b"h2"]).await.unwrap();
-    let (sender, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
-            .await
-            .unwrap();
-    router.tasks.spawn_until_stop("h2", async move { drop(connection.await) });
+    let sender = http2::client(&router.tasks, stream).await;
     let ask = async |path: &str| {
         let request = http::Request::get(format!("https://h.x{path}")).body(Empty::<Bytes>::new());
         soon("a response", sender.clone().send_request(request.unwrap())).await.unwrap()
@@ -251,17 +246,7 @@ async fn idle_clients_make_room_when_it_is_needed() {
 #[tokio::test]
 async fn one_service_does_not_take_all_requests() {
     let router = Router::start_with(|config| config.limits.requests_per_service = 1).await;
-    let (free, wait) = tokio::sync::watch::channel(false);
-    let slow = Backend::script(move |mut connection| {
-        let mut wait = wait.clone();
-        async move {
-            while connection.read_request().await.is_some() {
-                drop(wait.wait_for(|free| *free).await);
-                drop(connection.write(ok("slow").as_bytes()).await);
-            }
-        }
-    })
-    .await;
+    let (slow, free) = Backend::blocked("slow").await;
     let quick = Backend::named("quick").await;
     router.sources.set_addrs("slow", &[slow.addr]);
     router.sources.set_addrs("quick", &[quick.addr]);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use kit_clock::Clock as _;
 use kit_tls::{Authority, Validity};
 use router::KeyPairPem;
@@ -158,11 +157,7 @@ async fn http2_requests_become_http1_for_the_backend() {
     router.backends(1).await;
     let stream = handshake(router.https(), "h.x", &own.0, &[b"h2", b"http/1.1"]).await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
-    let (mut sender, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
-            .await
-            .unwrap();
-    router.tasks.spawn_until_stop("h2", async move { drop(connection.await) });
+    let mut sender = http2::client(&router.tasks, stream).await;
     let port = router.https().port();
     for round in 0..3 {
         let request = http::Request::post("https://h.x/a%2Fb?q=1")

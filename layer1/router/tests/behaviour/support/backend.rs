@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures_util::future::BoxFuture;
 use kit_tasks::Tasks;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use super::client::{Connection, Head};
 
@@ -68,6 +69,21 @@ impl Backend {
     /// Answers with the request's head.
     pub(crate) async fn echo() -> Self {
         Self::answering(|head, _| ok(&head.text)).await
+    }
+
+    /// Holds every request until `true` is sent, then responds with `body`.
+    pub(crate) async fn blocked(body: &'static str) -> (Self, watch::Sender<bool>) {
+        let (free, wait) = watch::channel(false);
+        let backend = Self::script(move |mut connection| {
+            let mut wait = wait.clone();
+            async move {
+                while connection.read_request().await.is_some() {
+                    drop(wait.wait_for(|free| *free).await);
+                    drop(connection.write(ok(body).as_bytes()).await);
+                }
+            }
+        });
+        (backend.await, free)
     }
 
     /// The number of accepted connections.

@@ -1,4 +1,4 @@
-//! A backend that speaks HTTP/2 only, as servers of gRPC do.
+//! An HTTP/2 client, and a backend that speaks only HTTP/2, as gRPC servers do.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -7,13 +7,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::Stream;
 use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::{Body, Frame, Incoming};
+use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kit_tasks::Tasks;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::client::TlsStream;
 
 use super::client::Head;
+
+/// Performs the HTTP/2 handshake and runs the connection in `tasks`.
+pub(crate) async fn client<B>(tasks: &Tasks, stream: TlsStream<TcpStream>) -> SendRequest<B>
+where
+    B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
+{
+    let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+    tasks.spawn_until_stop("h2", async move { drop(connection.await) });
+    sender
+}
 
 /// Serves each connection by HTTP/2. `answer` returns the body of the response, trailers included;
 /// `other_protocol` is called for connections that do not begin with HTTP/2.
