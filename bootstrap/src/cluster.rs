@@ -73,7 +73,6 @@ fn external_ip(status: &HostStatus) -> Option<String> {
     (!host.is_empty()).then(|| host.to_owned())
 }
 
-/// The host part of a URL.
 fn url_host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();

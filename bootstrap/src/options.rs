@@ -14,7 +14,6 @@ pub struct Options {
     pub min_hosts: Option<usize>,
     /// The hosts' addresses; empty means only the local host.
     pub peer_ips: Vec<Ipv4Addr>,
-    /// The URL of the local host's daemon.
     pub local_host_url: String,
     /// The port of the other hosts' daemons.
     pub host_port: u16,
@@ -83,7 +82,6 @@ impl Options {
         }
     }
 
-    /// The URLs of the hosts' daemons.
     pub(crate) fn host_urls(&self) -> Vec<String> {
         if self.peer_ips.is_empty() {
             return vec![self.local_host_url.clone()];

@@ -77,7 +77,6 @@ pub(super) async fn add_provider(
     ensure_provider(name, url, &client).await.map(drop)
 }
 
-/// Adds a route to an app.
 pub(super) async fn add_route(spec: &RouteSpec, context: &Context<'_>) -> Result<(), ActionError> {
     let plan: Plan = context.record.data(spec.app)?.ok_or(ActionError::NotRun(spec.app))?;
     let client = client(context).await?;

@@ -48,7 +48,6 @@ impl Plan {
     }
 }
 
-/// The provider of a resource.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ProviderRef {
     pub(super) name: String,

@@ -19,7 +19,6 @@ pub(crate) struct File {
 const COLUMNS: &str = "file_id, backend, type, size, sha512, updated_at";
 
 // Names are compared in the collation of their index; any other one would read all rows.
-/// The name is $1.
 const IS_NAMED: &str = "name COLLATE \"C\" = $1";
 /// The name is below the directory $1, which has no slash at its end: '0' is the character after '/'.
 const IS_BELOW: &str =
@@ -37,7 +36,6 @@ fn file(row: &kit_pg::Row) -> File {
     }
 }
 
-/// The file of a name.
 pub(crate) async fn find(pool: &Pool, name: &str) -> Result<Option<File>, PgError> {
     let client = pool.client().await?;
     let query = format!("SELECT {COLUMNS} FROM files WHERE {IS_NAMED} AND deleted_at IS NULL");

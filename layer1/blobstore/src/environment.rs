@@ -27,9 +27,6 @@ pub enum EnvironmentError {
 
 impl Config {
     /// From PORT, DATABASE_URL or PG*, DEFAULT_BACKEND, BLOBSTORE_DIR and CONTROLLER_KEY.
-    ///
-    /// # Errors
-    /// When something is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let set = |name: &str| get(name).filter(|value| !value.is_empty());
         let port = match set("PORT") {

@@ -72,7 +72,6 @@ impl Store {
         pool.client().await.unwrap().batch_execute(text).await.unwrap();
     }
 
-    /// Files of the directory.
     fn files(&self) -> usize {
         let folders = std::fs::read_dir(self.directory.path()).unwrap();
         folders.map(|folder| std::fs::read_dir(folder.unwrap().path()).unwrap().count()).sum()

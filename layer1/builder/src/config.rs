@@ -131,9 +131,6 @@ pub enum ConfigError {
 
 impl Config {
     /// Reads the variables of a build job. `SLUG_IMAGE_ID` and `CONTROLLER_KEY` are required.
-    ///
-    /// # Errors
-    /// If a variable is missing or malformed.
     pub fn from_env(
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {

@@ -23,7 +23,6 @@ const MAX_CAPTURED: usize = 1 << 20;
 /// How long to keep reading after a process has exited. A process in another group may hold its pipes open.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// The exit status of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExitInfo(ExitStatus);
 

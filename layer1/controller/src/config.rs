@@ -66,9 +66,6 @@ pub enum ConfigError {
 
 impl Config {
     /// Reads the environment of the controller's job through `get`.
-    ///
-    /// # Errors
-    /// When a variable is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let given = |name: &str| get(name).filter(|value| !value.is_empty());
         let keys = Keys::parse(&given("AUTH_KEY").unwrap_or_default());

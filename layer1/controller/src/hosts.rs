@@ -25,7 +25,6 @@ pub(crate) struct Hosts {
     discoverd: Option<Discoverd>,
 }
 
-/// A host and its client.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     pub(crate) id: HostId,

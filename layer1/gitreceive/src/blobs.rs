@@ -22,7 +22,6 @@ pub(crate) struct Blobs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
     Missing,
-    /// The one with this tag.
     Tag(String),
 }
 

@@ -82,9 +82,6 @@ pub enum ConfigError {
 
 impl Config {
     /// From PORT, TMPDIR, GIT_ALLOW_PROTOCOL, PATH and what [`Settings`] reads.
-    ///
-    /// # Errors
-    /// When something is missing or malformed.
     pub fn from_env(
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {

@@ -47,7 +47,6 @@ pub(crate) enum Operation {
     Lfs(lfs::LfsRequest),
 }
 
-/// A request of git.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GitRequest {
     /// The app's name or id.

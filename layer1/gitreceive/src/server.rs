@@ -45,9 +45,6 @@ pub enum StartError {
 }
 
 /// Starts the server. It listens at once, whether or not controller and blob store are there.
-///
-/// # Errors
-/// When it cannot listen or has no directory to work in.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let node = tasks.child("gitreceive");
     let prepared = Directories::prepare(&config);

@@ -104,7 +104,6 @@ impl Settings {
         &self.keys
     }
 
-    /// A client of the controller.
     pub(crate) fn controller(&self) -> Result<Client, SettingsError> {
         let url = self.get("CONTROLLER_URL").unwrap_or(CONTROLLER);
         let client = self.client(url)?.retry_for(RETRY_FOR).build()?;

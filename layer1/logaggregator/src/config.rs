@@ -31,7 +31,6 @@ pub struct Config {
 pub struct Registration {
     /// The client of the discoverd that it registers in.
     pub discoverd: discoverd_api::Client,
-    /// The name of the service.
     pub service: String,
     /// The address at which hosts and other aggregators reach this one.
     pub address: IpAddr,

@@ -97,9 +97,6 @@ pub enum ConfigError {
 
 impl Config {
     /// From PORT, CONTROLLER_KEY, CONTROLLER_URL, BLOBSTORE_URL and TMPDIR.
-    ///
-    /// # Errors
-    /// When something is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let set = |name: &str| get(name).filter(|value| !value.is_empty());
         let or = |name: &str, default: &str| set(name).unwrap_or_else(|| default.to_owned());

@@ -44,9 +44,6 @@ pub enum StartError {
 }
 
 /// Starts the registry. It listens even while the controller or the blob store is unavailable.
-///
-/// # Errors
-/// If it cannot listen or create its working directory.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let node = tasks.child("registry");
     let directory = &config.directory;

@@ -114,7 +114,6 @@ async fn follow(source: Arc<dyn BackendSource>, found: mpsc::Sender<Instances>) 
     }
 }
 
-/// The connection to one aggregator.
 #[derive(Debug, Default)]
 struct Aggregator {
     stream: Option<TcpStream>,

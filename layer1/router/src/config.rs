@@ -55,7 +55,6 @@ pub struct KeyPairPem {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// `COOKIE_KEY` is missing.
     #[error("COOKIE_KEY is not set: set it to 32 random bytes in base64, the same on all routers")]
     NoCookieKey,
     /// `COOKIE_KEY` is not base64 of 32 bytes.
@@ -77,7 +76,6 @@ pub enum ConfigError {
         /// The expected form of the value.
         wanted: &'static str,
     },
-    /// The controller's key is missing.
     #[error("CONTROLLER_KEY is not set: routes cannot be read without it")]
     NoControllerKey,
     /// The flag does not exist.

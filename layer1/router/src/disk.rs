@@ -127,7 +127,6 @@ impl Disk {
     }
 }
 
-/// The JSON of the backends' file.
 #[derive(Serialize, Deserialize)]
 struct BackendsFile {
     services: BTreeMap<String, Instances>,

@@ -259,7 +259,6 @@ struct Sockets {
     addrs: Vec<SocketAddr>,
     /// The first plain HTTP address.
     plain: Option<SocketAddr>,
-    /// The listeners of each worker.
     per_worker: Vec<Vec<(Arc<Listener>, TcpListener)>>,
 }
 

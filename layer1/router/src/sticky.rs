@@ -27,7 +27,6 @@ impl CookieKey {
         Some(Self(bytes.try_into().ok()?))
     }
 
-    /// The token of a backend.
     pub(crate) fn token(&self, service: &str, addr: &str) -> String {
         // HMAC accepts keys of any length: the fallback is never used.
         let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(&self.0) else { return String::new() };

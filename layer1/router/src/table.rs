@@ -75,7 +75,6 @@ impl Tables {
         self.read(worker, |table| table.find(port, host, path).cloned())
     }
 
-    /// Finds the route of a TCP port.
     pub(crate) fn find_tcp(&self, port: u16) -> Option<Arc<Target>> {
         self.read(0, |table| table.find_tcp(port).cloned())
     }

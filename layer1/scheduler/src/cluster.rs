@@ -111,7 +111,6 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     fn record(&self, job: &Job) -> impl Future<Output = Result<(), Unavailable>> + Send;
     /// The volumes of all formations' jobs.
     fn volumes(&self) -> impl Future<Output = Result<Vec<Volume>, Unavailable>> + Send;
-    /// Records a volume in the controller.
     fn record_volume(
         &self,
         volume: &Volume,

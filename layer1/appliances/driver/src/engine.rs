@@ -18,7 +18,6 @@ pub struct Neighbour {
     pub id: String,
     /// The host or IP address of its database.
     pub host: String,
-    /// The port of its database.
     pub port: u16,
 }
 

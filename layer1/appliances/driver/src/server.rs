@@ -26,7 +26,6 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_
 /// What the server has to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Order {
-    /// The number of the configuration.
     pub number: u64,
     /// The generation of the cluster that it belongs to.
     pub generation: u64,

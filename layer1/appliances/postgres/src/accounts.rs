@@ -16,15 +16,10 @@ pub struct Account {
 pub enum AccountError {
     /// The file with the accounts cannot be read.
     #[error("cannot read {file}")]
-    Unreadable {
-        /// The path of the file.
-        file: String,
-        source: std::io::Error,
-    },
+    Unreadable { file: String, source: std::io::Error },
     /// The user does not exist.
     #[error("user {name:?} not found in {file}: is the server's package installed?")]
     Unknown {
-        /// The name of the user.
         name: String,
         /// The file that was searched.
         file: String,

@@ -23,7 +23,6 @@ const NAME_BYTES: usize = 16;
 pub struct Connection {
     /// The host, usually `leader.postgres.discoverd`.
     pub host: String,
-    /// The port of the server.
     pub port: u16,
     /// The name of the platform's superuser.
     pub user: String,

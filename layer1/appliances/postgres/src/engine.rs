@@ -45,7 +45,6 @@ pub struct Config {
     pub id: String,
     /// The name of the service in discoverd.
     pub service: String,
-    /// The port of the database.
     pub port: u16,
     /// The data volume; the database is in its directory `db`.
     pub volume: PathBuf,

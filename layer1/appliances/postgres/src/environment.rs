@@ -63,9 +63,6 @@ impl<F: Fn(&str) -> Option<String>> Environment<F> {
 
 impl peer::Config {
     /// Reads FLYNN_POSTGRES, EXTERNAL_IP, PGPASSWORD, PORT, HTTP_PORT and the job's identity.
-    ///
-    /// # Errors
-    /// When something is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Environment(get);
         let port = env.number("PORT", DATABASE_PORT)?;
@@ -89,9 +86,6 @@ impl peer::Config {
 
 impl provision::Config {
     /// Reads PORT, FLYNN_POSTGRES, PGHOST, PGPORT, PGUSER, PGPASSWORD, APP_CONNECTIONS and KEEP_REMOVED_DAYS.
-    ///
-    /// # Errors
-    /// When something is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Environment(get);
         let service = env.get("FLYNN_POSTGRES").unwrap_or_else(|| SERVICE.to_owned());
@@ -108,9 +102,6 @@ impl provision::Config {
 
 impl backup::Config {
     /// Reads PORT, PGHOST, PGPORT, PGUSER, PGPASSWORD, BACKUP_TO, BACKUP_KEEP_DAYS and the account of a bucket.
-    ///
-    /// # Errors
-    /// When something is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Environment(get);
         Ok(Self {

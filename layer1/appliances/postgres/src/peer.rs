@@ -20,7 +20,6 @@ pub const ID_KEY: &str = "POSTGRES_ID";
 pub struct Config {
     /// The name of the service in discoverd.
     pub service: String,
-    /// The port of the database.
     pub port: u16,
     /// The address of the peer's own HTTP API. Other peers expect it one port above the database's.
     pub http: SocketAddr,

@@ -85,7 +85,6 @@ pub enum ServerError {
     #[error("{program} failed ({status}): {stderr}")]
     Failed {
         program: String,
-        /// The exit status of the program.
         status: ExitStatus,
         /// The end of its error output.
         stderr: String,

@@ -26,9 +26,6 @@ pub struct UnusedSlots(BTreeMap<String, Instant>);
 
 impl UnusedSlots {
     /// Drops the slots that were unused in every call of the last 15 minutes.
-    ///
-    /// # Errors
-    /// When a query fails.
     pub async fn drop_expired(&mut self, client: &Client, now: Instant) -> Result<(), SqlError> {
         let before = std::mem::take(&mut self.0);
         for row in with_timeout(client.query(UNUSED, &[])).await? {

@@ -9,7 +9,6 @@ use kit_clock::Wall;
 pub struct PeerId(String);
 
 impl PeerId {
-    /// The id with this text.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }

@@ -19,7 +19,6 @@ const INFORMATION: [&str; 9] = [
     "website",
 ];
 
-/// The contents of an `app.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppJson {
     /// Variables that the app expects.

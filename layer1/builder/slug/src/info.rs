@@ -24,7 +24,6 @@ impl SlugInfo {
         }
     }
 
-    /// The command of a process type.
     pub fn command(&self, process_type: &str) -> Option<&str> {
         match &self.procfile {
             Some(procfile) => procfile.command(process_type),

@@ -47,7 +47,6 @@ impl Procfile {
         self.types.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The command of a type.
     pub fn command(&self, process_type: &str) -> Option<&str> {
         let wanted = if is_web(process_type) { WEB } else { process_type };
         let found = self.types.iter().find(|(name, _)| name == wanted);

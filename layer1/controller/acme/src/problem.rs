@@ -31,7 +31,6 @@ impl Cause {
         }
     }
 
-    /// The cause with this name.
     pub fn from_name(name: &str) -> Option<Self> {
         let all = [
             Self::NoAddress,
@@ -65,7 +64,6 @@ impl OrderError {
         Self { cause, text: text.into(), retry_after: None, is_account_unknown: false }
     }
 
-    /// The domain has no address.
     pub fn no_address(domain: &str) -> Self {
         let text = format!(
             "DNS has no address for {domain}: add an A or AAAA record with the address of a host"

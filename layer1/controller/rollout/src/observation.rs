@@ -58,7 +58,6 @@ pub enum RequestPhase {
 /// A job of the new release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedJob {
-    /// The job's process type.
     pub process_type: String,
     /// Its place in the life cycle.
     pub phase: JobPhase,
@@ -100,7 +99,6 @@ pub enum JobPhase {
     },
 }
 
-/// The state of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepStatus {
     /// All requirements are met.

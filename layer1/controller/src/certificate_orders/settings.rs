@@ -7,7 +7,6 @@ use acme::{is_public, is_valid_for_order};
 /// The value of `ACME_DIRECTORY` that disables automatic certificates.
 const OFF: &str = "off";
 
-/// The settings for automatic certificates.
 #[derive(Clone, Debug)]
 pub struct CertificateSettings {
     /// The URL of the CA's directory.

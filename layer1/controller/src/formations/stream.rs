@@ -16,7 +16,6 @@ use crate::store;
 /// stream ends with an error.
 const BUFFER: usize = 16;
 
-/// The stream as a response.
 pub(crate) fn respond(controller: &Controller, since: &str) -> Response {
     let since = match since.parse::<Timestamp>() {
         Ok(since) => since,

@@ -38,7 +38,6 @@ impl ProviderError {
 
 /// The result of a request for a resource.
 pub(crate) enum Outcome {
-    /// The provider created it.
     Created(Provisioned),
     /// The provider responded that it created nothing.
     Refused(ApiError),

@@ -108,7 +108,6 @@ pub(crate) async fn delete(
     Ok(())
 }
 
-/// Adds a route to an app.
 pub(crate) async fn create_for(
     controller: &Controller,
     app: &AppId,

@@ -30,9 +30,6 @@ const SERVICE: &str = "controller";
 
 /// Starts the controller below `tasks`. It listens when this returns; requests that need the database are
 /// refused with `service_unavailable` until it is ready.
-///
-/// # Errors
-/// When it cannot listen.
 pub async fn start(mut config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let tasks = tasks.child("controller");
     let addr = config.listen;

@@ -37,7 +37,6 @@ pub(crate) async fn update(change: &Change<'_>, id: &AppId, changes: &Changes) -
     execute(change.tx(), query, values).await
 }
 
-/// An app by id or name.
 pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
     let query = format!(
         "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL \
@@ -49,7 +48,6 @@ pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
     one(db, &query, &[&id_or_name, &rows::uuid_form(id_or_name)], from_row).await
 }
 
-/// The id of an app by id or name.
 pub(crate) async fn find_id(db: &impl Db, id_or_name: &str) -> Result<AppId> {
     id(&find(db, id_or_name).await?)
 }

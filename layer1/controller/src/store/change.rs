@@ -41,7 +41,6 @@ impl<'a> Change<'a> {
         Ok(Self { tx: client.transaction().await?, events: Vec::new() })
     }
 
-    /// The transaction, for queries.
     pub(crate) fn tx(&self) -> &Transaction<'a> {
         &self.tx
     }

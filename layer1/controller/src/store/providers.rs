@@ -22,7 +22,6 @@ pub(crate) async fn insert(change: &Change<'_>, provider: &Provider) -> Result<P
     from_row(&row)
 }
 
-/// A provider by id or name.
 pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<Provider> {
     if id_or_name.contains('\0') {
         return Err(Error::NotFound);

@@ -48,7 +48,6 @@ pub(crate) async fn add(change: &Change<'_>, task: &Task) -> Result<()> {
     add_after(change, task, Duration::ZERO).await
 }
 
-/// Adds a task that is due after `delay`.
 pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration) -> Result<()> {
     let query =
         "INSERT INTO worker_jobs (task, run_at) VALUES ($1, now() + make_interval(secs => $2))";

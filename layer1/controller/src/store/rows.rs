@@ -56,7 +56,6 @@ pub(crate) fn maybe_json<T: DeserializeOwned>(
     value.map(read).transpose()
 }
 
-/// A point in time.
 pub(crate) fn time(row: &Row, column: &'static str) -> Result<Timestamp> {
     let at: DateTime<Utc> = row.try_get(column)?;
     Ok(Timestamp(at))

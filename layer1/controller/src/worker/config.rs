@@ -48,9 +48,6 @@ pub struct Config {
 
 impl Config {
     /// From the environment of the controller's app, which the worker is a process of.
-    ///
-    /// # Errors
-    /// When a variable is missing or malformed.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let config = crate::Config::from_env(get)?;
         Ok(Self {

@@ -44,9 +44,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts a worker below `tasks`. Its status page is available when this returns; it waits for the database in the
 /// background.
-///
-/// # Errors
-/// When it cannot listen.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let tasks = tasks.child("worker");
     let addr = config.listen;

@@ -98,7 +98,6 @@ impl PathPrefix {
 #[error("route {id} is not served: {reason}")]
 pub struct Problem {
     pub id: RouteId,
-    /// The reason for the problem.
     pub reason: Reason,
 }
 

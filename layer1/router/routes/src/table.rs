@@ -52,7 +52,6 @@ impl<T> Table<T> {
         Some(&self.http.get(&port)?.find(&normal(name))?.root.1)
     }
 
-    /// Finds the route of a TCP port.
     pub fn find_tcp(&self, port: u16) -> Option<&T> {
         self.tcp.get(&port).map(|(_, payload)| payload)
     }

@@ -17,7 +17,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Capacity of the queue between a source and the core.
 const UPDATES: usize = 64;
 
-/// Follows the source of routes.
 pub(crate) async fn follow_routes(source: Arc<dyn RouteSource>, events: mpsc::Sender<CoreEvent>) {
     let mut pause = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE, rand::random());
     loop {

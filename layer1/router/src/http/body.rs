@@ -18,7 +18,6 @@ use crate::service::RequestGuard;
 use crate::streams::ResponseProgress;
 use crate::worker::Worker;
 
-/// The body of a response.
 #[derive(Debug)]
 pub(crate) struct ReplyBody {
     source: Source,

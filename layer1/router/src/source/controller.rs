@@ -14,7 +14,6 @@ use super::{Following, RouteSource, RouteUpdate, SourceError};
 /// Time limit for reading the whole list.
 const LIST: Duration = Duration::from_secs(60);
 
-/// The controller as a source of routes.
 #[derive(Clone, Debug)]
 pub struct ControllerRoutes {
     client: Client,

@@ -31,7 +31,6 @@ pub trait BackendSource: Send + Sync + fmt::Debug {
     fn follow(&self, service: String, updates: mpsc::Sender<Instances>) -> Following<'_>;
 }
 
-/// A change of the routes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RouteUpdate {
     /// The complete list of routes.

@@ -12,7 +12,6 @@ pub(crate) struct PlacedJob<'a> {
     pub(crate) host: usize,
 }
 
-/// One formation and its jobs.
 #[derive(Debug)]
 pub(crate) struct FormationJobs<'a> {
     pub(crate) key: &'a FormationKey,
@@ -24,7 +23,6 @@ pub(crate) struct FormationJobs<'a> {
     runs: bool,
 }
 
-/// One process type and its jobs.
 #[derive(Debug)]
 pub(crate) struct ProcessTypeJobs<'a> {
     pub(crate) name: &'a ProcessName,

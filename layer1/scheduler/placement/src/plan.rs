@@ -64,7 +64,6 @@ pub enum Step {
 pub struct Start {
     /// The formation that the job belongs to.
     pub formation: FormationKey,
-    /// The job's process type.
     pub process: ProcessName,
     /// The host that it starts on.
     pub host: HostId,
@@ -105,7 +104,6 @@ impl fmt::Display for StartReason {
     }
 }
 
-/// A job to stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop {
     pub job: JobId,

@@ -64,7 +64,6 @@ pub struct Reservation {
     pub cpu: Millicpu,
 }
 
-/// A host of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     /// Tags that an operator gave it.
@@ -133,7 +132,6 @@ impl Process {
     }
 }
 
-/// A volume that a job needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeNeed {
     /// The mount path. It also identifies the data for the next job.
@@ -151,7 +149,6 @@ pub struct Job {
     pub host: HostId,
     /// Its formation; `None` for one-off jobs.
     pub formation: Option<FormationKey>,
-    /// The job's process type.
     pub process: ProcessName,
     /// Its place in the life cycle.
     pub state: JobState,
@@ -220,7 +217,6 @@ pub enum VolumeState {
 pub struct Retry {
     /// The formation that it belonged to.
     pub formation: FormationKey,
-    /// The job's process type.
     pub process: ProcessName,
     /// The host that it ran on. Jobs of omni types are replaced there.
     pub host: HostId,

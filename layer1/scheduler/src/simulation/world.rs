@@ -21,7 +21,6 @@ pub(super) const RELEASES: [&str; 2] =
 /// Seconds without a heartbeat after which discoverd ends a host's registration.
 const REGISTRATION_LEASE: u64 = 10;
 
-/// A host of the simulated cluster.
 #[derive(Debug)]
 pub(super) struct SimulatedHost {
     pub(super) jobs: BTreeMap<JobId, ActiveJob>,
@@ -129,7 +128,6 @@ pub(super) struct World {
     pub(super) durable: DurableState,
     /// Hosts that are real HTTP servers.
     pub(super) served: BTreeMap<HostId, HostClient>,
-    /// The latest fencing token.
     pub(super) latest_token: u64,
     pub(super) at: u64,
     pub(super) most_alive: usize,
@@ -144,7 +142,6 @@ pub(super) enum AppState {
     Forgotten,
 }
 
-/// The fate of one call.
 pub(super) enum CallOutcome {
     Delivered,
     RequestLost,
