@@ -51,7 +51,9 @@ pub enum ActionError {
     Call { action: String, source: ClientError },
     #[error("request to discoverd failed")]
     Discoverd(#[from] discoverd_api::DiscoverdError),
-    #[error("no host has image {0:?}: import it with `flynn-host image import {0} DIR`")]
+    #[error(
+        "no host has image {0:?}: import it with `flynn-host image import-all /usr/share/flynn/images`"
+    )]
     NoImage(String),
     #[error(
         "this host does not have the system image {0:?}: install the package here, or pass --images DIR"

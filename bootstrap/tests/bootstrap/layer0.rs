@@ -199,7 +199,7 @@ async fn failed_preconditions_are_reported() {
     let core = host.lock().images.remove("core").unwrap();
     assert_eq!(
         fail(options()).await,
-        "error run-app discoverd no host has image \"core\": import it with `flynn-host image import core DIR`"
+        "error run-app discoverd no host has image \"core\": import it with `flynn-host image import-all /usr/share/flynn/images`"
     );
     host.lock().images.insert("core".to_owned(), core);
     host.lock().without_network = true;
