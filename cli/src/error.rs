@@ -106,7 +106,7 @@ impl Error {
             Self::Status(_) => return None,
             Self::Verbatim(_) | Self::Target(_) | Self::Git(GitError::NotFound) => "",
             Self::Rc(error) if error.is_verbatim() => "",
-            Self::Controller(error) if error.missing_kind().is_some() => "error: ",
+            Self::Controller(error) if missing_object(error).is_some() => "error: ",
             Self::Controller(ClientError::Api { .. } | ClientError::NotFound { .. }) => "",
             Self::Message(_)
             | Self::Hinted { .. }
@@ -143,12 +143,19 @@ impl Error {
     }
 }
 
+/// The message of an error that names a missing object. Controllers of 0d0a3d3 send no kind.
+fn missing_object(error: &ClientError) -> Option<&str> {
+    let message = error.api()?.message.as_str();
+    let is_old_form = error.is_not_found() && message.ends_with("not found");
+    (error.missing_kind().is_some() || is_old_form).then_some(message)
+}
+
 fn describe(error: &ClientError) -> String {
     if matches!(error, ClientError::NotFound { .. }) {
         return NOT_FOUND.to_owned();
     }
-    if let Some(error) = error.api().filter(|error| error.missing_kind().is_some()) {
-        return error.message.clone();
+    if let Some(message) = missing_object(error) {
+        return message.to_owned();
     }
     let text = with_causes(error);
     // The router found no controller, or lost it during the request.

@@ -47,7 +47,10 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
         None => {
             let script = [databases::QUERY, "volumes", &controller];
             let list = psql(&plan, &script, Cursor::new(volumes::PERSISTENT), context).await?;
-            volumes::none_saved(&String::from_utf8_lossy(&list))
+            problems
+                .warnings
+                .extend(String::from_utf8_lossy(&list).lines().map(volumes::not_saved));
+            volumes::Restored { records: "DELETE FROM volumes;\n".to_owned(), errors: Vec::new() }
         }
     };
     problems.errors.extend(volumes.errors);

@@ -83,16 +83,12 @@ pub(super) async fn restore(
     Ok(Some(Restored { records, errors }))
 }
 
-/// The result for a backup without volumes. `persistent` is the output of [`PERSISTENT`].
-pub(super) fn none_saved(persistent: &str) -> Restored {
-    let error = |volume| {
-        format!(
-            "{volume} was not restored: the backup is from a version that did not save volumes. Its job starts with \
-             an empty volume"
-        )
-    };
-    let errors = persistent.lines().map(error).collect();
-    Restored { records: "DELETE FROM volumes;\n".to_owned(), errors }
+/// The warning for a line of [`PERSISTENT`]. It is not an error, because such a backup never claimed to have volumes.
+pub(super) fn not_saved(volume: &str) -> String {
+    format!(
+        "{volume} was not restored: the backup is from a version that did not save volumes. Its job starts with an \
+         empty volume"
+    )
 }
 
 /// The scheduler places a job by its first volume only, so only that one makes it wait.
@@ -258,14 +254,6 @@ mod tests {
             assert!(is_recorded(&restored, saved, Some("host2")));
             assert_eq!(mocks[1].lock().volumes[saved.id()], saved.volume.path);
         }
-    }
-
-    #[test]
-    fn volumes_missing_from_an_older_backup_are_reported() {
-        assert!(none_saved("").errors.is_empty());
-        let errors = none_saved("volume web:/a of app shop\nvolume web:/b of app shop\n").errors;
-        assert_eq!(errors.len(), 2);
-        assert!(errors[1].starts_with("volume web:/b of app shop was not restored"), "{errors:?}");
     }
 
     #[tokio::test]

@@ -31,6 +31,9 @@ fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
     on_restored_cluster("oldbackup", 1, &backup.to_string_lossy(), async |cluster| {
         let platform = &cluster.platform;
         ensure!(platform.sql("shop", "SELECT count(*) FROM offers")? == "1");
+        for warning in ["restored as NOT VALID", "volume web:/data of app site was not restored"] {
+            ensure!(platform.bootstrap_output.contains(warning), "{}", platform.bootstrap_output);
+        }
         check_fixture_apps(platform).await?;
         push_site(platform).await
     });

@@ -13,13 +13,14 @@ use crate::several_hosts::recovery::{loads, stop};
 use crate::update::{import_with, update};
 
 /// The messages that report an outage. The last two are git's own words when the host that received its push is gone.
-const HINTS: [&str; 8] = [
+const HINTS: [&str; 9] = [
     "the database is not available, try again",
     "may be restarting: try again",
     "A platform component was unavailable: push again",
     "the connection to the job failed (push again)",
     "because the controller restarted: push again",
     "the scheduler keeps trying",
+    "with `flynn ps`, then try again",
     "the remote end hung up",
     "returned error: 503",
 ];
