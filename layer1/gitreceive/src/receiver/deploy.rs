@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(20);
 pub(super) struct Failure {
     pub(super) error: String,
     /// The process type whose job did not start, where that is known.
-    process_type: String,
+    pub(super) process_type: String,
 }
 
 /// Waits until the new jobs have replaced the old ones, and prints meanwhile what it waits for.

@@ -207,6 +207,7 @@ async fn start(
         terminal.print_line(&format!("-----> Waiting for initial {initial} to start...")).await;
     }
     if let Err(failure) = deploy::follow(context, deployment, terminal).await? {
+        let is_web = failure.process_type == WEB || counts.keys().eq([WEB]);
         let reason = deploy::explain(context, &made.id, failure, terminal).await;
         if counts.is_empty() {
             return Err(ReceiveError::Deploy(reason));
@@ -218,8 +219,7 @@ async fn start(
                 "-----> WARN: scaling initial release down to {zeros} due to error"
             ))
             .await;
-        let is_web_only = counts.keys().eq([WEB]);
-        return Err(if is_web_only {
+        return Err(if is_web {
             ReceiveError::FirstJob(reason)
         } else {
             ReceiveError::Deploy(reason)

@@ -99,8 +99,8 @@ async fn http_and_https_answer_on_ipv6_too() {
     let (http, https) = (router.http().port(), router.https().port());
     assert_eq!(get_host(([127, 0, 0, 1], http).into(), "h", "/").await.status, 200);
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        // Without IPv6 the test ends here: the router has started.
-        return;
+        let line = b"skipped: http_and_https_answer_on_ipv6_too: this machine has no IPv6\n";
+        return std::io::Write::write_all(&mut std::io::stdout(), line).unwrap();
     }
     let loopback = std::net::Ipv6Addr::LOCALHOST;
     let answer = get_host((loopback, http).into(), "h", "/").await;
