@@ -44,13 +44,19 @@ impl Invocation {
         let mut invocation = Self::default();
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
-            let slot = match classify(&word) {
-                Global::App => &mut invocation.app,
-                Global::Cluster => &mut invocation.cluster,
-                Global::Help => return Err(EarlyExit::help(crate::commands::help::overview())),
-                Global::Version => return Err(EarlyExit::help(format!("{}\n", crate::VERSION))),
-                Global::Unknown => return Err(EarlyExit::bad_usage(USAGE)),
-                Global::Command => {
+            let slot = match word.as_str() {
+                _ if word.starts_with("-a") || abbreviates(&word, "--app") => &mut invocation.app,
+                _ if word.starts_with("-c") || abbreviates(&word, "--cluster") => {
+                    &mut invocation.cluster
+                }
+                _ if word == "-h" || abbreviates(&word, "--help") => {
+                    return Err(EarlyExit::help(crate::commands::help::overview()));
+                }
+                _ if abbreviates(&word, "--version") => {
+                    return Err(EarlyExit::help(format!("{}\n", crate::VERSION)));
+                }
+                _ if word.starts_with('-') => return Err(EarlyExit::bad_usage(USAGE)),
+                _ => {
                     invocation.command = word;
                     invocation.rest = words.collect();
                     return Ok(invocation);
@@ -63,28 +69,10 @@ impl Invocation {
     }
 }
 
-enum Global {
-    App,
-    Cluster,
-    Help,
-    Version,
-    Unknown,
-    Command,
-}
-
-fn classify(word: &str) -> Global {
+/// Whether the word, without an attached value, is a prefix of the long option.
+fn abbreviates(word: &str, option: &str) -> bool {
     let long = word.split_once('=').map_or(word, |(name, _)| name);
-    let is_prefix_of =
-        |name: &str| long.len() > 2 && long.starts_with("--") && name.starts_with(long);
-    match word {
-        _ if word.starts_with("-a") || is_prefix_of("--app") => Global::App,
-        _ if word.starts_with("-c") || is_prefix_of("--cluster") => Global::Cluster,
-        "-h" => Global::Help,
-        _ if is_prefix_of("--help") => Global::Help,
-        _ if is_prefix_of("--version") => Global::Version,
-        _ if word.starts_with('-') => Global::Unknown,
-        _ => Global::Command,
-    }
+    long.len() > 2 && option.starts_with(long)
 }
 
 /// `-ax` and `--app=x` carry their value.

@@ -37,7 +37,6 @@ const SIGTERM: u8 = 15;
 const SIGWINCH: u32 = 28;
 
 /// Where the job's input comes from and its standard output goes.
-#[derive(Debug)]
 pub(crate) struct Ends {
     pub(crate) input: Source,
     /// A file that is created only if the job succeeds; `None` for stdout.
@@ -51,13 +50,11 @@ impl Ends {
     }
 }
 
-/// Whether both stdin and stdout are terminals.
-pub(crate) fn is_interactive() -> bool {
-    kit_terminal::is_there()
-}
-
-/// Requests a TTY with the local terminal's size and type.
+/// Requests a TTY with the local terminal's size and type, if both stdin and stdout are terminals.
 pub(crate) fn with_terminal(mut job: NewJob, term: Option<&str>) -> NewJob {
+    if !kit_terminal::is_there() {
+        return job;
+    }
     job.tty = true;
     if let Some((lines, columns)) = kit_terminal::size() {
         (job.tty_lines, job.tty_columns) = (lines, columns);
@@ -83,7 +80,8 @@ pub(crate) async fn run(
     let connection = controller.run_job_attached(app, job).await?;
     let signals = Signals::take()?;
     let mut file = ends.output.as_deref().map(Output::begin).transpose()?;
-    let raw = if job.tty { Some(Raw::enter().map_err(terminal_failed)?) } else { None };
+    let raw = job.tty.then(Raw::enter).transpose();
+    let raw = raw.map_err(Error::io("could not use the terminal"))?;
     let (reader, writer) = Attachment::over(connection).split();
     let writer = Mutex::new(writer);
     let ended = {
@@ -97,11 +95,10 @@ pub(crate) async fn run(
         tokio::select! {
             ended = outputs => ended,
             signal = signals => {
-                Err(Error::ended(128 + signal, "the job did not exit after SIGKILL"))
+                let message = "the job did not exit after SIGKILL".to_owned();
+                Err(Error::Ended { message, status: 128 + signal })
             }
-            source = inputs => {
-                Err(Error::Io { what: "could not read the input".to_owned(), source })
-            }
+            source = inputs => Err(Error::io("could not read the input")(source)),
         }
     };
     drop(raw);
@@ -111,8 +108,8 @@ pub(crate) async fn run(
     if status == 0 {
         return file.map_or(Ok(()), Output::finish);
     }
-    let signal = fatal_signal(i64::from(status)).filter(|_| !is_explained && !was_interrupted());
-    if let Some((number, name)) = signal {
+    let is_explained = is_explained || INTERRUPTED.load(Ordering::SeqCst);
+    if let Some((number, name)) = fatal_signal(i64::from(status)).filter(|_| !is_explained) {
         context.stderr(format!("the process was killed by signal {number} ({name})"))?;
     }
     Err(Error::Status(u8::try_from(status).unwrap_or(u8::MAX)))
@@ -122,10 +119,6 @@ struct Exit {
     status: u32,
     /// The host has printed the reason.
     is_explained: bool,
-}
-
-fn terminal_failed(source: std::io::Error) -> Error {
-    Error::Io { what: "could not use the terminal".to_owned(), source }
 }
 
 /// Prints the job's output until it exits.
@@ -172,10 +165,6 @@ pub fn status_of_signal(signal: u8) -> Option<u8> {
         EXIT_FAILED => Some(128 + signal),
         _ => None,
     }
-}
-
-fn was_interrupted() -> bool {
-    INTERRUPTED.load(Ordering::SeqCst)
 }
 
 /// Receives SIGINT and SIGTERM on behalf of the job.

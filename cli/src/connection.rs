@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) use controller_api::Client as Controller;
 use kit_http::{Client, ClientError};
 
-pub(crate) use events::{Events, EventsEnd};
+pub(crate) use events::Events;
 
 use crate::error::Error;
 use crate::rc::Cluster;
@@ -34,11 +34,6 @@ pub(crate) fn optional<T>(result: Result<T, ClientError>) -> Result<Option<T>, E
     }
 }
 
-/// Parses an ID from the command line. No object can have a malformed ID.
-pub(crate) fn parse_id<T: std::str::FromStr>(kind: &str, text: &str) -> Result<T, Error> {
-    text.parse().map_err(|_| Error::msg(format!("{kind} {text:?} not found")))
-}
-
 /// Whether the requested object does not exist, by status or by error code.
 pub(crate) fn is_missing(error: &ClientError) -> bool {
     let code = error.api_code();
@@ -47,8 +42,16 @@ pub(crate) fn is_missing(error: &ClientError) -> bool {
         || code == Some(kit_http::ErrorCode::ObjectNotFound)
 }
 
+/// Creates a client for the cluster's image registry.
+pub(crate) fn image_client(cluster: &Cluster) -> Result<Client, Error> {
+    if cluster.image_url.is_empty() {
+        return Err(Error::verbatim("cluster: missing ImageURL .flynnrc config"));
+    }
+    client_of(cluster, &cluster.image_url)
+}
+
 /// A client with the cluster's key for one of its services.
-pub(crate) fn client_of(cluster: &Cluster, url: &str) -> Result<Client, Error> {
+fn client_of(cluster: &Cluster, url: &str) -> Result<Client, Error> {
     let mut builder =
         Client::builder(url).key(&cluster.key).request_timeout(CALL_TIMEOUT).retry_for(RETRY_FOR);
     if url.starts_with("https://") {

@@ -56,11 +56,6 @@ impl Error {
         Self::Verbatim(message.into())
     }
 
-    /// A message with an exit status other than 1.
-    pub(crate) fn ended(status: u8, message: impl Into<String>) -> Self {
-        Self::Ended { message: message.into(), status }
-    }
-
     /// Adds a line with the next step for the user.
     pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
         Self::Hinted { error: Box::new(self), hint: hint.into() }

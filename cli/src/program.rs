@@ -4,7 +4,6 @@ use crate::arguments::Invocation;
 use crate::commands::Command;
 use crate::context::{Context, Streams};
 use crate::environment::Environment;
-use crate::error::Result;
 use crate::target::TargetArgs;
 
 /// Runs one invocation. `words` do not include the program's own name.
@@ -21,7 +20,11 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
         cluster: invocation.cluster.or_else(|| environment.cluster.clone()),
     };
     let mut context = Context { environment, args, words: invocation.rest.clone(), streams };
-    match dispatch(&invocation.command, &invocation.rest, &mut context).await {
+    let result = match Command::named(&invocation.command) {
+        Some(command) => command.run(&invocation.rest, &mut context).await,
+        None => Err(Command::unknown(&invocation.command)),
+    };
+    match result {
         Ok(()) => 0,
         Err(error) => {
             if let Some(message) = error.message() {
@@ -30,11 +33,4 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
             error.status()
         }
     }
-}
-
-async fn dispatch(name: &str, rest: &[String], context: &mut Context<'_>) -> Result<()> {
-    let Some(command) = Command::named(name) else {
-        return Err(Command::unknown(name));
-    };
-    command.run(rest, context).await
 }

@@ -83,8 +83,13 @@ fn from_remotes<'rc>(
         return Err(TargetError::NoApp);
     }
     let remotes = git.push_remotes().map_err(|_| TargetError::NoApp)?;
+    // This setting picks one of several remotes.
     if let Some(chosen) = git.config_value("flynn.remote") {
-        return configured(chosen, &remotes, args, rc, environment);
+        let Some(remote) = remotes.iter().find(|remote| remote.name == chosen) else {
+            let directory = environment.directory.display().to_string();
+            return Err(TargetError::NoSuchRemote { remote: chosen, directory });
+        };
+        return app_of_url(&remote.url, args, rc).ok_or(TargetError::ForeignRemote(chosen));
     }
     let mut found: Vec<(&Remote, (&Cluster, String))> = remotes
         .iter()
@@ -97,21 +102,6 @@ fn from_remotes<'rc>(
             found.iter().map(|(remote, _)| remote.name.clone()).collect(),
         )),
     }
-}
-
-/// `git config flynn.remote` picks one of several.
-fn configured<'rc>(
-    chosen: String,
-    remotes: &[Remote],
-    args: &TargetArgs,
-    rc: &'rc Rc,
-    environment: &Environment,
-) -> Result<(&'rc Cluster, String), TargetError> {
-    let Some(remote) = remotes.iter().find(|remote| remote.name == chosen) else {
-        let directory = environment.directory.display().to_string();
-        return Err(TargetError::NoSuchRemote { remote: chosen, directory });
-    };
-    app_of_url(&remote.url, args, rc).ok_or(TargetError::ForeignRemote(chosen))
 }
 
 /// The cluster and app a remote's URL belongs to; with `-c` only that cluster counts.

@@ -27,16 +27,6 @@ pub(crate) enum Source {
     Nothing,
 }
 
-impl std::fmt::Debug for Source {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Stdin => "Stdin",
-            Self::Made(_) => "Made",
-            Self::Nothing => "Nothing",
-        })
-    }
-}
-
 /// Forwards input and window sizes. Returns only if the input cannot be read.
 pub(super) async fn pass(source: Source, tty: bool, writer: &Mutex<FrameWriter>) -> io::Error {
     let piped = async {

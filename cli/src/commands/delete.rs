@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_api::{AppDeletion, AppDeletionEvent, EventFilter, EventType};
 use tokio::time::Instant;
 
-use crate::connection::{Controller, Events, EventsEnd, connect};
+use crate::connection::{Controller, Events, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -54,13 +54,8 @@ async fn delete(controller: &Controller, app: &str) -> Result<AppDeletion> {
     let filter = EventFilter::of_app(app).types(&[EventType::AppDeletion]);
     let mut events = Events::open(controller, &filter, false).await?;
     controller.delete_app(app).await?;
-    let event = match events.next(Some(Instant::now() + TIMEOUT)).await {
-        Ok(event) => event,
-        Err(EventsEnd::TimedOut) => {
-            return Err(Error::verbatim("timed out waiting for app deletion"));
-        }
-        Err(EventsEnd::Failed(error)) => return Err(error),
-    };
+    let event = events.next(Instant::now() + TIMEOUT).await?;
+    let event = event.ok_or_else(|| Error::verbatim("timed out waiting for app deletion"))?;
     let result: AppDeletionEvent =
         event.data_as().map_err(Error::about("invalid deletion event"))?;
     if result.error.is_empty() {

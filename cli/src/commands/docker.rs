@@ -6,12 +6,11 @@ use controller_api::Release;
 use registry_api::{META_DIGEST, META_IMAGE};
 
 use super::deploy;
-use crate::connection::connect;
+use crate::connection::{connect, image_client};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{Engine, Image, default_platform};
 use crate::rc::Cluster;
-use upload::ImageService;
 
 /// The user name for the cluster's registry, which checks only the password.
 const USER: &str = "user";
@@ -58,11 +57,11 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let (cluster, app) = (target.cluster, target.app?);
     context.stderr(format!("deploying Docker image: {name}"))?;
-    let service = ImageService::new(&cluster)?;
+    let service = image_client(&cluster)?;
     let controller = connect(&cluster)?;
     let owner = controller.app(&app).await?;
     let mut image = export(name, context)?;
-    let artifact = service.upload(&mut image, context).await?;
+    let artifact = upload::upload(&service, &mut image, context).await?;
     let run = &image.config.config;
     let mut main = "";
     let edit = |release: &mut Release| {

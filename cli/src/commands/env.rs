@@ -91,9 +91,7 @@ fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>> 
 
 async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let Some(release) = deploy::current(&controller, &app).await? else {
-        return Ok(());
-    };
+    let Some(release) = deploy::current(&controller, &app).await? else { return Ok(()) };
     let vars = effective_env(&release, process_type)?;
     let lines = vars.iter().map(|(name, value)| listing::line(name, value));
     context.print(&lines.collect::<String>())

@@ -74,17 +74,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn read(file: Option<String>, context: &mut Context<'_>) -> Result<Parts> {
-    match file {
-        None => Parts::read(&mut *context.streams.input),
-        Some(file) => {
-            let opened = std::fs::File::open(context.environment.directory.join(file));
-            Parts::read(
-                opened.map_err(|error| {
-                    Error::verbatim(format!("error opening export file: {error}"))
-                })?,
-            )
-        }
-    }
+    let Some(file) = file else { return Parts::read(&mut *context.streams.input) };
+    let opened = std::fs::File::open(context.environment.directory.join(file));
+    let failed = |error| Error::verbatim(format!("error opening export file: {error}"));
+    Parts::read(opened.map_err(failed)?)
 }
 
 struct Import {

@@ -62,26 +62,17 @@ async fn list(process_type: Option<&str>, context: &mut Context<'_>) -> Result<(
 
 /// `web:`, then one cell for each kind with a limit, by name.
 fn row(name: &str, resources: &Resources) -> Vec<String> {
-    let mut cells: Vec<String> = resources
-        .0
-        .iter()
-        .filter_map(|(kind, resource)| {
-            resource.limit.map(|limit| format!("{kind}={}", shown(kind, limit)))
-        })
-        .collect();
+    let limits = resources.0.iter().filter_map(|(kind, resource)| match kind.as_str() {
+        "memory" | "temp_disk" => Some(format!("{kind}={}", format_size(resource.limit?))),
+        _ => Some(format!("{kind}={}", resource.limit?)),
+    });
+    let mut cells: Vec<String> = limits.collect();
     cells.sort();
     if cells.is_empty() {
         cells.push(String::new());
     }
     cells.insert(0, format!("{name}:"));
     cells
-}
-
-fn shown(kind: &str, limit: i64) -> String {
-    match kind {
-        "memory" | "temp_disk" => format_size(limit),
-        _ => limit.to_string(),
-    }
 }
 
 async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -> Result<()> {

@@ -141,21 +141,16 @@ impl LogStream {
     fn print_messages(&mut self, bytes: &[u8], context: &mut Context<'_>) -> Result<usize> {
         let mut messages = serde_json::Deserializer::from_slice(bytes).into_iter::<Message>();
         let mut read = 0;
-        loop {
-            match messages.next() {
-                Some(Ok(message)) => {
-                    read = messages.byte_offset();
-                    self.print(&message, context)?;
-                }
-                Some(Err(error)) if error.is_eof() => return Ok(read),
-                Some(Err(error)) => {
-                    return Err(Error::msg(format!(
-                        "invalid log line from the controller: {error}"
-                    )));
-                }
-                None => return Ok(read),
+        while let Some(message) = messages.next() {
+            if message.as_ref().is_err_and(serde_json::Error::is_eof) {
+                break;
             }
+            let invalid =
+                |error| Error::msg(format!("invalid log line from the controller: {error}"));
+            self.print(&message.map_err(invalid)?, context)?;
+            read = messages.byte_offset();
         }
+        Ok(read)
     }
 
     fn print(&mut self, message: &Message, context: &mut Context<'_>) -> Result<()> {

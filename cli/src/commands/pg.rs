@@ -143,10 +143,7 @@ async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Re
                 --tabs=4 --quit-if-one-screen --no-init --quit-at-eof"
                     .to_owned(),
             );
-            let term = context.environment.term.clone();
-            if attached::is_interactive() {
-                job = attached::with_terminal(job, term.as_deref());
-            }
+            let job = attached::with_terminal(job, context.environment.term.as_deref());
             attached::run(&controller, &app, &job, Ends::here(), context).await
         }
         Tool::Dump { quiet: _, format, file } => {

@@ -136,12 +136,8 @@ async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) ->
         }
         None => {
             let request = ResourceReq { apps: vec![app.clone()], ..ResourceReq::default() };
-            match controller.provision_resource(provider, &request).await {
-                Ok(resource) => resource,
-                Err(error) => {
-                    return Err(explain_unknown_provider(&controller, provider, error).await);
-                }
-            }
+            let created = controller.provision_resource(provider, &request).await;
+            explain_unknown_provider(&controller, provider, created).await?
         }
     };
     let release = attach(&controller, &app, provider, &resource, name, context).await?;
@@ -284,10 +280,8 @@ async fn print_restore_command(
 
 async fn removed(provider: &str, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    let removed = match controller.removed_resources(provider).await {
-        Ok(removed) => removed,
-        Err(error) => return Err(explain_unknown_provider(&controller, provider, error).await),
-    };
+    let removed = controller.removed_resources(provider).await;
+    let removed = explain_unknown_provider(&controller, provider, removed).await?;
     let mut table = Table::with_header(&["ID", "APPS", "SIZE", "REMOVED", "KEPT UNTIL"]);
     let now = chrono::Utc::now();
     for resource in removed {
@@ -311,20 +305,16 @@ async fn restore(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     require_free(&controller, &app, name.as_deref()).await?;
-    let resource = match controller.restore_resource(provider, removed, &[&app]).await {
-        Ok(resource) => resource,
-        Err(error) => return Err(explain_unknown_provider(&controller, provider, error).await),
-    };
+    let resource = controller.restore_resource(provider, removed, &[&app]).await;
+    let resource = explain_unknown_provider(&controller, provider, resource).await?;
     let release = attach(&controller, &app, provider, &resource, name, context).await?;
     context.stderr(format!("Restored resource {} and created release {release}.", id_of(&resource)))
 }
 
 /// The app's resource of the provider, if it has exactly one.
 async fn sole_resource(controller: &Controller, app: &str, provider: &str) -> Result<Resource> {
-    let found = match controller.provider(provider).await {
-        Ok(found) => found,
-        Err(error) => return Err(explain_unknown_provider(controller, provider, error).await),
-    };
+    let found = controller.provider(provider).await;
+    let found = explain_unknown_provider(controller, provider, found).await?;
     let resources = controller.app_resources(app).await?;
     let mut of_provider = resources.into_iter().filter(|resource| resource.provider == found.id);
     match (of_provider.next(), of_provider.next()) {
@@ -337,31 +327,27 @@ async fn sole_resource(controller: &Controller, app: &str, provider: &str) -> Re
 }
 
 /// Replaces a not-found error with a list of the providers if the cause is an unknown provider.
-async fn explain_unknown_provider(
+async fn explain_unknown_provider<T>(
     controller: &Controller,
     name: &str,
-    error: ClientError,
-) -> Error {
-    let error = Error::from(error);
-    if !error.is_missing() || error.is_about_the_app() {
-        return error;
+    result: Result<T, ClientError>,
+) -> Result<T> {
+    let result = result.map_err(Error::from);
+    if !result.as_ref().is_err_and(|error| error.is_missing() && !error.is_about_the_app()) {
+        return result;
     }
-    let Ok(known) = controller.providers().await else {
-        return error;
-    };
+    let Ok(known) = controller.providers().await else { return result };
     if known.iter().any(|provider| provider.name == name) {
-        return error;
+        return result;
     }
     let names: Vec<&str> = known.iter().map(|provider| provider.name.as_str()).collect();
     let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    Error::msg(format!("unknown provider {name:?} (available: {names})"))
+    Err(Error::msg(format!("unknown provider {name:?} (available: {names})")))
 }
 
 pub(super) fn required_id(resource: &Resource) -> Result<&ResourceId> {
-    resource
-        .id
-        .as_ref()
-        .ok_or_else(|| Error::msg("the controller returned a resource without an ID"))
+    let id = resource.id.as_ref();
+    id.ok_or_else(|| Error::msg("the controller returned a resource without an ID"))
 }
 
 pub(super) fn id_of(resource: &Resource) -> String {

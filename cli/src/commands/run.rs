@@ -80,12 +80,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         let job = controller.run_job(&app, &job).await?;
         return context.stderr(super::ps::shown_id(&job));
     }
-    let term = context.environment.term.clone();
-    let job = if attached::is_interactive() {
-        attached::with_terminal(job, term.as_deref())
-    } else {
-        job
-    };
+    let job = attached::with_terminal(job, context.environment.term.as_deref());
     attached::run(&controller, &app, &job, Ends::here(), context).await
 }
 
@@ -114,7 +109,7 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
         command = [shell, "-c", only].map(str::to_owned).into();
     }
     command.splice(0..0, entrypoint);
-    if is_slug && command.first().is_none_or(|first| !is_slug_init(first)) {
+    if is_slug && command.first().is_none_or(|first| Path::new(first) != Path::new(SLUG_INIT)) {
         command.insert(0, SLUG_INIT.to_owned());
     }
     let mut job = NewJob {
@@ -140,10 +135,6 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
 /// Whether an argument contains shell syntax, and so cannot be an executable's name.
 pub(super) fn needs_shell(word: &str) -> bool {
     word.contains(|c: char| c.is_whitespace() || "|&;<>()$`\\\"'*?[]{}~#!".contains(c))
-}
-
-fn is_slug_init(program: &str) -> bool {
-    Path::new(program) == Path::new(SLUG_INIT)
 }
 
 fn listed(text: Option<&str>) -> Vec<String> {

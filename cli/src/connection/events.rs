@@ -21,15 +21,6 @@ pub(crate) struct Events {
     last_id: i64,
 }
 
-/// Why there is no next event.
-#[derive(Debug)]
-pub(crate) enum EventsEnd {
-    /// The deadline has passed.
-    TimedOut,
-    /// The stream broke and could not be reopened.
-    Failed(Error),
-}
-
 impl Events {
     /// Opens the stream. With `past`, stored events come first.
     pub(crate) async fn open(
@@ -42,17 +33,12 @@ impl Events {
         Ok(Self { controller: controller.clone(), filter: filter.clone(), stream, last_id: 0 })
     }
 
-    /// The next event, if it comes before the deadline.
-    pub(crate) async fn next(&mut self, deadline: Option<Instant>) -> Result<Event, EventsEnd> {
-        match deadline {
-            None => self.next_event().await,
-            Some(deadline) => {
-                timeout_at(deadline, self.next_event()).await.unwrap_or(Err(EventsEnd::TimedOut))
-            }
-        }
+    /// The next event, or `None` at the deadline. Fails if the stream broke and could not be reopened.
+    pub(crate) async fn next(&mut self, deadline: Instant) -> Result<Option<Event>, Error> {
+        timeout_at(deadline, self.next_event()).await.ok().transpose()
     }
 
-    async fn next_event(&mut self) -> Result<Event, EventsEnd> {
+    async fn next_event(&mut self) -> Result<Event, Error> {
         loop {
             match self.stream.next_event().await {
                 Some(Ok(event)) if event.id != 0 && event.id <= self.last_id => {}
@@ -66,7 +52,7 @@ impl Events {
         }
     }
 
-    async fn reopen(&mut self, why: Option<SseError>) -> Result<(), EventsEnd> {
+    async fn reopen(&mut self, why: Option<SseError>) -> Result<(), Error> {
         let why = why.map(|error| error.to_string());
         tracing::debug!(why, "event stream closed, reconnecting");
         let give_up = Instant::now() + RECONNECT_FOR;
@@ -77,9 +63,7 @@ impl Events {
                     self.stream = stream;
                     return Ok(());
                 }
-                Err(error) if Instant::now() >= give_up => {
-                    return Err(EventsEnd::Failed(error.into()));
-                }
+                Err(error) if Instant::now() >= give_up => return Err(error.into()),
                 Err(_) => {}
             }
         }

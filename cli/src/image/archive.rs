@@ -78,9 +78,8 @@ impl Archive {
         }
         match compression(path).map_err(Error::io(format!("cannot read {name}")))? {
             Compression::None => {
-                let parts = parts(path)
-                    .map_err(Error::io(format!("{name} is not a valid image archive")))?;
-                Ok(Self::from_parts(name, parts, None))
+                let files = index(&name, path)?;
+                Ok(Self { name, files, blobs: BTreeMap::new(), _temporary: None })
             }
             Compression::Gzip => {
                 let unpacked = gunzip(path).map_err(Error::io(format!("cannot read {name}")))?;
@@ -94,17 +93,8 @@ impl Archive {
     /// Opens a temporary tar and takes ownership of it.
     pub(super) fn from_temporary(name: String, tar: NamedTempFile) -> Result<Self, Error> {
         let path = tar.into_temp_path();
-        let parts =
-            parts(&path).map_err(Error::io(format!("{name} is not a valid image archive")))?;
-        Ok(Self::from_parts(name, parts, Some(path)))
-    }
-
-    fn from_parts(
-        name: String,
-        parts: BTreeMap<String, Part>,
-        temporary: Option<TempPath>,
-    ) -> Self {
-        Self { name, files: Files::Tar(parts), blobs: BTreeMap::new(), _temporary: temporary }
+        let files = index(&name, &path)?;
+        Ok(Self { name, files, blobs: BTreeMap::new(), _temporary: Some(path) })
     }
 
     /// The archive's only image, or the one for `platform`.
@@ -238,6 +228,10 @@ impl Part {
         file.seek(SeekFrom::Start(self.offset)).await?;
         Ok(ReaderStream::with_capacity(file.take(self.size), CHUNK_SIZE).boxed())
     }
+}
+
+fn index(name: &str, tar: &Path) -> Result<Files, Error> {
+    parts(tar).map(Files::Tar).map_err(Error::io(format!("{name} is not a valid image archive")))
 }
 
 /// Indexes the files of a tar. Older Docker versions store a repeated layer once and link to it.

@@ -22,7 +22,7 @@ use serde::Deserialize;
 
 use super::login::{self, Login};
 use super::{Blob, Image, LayerFile, MAX_INDEXES, Step, default_platform, follow};
-use crate::connection::{client_of, public_trust};
+use crate::connection::{image_client, public_trust};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
@@ -90,11 +90,8 @@ impl Registry {
 
     /// A repository of the cluster's own registry.
     pub(crate) fn of_cluster(cluster: &Cluster, repository: String) -> Result<Self> {
-        if cluster.image_url.is_empty() {
-            return Err(Error::verbatim("cluster: missing ImageURL .flynnrc config"));
-        }
         Ok(Self {
-            http: client_of(cluster, &cluster.image_url)?,
+            http: image_client(cluster)?,
             host: cluster.image_url.clone(),
             repository,
             login: None,

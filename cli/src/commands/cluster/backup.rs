@@ -95,7 +95,8 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             missing
         }
     };
-    if (args.no_volumes || !includes_volumes(&controller).await?)
+    // Older controllers lack this endpoint, and do not include volumes in their backups.
+    if (args.no_volumes || optional(controller.persistent_volumes("controller").await)?.is_none())
         && let Some(names) = volume_names(&controller).await?
     {
         let excluded = format!("Not in the backup: the files in {names}");
@@ -257,11 +258,6 @@ async fn final_status(controller: &Controller, id: &str) -> Result<ClusterBackup
     let events = controller.events(&filter, Some(1)).await?;
     let backup = events.iter().find_map(|event| event.data_as().ok());
     backup.ok_or_else(|| Error::msg("cannot verify the backup: the controller has no record of it"))
-}
-
-/// Whether the controller's version includes volumes in its backups.
-async fn includes_volumes(controller: &Controller) -> Result<bool> {
-    Ok(optional(controller.persistent_volumes("controller").await)?.is_some())
 }
 
 /// The names of the volumes of apps. None if there are none.

@@ -9,62 +9,47 @@ use kit_artifact::Layer;
 use kit_http::{Client, Request};
 use kit_oci::Compression;
 
-use crate::connection::client_of;
 use crate::context::Context;
 use crate::error::Error;
 use crate::image::Image;
-use crate::rc::Cluster;
 
 /// Includes the conversion, which finishes before the response.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
-pub(super) struct ImageService {
-    http: Client,
+/// Uploads the image and returns its artifact.
+pub(super) async fn upload(
+    http: &Client,
+    image: &mut Image,
+    context: &mut Context<'_>,
+) -> Result<Artifact, Error> {
+    let mut layers = Vec::new();
+    for at in 0..image.manifest.layers.len() {
+        let id = image.config.rootfs.diff_ids[at].hex().to_owned();
+        context.stderr(format!("uploading layer {id}"))?;
+        layers.push(layer(http, image, at, &id).await?);
+    }
+    let manifest = kit_oci::image_manifest(&image.config, layers);
+    let manifest = manifest.map_err(Error::about("cannot use the image"))?;
+    Ok(http.post_json("/artifact", &manifest).await?)
 }
 
-impl ImageService {
-    pub(super) fn new(cluster: &Cluster) -> Result<Self, Error> {
-        if cluster.image_url.is_empty() {
-            return Err(Error::verbatim("cluster: missing ImageURL .flynnrc config"));
-        }
-        Ok(Self { http: client_of(cluster, &cluster.image_url)? })
+/// Returns the stored layer, uploading it if necessary.
+async fn layer(http: &Client, image: &mut Image, at: usize, id: &str) -> Result<Layer, Error> {
+    let path = format!("/layer/{id}");
+    match http.get_json(&path).await {
+        Ok(layer) => return Ok(layer),
+        Err(error) if error.is_not_found() => {}
+        Err(error) => return Err(error.into()),
     }
-
-    /// Uploads the image and returns its artifact.
-    pub(super) async fn upload(
-        &self,
-        image: &mut Image,
-        context: &mut Context<'_>,
-    ) -> Result<Artifact, Error> {
-        let mut layers = Vec::new();
-        for at in 0..image.manifest.layers.len() {
-            let id = image.config.rootfs.diff_ids[at].hex().to_owned();
-            context.stderr(format!("uploading layer {id}"))?;
-            layers.push(self.layer(image, at, &id).await?);
-        }
-        let manifest = kit_oci::image_manifest(&image.config, layers);
-        let manifest = manifest.map_err(Error::about("cannot use the image"))?;
-        Ok(self.http.post_json("/artifact", &manifest).await?)
-    }
-
-    /// Returns the stored layer, uploading it if necessary.
-    async fn layer(&self, image: &mut Image, at: usize, id: &str) -> Result<Layer, Error> {
-        let path = format!("/layer/{id}");
-        match self.http.get_json(&path).await {
-            Ok(layer) => return Ok(layer),
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-        }
-        let layer = image.manifest.layers[at].clone();
-        let mut request = Request::new(Method::POST, &path)
-            .header(CONTENT_TYPE, "application/x-tar")?
-            .timeout(UPLOAD_TIMEOUT);
-        request = match Compression::from_media_type(&layer.media_type) {
-            Some(Compression::Gzip) => request.header(CONTENT_ENCODING, "gzip")?,
-            Some(Compression::Zstd) => request.header(CONTENT_ENCODING, "zstd")?,
-            Some(Compression::None) | None => request,
-        };
-        let blob = image.open(&layer).await?;
-        Ok(self.http.call(request.body_stream(blob)).await?)
-    }
+    let layer = image.manifest.layers[at].clone();
+    let mut request = Request::new(Method::POST, &path)
+        .header(CONTENT_TYPE, "application/x-tar")?
+        .timeout(UPLOAD_TIMEOUT);
+    request = match Compression::from_media_type(&layer.media_type) {
+        Some(Compression::Gzip) => request.header(CONTENT_ENCODING, "gzip")?,
+        Some(Compression::Zstd) => request.header(CONTENT_ENCODING, "zstd")?,
+        Some(Compression::None) | None => request,
+    };
+    let blob = image.open(&layer).await?;
+    Ok(http.call(request.body_stream(blob)).await?)
 }

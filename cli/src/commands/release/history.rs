@@ -69,11 +69,7 @@ impl History {
                 self.deployments.iter().filter(move |deployment| deployment.status == Some(status));
             ended.filter_map(|deployment| deployment.new_release.as_ref()).collect::<BTreeSet<_>>()
         };
-        let served = with(DeploymentStatus::Complete);
-        with(DeploymentStatus::Failed)
-            .into_iter()
-            .filter(|release| !served.contains(release))
-            .collect()
+        &with(DeploymentStatus::Failed) - &with(DeploymentStatus::Complete)
     }
 }
 

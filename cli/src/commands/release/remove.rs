@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_api::{EventFilter, EventType, ReleaseDeletionEvent};
 use tokio::time::Instant;
 
-use crate::connection::{Events, EventsEnd, parse_id};
+use crate::connection::Events;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -16,17 +16,13 @@ pub(super) async fn run(yes: bool, id: &str, context: &mut Context<'_>) -> Resul
     if !yes && !context.confirm(&format!("Are you sure you want to delete release {id:?}?"))? {
         return Ok(());
     }
-    let release = parse_id("release", id)?;
+    // No release can have a malformed ID.
+    let release = id.parse().map_err(|_| Error::msg(format!("release {id:?} not found")))?;
     let filter = EventFilter::of_app(&app).types(&[EventType::ReleaseDeletion]).object(id);
     let mut events = Events::open(&controller, &filter, false).await?;
     controller.delete_release(&app, &release).await?;
-    let event = match events.next(Some(Instant::now() + TIMEOUT)).await {
-        Ok(event) => event,
-        Err(EventsEnd::TimedOut) => {
-            return Err(Error::msg("timed out waiting for release deletion"));
-        }
-        Err(EventsEnd::Failed(error)) => return Err(error),
-    };
+    let event = events.next(Instant::now() + TIMEOUT).await?;
+    let event = event.ok_or_else(|| Error::msg("timed out waiting for release deletion"))?;
     let result: ReleaseDeletionEvent =
         event.data_as().map_err(Error::about("invalid deletion event"))?;
     if !result.error.is_empty() {

@@ -182,7 +182,7 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
             context.stdout(format!("{} listening on port {}", update.id, saved.port))?
         }
     }
-    match update.settings.wants_certificate() {
+    match update.settings.auto_certificate {
         true => managed::wait(&controller, &app, &saved, context).await,
         false => Ok(()),
     }

@@ -27,33 +27,20 @@ impl Files {
                 ));
             }
         };
-        let stdin =
-            if certificate == "-" || key == "-" { read_stdin(context)? } else { String::new() };
-        let certificate = section(certificate, &stdin, "CERTIFICATE", context)?;
-        let key = section(key, &stdin, "PRIVATE KEY", context)?;
+        let mut stdin = String::new();
+        if certificate == "-" || key == "-" {
+            let read = std::io::Read::read_to_string(&mut context.streams.input, &mut stdin);
+            read.map_err(Error::io("could not read the certificate and key"))?;
+        }
+        let mut read = |file: &str, label: &str| {
+            if file == "-" { Ok(sections(&stdin, label)) } else { context.read_text(file) }
+        };
+        let (certificate, key) = (read(certificate, "CERTIFICATE")?, read(key, "PRIVATE KEY")?);
         Ok(Some(Certificate::new(&certificate, &key)))
     }
 }
 
-fn read_stdin(context: &mut Context<'_>) -> Result<String, Error> {
-    let mut text = String::new();
-    let read = std::io::Read::read_to_string(&mut context.streams.input, &mut text);
-    read.map(|_| text).map_err(Error::io("could not read the certificate and key"))
-}
-
-/// A file's content, or stdin's sections whose label ends with `label`.
-fn section(
-    file: &str,
-    stdin: &str,
-    label: &str,
-    context: &mut Context<'_>,
-) -> Result<String, Error> {
-    if file == "-" {
-        return Ok(sections(stdin, label));
-    }
-    context.read_text(file)
-}
-
+/// The PEM sections whose label ends with `label`.
 fn sections(text: &str, label: &str) -> String {
     let (mut found, mut inside) = (String::new(), false);
     for line in text.lines() {

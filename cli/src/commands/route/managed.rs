@@ -56,7 +56,7 @@ pub(super) fn problem(route: &Route) -> Option<String> {
     let problem = managed.problem.as_ref()?;
     let what =
         if managed.issued { "could not renew its certificate" } else { "has no certificate" };
-    let next = time(managed.next_order);
+    let next = managed.next_order.format("%Y-%m-%d %H:%M UTC");
     Some(format!("{} {what}: {problem}. Next attempt: {next}", route.domain))
 }
 
@@ -67,10 +67,6 @@ pub(super) fn shown(route: &Route, now: DateTime<Utc>) -> String {
         Some(managed) if !managed.issued => "ordered".to_owned(),
         Some(_) | None => validity::shown(route.certificate.as_ref(), now),
     }
-}
-
-fn time(time: DateTime<Utc>) -> String {
-    time.format("%Y-%m-%d %H:%M UTC").to_string()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::error::Error;
 pub(super) struct Flags {
     /// Request a certificate automatically, replacing an uploaded one
     #[arg(long, conflicts_with = "no_auto_certificate")]
-    auto_certificate: bool,
+    pub(super) auto_certificate: bool,
     /// Do not request a certificate automatically
     #[arg(long)]
     no_auto_certificate: bool,
@@ -42,11 +42,6 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    /// Whether a certificate should be requested now.
-    pub(super) fn wants_certificate(&self) -> bool {
-        self.auto_certificate
-    }
-
     /// Applies the flags. Returns `None` if nothing changes.
     pub(super) fn apply(
         &self,

@@ -91,10 +91,9 @@ impl Progress {
 
     /// Jobs that are not up, and why.
     pub(super) fn reasons(&self) -> impl Iterator<Item = (&Job, &str)> {
-        let is_up = |job: &&Job| job.state == Some(JobState::Up);
-        let reason = |job: &Job| job.host_error.as_deref().is_some_and(|error| !error.is_empty());
-        let held_up = self.jobs.values().filter(move |job| !is_up(job) && reason(job));
-        held_up.filter_map(|job| Some((job, job.host_error.as_deref()?)))
+        let held_up = self.jobs.values().filter(|job| job.state != Some(JobState::Up));
+        held_up
+            .filter_map(|job| Some((job, job.host_error.as_deref().filter(|why| !why.is_empty())?)))
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::progress::Progress;
 use crate::commands::ps::shown_id;
-use crate::connection::{Controller, Events, EventsEnd};
+use crate::connection::{Controller, Events};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -38,11 +38,10 @@ pub(super) async fn until_complete(
         if settled.is_none() {
             reached = None;
         }
-        let event = match events.next(Some(settled.unwrap_or(deadline).min(deadline))).await {
-            Ok(event) => event,
-            Err(EventsEnd::TimedOut) if settled.is_some() => return Ok(()),
-            Err(EventsEnd::TimedOut) => return Err(timeout_error(&progress, started, context)?),
-            Err(EventsEnd::Failed(error)) => return Err(error),
+        let event = match events.next(settled.unwrap_or(deadline).min(deadline)).await? {
+            Some(event) => event,
+            None if settled.is_some() => return Ok(()),
+            None => break,
         };
         match event.object_type {
             Some(EventType::Job) => {
@@ -60,18 +59,11 @@ pub(super) async fn until_complete(
             Some(_) | None => {}
         }
     }
-}
-
-fn timeout_error(
-    progress: &Progress,
-    started: Instant,
-    context: &mut Context<'_>,
-) -> Result<Error> {
     for (job, reason) in progress.reasons() {
         context.stderr(format!("{} {}: {reason}", job.process_type, shown_id(job)))?;
     }
     let (waited, idle) = (started.elapsed().as_secs(), TIMEOUT.as_secs());
-    Ok(Error::verbatim(format!(
+    Err(Error::verbatim(format!(
         "timed out waiting for scale to complete (waited {waited} seconds): {}, and nothing has changed for \
          {idle} seconds",
         progress.shortfall()

@@ -1,13 +1,12 @@
 //! Adds and removes volumes by deploying a release. The data of a removed volume is deleted later.
 
 use controller_api::Volume;
-use kit_ids::ReleaseId;
 use kit_units::format_size;
 
 use super::existing;
 use super::name::{Name, parse_size};
 use crate::commands::deploy;
-use crate::connection::{Controller, optional};
+use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -16,7 +15,7 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
     let size = size.map(parse_size).transpose()?.unwrap_or_default();
     let (controller, app) = context.controller_and_app()?;
     let data = in_use(&name, existing(&controller, &app).await?);
-    let release = deploy_with_volume(&name, size, (&controller, &app), context).await?;
+    let release = deploy::change(&controller, &app, context, |new| name.add_to(new, size)).await?;
     context.stderr(format!("Created release {release} with the volume {name}."))?;
     if let Some(found) = data.first() {
         let limit =
@@ -25,19 +24,9 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
             "The volume still has its previous files; its size limit is {limit}."
         ))?;
     }
-    explain(&name, &release, (&controller, &app), context).await
-}
-
-/// Explains that volumes are neither shared nor replicated.
-async fn explain(
-    name: &Name,
-    release: &ReleaseId,
-    (controller, app): (&Controller, &str),
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let formation = optional(controller.formation(app, release).await)?;
+    let formation = optional(controller.formation(&app, &release).await)?;
     let counts = formation.and_then(|formation| formation.processes).unwrap_or_default();
-    let Name { process_type, path } = name;
+    let Name { process_type, path } = &name;
     match counts.get(process_type).copied().unwrap_or(0) {
         0 => context.stderr(format!("The volume is created when the first {process_type} job starts."))?,
         1 => {}
@@ -48,15 +37,6 @@ async fn explain(
     context.stderr(
         "A volume is stored on one host and is not replicated. Its job always runs on that host.",
     )
-}
-
-async fn deploy_with_volume(
-    name: &Name,
-    size: i64,
-    (controller, app): (&Controller, &str),
-    context: &mut Context<'_>,
-) -> Result<ReleaseId> {
-    deploy::change(controller, app, context, |release| name.add_to(release, size)).await
 }
 
 /// The volumes with this name that have not been decommissioned.
@@ -108,7 +88,7 @@ pub(super) async fn restore(name: &str, context: &mut Context<'_>) -> Result<()>
     }
     let restored = controller.restore_volumes(&app, &name.process_type, &name.path).await?;
     let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
-    let release = deploy_with_volume(&name, size, (&controller, &app), context).await;
+    let release = deploy::change(&controller, &app, context, |new| name.add_to(new, size)).await;
     if release.is_err() {
         context.stderr(format!(
             "The files were restored, but {app} does not use them yet. To try again: flynn -a {app} volume add {name}"
