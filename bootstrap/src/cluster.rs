@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use host_api::{HostClient, HostStatus};
+use host_api::HostClient;
 use kit_backoff::Backoff;
 use kit_http::ClientError;
 use kit_ids::HostId;
@@ -63,14 +63,9 @@ pub(crate) async fn online(
 pub(crate) async fn connect(url: &str) -> Result<Host, ClientError> {
     let client = HostClient::new(url)?;
     let status = client.status().await?;
-    let ip = external_ip(&status).unwrap_or_else(|| url_host(url).to_owned());
+    let advertised = url_host(&status.url);
+    let ip = if advertised.is_empty() { url_host(url) } else { advertised }.to_owned();
     Ok(Host { id: status.id, ip, client })
-}
-
-/// The address that a host advertises, if any.
-fn external_ip(status: &HostStatus) -> Option<String> {
-    let host = url_host(&status.url);
-    (!host.is_empty()).then(|| host.to_owned())
 }
 
 fn url_host(url: &str) -> &str {

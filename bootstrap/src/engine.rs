@@ -83,7 +83,11 @@ async fn run_recorded(
     backup: Option<&Backup>,
     sink: &mut dyn Sink,
 ) -> Result<Outcome, BootstrapError> {
-    let hosts = find_hosts(options, sink).await?;
+    emit(sink, ONLINE_HOSTS, "check", StepState::Start, None);
+    let hosts =
+        cluster::online(&options.host_urls(), options.hosts_wanted(), options.timeout).await;
+    emit_check_result(sink, ONLINE_HOSTS, &hosts);
+    let hosts = hosts?;
     let is_selected =
         |step: &&Step| options.steps.is_empty() || options.steps.iter().any(|s| s == step.id);
     for step in all.iter().filter(is_selected) {
@@ -103,30 +107,19 @@ fn find_backup(
         return Ok(Source::find(options, record)?);
     }
     emit(sink, BACKUP, "check", StepState::Start, None);
-    match Source::find(options, record) {
-        Ok(source) => {
-            emit(sink, BACKUP, "check", StepState::Done, None);
-            Ok(source)
-        }
-        Err(error) => {
-            emit(sink, BACKUP, "check", StepState::Error, Some(with_causes(&error).into()));
-            Err(error.into())
-        }
-    }
+    let source = Source::find(options, record);
+    emit_check_result(sink, BACKUP, &source);
+    Ok(source?)
 }
 
-async fn find_hosts(options: &Options, sink: &mut dyn Sink) -> Result<Vec<Host>, BootstrapError> {
-    emit(sink, ONLINE_HOSTS, "check", StepState::Start, None);
-    let wanted = options.hosts_wanted();
-    match cluster::online(&options.host_urls(), wanted, options.timeout).await {
-        Ok(hosts) => {
-            emit(sink, ONLINE_HOSTS, "check", StepState::Done, None);
-            Ok(hosts)
-        }
-        Err(error) => {
-            emit(sink, ONLINE_HOSTS, "check", StepState::Error, Some(error.to_string().into()));
-            Err(error.into())
-        }
+fn emit_check_result<T, E: std::error::Error + 'static>(
+    sink: &mut dyn Sink,
+    id: &str,
+    result: &Result<T, E>,
+) {
+    match result {
+        Ok(_) => emit(sink, id, "check", StepState::Done, None),
+        Err(error) => emit(sink, id, "check", StepState::Error, Some(with_causes(error).into())),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The output of a bootstrap: one line per event, as text or as JSON.
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 /// What happened to a step.
@@ -63,7 +63,7 @@ impl StepEvent {
     /// Formats the event as JSON.
     pub fn json_line(&self) -> String {
         // Serializing strings and a JSON value cannot fail.
-        serde_json::to_string(&Line { event: self }).unwrap_or_default()
+        serde_json::to_string(self).unwrap_or_default()
     }
 
     /// Whether the text output shows it. Steps completed earlier, and completions without a result, are hidden.
@@ -75,30 +75,6 @@ impl StepEvent {
     /// Whether an earlier run completed the step.
     pub fn was_done_before(&self) -> bool {
         self.data.as_ref().and_then(|data| data.as_str()) == Some(DONE_BEFORE)
-    }
-}
-
-/// The JSON form, with the time as the original writes it.
-struct Line<'a> {
-    event: &'a StepEvent,
-}
-
-impl Serialize for Line<'_> {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        use serde::ser::SerializeMap as _;
-        let StepEvent { id, action, data, state, error, ts } = self.event;
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("id", id)?;
-        map.serialize_entry("action", action)?;
-        if let Some(data) = data {
-            map.serialize_entry("data", data)?;
-        }
-        map.serialize_entry("state", state)?;
-        if let Some(error) = error {
-            map.serialize_entry("error", error)?;
-        }
-        map.serialize_entry("ts", &ts.to_rfc3339_opts(SecondsFormat::AutoSi, true))?;
-        map.end()
     }
 }
 

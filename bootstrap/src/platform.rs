@@ -13,6 +13,8 @@ use crate::steps::{
 };
 use crate::values::Value;
 
+const CORE: &str = "/bin/flynn-core";
+const COMPONENT: &str = "/bin/flynn-component";
 const POSTGRES_PROVIDER: &str = "http://postgres-api.discoverd/databases";
 /// One on a single host, several otherwise.
 const ONE_OR_TWO: Count = Count::Jobs { singleton: 1, cluster: 2 };
@@ -43,11 +45,12 @@ pub(crate) fn steps() -> Vec<Step> {
 }
 
 fn database() -> Vec<Step> {
+    let status = Value::text("http://leader.postgres.discoverd:5433/.well-known/status");
     vec![
         random("pg-password", 16, Encoding::Hex, "PG_PASSWORD"),
         Step { id: "postgres", action: Action::RunApp(Box::new(postgres())) },
-        wait_http("postgres-wait", "http://leader.postgres.discoverd:5433/.well-known/status", 200),
-        wait_http("postgres-api-wait", "http://postgres-api.discoverd/ping", 200),
+        wait_http("postgres-wait", status, 200),
+        wait_http("postgres-api-wait", Value::text("http://postgres-api.discoverd/ping"), 200),
     ]
 }
 
@@ -58,7 +61,7 @@ fn controller() -> Vec<Step> {
         random("router-sticky-key", 32, Encoding::Base64, "STICKY_KEY"),
         Step { id: "controller-cert", action: Action::GenTlsCert(certificate()) },
         Step { id: "controller", action: Action::RunApp(Box::new(controller_app())) },
-        wait_http("controller-wait", "http://controller.discoverd/apps", 401),
+        wait_http("controller-wait", Value::text("http://controller.discoverd/apps"), 401),
         Step { id: "controller-inception", action: Action::AddApp("controller") },
         Step { id: "postgres-inception", action: Action::AddApp("postgres") },
         Step { id: "flannel-inception", action: Action::AddApp("flannel") },
@@ -80,31 +83,11 @@ fn controller() -> Vec<Step> {
 }
 
 fn edge() -> Vec<Step> {
+    let url = vec![Value::text("http://router-http.discoverd:"), http_port(), Value::text("/")];
     vec![
         Step { id: "router", action: Action::DeployApp(Box::new(router())) },
-        Step {
-            id: "router-wait",
-            action: Action::Wait(WaitSpec {
-                target: WaitTarget::Http {
-                    url: Value::Joined(vec![
-                        Value::text("http://router-http.discoverd:"),
-                        http_port(),
-                        Value::text("/"),
-                    ]),
-                    host: None,
-                    status: 404,
-                },
-            }),
-        },
-        Step {
-            id: "controller-route",
-            action: Action::AddRoute(RouteSpec {
-                app: "controller",
-                service: "controller",
-                domain: below_domain("controller."),
-                drain_backends: false,
-            }),
-        },
+        wait_http("router-wait", Value::Joined(url), 404),
+        route("controller-route", "controller", "controller.", false),
         Step { id: "logaggregator", action: Action::DeployApp(Box::new(logaggregator())) },
         Step { id: "blobstore", action: Action::DeployApp(Box::new(blobstore())) },
         Step { id: "postgres-backup", action: Action::DeployApp(Box::new(postgres_backup())) },
@@ -118,25 +101,9 @@ fn pushes() -> Vec<Step> {
         Step { id: "slugrunner-image", action: Action::CreateArtifact { image: "stack-run" } },
         Step { id: "dockerbuilder-image", action: Action::CreateArtifact { image: "dockerfile" } },
         Step { id: "gitreceive", action: Action::DeployApp(Box::new(gitreceive())) },
-        Step {
-            id: "gitreceive-route",
-            action: Action::AddRoute(RouteSpec {
-                app: "gitreceive",
-                service: "gitreceive",
-                domain: below_domain("git."),
-                drain_backends: true,
-            }),
-        },
+        route("gitreceive-route", "gitreceive", "git.", true),
         Step { id: "registry", action: Action::DeployApp(Box::new(registry())) },
-        Step {
-            id: "registry-route",
-            action: Action::AddRoute(RouteSpec {
-                app: "registry",
-                service: "registry",
-                domain: below_domain("images."),
-                drain_backends: true,
-            }),
-        },
+        route("registry-route", "registry", "images.", true),
     ]
 }
 
@@ -145,9 +112,15 @@ fn random(id: &'static str, length: usize, encoding: Encoding, env: &'static str
     Step { id, action: Action::GenRandom(spec) }
 }
 
-fn wait_http(id: &'static str, url: &str, status: u16) -> Step {
-    let target = WaitTarget::Http { url: Value::text(url), host: None, status };
+fn wait_http(id: &'static str, url: Value, status: u16) -> Step {
+    let target = WaitTarget::Http { url, host: None, status };
     Step { id, action: Action::Wait(WaitSpec { target }) }
+}
+
+/// Routes a subdomain of the cluster to the service that is named like its app.
+fn route(id: &'static str, app: &'static str, subdomain: &str, drain_backends: bool) -> Step {
+    let spec = RouteSpec { app, service: app, domain: below_domain(subdomain), drain_backends };
+    Step { id, action: Action::AddRoute(spec) }
 }
 
 fn made(step: &'static str, field: &'static str) -> Value {
@@ -179,6 +152,17 @@ fn served(port: u16, service: &str) -> Port {
     Port { service: Some(service), ..tcp(port) }
 }
 
+/// Runs a command of `program`, and serves `service` on port 80.
+fn server(program: &str, command: &str, service: &str) -> ProcessType {
+    let ports = vec![served(80, service)];
+    ProcessType { args: args(&[program, command]), ports, ..ProcessType::default() }
+}
+
+/// A [`server`] of `flynn-component` whose process type names its service too.
+fn component(command: &str, service: &str) -> ProcessType {
+    ProcessType { service: service.to_owned(), ..server(COMPONENT, command, service) }
+}
+
 fn database_of_its_own() -> Vec<ResourceSpec> {
     vec![ResourceSpec { name: "postgres", url: POSTGRES_PROVIDER }]
 }
@@ -204,7 +188,7 @@ fn postgres() -> AppSpec {
                 "postgres",
                 ONE_OR_THREE,
                 ProcessType {
-                    args: args(&["/bin/flynn-core", "postgres"]),
+                    args: args(&[CORE, "postgres"]),
                     ports: vec![tcp(5432)],
                     resources,
                     // A busy server needs time to shut down; a killed one starts with crash recovery.
@@ -214,15 +198,7 @@ fn postgres() -> AppSpec {
                     ..ProcessType::default()
                 },
             ),
-            process(
-                "web",
-                ONE_OR_TWO,
-                ProcessType {
-                    args: args(&["/bin/flynn-core", "postgres-api"]),
-                    ports: vec![served(80, "postgres-api")],
-                    ..ProcessType::default()
-                },
-            ),
+            process("web", ONE_OR_TWO, server(CORE, "postgres-api", "postgres-api")),
         ],
         ..app("postgres", "postgres")
     }
@@ -232,20 +208,13 @@ fn postgres() -> AppSpec {
 /// without a restart of the database.
 fn postgres_backup() -> AppSpec {
     let work_dir = controller_api::VolumeReq { delete_on_stop: true, ..data_volume() };
+    let backup = server(CORE, "postgres-backup", "postgres-backup");
+    let backup = ProcessType { volumes: vec![work_dir], ..backup };
     AppSpec {
         // The primary has one replication slot for it.
         strategy: Strategy::OneDownOneUp,
         env: vec![("PGPASSWORD", made("pg-password", "Data"))],
-        processes: vec![process(
-            "backup",
-            Count::Jobs { singleton: 0, cluster: 0 },
-            ProcessType {
-                args: args(&["/bin/flynn-core", "postgres-backup"]),
-                ports: vec![served(80, "postgres-backup")],
-                volumes: vec![work_dir],
-                ..ProcessType::default()
-            },
-        )],
+        processes: vec![process("backup", Count::Jobs { singleton: 0, cluster: 0 }, backup)],
         ..app("postgres-backup", "postgres")
     }
 }
@@ -264,26 +233,8 @@ fn controller_app() -> AppSpec {
             ("ACME_CONTACT", Value::Env("ACME_CONTACT")),
         ],
         processes: vec![
-            process(
-                "web",
-                ONE_OR_TWO,
-                ProcessType {
-                    args: args(&["/bin/flynn-component", "controller"]),
-                    ports: vec![served(80, "controller")],
-                    service: "controller".to_owned(),
-                    ..ProcessType::default()
-                },
-            ),
-            process(
-                "worker",
-                ONE_OR_TWO,
-                ProcessType {
-                    args: args(&["/bin/flynn-component", "worker"]),
-                    ports: vec![served(80, "controller-worker")],
-                    service: "controller-worker".to_owned(),
-                    ..ProcessType::default()
-                },
-            ),
+            process("web", ONE_OR_TWO, component("controller", "controller")),
+            process("worker", ONE_OR_TWO, component("worker", "controller-worker")),
         ],
         resources: database_of_its_own(),
         ..app("controller", "component")
@@ -301,7 +252,7 @@ fn scheduler_app() -> AppSpec {
             Count::EveryHost,
             ProcessType {
                 omni: true,
-                args: args(&["/bin/flynn-component", "scheduler"]),
+                args: args(&[COMPONENT, "scheduler"]),
                 ports: vec![tcp(0)],
                 ..ProcessType::default()
             },
@@ -334,7 +285,7 @@ fn router() -> AppSpec {
             ProcessType {
                 omni: true,
                 host_network: true,
-                args: args(&["/bin/flynn-core", "router"]),
+                args: args(&[CORE, "router"]),
                 resources,
                 volumes: vec![data_volume()],
                 linux_capabilities: args(&["CAP_NET_BIND_SERVICE"]),
@@ -351,7 +302,7 @@ fn logaggregator() -> AppSpec {
             "app",
             ONE_OR_TWO,
             ProcessType {
-                args: args(&["/bin/flynn-component", "logaggregator"]),
+                args: args(&[COMPONENT, "logaggregator"]),
                 ports: vec![tcp(80), tcp(514)],
                 ..ProcessType::default()
             },
@@ -364,15 +315,7 @@ pub(crate) fn blobstore() -> AppSpec {
     AppSpec {
         strategy: Strategy::OneByOne,
         env: vec![("CONTROLLER_KEY", made("controller-key", "Data"))],
-        processes: vec![process(
-            "web",
-            ONE_OR_TWO,
-            ProcessType {
-                args: args(&["/bin/flynn-component", "blobstore"]),
-                ports: vec![served(80, "blobstore")],
-                ..ProcessType::default()
-            },
-        )],
+        processes: vec![process("web", ONE_OR_TWO, server(COMPONENT, "blobstore", "blobstore"))],
         resources: database_of_its_own(),
         ..app("blobstore", "component")
     }
@@ -383,6 +326,7 @@ fn gitreceive() -> AppSpec {
     // is empty after a restart.
     let mut resources = Resources::default();
     resources.set(ResourceKind::TempDisk, Some(GIT_SCRATCH), Some(GIT_SCRATCH));
+    let git = ProcessType { resources, ..component("gitreceive", "gitreceive") };
     AppSpec {
         strategy: Strategy::OneByOne,
         env: vec![
@@ -393,17 +337,7 @@ fn gitreceive() -> AppSpec {
             ("BUILD_CA_BUNDLE", Value::Env("BUILD_CA_BUNDLE")),
         ],
         env_prefix: Some("BUILD_ENV_"),
-        processes: vec![process(
-            "app",
-            ONE_OR_TWO,
-            ProcessType {
-                args: args(&["/bin/flynn-component", "gitreceive"]),
-                ports: vec![served(80, "gitreceive")],
-                resources,
-                service: "gitreceive".to_owned(),
-                ..ProcessType::default()
-            },
-        )],
+        processes: vec![process("app", ONE_OR_TWO, git)],
         ..app("gitreceive", "gitreceive")
     }
 }
@@ -413,20 +347,11 @@ fn registry() -> AppSpec {
     let mut resources = Resources::default();
     resources.set(ResourceKind::TempDisk, Some(IMAGE_SCRATCH), Some(IMAGE_SCRATCH));
     resources.set(ResourceKind::Memory, Some(IMAGE_NEEDS), Some(IMAGE_LIMIT));
+    let web = ProcessType { resources, ..component("registry", "registry") };
     AppSpec {
         strategy: Strategy::OneByOne,
         env: vec![("CONTROLLER_KEY", made("controller-key", "Data"))],
-        processes: vec![process(
-            "web",
-            ONE,
-            ProcessType {
-                args: args(&["/bin/flynn-component", "registry"]),
-                ports: vec![served(80, "registry")],
-                resources,
-                service: "registry".to_owned(),
-                ..ProcessType::default()
-            },
-        )],
+        processes: vec![process("web", ONE, web)],
         ..app("registry", "registry")
     }
 }

@@ -274,7 +274,7 @@ fn discoverd() -> AppSpec {
                 ..host_process()
             },
         }],
-        ..core_app("discoverd")
+        ..app("discoverd", "core")
     }
 }
 
@@ -301,13 +301,8 @@ fn flannel() -> AppSpec {
                 ..host_process()
             },
         }],
-        ..core_app("flannel")
+        ..app("flannel", "core")
     }
-}
-
-/// An app in the image of discovery, overlay and router.
-pub(crate) fn core_app(name: &'static str) -> AppSpec {
-    app(name, "core")
 }
 
 /// An app whose process types and environment are still to be filled in.

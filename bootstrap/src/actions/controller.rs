@@ -13,7 +13,6 @@ use controller_api::{Client, Formation, JobState, META_SYSTEM_IMAGE, Provider, R
 use kit_http::{ClientError, ErrorCode};
 use kit_ids::ProviderId;
 use router_api::Route;
-use serde::Serialize;
 use tokio::time::Instant;
 
 use super::run_app::{Plan, image, planned};
@@ -81,20 +80,10 @@ pub(super) async fn add_route(spec: &RouteSpec, context: &Context<'_>) -> Result
     let plan: Plan = context.record.data(spec.app)?.ok_or(ActionError::NotRun(spec.app))?;
     let client = client(context).await?;
     let domain = context.resolve(&spec.domain)?;
-    let adding = || call(format!("adding the route of {domain}"));
     let mut route = Route::http(&domain, spec.service);
     route.drain_backends = spec.drain_backends;
-    match client.create_route(&plan.app.name, &route).await {
-        Err(error) if !already_exists(&error) => Err(adding()(error)),
-        _ => Ok(()),
-    }
-}
-
-/// The result that later steps read.
-#[derive(Serialize)]
-struct Created {
-    #[serde(rename = "ID")]
-    id: String,
+    let created = client.create_route(&plan.app.name, &route).await;
+    ignore_exists(created).map_err(call(format!("adding the route of {domain}")))
 }
 
 /// Registers an image for the jobs of user apps. A second run gets the same artifact.
@@ -108,7 +97,7 @@ pub(super) async fn create_artifact(
     let failed = || call(format!("registering image {name} with the controller"));
     let known = client.create_artifact(&artifact).await.map_err(failed())?;
     let id = known.id.ok_or(ActionError::NotRun("artifact"))?.to_string();
-    Ok(context.record.store(context.step, &Created { id })?)
+    Ok(context.record.store(context.step, &serde_json::json!({ "ID": id }))?)
 }
 
 /// A controller client with the key that an earlier step generated.
@@ -222,12 +211,7 @@ async fn wait_for_jobs(
 
 /// Treats "already exists" as success.
 fn ignore_exists<T>(result: Result<T, ClientError>) -> Result<(), ClientError> {
-    match result {
-        Err(error) if !already_exists(&error) => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn already_exists(error: &ClientError) -> bool {
-    matches!(error.api_code(), Some(ErrorCode::ObjectExists | ErrorCode::Conflict))
+    let Err(error) = result else { return Ok(()) };
+    let exists = matches!(error.api_code(), Some(ErrorCode::ObjectExists | ErrorCode::Conflict));
+    if exists { Ok(()) } else { Err(error) }
 }

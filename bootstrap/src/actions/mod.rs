@@ -121,27 +121,24 @@ pub(crate) async fn perform(
     mut context: Context<'_>,
 ) -> Result<Option<String>, ActionError> {
     match action {
-        Action::RequireEnv(names) => require_env(names, context.options).map(|()| None),
-        Action::ResourceCheck(ports) => ports::check(ports, &context).await.map(|()| None),
-        Action::Restore => restore::run(&mut context).await.map(|()| None),
-        Action::RunApp(app) => run_app::run(app, context).await.map(|()| None),
-        Action::WaitHosts => wait_hosts::wait(&context).await.map(|()| None),
-        Action::GenRandom(spec) => random::generate(spec, &mut context).map(|()| None),
-        Action::GenTlsCert(spec) => certificate::generate(spec, &mut context).map(Some),
-        Action::Wait(spec) => wait::wait(spec, &context).await.map(|()| None),
-        Action::AddApp(from) => controller::add_app(from, &context).await.map(|()| None),
-        Action::DeployApp(app) => controller::deploy_app(app, &mut context).await.map(|()| None),
-        Action::ScaleApp { app, counts } => {
-            controller::scale_app(app, counts, &context).await.map(|()| None)
-        }
-        Action::AddProvider { name, url } => {
-            controller::add_provider(name, url, &context).await.map(|()| None)
-        }
-        Action::AddRoute(spec) => controller::add_route(spec, &context).await.map(|()| None),
+        Action::RequireEnv(names) => require_env(names, context.options)?,
+        Action::ResourceCheck(ports) => ports::check(ports, &context).await?,
+        Action::Restore => restore::run(&mut context).await?,
+        Action::RunApp(app) => run_app::run(app, context).await?,
+        Action::WaitHosts => wait_hosts::wait(&context).await?,
+        Action::GenRandom(spec) => random::generate(spec, &mut context)?,
+        Action::GenTlsCert(spec) => return certificate::generate(spec, &mut context).map(Some),
+        Action::Wait(spec) => wait::wait(spec, &context).await?,
+        Action::AddApp(from) => controller::add_app(from, &context).await?,
+        Action::DeployApp(app) => controller::deploy_app(app, &mut context).await?,
+        Action::ScaleApp { app, counts } => controller::scale_app(app, counts, &context).await?,
+        Action::AddProvider { name, url } => controller::add_provider(name, url, &context).await?,
+        Action::AddRoute(spec) => controller::add_route(spec, &context).await?,
         Action::CreateArtifact { image } => {
-            controller::create_artifact(image, &mut context).await.map(|()| None)
+            controller::create_artifact(image, &mut context).await?
         }
     }
+    Ok(None)
 }
 
 fn require_env(names: &[&str], options: &Options) -> Result<(), ActionError> {

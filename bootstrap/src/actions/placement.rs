@@ -13,8 +13,7 @@ pub(super) fn assign_hosts(
 ) -> Vec<HostId> {
     let jobs = match count {
         Count::EveryHost => hosts.len(),
-        Count::Jobs { singleton: one, .. } if singleton => usize::try_from(one).unwrap_or(0),
-        Count::Jobs { cluster, .. } => usize::try_from(cluster).unwrap_or(0),
+        Count::Jobs { .. } => usize::try_from(count.per_formation(singleton)).unwrap_or(0),
     };
     let from = if hosts.is_empty() { 0 } else { start % hosts.len() };
     hosts.iter().cycle().skip(from).take(if hosts.is_empty() { 0 } else { jobs }).cloned().collect()

@@ -10,7 +10,7 @@ use std::io::{Cursor, Read};
 use bytes::Bytes;
 use controller_api::{JobBuilder, NewJob, Partition};
 use host_api::frame::{ClientFrame, Greeting, ServerFrame, Stream};
-use host_api::{AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter};
+use host_api::{AttachFlags, AttachReq, FrameReader, FrameWriter};
 use kit_ids::JobId;
 use serde_json::Value;
 
@@ -117,10 +117,6 @@ async fn run_job(
     if greeting != Greeting::Attached {
         attachment = attachment.established().await?;
     }
-    pipe(attachment, input).await
-}
-
-async fn pipe(attachment: Attachment, input: impl Read) -> Result<Vec<u8>, ActionError> {
     let (reader, writer) = attachment.split();
     tokio::select! {
         ended = read_until_exit(reader) => ended,

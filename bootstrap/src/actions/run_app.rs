@@ -109,9 +109,11 @@ async fn create_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Acti
     };
     let host_ips = context.host_ips();
     let inputs = context.inputs(&host_ips);
+    let mut meta = spec.meta.clone();
+    meta.insert(META_SYSTEM_APP.to_owned(), "true".to_owned());
     let app = App {
         id: Some(old.as_ref().map_or_else(AppId::random, |old| old.id.clone())),
-        meta: app_meta(spec),
+        meta,
         strategy: Some(spec.strategy),
         deploy_timeout: spec.deploy_timeout,
         ..App::named(spec.name)
@@ -137,7 +139,9 @@ async fn create_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Acti
         let process_type = ProcessType { env, ..process.process.clone() };
         release.processes.insert(process.name.to_owned(), process_type);
         let planned = plan_jobs(process, context);
-        processes.insert(process.name.to_owned(), count(process, planned.len()));
+        // The formation's count is per host for omni process types.
+        let count = if process.process.omni { 1 } else { planned.len() };
+        processes.insert(process.name.to_owned(), u32::try_from(count).unwrap_or(u32::MAX));
         jobs.extend(planned);
     }
     Baseline::new(spec, &release).write(&mut release)?;
@@ -151,11 +155,6 @@ fn inherited_env(spec: &AppSpec, context: &Context<'_>) -> BTreeMap<String, Stri
         |(name, value): &(&String, &String)| name.starts_with(prefix) && !value.is_empty();
     let all = context.options.env.iter().filter(is_inherited);
     all.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-/// The formation's count, which is per host for omni process types.
-fn count(process: &ProcessSpec, jobs: usize) -> u32 {
-    if process.process.omni { 1 } else { u32::try_from(jobs).unwrap_or(u32::MAX) }
 }
 
 fn plan_jobs(process: &ProcessSpec, context: &Context<'_>) -> Vec<PlannedJob> {
@@ -174,12 +173,6 @@ fn plan_jobs(process: &ProcessSpec, context: &Context<'_>) -> Vec<PlannedJob> {
         volumes: process.process.volumes.iter().map(volume).collect(),
     };
     hosts.into_iter().map(job).collect()
-}
-
-fn app_meta(spec: &AppSpec) -> BTreeMap<String, String> {
-    let mut meta = spec.meta.clone();
-    meta.insert(META_SYSTEM_APP.to_owned(), "true".to_owned());
-    meta
 }
 
 /// The image from the first host that has it; the others fetch its layers from there.
@@ -294,31 +287,20 @@ async fn create_volumes(
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(failed()(error)),
         }
-        let info = VolumeInfo {
-            id: volume.id.to_string(),
-            meta: volume_meta(plan, planned, volume),
-            ..VolumeInfo::default()
-        };
+        let meta = [
+            ("app", plan.app.id.as_ref().map(ToString::to_string).unwrap_or_default()),
+            ("release", plan.release.id.as_ref().map(ToString::to_string).unwrap_or_default()),
+            ("type", planned.process_type.clone()),
+            ("path", volume.path.clone()),
+            ("delete_on_stop", volume.delete_on_stop.to_string()),
+        ];
+        let meta = meta
+            .map(|(key, value)| (format!("{}{key}", controller_api::META_PREFIX), value))
+            .into();
+        let info = VolumeInfo { id: volume.id.to_string(), meta, ..VolumeInfo::default() };
         client.create_volume(PROVIDER, &info).await.map_err(failed())?;
     }
     Ok(())
-}
-
-fn volume_meta(
-    plan: &Plan,
-    planned: &PlannedJob,
-    volume: &PlannedVolume,
-) -> BTreeMap<String, String> {
-    let text = |id: Option<String>| id.unwrap_or_default();
-    [
-        ("app", text(plan.app.id.as_ref().map(ToString::to_string))),
-        ("release", text(plan.release.id.as_ref().map(ToString::to_string))),
-        ("type", planned.process_type.clone()),
-        ("path", volume.path.clone()),
-        ("delete_on_stop", volume.delete_on_stop.to_string()),
-    ]
-    .map(|(key, value)| (format!("{}{key}", controller_api::META_PREFIX), value))
-    .into()
 }
 
 /// Adds a job, retrying while the host is busy.
@@ -326,10 +308,7 @@ pub(super) async fn add(job: &Job, host: &Host, timeout: Duration) -> Result<(),
     let deadline = Instant::now() + timeout;
     let mut pauses = Backoff::new(POLL_INTERVAL, MAX_POLL_INTERVAL, rand::random());
     loop {
-        let error = match host.client.add_job(job).await {
-            Ok(()) => return Ok(()),
-            Err(error) => error,
-        };
+        let Err(error) = host.client.add_job(job).await else { return Ok(()) };
         let pause = pauses.next_delay();
         if !error.is_retryable() || Instant::now() + pause >= deadline {
             return Err(call(format!("adding job {} to host {}", job.id, host.id))(error));

@@ -25,15 +25,10 @@ pub(super) async fn wait(spec: &WaitSpec, context: &Context<'_>) -> Result<(), A
     let deadline = Instant::now() + limit;
     loop {
         let attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, probe(&target, context)).await;
-        let last = match attempt.unwrap_or_else(|_| Err("no response".to_owned())) {
-            Ok(()) => return Ok(()),
-            Err(last) => last,
-        };
+        let attempt = attempt.unwrap_or_else(|_| Err("no response".to_owned()));
+        let Err(last) = attempt else { return Ok(()) };
         if Instant::now() + POLL_INTERVAL >= deadline {
-            let what = match target {
-                Target::Tcp(addr) => addr,
-                Target::Http { url, .. } => url,
-            };
+            let (Target::Tcp(what) | Target::Http { url: what, .. }) = target;
             return Err(ActionError::TimedOut { what, seconds: limit.as_secs(), last });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
