@@ -5,7 +5,7 @@
 //! change them there, and the worker follows (`formations::scaling`).
 
 use axum::extract::Path;
-use controller_api::{App, Deployment, DeploymentStatus, ProcessCounts, Release};
+use controller_api::{App, Deployment, DeploymentStatus, ProcessCounts};
 use kit_http::{ApiError, Json};
 use kit_ids::DeploymentId;
 use serde::Deserialize;
@@ -14,10 +14,9 @@ use serde_json::Value;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
-use crate::store::deployments::EventDetail;
-use crate::store::desired::{self, DesiredCounts};
+use crate::store::deployments::{EventDetail, announce, insert};
 use crate::store::queue::{self, Task};
-use crate::store::{self, rows};
+use crate::store::{self, desired, rows};
 use crate::{check, formations, protection, releases};
 
 /// What a request for a deployment holds besides the release.
@@ -58,9 +57,23 @@ pub(crate) async fn create(
         if !runs {
             releases::rules::startable(&release)?;
         }
-        begin(&mut change, &app, &release, &wanted, runs).await?
+        let status = DeploymentStatus::Pending;
+        let deployment = insert(&change, &app, &release, status, Some(&wanted), !runs).await?;
+        announce(&mut change, &deployment, status, Op::Create, &EventDetail::default())?;
+        let id = deployment.id.clone().ok_or(Error::NotFound)?;
+        queue::add(&change, &Task::Deployment { id }).await?;
+        deployment
     } else {
-        complete_at_once(&mut change, &app, &release, &wanted).await?
+        // There are no jobs to start or stop.
+        let (status, id) = (DeploymentStatus::Complete, store::apps::id(&app)?);
+        store::releases::make_current(&mut change, &app, &release).await?;
+        desired::store(&change, &id, &wanted).await?;
+        let deployment = insert(&change, &app, &release, status, None, false).await?;
+        announce(&mut change, &deployment, status, Op::Create, &EventDetail::default())?;
+        if app.release.is_some() {
+            queue::add(&change, &Task::AppGarbageCollection { app: id }).await?;
+        }
+        deployment
     };
     change.commit().await?;
     Ok(Json(Deployment { deploy_batch_size: None, ..deployment }))
@@ -101,39 +114,4 @@ fn refuse_outdated_base(app: &App, base: Option<&str>) -> Result<()> {
         }
         Some(_) | None => Ok(()),
     }
-}
-
-/// For an app without jobs to start or stop.
-async fn complete_at_once(
-    change: &mut Change<'_>,
-    app: &App,
-    release: &Release,
-    wanted: &DesiredCounts,
-) -> Result<Deployment> {
-    let (status, id) = (DeploymentStatus::Complete, store::apps::id(app)?);
-    store::releases::make_current(change, app, release).await?;
-    desired::store(change, &id, wanted).await?;
-    let deployment = store::deployments::insert(change, app, release, status, None, false).await?;
-    store::deployments::announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
-    if app.release.is_some() {
-        queue::add(change, &Task::AppGarbageCollection { app: id }).await?;
-    }
-    Ok(deployment)
-}
-
-/// Records the deployment and queues it for the worker.
-async fn begin(
-    change: &mut Change<'_>,
-    app: &App,
-    release: &Release,
-    wanted: &DesiredCounts,
-    runs: bool,
-) -> Result<Deployment> {
-    let status = DeploymentStatus::Pending;
-    let deployment =
-        store::deployments::insert(change, app, release, status, Some(wanted), !runs).await?;
-    store::deployments::announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
-    let id = deployment.id.clone().ok_or(Error::NotFound)?;
-    queue::add(change, &Task::Deployment { id }).await?;
-    Ok(deployment)
 }

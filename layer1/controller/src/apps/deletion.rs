@@ -4,10 +4,7 @@
 //! a second request; the app's row goes last. The worker deletes its files in the blob store afterwards.
 
 use axum::extract::Path;
-use controller_api::{
-    App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion, Resource, Route,
-    ScaleRequest,
-};
+use controller_api::{App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion};
 use kit_ids::AppId;
 
 use crate::error::{Error, Result};
@@ -15,8 +12,8 @@ use crate::formations::scaling;
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::store::queue::{self, Task};
-use crate::store::{self};
-use crate::{protection, releases, resources, routes};
+use crate::store::scale_requests::ScaleOrigin;
+use crate::{protection, releases, resources, routes, store};
 
 /// `DELETE /apps/A`
 pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> Result<()> {
@@ -45,9 +42,9 @@ async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()
     let deleted_releases = delete_releases(&mut change, app, id).await?;
     let deletion = AppDeletion {
         app: Some(id.clone()),
-        deleted_routes: some::<Route>(deleted_routes),
-        deleted_resources: some::<Resource>(deleted_resources),
-        deleted_releases: some::<Release>(deleted_releases),
+        deleted_routes: some(deleted_routes),
+        deleted_resources: some(deleted_resources),
+        deleted_releases: some(deleted_releases),
     };
     let event = AppDeletionEvent { app_deletion: Some(deletion), error: String::new() };
     change.announce(Some(id), EventType::AppDeletion, id, Op::Other, &event)?;
@@ -60,10 +57,11 @@ async fn stop_all(controller: &Controller, app: &AppId) -> Result<()> {
     for formation in store::formations::of_app(&client, app).await? {
         let release = formation.release.as_ref().map_or("", |id| id.as_str());
         let release = store::releases::find(&client, release).await?;
-        let wanted = formation.processes.unwrap_or_default();
-        let zero = wanted.into_keys().map(|kind| (kind, 0)).collect();
-        let request = ScaleRequest::pending(Some(zero), None);
-        scaling::add(&mut client, app, &release, request, scaling::Kind::Delete).await?;
+        let request = scaling::to_zero(formation);
+        let mut change = Change::begin(&mut client).await?;
+        let kind = scaling::Kind::Delete;
+        scaling::add_in(&mut change, app, &release, request, kind, ScaleOrigin::User).await?;
+        change.commit().await?;
     }
     Ok(())
 }

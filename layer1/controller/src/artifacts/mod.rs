@@ -55,7 +55,8 @@ pub(crate) async fn create(
         store::artifacts::make_uri_unique(&change, &mut artifact).await?;
     }
     let stored = store::artifacts::insert_or_find(&change, artifact).await?;
-    change.announce(None, EventType::Artifact, id(&stored)?, Op::Create, &stored)?;
+    let id = stored.id.as_ref().ok_or(Error::NotFound)?;
+    change.announce(None, EventType::Artifact, id, Op::Create, &stored)?;
     change.commit().await?;
     Ok(Json(stored))
 }
@@ -69,10 +70,6 @@ pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<Artifact>>> 
 pub(crate) async fn get(controller: Controller, Path(id): Path<String>) -> Result<Json<Artifact>> {
     let id: ArtifactId = id.parse().map_err(|_| Error::NotFound)?;
     store::artifacts::find(&controller.client().await?, &id).await.map(Json)
-}
-
-fn id(artifact: &Artifact) -> Result<ArtifactId> {
-    artifact.id.clone().ok_or(Error::NotFound)
 }
 
 /// A build may only create the slug it was started for, stored where slugs are. Hosts and the worker use the

@@ -78,18 +78,8 @@ pub(crate) async fn delete(
     let formation =
         store::formations::find(&client, &app, &release).await?.ok_or(Error::NotFound)?;
     let release = store::releases::find(&client, &release).await?;
-    let current = formation.processes.unwrap_or_default();
-    let zero = current.into_keys().map(|kind| (kind, 0)).collect();
-    let request = ScaleRequest::pending(Some(zero), None);
-    scaling::submit(
-        controller.hosts(),
-        &mut client,
-        &app,
-        &release,
-        request,
-        scaling::Kind::Delete,
-    )
-    .await?;
+    let (request, kind) = (scaling::to_zero(formation), scaling::Kind::Delete);
+    scaling::submit(controller.hosts(), &mut client, &app, &release, request, kind).await?;
     Ok(())
 }
 

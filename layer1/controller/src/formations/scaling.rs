@@ -56,6 +56,12 @@ pub(crate) async fn put(
     }
 }
 
+/// The request that stops all jobs of a formation.
+pub(crate) fn to_zero(formation: Formation) -> ScaleRequest {
+    let zero = formation.processes.unwrap_or_default().into_keys().map(|kind| (kind, 0));
+    ScaleRequest::pending(Some(zero.collect()), None)
+}
+
 /// Applies a client's request: changes the formation, or the desired counts of a running deployment.
 pub(crate) async fn submit(
     hosts: &Hosts,
@@ -85,21 +91,7 @@ pub(crate) async fn submit(
     Ok(created)
 }
 
-/// Creates a request and changes the formation.
-pub(crate) async fn add(
-    client: &mut Client,
-    app: &AppId,
-    release: &Release,
-    request: ScaleRequest,
-    kind: Kind,
-) -> Result<ScaleRequest> {
-    let mut change = Change::begin(client).await?;
-    let created = add_in(&mut change, app, release, request, kind, ScaleOrigin::User).await?;
-    change.commit().await?;
-    Ok(created)
-}
-
-/// Like [`add`], as part of a larger transaction.
+/// Creates a request and changes the formation, in the caller's transaction.
 pub(crate) async fn add_in(
     change: &mut Change<'_>,
     app: &AppId,

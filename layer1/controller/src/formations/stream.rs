@@ -17,9 +17,8 @@ use crate::store;
 const BUFFER: usize = 16;
 
 pub(crate) fn respond(controller: &Controller, since: &str) -> Response {
-    let since = match since.parse::<Timestamp>() {
-        Ok(since) => since,
-        Err(_) => return sse::response(futures_util::stream::iter([bad_since(since)])),
+    let Ok(since) = since.parse::<Timestamp>() else {
+        return sse::response(futures_util::stream::iter([bad_since(since)]));
     };
     let (to_client, items) = mpsc::channel(BUFFER);
     let (controller, subscription) = (controller.clone(), controller.hub().subscribe());

@@ -34,20 +34,12 @@ pub(crate) async fn run(
     let Json(body) = Json::<Value>::from_request(request, &()).await?;
     let new_job = read(body)?;
     let spec = JobSpec::find(&controller, &app, new_job).await?;
-    let (job, started) = place(&controller, &spec, switching.is_some()).await?;
-    match (switching, started) {
-        (Some((response, upgrading)), Started::Attached(attached)) => {
-            attached.relay(controller.tasks(), upgrading);
-            Ok(response)
-        }
-        (_, Started::Attached(_) | Started::Detached) => detached(&job, &spec),
-    }
-}
-
-/// A job that its host has accepted.
-enum Started {
-    Attached(Box<Attached>),
-    Detached,
+    let (job, attached) = place(&controller, &spec, switching.is_some()).await?;
+    let Some(((response, upgrading), attached)) = switching.zip(attached) else {
+        return detached(&job, &spec);
+    };
+    attached.relay(controller.tasks(), upgrading);
+    Ok(response)
 }
 
 /// Starts the job on the best host, and on the next one while hosts refuse it.
@@ -55,7 +47,7 @@ async fn place(
     controller: &Controller,
     spec: &JobSpec,
     attach: bool,
-) -> Result<(host_api::Job, Started)> {
+) -> Result<(host_api::Job, Option<Attached>)> {
     let hosts = controller.hosts().candidates().await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
@@ -88,7 +80,7 @@ async fn start(
     mut job: host_api::Job,
     spec: &JobSpec,
     attach: bool,
-) -> Result<(host_api::Job, Started), NotStarted> {
+) -> Result<(host_api::Job, Option<Attached>), NotStarted> {
     let mut volume = None;
     if spec.request.data {
         let created = data_volume(&host.client, spec, &job).await.map_err(NotStarted::Refused)?;
@@ -96,10 +88,9 @@ async fn start(
         job.config.volumes.push(created);
     }
     let started = if attach {
-        let attached = Attached::start(&host.client, &job, &spec.request).await;
-        attached.map(|attached| Started::Attached(Box::new(attached)))
+        Attached::start(&host.client, &job, &spec.request).await.map(Some)
     } else {
-        add(&host.client, &job).await.map(|()| Started::Detached)
+        add(&host.client, &job).await.map(|()| None)
     };
     let unused = volume.filter(|_| matches!(started, Err(NotStarted::Refused(_))));
     if let Some(volume) = unused

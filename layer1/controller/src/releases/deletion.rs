@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::Path;
 use controller_api::{
     App, Artifact, EventType, META_BLOBSTORE, META_SYSTEM_IMAGE, Release, ReleaseDeletion,
-    ReleaseDeletionEvent, ScaleRequest,
+    ReleaseDeletionEvent,
 };
 use kit_artifact::{ImageManifest, LayerId};
 use kit_ids::AppId;
@@ -146,9 +146,7 @@ async fn delete_formation(change: &mut Change<'_>, app: &AppId, release: &Releas
     let Some(formation) = store::formations::find(change.tx(), app, &id).await? else {
         return Ok(());
     };
-    let wanted = formation.processes.unwrap_or_default();
-    let zero = wanted.into_keys().map(|kind| (kind, 0)).collect();
-    let request = ScaleRequest::pending(Some(zero), None);
+    let request = scaling::to_zero(formation);
     let kind = scaling::Kind::Delete;
     scaling::add_in(change, app, release, request, kind, ScaleOrigin::User).await.map(drop)
 }

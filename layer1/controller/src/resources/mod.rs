@@ -4,8 +4,10 @@ pub(crate) mod providers;
 pub(crate) mod provisioning;
 pub(crate) mod requests;
 
+use appliance_api::provider::Provisioned;
 use axum::extract::Path;
 use controller_api::{EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage};
+use http::Method;
 use kit_http::{Json, Query};
 use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::GenericClient;
@@ -14,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::error::{Error, Result, optional};
-use crate::resources::provisioning::Data;
+use crate::resources::provisioning::{Data, call_optional};
 use crate::resources::requests::ProvisionRequest;
 use crate::state::{self, Controller};
 use crate::store::change::{Change, Op};
@@ -82,7 +84,8 @@ pub(crate) async fn list_removed(
     Path(provider): Path<String>,
 ) -> Result<Json<Vec<RemovedResource>>> {
     let provider = store::providers::find(&controller.client().await?, &provider).await?;
-    let mut removed = provisioning::removed(controller.http(), &provider).await?;
+    let removed = call_optional(controller.http(), &provider, Method::GET, "removed", None).await?;
+    let mut removed: Vec<RemovedResource> = removed.unwrap_or_default();
     let provider = provider_id(&provider)?;
     store::resources::add_former_apps(&controller.client().await?, &provider, &mut removed).await?;
     removed.sort_by_key(|resource| std::cmp::Reverse(resource.removed_at));
@@ -95,7 +98,8 @@ pub(crate) async fn usage(
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<ResourceUsage>> {
     let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
-    let usage = provisioning::usage(controller.http(), &provider, &resource.external_id).await?;
+    let id = Some(resource.external_id.as_str());
+    let usage = call_optional(controller.http(), &provider, Method::GET, "usage", id).await?;
     usage.map(Json).ok_or(Error::NotFound)
 }
 
@@ -111,7 +115,9 @@ pub(crate) async fn rotate(
             return Err(Error::invalid(why));
         }
     }
-    let created = provisioning::rotate(controller.http(), &provider, &resource.external_id).await?;
+    let (http, external_id) = (controller.http(), Some(resource.external_id.as_str()));
+    let created: Option<Provisioned> =
+        call_optional(http, &provider, Method::POST, "credentials", external_id).await?;
     let refused = format!(
         "provider {} did not rotate the credentials: it is unavailable, or too old",
         provider.name

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use appliance_api::provider::{IDEMPOTENCY_KEY, Provisioned};
-use controller_api::{Provider, RemovedResource, ResourceUsage};
+use controller_api::Provider;
 use http::{HeaderName, Method, StatusCode};
 use kit_http::{ApiError, Client, ClientError, Request, encode_component};
 use serde::de::DeserializeOwned;
@@ -17,6 +17,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(320);
 /// Why a call to a provider failed.
 #[derive(Debug, thiserror::Error)]
 enum ProviderError {
+    /// The provider responded that it did nothing.
     #[error("provider {name}: resource: unexpected status code {status}")]
     Status { name: String, status: StatusCode },
     #[error("provider {name}: invalid or missing response")]
@@ -27,13 +28,6 @@ enum ProviderError {
         #[source]
         source: ClientError,
     },
-}
-
-impl ProviderError {
-    /// Whether the provider responded that it did nothing.
-    fn is_refusal(&self) -> bool {
-        matches!(self, Self::Status { .. })
-    }
 }
 
 /// The result of a request for a resource.
@@ -57,7 +51,7 @@ pub(crate) async fn provision(
     let request = request.and_then(|request| request.header(key, request_id));
     let body = match call(http, provider, request).await {
         Ok(body) => body,
-        Err(error) if error.is_refusal() => return Outcome::Refused(failed(&error)),
+        Err(error @ ProviderError::Status { .. }) => return Outcome::Refused(failed(&error)),
         Err(error) => return Outcome::Unknown(failed(&error)),
     };
     let created =
@@ -92,34 +86,12 @@ pub(crate) async fn deprovision(
     Ok(done.map(drop).map_err(|error| failed(&error))?)
 }
 
-/// Removed resources whose data the provider still has; none if it keeps no data.
-pub(crate) async fn removed(http: &Client, provider: &Provider) -> Result<Vec<RemovedResource>> {
-    Ok(optional(http, provider, (Method::GET, "removed"), None).await?.unwrap_or_default())
-}
-
-/// The size of a resource, if the provider reports it.
-pub(crate) async fn usage(
-    http: &Client,
-    provider: &Provider,
-    external_id: &str,
-) -> Result<Option<ResourceUsage>> {
-    optional(http, provider, (Method::GET, "usage"), Some(external_id)).await
-}
-
-/// Calls the provider to replace a resource's credentials, if it can.
-pub(crate) async fn rotate(
-    http: &Client,
-    provider: &Provider,
-    external_id: &str,
-) -> Result<Option<Provisioned>> {
-    optional(http, provider, (Method::POST, "credentials"), Some(external_id)).await
-}
-
 /// Calls a path below the provider's address; none if the provider refuses it.
-async fn optional<T: DeserializeOwned>(
+pub(crate) async fn call_optional<T: DeserializeOwned>(
     http: &Client,
     provider: &Provider,
-    (method, path): (Method, &str),
+    method: Method,
+    path: &str,
     external_id: Option<&str>,
 ) -> Result<Option<T>> {
     let (base, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
@@ -127,7 +99,7 @@ async fn optional<T: DeserializeOwned>(
     let url = format!("{}/{path}?{id}{query}", base.trim_end_matches('/'));
     let body = match call(http, provider, Ok(Request::new(method, &url))).await {
         Ok(body) => body,
-        Err(error) if error.is_refusal() => return Ok(None),
+        Err(ProviderError::Status { .. }) => return Ok(None),
         Err(error) => return Err(failed(&error).into()),
     };
     let unusable = |_| failed(&ProviderError::InvalidResponse { name: provider.name.clone() });

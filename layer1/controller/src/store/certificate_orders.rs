@@ -177,16 +177,10 @@ pub(crate) async fn set_account(
     directory: &str,
     credentials: Option<&str>,
 ) -> Result<()> {
-    match credentials {
-        Some(credentials) => {
-            let query = "INSERT INTO acme_accounts (directory, credentials) VALUES ($1, $2) \
+    let Some(credentials) = credentials else {
+        return execute(db, "DELETE FROM acme_accounts WHERE directory = $1", &[&directory]).await;
+    };
+    let query = "INSERT INTO acme_accounts (directory, credentials) VALUES ($1, $2) \
                  ON CONFLICT (directory) DO NOTHING";
-            db.execute(query, &[&directory, &credentials]).await?;
-        }
-        None => {
-            let query = "DELETE FROM acme_accounts WHERE directory = $1";
-            db.execute(query, &[&directory]).await?;
-        }
-    }
-    Ok(())
+    execute(db, query, &[&directory, &credentials]).await
 }

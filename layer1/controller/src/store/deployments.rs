@@ -160,15 +160,6 @@ pub(crate) fn announce(
     change.announce(deployment.app.as_ref(), EventType::Deployment, id, op, &event)
 }
 
-/// Announces what a deployment waits for. Its status does not change.
-pub(crate) fn announce_waiting(
-    change: &mut Change<'_>,
-    deployment: &Deployment,
-    detail: &EventDetail<'_>,
-) -> Result<()> {
-    announce(change, deployment, DeploymentStatus::Pending, Op::Update, detail)
-}
-
 fn from_row(row: &Row) -> Result<Deployment> {
     Ok(Deployment {
         id: Some(rows::parsed(row, "id")?),

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use controller_api::{JobState, ProcessCounts, Release, ScaleRequest};
+use controller_api::{DeploymentStatus, JobState, ProcessCounts, Release, ScaleRequest};
 use kit_ids::DeploymentId;
 use kit_pg::{Client, GenericClient, Listener};
 use rollout::{
@@ -21,7 +21,7 @@ use super::view::DeploymentView;
 use super::{Worker, deferred_scaling, finish, messages, traffic};
 use crate::error::Result;
 use crate::formations::scaling;
-use crate::store::change::Change;
+use crate::store::change::{Change, Op};
 use crate::store::deployments::EventDetail;
 use crate::store::queue::Claim;
 use crate::store::scale_requests::ScaleOrigin;
@@ -278,7 +278,8 @@ impl DeploymentView {
         }
         let mut change = Change::begin(client).await?;
         claim.lock(&change).await?;
-        store::deployments::announce_waiting(&mut change, &self.deployment, detail)?;
+        let status = DeploymentStatus::Pending;
+        store::deployments::announce(&mut change, &self.deployment, status, Op::Update, detail)?;
         change.commit().await?;
         memory.reported.insert(line);
         Ok(())
