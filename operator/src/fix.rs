@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use discoverd_api::{Client, DiscoverdError, Servers};
+use discoverd_api::{Client, Servers};
 use kit_http::ErrorCode;
 
 use crate::doctor::{DISCOVERD_PORT, Diagnosis, LostQuorum};
@@ -102,15 +102,13 @@ async fn rebuild(lost: &LostQuorum) -> anyhow::Result<Ipv4Addr> {
         let client = Client::new(&Servers::parse(&address(*ip)))?;
         match client.rebuild(silent.clone()).await {
             Ok(()) => return Ok(*ip),
-            Err(error) if is_refusal(&error) => refusals.push(format!("{ip}: {error}")),
+            Err(error) if error.code() == Some(ErrorCode::Conflict) => {
+                refusals.push(format!("{ip}: {error}"))
+            }
             Err(error) => return Err(error).with_context(|| format!("cannot rebuild from {ip}")),
         }
     }
     bail!("cannot rebuild from any surviving server:\n{}", refusals.join("\n"));
-}
-
-fn is_refusal(error: &DiscoverdError) -> bool {
-    error.code() == Some(ErrorCode::Conflict)
 }
 
 async fn wait_for_leadership(survivor: Ipv4Addr) -> anyhow::Result<()> {

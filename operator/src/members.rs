@@ -102,12 +102,8 @@ fn log(text: &str) {
 /// `192.0.2.1`, `192.0.2.1:1111` or a URL as a URL with a port.
 fn url_of(addr: &str) -> String {
     let addr = addr.trim_start_matches("http://").trim_end_matches('/');
-    let port =
-        addr.rsplit_once(':').map(|(_, port)| port).filter(|port| port.parse::<u16>().is_ok());
-    match port {
-        Some(_) => format!("http://{addr}"),
-        None => format!("http://{addr}:{DISCOVERD_PORT}"),
-    }
+    let has_port = addr.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    if has_port { format!("http://{addr}") } else { format!("http://{addr}:{DISCOVERD_PORT}") }
 }
 
 #[cfg(test)]

@@ -42,14 +42,6 @@ pub(crate) struct Step {
 }
 
 impl Severity {
-    /// Whether a cluster with such a finding counts as unhealthy.
-    pub(crate) fn matters(self) -> bool {
-        match self {
-            Self::Critical | Self::Warning => true,
-            Self::Note => false,
-        }
-    }
-
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Critical => "CRITICAL",

@@ -88,7 +88,7 @@ impl Diagnosis {
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
-        !self.findings.iter().any(|finding| finding.severity.matters())
+        self.findings.iter().all(|finding| finding.severity == Severity::Note)
     }
 
     /// The number of hosts that respond.

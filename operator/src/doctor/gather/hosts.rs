@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
-use host_api::{ActiveJob, HostClient, HostHealth, HostStatus, JobStatus, META_PREDECESSOR, Space};
+use host_api::{ActiveJob, HostClient, JobStatus, META_PREDECESSOR, Space};
 use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
@@ -58,27 +58,15 @@ pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
     let jobs: Vec<ActiveJob> = jobs.map(|jobs| jobs.into_values().collect()).unwrap_or_default();
     let controller_key = jobs.iter().find_map(key);
     let jobs = jobs.iter().map(|job| job_report(job, now)).collect();
-    let mut responding = responding(status, machine, jobs, controller_key);
-    responding.response.requires_credential = credential.ok().map(|credential| credential.required);
-    Ok(responding)
-}
-
-fn responding(
-    status: HostStatus,
-    machine: Option<Machine>,
-    jobs: Vec<JobReport>,
-    controller_key: Option<String>,
-) -> RespondingHost {
-    let network = status.network.filter(|network| !network.subnet.is_empty());
     let response = HostResponse {
         version: status.version,
         draining: status.draining,
-        subnet: network.map(|network| network.subnet),
+        subnet: status.network.map(|network| network.subnet).filter(|subnet| !subnet.is_empty()),
         jobs,
-        requires_credential: None,
+        requires_credential: credential.ok().map(|credential| credential.required),
         machine,
     };
-    RespondingHost { id: status.id.to_string(), response, controller_key }
+    Ok(RespondingHost { id: status.id.to_string(), response, controller_key })
 }
 
 fn no_response(error: &ClientError) -> NoResponse {
@@ -99,19 +87,15 @@ async fn machine(client: &HostClient) -> Option<(Machine, DateTime<Utc>)> {
     let responded = Utc::now();
     let trip = (responded - asked).num_milliseconds().max(0);
     let ahead = (health.now.0 - asked).num_milliseconds().saturating_sub(trip / 2);
-    let now = health.now.0;
-    Some((from_health(health, (ahead, trip.unsigned_abs() / 2)), now))
-}
-
-fn from_health(health: HostHealth, clock: (i64, u64)) -> Machine {
     let pair = |space: Space| (space.free, space.total);
-    Machine {
+    let machine = Machine {
         data_dir: health.data_dir,
         disk: pair(health.disk),
         memory: pair(health.memory),
-        clock,
+        clock: (ahead, trip.unsigned_abs() / 2),
         members: health.members.into_iter().collect(),
-    }
+    };
+    Some((machine, health.now.0))
 }
 
 fn key(active: &ActiveJob) -> Option<String> {

@@ -37,21 +37,16 @@ fn disk(host: &HostReport, machine: &Machine) -> Option<Finding> {
     let seen =
         format!("the disk of {} has {} of {} free", machine.data_dir, size(free), size(total));
     let command = format!("flynn-host disk --data-dir {}", machine.data_dir);
-    if free < DISK_FULL || percent < DISK_FULL_PERCENT {
-        let found = Finding::critical("disk-full", seen)
-            .on(host.name())
+    let found = if free < DISK_FULL || percent < DISK_FULL_PERCENT {
+        Finding::critical("disk-full", seen)
             .why("jobs are refused, log lines are lost, discoverd and databases stop writing")
-            .next_on(host.name(), command)
-            .or_if("if unused volumes fill it", "flynn-host volume list");
-        return Some(found);
-    }
-    (free < DISK_LOW && percent < DISK_LOW_PERCENT).then(|| {
-        Finding::warning("disk-low", seen)
-            .on(host.name())
-            .why("a large build or image may not fit any more")
-            .next_on(host.name(), command)
-            .or_if("if unused volumes fill it", "flynn-host volume list")
-    })
+    } else if free < DISK_LOW && percent < DISK_LOW_PERCENT {
+        Finding::warning("disk-low", seen).why("a large build or image may not fit any more")
+    } else {
+        return None;
+    };
+    let found = found.on(host.name()).next_on(host.name(), command);
+    Some(found.or_if("if unused volumes fill it", "flynn-host volume list"))
 }
 
 fn memory(host: &HostReport, machine: &Machine) -> Option<Finding> {
