@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 use sd_notify::NotifyState;
 use tokio::process::Command;
 
-const NAME: &str = "flynn-host.service";
+pub(crate) const NAME: &str = "flynn-host.service";
 /// The unit file that the package installs.
 const UNIT: &str = include_str!("../../packaging/flynn-host.service");
 /// The command line in the packaged unit.
@@ -37,16 +37,6 @@ pub(crate) async fn enable(program: &Path, args: &[String]) -> anyhow::Result<()
     }
     systemctl(&["enable", "--quiet", NAME]).await?;
     systemctl(&[if is_changed { "restart" } else { "start" }, NAME]).await
-}
-
-/// Starts the daemon with its existing configuration.
-pub(crate) async fn start() -> anyhow::Result<()> {
-    systemctl(&["start", NAME]).await
-}
-
-/// Restarts the daemon with the currently installed executable.
-pub(crate) async fn restart() -> anyhow::Result<()> {
-    systemctl(&["restart", NAME]).await
 }
 
 /// Stops the daemon and disables it at boot.

@@ -38,14 +38,15 @@ pub struct StartArgs {
 /// Starts the daemon and waits until it responds.
 pub async fn run(args: StartArgs) -> anyhow::Result<()> {
     if service::is_enabled() && args.args.is_empty() {
-        return service::start().await;
+        return service::systemctl(&["start", service::NAME]).await;
     }
     with_args(args.data_dir, args.args).await
 }
 
 /// Starts the daemon, or replaces one with other arguments. With systemd, also enables it at boot.
 pub(crate) async fn with_args(data_dir: PathBuf, args: Vec<String>) -> anyhow::Result<()> {
-    let dir = DaemonDir::new(data_dir)?;
+    fs::create_dir_all(&data_dir).context("cannot create the data directory")?;
+    let dir = DaemonDir::at(data_dir);
     if service::has_systemd() {
         return dir.serve(args).await;
     }
@@ -95,7 +96,7 @@ impl Restart {
             return Ok(());
         }
         match &self.by {
-            Starter::Systemd => service::restart().await?,
+            Starter::Systemd => service::systemctl(&["restart", service::NAME]).await?,
             Starter::Watcher(flags) => self.dir.watch(program, flags).await?,
             Starter::Manual => self.check()?,
         }
@@ -152,19 +153,17 @@ fn exe(pid: Pid) -> PathBuf {
     PathBuf::from(format!("/proc/{}/exe", pid.as_raw_nonzero()))
 }
 
-fn pid_of(number: u32) -> Option<Pid> {
+pub(crate) fn pid_of(number: u32) -> Option<Pid> {
     Pid::from_raw(i32::try_from(number).ok()?)
 }
 
 /// Sends a signal and waits until the process exits. After SIGTERM, a daemon's jobs keep running.
 async fn signal_and_wait(pid: Pid, signal: Signal, timeout: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + timeout;
-    let mut signalled = false;
+    if exe(pid).read_link().is_ok() {
+        rustix::process::kill_process(pid, signal).context("cannot stop the daemon")?;
+    }
     while exe(pid).read_link().is_ok() {
-        if !signalled {
-            rustix::process::kill_process(pid, signal).context("cannot stop the daemon")?;
-            signalled = true;
-        }
         if Instant::now() >= deadline {
             bail!(
                 "timed out waiting for process {} to exit: inspect or kill it",
@@ -183,11 +182,6 @@ struct DaemonDir {
 }
 
 impl DaemonDir {
-    fn new(data_dir: PathBuf) -> anyhow::Result<Self> {
-        fs::create_dir_all(&data_dir).context("cannot create the data directory")?;
-        Ok(Self::at(data_dir))
-    }
-
     fn at(data_dir: PathBuf) -> Self {
         Self { pid_file: data_dir.join("watch.pid"), data_dir }
     }

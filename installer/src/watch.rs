@@ -27,13 +27,10 @@ pub async fn run(args: WatchArgs) -> anyhow::Result<ExitCode> {
     loop {
         let began = Instant::now();
         let mut child = Command::new(&program).arg("daemon").args(&args.args).spawn()?;
-        let status = match until_signal(&mut child, &mut term, &mut int).await? {
-            Some(status) => status,
-            None => return Ok(ExitCode::SUCCESS),
-        };
-        if status.success() {
+        let status = until_signal(&mut child, &mut term, &mut int).await?;
+        let Some(status) = status.filter(|status| !status.success()) else {
             return Ok(ExitCode::SUCCESS);
-        }
+        };
         if began.elapsed() >= STABLE_AFTER {
             pause.reset();
         }
@@ -58,9 +55,7 @@ async fn until_signal(
         _ = term.recv() => rustix::process::Signal::TERM,
         _ = int.recv() => rustix::process::Signal::INT,
     };
-    let pid =
-        child.id().and_then(|pid| i32::try_from(pid).ok()).and_then(rustix::process::Pid::from_raw);
-    if let Some(pid) = pid {
+    if let Some(pid) = child.id().and_then(crate::start::pid_of) {
         rustix::process::kill_process(pid, passed_on)?;
     }
     child.wait().await?;
