@@ -90,25 +90,18 @@ impl<W: Write> Archive<W> {
         style: Style<'_>,
     ) -> io::Result<()> {
         let kind = metadata.file_type();
+        let (mode, time) = (mode(metadata, style), time(metadata, style));
         if kind.is_dir() {
             name.push(b'/');
-            self.head(
-                &name,
-                b"",
-                EntryType::Directory,
-                0,
-                mode(metadata, style),
-                time(metadata, style),
-            )?;
+            self.head(&name, b"", EntryType::Directory, 0, mode, time)?;
             self.add_tree(path, &name, style)
         } else if kind.is_symlink() {
             let target = fs::read_link(path)?;
             let Some(target) = (style.link)(&name, target.as_os_str().as_bytes()) else {
                 return Ok(());
             };
-            self.head(&name, &target, EntryType::Symlink, 0, 0o777, time(metadata, style))
+            self.head(&name, &target, EntryType::Symlink, 0, 0o777, time)
         } else if kind.is_file() {
-            let (mode, time) = (mode(metadata, style), time(metadata, style));
             self.head(&name, b"", EntryType::Regular, metadata.len(), mode, time)?;
             self.contents(File::open(path)?, metadata.len())
         } else {

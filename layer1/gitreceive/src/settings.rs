@@ -71,13 +71,6 @@ pub struct Settings {
     keys: Keys,
 }
 
-/// The two stacks there ever were: what images of the builder and the runner are called.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StackImages {
-    Cedar14,
-    Heroku18,
-}
-
 impl Settings {
     /// Keeps what the receiver reads of these variables.
     ///
@@ -138,26 +131,12 @@ impl Settings {
         Ok(builder.resolver(Arc::new(DiscoverdResolver::new(discoverd))))
     }
 
-    pub(crate) fn builder_image(&self, images: StackImages) -> Result<ArtifactId, String> {
-        self.image(match images {
-            StackImages::Cedar14 => "SLUGBUILDER_14_IMAGE_ID",
-            StackImages::Heroku18 => "SLUGBUILDER_18_IMAGE_ID",
-        })
-    }
-
-    pub(crate) fn runner_image(&self, images: StackImages) -> Result<ArtifactId, String> {
-        self.image(match images {
-            StackImages::Cedar14 => "SLUGRUNNER_14_IMAGE_ID",
-            StackImages::Heroku18 => "SLUGRUNNER_18_IMAGE_ID",
-        })
-    }
-
     /// The image that Dockerfiles are built in; platforms that older versions installed have none.
     pub(crate) fn dockerfile_image(&self) -> Result<ArtifactId, String> {
         self.image(DOCKERBUILDER)
     }
 
-    fn image(&self, variable: &str) -> Result<ArtifactId, String> {
+    pub(crate) fn image(&self, variable: &str) -> Result<ArtifactId, String> {
         let id = self.get(variable).ok_or_else(|| format!("{variable} is not set"))?;
         id.parse().map_err(|_| format!("invalid {variable} {id:?}: expected an artifact ID"))
     }

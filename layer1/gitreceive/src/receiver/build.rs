@@ -98,13 +98,8 @@ pub(super) async fn run(
     let outcome = match connection {
         Ok(connection) => {
             let (reader, mut writer) = tokio::io::split(connection);
-            let talk = talk(
-                reader,
-                &mut writer,
-                super::fetching::without_key(context.env()),
-                source,
-                terminal,
-            );
+            let env = super::fetching::without_key(context.env());
+            let talk = talk(reader, &mut writer, env, source, terminal);
             let outcome = tokio::select! {
                 () = &mut shutdown => Err(BuildError::Cancelled),
                 outcome = talk => outcome,

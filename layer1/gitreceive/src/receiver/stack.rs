@@ -4,7 +4,7 @@ use controller_api::Release;
 use kit_ids::ArtifactId;
 
 use super::ReceiveError;
-use crate::settings::{Settings, StackImages};
+use crate::settings::Settings;
 
 /// A stack by the name that stands in releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,18 +62,17 @@ impl Stack {
     }
 
     pub(super) fn builder(self, settings: &Settings) -> Result<ArtifactId, String> {
-        settings.builder_image(self.image_names())
+        settings.image(match self {
+            Self::Cedar14 => "SLUGBUILDER_14_IMAGE_ID",
+            Self::Heroku18 => "SLUGBUILDER_18_IMAGE_ID",
+        })
     }
 
     pub(super) fn runner(self, settings: &Settings) -> Result<ArtifactId, String> {
-        settings.runner_image(self.image_names())
-    }
-
-    fn image_names(self) -> StackImages {
-        match self {
-            Self::Cedar14 => StackImages::Cedar14,
-            Self::Heroku18 => StackImages::Heroku18,
-        }
+        settings.image(match self {
+            Self::Cedar14 => "SLUGRUNNER_14_IMAGE_ID",
+            Self::Heroku18 => "SLUGRUNNER_18_IMAGE_ID",
+        })
     }
 }
 
