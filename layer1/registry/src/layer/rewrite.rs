@@ -150,23 +150,12 @@ fn symbolic_link(name: &[u8], target: &[u8]) -> Result<Vec<u8>, LayerError> {
     if target.starts_with(b"/") {
         depth = 0;
     }
+    let outside = || LayerError::LinkOutside { name: shown(name), target: shown(target) };
     for part in target.split(|byte| *byte == b'/') {
-        let is_inside = match part {
-            b"" | b"." => true,
-            b".." => match depth.checked_sub(1) {
-                Some(less) => {
-                    depth = less;
-                    true
-                }
-                None => false,
-            },
-            _ => {
-                depth += 1;
-                true
-            }
-        };
-        if !is_inside {
-            return Err(LayerError::LinkOutside { name: shown(name), target: shown(target) });
+        match part {
+            b"" | b"." => {}
+            b".." => depth = depth.checked_sub(1).ok_or_else(outside)?,
+            _ => depth += 1,
         }
     }
     Ok(target.to_owned())
