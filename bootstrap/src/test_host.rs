@@ -79,7 +79,7 @@ async fn add_job(
     if running.any(|other| other.job.config.volumes == job.config.volumes) {
         return Err(ApiError::conflict("the volume is in use"));
     }
-    let active = serde_json::from_value(json!({"job": job, "status": "running"})).unwrap();
+    let active = serde_json::from_value(json!({"job": job, "status": JobStatus::Running})).unwrap();
     jobs.insert(job.id, active);
     Ok(Json(json!({})))
 }

@@ -46,7 +46,7 @@ async fn settings_are_changed_one_by_one() {
         user.flynn(&format!("{update} --max-body 0 --allow 10.0.0.0/8 --no-https-redirect")).await;
     assert_eq!(done.status, 0, "{done:?}");
     let sent = &controller.changes()[0];
-    let settings = r#""settings":{"https_redirect":false,"hsts":300,"allow":["10.0.0.0/8"]}"#;
+    let settings = r#""settings":{"hsts":300,"https_redirect":false,"allow":["10.0.0.0/8"]}"#;
     assert!(sent.contains(settings) && sent.contains(r#""future":1"#), "{sent}");
     let done = user.flynn(&format!("{update} --add-user ann")).await;
     let password = done.err.trim().strip_prefix("Password of ann: ").unwrap().to_owned();

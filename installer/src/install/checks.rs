@@ -44,6 +44,6 @@ mod tests {
         settings.external_ip.replace_with(Some("192.0.2.1".to_owned()));
         settings.http_port.replace_with(Some("443".to_owned()));
         let refused = run(&settings, dir.path()).await.unwrap_err().to_string();
-        assert_eq!(refused, "--http-port and --https-port are both 443: choose two ports");
+        assert_eq!(refused, "--http-port and --https-port are both 443: choose different ports");
     }
 }

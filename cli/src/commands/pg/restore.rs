@@ -276,7 +276,7 @@ mod tests {
             assert_eq!(target.restore(&dump, false), Ok(()), "{kind}");
             assert_eq!(target.psql(QUERY), EXPECTED, "{kind}");
         }
-        let target = Shop::new("from_directory").await;
+        let target = Shop::new("from_files").await;
         assert_eq!(target.restore_from(&files, false), Ok(()));
         assert_eq!(target.psql(QUERY), EXPECTED);
     }

@@ -128,6 +128,7 @@ async fn dump(
             let mut frame = [0; 5];
             connection.read_exact(&mut frame).await.unwrap();
             let frame = ClientFrame::decode(&mut frame.as_slice().into()).unwrap().unwrap();
+            connection.write_all(&ServerFrame::Exit(137).encode()).await.unwrap();
             return signal.send(frame).await.unwrap();
         }
         [.., "blobstore", "blobstore"] => format!("{:020}dumpblobs", 4),

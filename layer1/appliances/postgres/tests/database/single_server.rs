@@ -169,7 +169,9 @@ async fn a_client_may_ask_for_an_encrypted_connection() {
     // The protocol's SSLRequest: its length and its code.
     stream.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), b'S');
-    let config = kit_tls::client_config_unverified();
+    let mut config = std::sync::Arc::unwrap_or_clone(kit_tls::client_config_unverified());
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    let config = std::sync::Arc::new(config);
     let name = "leader.postgres.discoverd".try_into().unwrap();
     let connected = tokio_rustls::TlsConnector::from(config).connect(name, stream).await;
     assert!(connected.is_ok(), "{connected:?}");
