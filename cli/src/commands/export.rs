@@ -62,7 +62,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match file.map(|file| context.environment.directory.join(file)) {
         None => parts.write(directory, context.streams.out).map_err(failed())?,
         Some(file) => {
-            let mut output = Output::begin(&file)?;
+            let mut output = Output::begin_private(&file)?;
             parts.write(directory, &mut output).map_err(failed())?;
             output.finish()?;
         }

@@ -31,6 +31,13 @@ impl Request {
                 };
                 request.tags.insert(name.to_owned(), tags.map(pair).collect());
             }
+            let mut tags = request.tags.get(name).into_iter().flatten();
+            if tags.any(|(key, value)| {
+                release.processes.contains_key(key) && value.parse::<u32>().is_ok()
+            }) {
+                return Err(Error::msg(format!("{text:?} uses a process type as a host tag"))
+                    .hint("separate process types with spaces"));
+            }
             if !release.processes.contains_key(name) {
                 unknown.push(format!("{name:?}"));
             }
@@ -44,6 +51,9 @@ impl Request {
 
 fn quantity(count: &str, text: &str) -> Result<u32, Error> {
     let unreadable = || Error::verbatim(format!("ERROR: could not parse quantity in {text:?}"));
+    if count.starts_with('+') {
+        return Err(unreadable().hint("give the total number of jobs, without a sign"));
+    }
     let count: i64 = count.parse().map_err(|_| unreadable())?;
     if count < 0 {
         return Err(Error::verbatim(format!(
@@ -84,5 +94,12 @@ mod tests {
         ] {
             assert_eq!(parse(words), Err(want.to_owned()));
         }
+    }
+
+    #[test]
+    fn forms_that_would_scale_differently_than_intended_are_refused() {
+        assert!(parse("web=+1").unwrap_err().contains("without a sign"));
+        assert!(parse("web=1,worker=1").unwrap_err().contains("with spaces"));
+        assert!(parse("web=1,web").is_ok());
     }
 }
