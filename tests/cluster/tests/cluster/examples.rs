@@ -74,13 +74,23 @@ impl Example {
         Ok(output.into_owned())
     }
 
-    /// Runs git. A push is repeated once if its build lost the connection to the npm registry, which the tests do not
+    /// Runs git. A push is repeated once if its build could not reach a package registry, which the tests do not
     /// control.
     pub(crate) fn git(&self, platform: &Platform, words: &[&str]) -> anyhow::Result<String> {
+        let is_network_error = |error: &anyhow::Error| {
+            let output = error.root_cause().to_string();
+            [
+                "network connectivity",
+                "failure in name resolution",
+                "Could not resolve host",
+                "EAI_AGAIN",
+                "error sending request",
+            ]
+            .iter()
+            .any(|text| output.contains(text))
+        };
         match self.run(platform, "git", words) {
-            Err(error) if error.root_cause().to_string().contains("network connectivity") => {
-                self.run(platform, "git", words)
-            }
+            Err(error) if is_network_error(&error) => self.run(platform, "git", words),
             result => result,
         }
     }

@@ -28,7 +28,7 @@ pub(super) async fn chain_fails_over(
     let mut history = History::start(&cluster.platform, "bank")?;
     members::grow_to_three_hosts(cluster).await?;
     cluster.others.iter().try_for_each(|node| history.add_client(node))?;
-    cluster.platform.flynn(&["-a", "postgres", "scale", "postgres=3"])?;
+    members::scale_up(cluster, "postgres", "postgres", 3).await?;
     until_synced(cluster).await?;
     let volumes = cluster.platform.flynn(&["-a", "postgres", "volume"])?;
     ensure!(

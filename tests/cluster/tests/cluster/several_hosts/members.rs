@@ -9,18 +9,17 @@ use super::recovery::{EVERYWHERE, jobs_on, loads, logs, name, stop, until_recove
 /// Grows one host to three while its only job serves, then scales the system apps and runs the app on each host.
 pub(super) async fn grow_to_three_hosts(cluster: &mut Cluster) -> anyhow::Result<()> {
     add_voters(cluster, WANTED).await?;
-    cluster.platform.flynn(&["-a", "controller", "scale", "web=2", "worker=2"])?;
-    let two = [
-        ("postgres", "web=2"),
-        ("gitreceive", "app=2"),
-        ("blobstore", "web=2"),
-        ("logaggregator", "app=2"),
-    ];
-    for (app, scale) in two {
-        cluster.platform.flynn(&["-a", app, "scale", scale])?;
+    for (app, process) in [
+        ("controller", "web"),
+        ("controller", "worker"),
+        ("postgres", "web"),
+        ("gitreceive", "app"),
+        ("blobstore", "web"),
+        ("logaggregator", "app"),
+    ] {
+        scale_up(cluster, app, process, 2).await?;
     }
-    let scale = format!("web={WANTED}");
-    cluster.platform.flynn(&["-a", "hello", "scale", &scale])?;
+    scale_up(cluster, "hello", "web", WANTED).await?;
     until_recovered(cluster, "one host became three").await?;
     let images = cluster.platform.node.client.images().await?;
     let manifest = images["test-apps"]["uri"].as_str().context("an artifact has a URI")?;
@@ -125,4 +124,17 @@ fn vote(cluster: &Cluster, id: &str) -> String {
 
 fn voters(cluster: &Cluster) -> usize {
     cluster.nodes().filter(|node| vote(cluster, &node.host.id).starts_with("peer")).count()
+}
+
+/// Waits longer than `flynn scale` does, because a new host first downloads the image.
+pub(super) async fn scale_up(
+    cluster: &Cluster,
+    app: &str,
+    process: &str,
+    count: usize,
+) -> anyhow::Result<()> {
+    cluster.platform.flynn(&["-a", app, "scale", "--no-wait", &format!("{process}={count}")])?;
+    let jobs = || cluster.platform.flynn(&["-a", app, "ps", "-t", process]).unwrap_or_default();
+    let up = until("the jobs are up", async || jobs().matches(" up ").count() == count).await;
+    up.with_context(|| format!("{app}: {}\n{}", jobs(), logs(cluster)))
 }
