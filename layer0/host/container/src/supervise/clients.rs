@@ -261,9 +261,10 @@ impl Client {
     ) {
         // Repeats until the socket is full or nothing is left.
         while !self.dead {
-            let filled = self.fill(spools, closed, exit_message_offset);
+            let was_full = self.pending() >= BUFFER;
+            let may_have_more = was_full || self.fill(spools, closed, exit_message_offset);
             self.send(now);
-            if !filled || self.pending() > 0 {
+            if !may_have_more || self.pending() > 0 {
                 break;
             }
         }
@@ -275,7 +276,7 @@ impl Client {
     /// Adds output of each stream to the buffer; false when there was none.
     fn fill(&mut self, spools: &[Spool; 3], closed: [bool; 3], exit_message_offset: u64) -> bool {
         let mut any = false;
-        if self.follows.iter().all(|follow| follow.ended) || self.pending() >= BUFFER {
+        if self.follows.iter().all(|follow| follow.ended) {
             return false;
         }
         let mut chunk = vec![0; MAX_DATA];
@@ -348,5 +349,27 @@ impl Client {
 impl AsFd for Client {
     fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
         self.stream.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nothing else would wake the supervisor: it reads no more output while the client lags behind.
+    #[test]
+    fn sending_continues_after_a_full_buffer_was_sent_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let create = |stream| Spool::create(dir.path(), stream, kit_units::Bytes(1 << 20)).unwrap();
+        let mut spools = Stream::ALL.map(create);
+        spools[0].append(b"more");
+        let (ours, _theirs) = UnixStream::pair().unwrap();
+        rustix::net::sockopt::set_socket_send_buffer_size_force(&ours, 4 * BUFFER).unwrap();
+        ours.set_nonblocking(true).unwrap();
+        let mut client = Client::new(ours, Instant::now());
+        client.follow([Some(0), None, None], &spools);
+        client.out = vec![0; BUFFER];
+        client.pump(&spools, [false; 3], u64::MAX, Instant::now());
+        assert_eq!((client.follows[0].at, client.pending()), (4, 0));
     }
 }
