@@ -186,18 +186,16 @@ async fn has_reserved_connections(client: &Client) -> Result<bool, ApiError> {
     Ok(!rows(client, question, &[]).await?.is_empty())
 }
 
-/// The first version gave all owners the same rights. Its bootstrap created the two oldest ones, for controller and
-/// blob store: they get the platform's rights, unless somebody has them already.
+/// The first version created all owners without a limit. Its bootstrap created the two oldest ones, for controller
+/// and blob store: they get the platform's rights, unless somebody has them already.
 async fn find_platform_owners(client: &Client) -> Result<(), ApiError> {
     let question = "SELECT owner.rolname::text FROM pg_roles owner, pg_roles reserved \
          WHERE owner.rolname ~ '^[0-9a-f]{32}$' AND reserved.rolname = 'pg_use_reserved_connections' \
-         AND NOT EXISTS (SELECT 1 FROM pg_auth_members WHERE roleid = reserved.oid) \
+         AND owner.rolconnlimit = -1 AND NOT EXISTS (SELECT 1 FROM pg_auth_members WHERE roleid = reserved.oid) \
          ORDER BY owner.oid LIMIT 2";
     let grant = |row: &tokio_postgres::Row| {
         let user: &str = row.get(0);
-        format!(
-            "ALTER ROLE \"{user}\" CONNECTION LIMIT -1; GRANT pg_use_reserved_connections TO \"{user}\";"
-        )
+        format!("GRANT pg_use_reserved_connections TO \"{user}\";")
     };
     order(client, &rows(client, question, &[]).await?.iter().map(grant).collect::<String>()).await
 }
