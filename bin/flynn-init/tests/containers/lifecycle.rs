@@ -7,7 +7,7 @@ use std::path::Path;
 use host_container::client::read_exit;
 use host_container::protocol::{Order, State, Stream};
 
-use crate::support::{Job, TIMEOUT, eventually, follow, until_output, until_state};
+use crate::support::{Job, TIMEOUT, eventually, until_output, until_state};
 
 #[test]
 fn the_exit_code_is_reported() {
@@ -46,7 +46,7 @@ fn a_job_waits_until_it_is_resumed() {
     until_state(&mut client, State::Ready);
     client.call(Order::Signal { signal: 15 }, drop).unwrap().unwrap_err();
     client.call(Order::Resume, drop).unwrap().unwrap();
-    assert_eq!(follow(client).text(), "A=1\nPATH=/bin\n");
+    assert_eq!(job.follow(client).text(), "A=1\nPATH=/bin\n");
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn standard_streams_can_be_opened_by_name_by_any_user() {
         client.send(Order::Resume).unwrap();
         // Input that arrives before the program starts is buffered.
         client.write(&ClientFrame::StdinEnd).unwrap();
-        let outcome = follow(client);
+        let outcome = job.follow(client);
         assert_eq!(
             outcome.text(),
             "to stdout\n0 bytes from stdin\n",
@@ -197,7 +197,7 @@ fn a_terminal_has_the_requested_size() {
     until_output(&mut client, "tty true true true");
     client.call(Order::Resize { height: 24, width: 80 }, drop).unwrap().unwrap();
     client.write(&ClientFrame::Stdin(b"typed\n".to_vec())).unwrap();
-    let text = follow(client).text();
+    let text = job.follow(client).text();
     assert!(text.contains("size 24x80 after \"typed\""), "{text}");
     assert!(text.contains("controlling true console true"), "{text}");
 }
