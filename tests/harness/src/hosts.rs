@@ -59,7 +59,17 @@ impl Hosts {
         if known {
             return Ok(());
         }
-        command::run(&["ip", "link", "add", BRIDGE, "type", "bridge"])?;
+        // Without a fixed address, a bridge takes that of a port, and hosts lose their gateway when other hosts come and go.
+        command::run(&[
+            "ip",
+            "link",
+            "add",
+            BRIDGE,
+            "address",
+            "02:00:00:00:00:01",
+            "type",
+            "bridge",
+        ])?;
         command::run(&["ip", "addr", "add", &format!("{a}.{b}.{c}.1/24"), "dev", BRIDGE])?;
         command::run(&["ip", "link", "set", BRIDGE, "up"])?;
         let rules = format!(
