@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 /// Overrides [`SLOTS`].
 const SLOTS_ENV: &str = "FLYNN_TEST_SLOTS";
-/// Tests spend most of their time waiting for timeouts and deployments, so two cores serve this many.
-const SLOTS: usize = 4;
+/// Four slots are faster on two cores, but then name lookups and log delivery time out in some runs.
+const SLOTS: usize = 2;
 /// Each host of a cluster runs a whole platform, and its faults have deadlines.
-const MAX_CLUSTERS: usize = 2;
+const MAX_CLUSTERS: usize = 1;
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { running: Vec::new(), waiting: Vec::new() });
 static CHANGED: Condvar = Condvar::new();

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, alone_on_shared_platform, until};
 
 /// A copy of an example that is a repository, with an app of the example's name.
 pub(crate) struct Example {
@@ -117,7 +117,7 @@ pub(crate) fn configure_git(platform: &Platform) -> anyhow::Result<()> {
 
 #[test]
 fn examples_build_and_deploy() {
-    on_shared_platform(async |platform| {
+    alone_on_shared_platform(async |platform| {
         configure_git(&platform)?;
         if std::env::var_os("ALL_EXAMPLES").is_some() {
             return crate::all_examples::build_all_twice(&platform).await;

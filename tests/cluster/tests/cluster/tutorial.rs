@@ -1,13 +1,13 @@
 //! docs/guide/first-app.md, typed: an app with a database is pushed, scaled, read, changed and entered.
 
 use anyhow::ensure;
-use cluster_tests::{on_shared_platform, until};
+use cluster_tests::{alone_on_shared_platform, until};
 
 use crate::examples::{Example, configure_git};
 
 #[test]
 fn first_app_guide_works() {
-    on_shared_platform(async |platform| {
+    alone_on_shared_platform(async |platform| {
         configure_git(&platform)?;
         let app = Example::new(&platform, "hits")?;
         let flynn = |words: &[&str]| app.flynn(&platform, words);
