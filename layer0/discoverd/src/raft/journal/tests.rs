@@ -208,6 +208,14 @@ fn the_two_files_alternate_and_stay_small() {
         if index % 10 == 9 {
             purge(&journal, LogId::new(CommittedLeaderId::new(1, 1), index - 5));
             assert_eq!(indices(&journal), (index - 4..=index).collect::<Vec<_>>());
+            // The writer empties the other file after it has acknowledged the purge.
+            let is_emptied =
+                |state: &State| state.files[1 - state.active].is_none_or(|last| last > index - 5);
+            let started = std::time::Instant::now();
+            while !is_emptied(&journal.lock()) {
+                assert!(started.elapsed().as_secs() < 60, "the purged file is not emptied");
+                std::thread::yield_now();
+            }
         }
         turns[journal.lock().active] = true;
     }
