@@ -229,7 +229,7 @@ async fn psql_dump_and_restore_work(platform: &Platform) -> anyhow::Result<()> {
 
 async fn no_line_is_lost_with_the_daemon(platform: &mut Platform) -> anyhow::Result<()> {
     let count = 8000;
-    let job = detached(platform, &[PROGRAM, "paced", &count.to_string(), "2000"])?;
+    let job = detached(platform, &[PROGRAM, "paced", &count.to_string(), "600"])?;
     let lines = |platform: &Platform| log(platform, &["-j", &job, "-r"]).unwrap_or_default();
     until("the job prints", async || lines(platform).lines().count() > 1000).await?;
     platform.node.kill_daemon()?;
