@@ -7,11 +7,12 @@ use kit_backup::Backup;
 use kit_diagnostics::with_causes;
 use serde_json::Value as Json;
 
-use crate::actions::{self, ActionError, Context};
+use crate::actions::{self, ActionError, Context, keys};
 use crate::backup::{FromBackupError, Source};
 use crate::cluster::{self, Host, HostsMissing};
 use crate::options::{Options, OptionsError};
 use crate::output::{DONE_BEFORE, Sink, StepEvent, StepState};
+use crate::platform::{CLUSTER_KEY, COMPONENT_KEY};
 use crate::record::{Record, RecordError};
 use crate::steps::{self, Step};
 
@@ -24,6 +25,8 @@ pub struct Outcome {
     pub host_ips: Vec<String>,
     /// The `flynn cluster add` command, once the controller's key and certificate exist.
     pub cluster_add: Option<String>,
+    /// Whether the controller refuses the key in that command, because it was rotated or disabled.
+    pub is_key_retired: bool,
 }
 
 /// Why a run failed. The next run resumes at the failed step.
@@ -89,13 +92,17 @@ async fn run_recorded(
         cluster::online(&options.host_urls(), options.hosts_wanted(), options.timeout).await;
     emit_check_result(sink, ONLINE_HOSTS, &hosts);
     let hosts = hosts?;
+    let resumed = keys::resume(&hosts, record).await;
+    resumed.map_err(|source| BootstrapError::Step { step: COMPONENT_KEY, source })?;
     let is_selected =
         |step: &&Step| options.steps.is_empty() || options.steps.iter().any(|s| s == step.id);
     for step in all.iter().filter(is_selected) {
         run_step(step, (&hosts, backup), options, record, sink).await?;
     }
+    let context = Context { step: CLUSTER_KEY, hosts: &hosts, options, record, backup };
+    let is_key_retired = keys::is_cluster_key_retired(&context).await;
     let host_ips = hosts.into_iter().map(|host| host.ip).collect();
-    Ok(Outcome { host_ips, cluster_add: cluster_add(record, options) })
+    Ok(Outcome { host_ips, cluster_add: cluster_add(record, options), is_key_retired })
 }
 
 /// Reads the backup before anything is changed: a damaged one starts nothing.
@@ -159,7 +166,7 @@ async fn run_step(
 /// The command that scripts parse from the output.
 fn cluster_add(record: &Record, options: &Options) -> Option<String> {
     let pin = record.field("controller-cert", "Pin")?;
-    let key = record.field("controller-key", "Data")?;
+    let key = record.field(CLUSTER_KEY, "Data")?;
     let domain = options.env.get("CLUSTER_DOMAIN")?;
     Some(format!("flynn cluster add -p {pin} default {domain} {key}"))
 }

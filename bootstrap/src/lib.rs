@@ -24,6 +24,7 @@ mod test_host;
 mod values;
 
 pub use actions::ActionError;
+pub use actions::keys::controller_key;
 pub use backup::{FromBackupError, RestoreProblems};
 pub use cluster::{Host, HostsMissing};
 pub use coordination::Members;

@@ -33,6 +33,8 @@ pub struct Options {
     pub from_backup: Option<PathBuf>,
     /// Whether an update may restart a database even if that causes downtime.
     pub restart_database: bool,
+    /// Whether an update gives the components a new component key and build key.
+    pub replace_component_keys: bool,
 }
 
 /// Why the options are invalid.
@@ -66,6 +68,7 @@ impl Options {
             manifest: None,
             from_backup: None,
             restart_database: false,
+            replace_component_keys: false,
         }
     }
 

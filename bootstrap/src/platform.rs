@@ -14,6 +14,13 @@ use crate::steps::{
 };
 use crate::values::Value;
 
+/// The steps that generate the cluster key, the key that components call each other with, and that of build tokens.
+pub(crate) const CLUSTER_KEY: &str = "controller-key";
+pub(crate) const COMPONENT_KEY: &str = "component-key";
+pub(crate) const BUILD_KEY: &str = "build-key";
+/// The bytes of a component key or a build key.
+pub(crate) const KEY_LENGTH: usize = 32;
+
 pub(crate) const CORE: &str = "/bin/flynn-core";
 const COMPONENT: &str = "/bin/flynn-component";
 const POSTGRES_PROVIDER: &str = "http://postgres-api.discoverd/databases";
@@ -60,7 +67,9 @@ fn database() -> Vec<Step> {
 
 fn controller() -> Vec<Step> {
     vec![
-        random("controller-key", 16, Encoding::Hex, "CONTROLLER_KEY"),
+        random(CLUSTER_KEY, 16, Encoding::Hex, "CONTROLLER_KEY"),
+        internal_key(COMPONENT_KEY),
+        internal_key(BUILD_KEY),
         random("name-seed", 10, Encoding::Hex, "NAME_SEED"),
         random("router-sticky-key", 32, Encoding::Base64, "STICKY_KEY"),
         Step { id: "controller-cert", action: Action::GenTlsCert(certificate()) },
@@ -119,6 +128,20 @@ pub(crate) fn random(
 ) -> Step {
     let spec = RandomSpec { length, encoding, given: Value::Env(env) };
     Step { id, action: Action::GenRandom(spec) }
+}
+
+/// A key that neither an operator nor a backup provides.
+fn internal_key(id: &'static str) -> Step {
+    let spec = RandomSpec { length: KEY_LENGTH, encoding: Encoding::Hex, given: Value::text("") };
+    Step { id, action: Action::GenRandom(spec) }
+}
+
+pub(crate) fn component_key() -> (&'static str, Value) {
+    ("CONTROLLER_KEY", made(COMPONENT_KEY, "Data"))
+}
+
+fn build_key() -> (&'static str, Value) {
+    ("BUILD_KEY", made(BUILD_KEY, "Data"))
 }
 
 fn wait_http(id: &'static str, url: Value, status: u16) -> Step {
@@ -242,7 +265,9 @@ fn controller_app() -> AppSpec {
         strategy: Strategy::OneByOne,
         deploy_timeout: 120,
         env: with_proxy(vec![
-            ("AUTH_KEY", made("controller-key", "Data")),
+            ("AUTH_KEY", made(CLUSTER_KEY, "Data")),
+            ("COMPONENT_KEY", made(COMPONENT_KEY, "Data")),
+            build_key(),
             ("DEFAULT_ROUTE_DOMAIN", Value::Domain),
             ("NAME_SEED", made("name-seed", "Data")),
             ("CA_CERT", made("controller-cert", "CACert")),
@@ -265,7 +290,7 @@ fn scheduler_app() -> AppSpec {
     AppSpec {
         meta: critical(),
         strategy: Strategy::OneByOne,
-        env: vec![("CONTROLLER_KEY", made("controller-key", "Data"))],
+        env: vec![component_key()],
         processes: vec![process(
             "scheduler",
             Count::EveryHost,
@@ -287,7 +312,7 @@ fn router() -> AppSpec {
     AppSpec {
         strategy: Strategy::OneByOne,
         env: vec![
-            ("CONTROLLER_KEY", made("controller-key", "Data")),
+            component_key(),
             ("TLSCERT", made("controller-cert", "Cert")),
             ("TLSKEY", made("controller-cert", "PrivateKey")),
             ("COOKIE_KEY", made("router-sticky-key", "Data")),
@@ -333,7 +358,7 @@ fn logaggregator() -> AppSpec {
 pub(crate) fn blobstore() -> AppSpec {
     AppSpec {
         strategy: Strategy::OneByOne,
-        env: vec![("CONTROLLER_KEY", made("controller-key", "Data"))],
+        env: vec![component_key(), build_key()],
         processes: vec![process("web", ONE_OR_TWO, server(COMPONENT, "blobstore", "blobstore"))],
         resources: database_of_its_own(),
         ..app("blobstore", "component")
@@ -349,7 +374,8 @@ fn gitreceive() -> AppSpec {
     AppSpec {
         strategy: Strategy::OneByOne,
         env: vec![
-            ("CONTROLLER_KEY", made("controller-key", "Data")),
+            component_key(),
+            build_key(),
             ("SLUGBUILDER_18_IMAGE_ID", made("slugbuilder-image", "ID")),
             ("SLUGRUNNER_18_IMAGE_ID", made("slugrunner-image", "ID")),
             ("DOCKERBUILDER_IMAGE_ID", made("dockerbuilder-image", "ID")),
@@ -369,7 +395,7 @@ fn registry() -> AppSpec {
     let web = ProcessType { resources, ..component("registry", "registry") };
     AppSpec {
         strategy: Strategy::OneByOne,
-        env: vec![("CONTROLLER_KEY", made("controller-key", "Data"))],
+        env: vec![component_key(), build_key()],
         processes: vec![process("web", ONE, web)],
         ..app("registry", "registry")
     }

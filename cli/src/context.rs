@@ -6,7 +6,7 @@ use std::io::{BufRead, Write};
 use crate::connection::{self, Controller};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
-use crate::rc::Rc;
+use crate::rc::{Cluster, Rc};
 use crate::target::{Target, TargetArgs};
 use crate::text;
 
@@ -28,6 +28,8 @@ pub(crate) struct Context<'a> {
     pub(crate) environment: &'a Environment,
     /// `-a` and `-c`, or their variables.
     pub(crate) args: TargetArgs,
+    /// Whether the command line itself names the app.
+    pub(crate) names_app: bool,
     pub(crate) streams: Streams<'a>,
 }
 
@@ -78,9 +80,36 @@ impl Context<'_> {
         Ok(rc.save(&self.environment.rc_path()?)?)
     }
 
+    /// The clusters to connect to: those of the config file, as FLYNN_TOKEN and FLYNN_DOMAIN override them. Never saved.
+    pub(crate) fn clusters(&self) -> Result<Rc> {
+        let Environment { token: Some(token), domain, tls_pin, .. } = self.environment else {
+            return self.rc();
+        };
+        let mut rc = match domain {
+            Some(domain) => {
+                let name = self.args.cluster.clone().unwrap_or_else(|| domain.clone());
+                let tls_pin = tls_pin.clone().unwrap_or_default();
+                let cluster = Cluster { name, tls_pin, ..Cluster::at(domain) };
+                Rc { clusters: vec![cluster], ..Rc::default() }
+            }
+            None => self.rc()?,
+        };
+        if rc.clusters.is_empty() {
+            return Err(Error::msg("FLYNN_TOKEN is set, but no cluster is configured")
+                .hint("set FLYNN_DOMAIN to the cluster's domain"));
+        }
+        rc.clusters.iter_mut().for_each(|cluster| cluster.key.clone_from(token));
+        Ok(rc)
+    }
+
+    /// The selected cluster with the key that the config file has for it.
+    pub(crate) fn stored_cluster(&self) -> Result<Cluster> {
+        Ok(Target::find(&self.args, &self.rc()?, self.environment)?.cluster)
+    }
+
     /// The cluster, and the app if it can be determined.
     pub(crate) fn target(&self) -> Result<Target> {
-        Ok(Target::find(&self.args, &self.rc()?, self.environment)?)
+        Ok(Target::find(&self.args, &self.clusters()?, self.environment)?)
     }
 
     pub(crate) fn controller(&self) -> Result<Controller> {
@@ -88,7 +117,7 @@ impl Context<'_> {
     }
 
     /// A client of the cluster's controller that names the user as the author of changes.
-    pub(crate) fn connect(&self, cluster: &crate::rc::Cluster) -> Result<Controller> {
+    pub(crate) fn connect(&self, cluster: &Cluster) -> Result<Controller> {
         connection::connect_as(cluster, self.environment.author.as_deref())
     }
 

@@ -8,7 +8,7 @@ use crate::git::Git;
 use crate::rc::RcError;
 
 /// The environment of one invocation.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Environment {
     pub home: Option<PathBuf>,
     /// FLYNNRC: overrides the path of the config file.
@@ -17,6 +17,12 @@ pub struct Environment {
     pub app: Option<String>,
     /// FLYNN_CLUSTER: the cluster when `-c` is not given.
     pub cluster: Option<String>,
+    /// FLYNN_TOKEN: used instead of the key in the config file.
+    pub token: Option<String>,
+    /// FLYNN_DOMAIN: with `token`, the cluster to use instead of those in the config file.
+    pub domain: Option<String>,
+    /// FLYNN_TLS_PIN: the pin of the cluster at `domain`.
+    pub tls_pin: Option<String>,
     /// TERM, passed to interactive jobs.
     pub term: Option<String>,
     /// PATH: searched for docker and podman.
@@ -33,10 +39,19 @@ pub struct Environment {
     pub author: Option<String>,
     /// Whether stdout is a terminal.
     pub prints_to_terminal: bool,
+    /// Whether stdin is a terminal.
+    pub reads_from_terminal: bool,
     /// Where the command was started.
     pub directory: PathBuf,
     /// This executable, which is configured as git's credential helper.
     pub program: PathBuf,
+}
+
+impl std::fmt::Debug for Environment {
+    /// The token stays out of logs.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Environment").field("directory", &self.directory).finish_non_exhaustive()
+    }
 }
 
 impl Environment {
@@ -48,6 +63,9 @@ impl Environment {
             flynnrc: text("FLYNNRC").map(PathBuf::from),
             app: text("FLYNN_APP"),
             cluster: text("FLYNN_CLUSTER"),
+            token: text("FLYNN_TOKEN").map(|token| token.trim().to_owned()),
+            domain: text("FLYNN_DOMAIN"),
+            tls_pin: text("FLYNN_TLS_PIN"),
             term: text("TERM"),
             path: std::env::var_os("PATH"),
             docker_config: text("DOCKER_CONFIG").map(PathBuf::from),
@@ -58,6 +76,7 @@ impl Environment {
             has_display: text("DISPLAY").or_else(|| text("WAYLAND_DISPLAY")).is_some(),
             author: ["FLYNN_AUTHOR", "USER", "LOGNAME", "USERNAME"].into_iter().find_map(text),
             prints_to_terminal: std::io::IsTerminal::is_terminal(&std::io::stdout()),
+            reads_from_terminal: std::io::IsTerminal::is_terminal(&std::io::stdin()),
             directory: std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/")),
             program: std::env::current_exe().unwrap_or_else(|_| PathBuf::from("flynn")),
         }

@@ -8,7 +8,7 @@
 //! Messages that the original client defines have no `error:` prefix, because scripts match them.
 
 use kit_diagnostics::with_causes;
-use kit_http::ClientError;
+use kit_http::{ClientError, ErrorCode};
 
 use crate::connection;
 use crate::git::GitError;
@@ -90,6 +90,11 @@ impl Error {
         self.client_error().is_some_and(connection::is_missing)
     }
 
+    /// Whether the controller rejected the key or token.
+    pub(crate) fn is_unauthorized(&self) -> bool {
+        self.client_error().is_some_and(is_unauthorized)
+    }
+
     /// Whether the missing object is the app itself rather than, say, its release.
     pub(crate) fn is_about_the_app(&self) -> bool {
         let Some(error) = self.client_error().and_then(ClientError::api) else { return false };
@@ -113,7 +118,7 @@ impl Error {
             Self::Status(_) => return Some(self.description().split_once('\n')?.1.to_owned()),
             Self::Verbatim(_) | Self::Target(_) | Self::Git(GitError::NotFound) => "",
             Self::Rc(error) if error.is_verbatim() => "",
-            Self::Controller(error) if missing_object(error).is_some() => "error: ",
+            Self::Controller(error) if sentence(error).is_some() => "error: ",
             Self::Controller(ClientError::Api { .. } | ClientError::NotFound { .. }) => "",
             Self::Message(_)
             | Self::Usage(_)
@@ -159,14 +164,29 @@ fn missing_object(error: &ClientError) -> Option<&str> {
     (error.missing_kind().is_some() || is_old_form).then_some(message)
 }
 
+/// The message of an error that is printed without its code.
+fn sentence(error: &ClientError) -> Option<&str> {
+    let denied =
+        error.api().filter(|it| matches!(it.code, ErrorCode::Unauthorized | ErrorCode::Forbidden));
+    denied.map(|error| error.message.as_str()).or_else(|| missing_object(error))
+}
+
+/// A rejected token gets a JSON error, a rejected key only the status.
+pub(crate) fn is_unauthorized(error: &ClientError) -> bool {
+    matches!(error, ClientError::Api { status, .. } | ClientError::Status { status, .. } if status.as_u16() == 401)
+}
+
 fn describe(error: &ClientError) -> String {
     if matches!(error, ClientError::NotFound { .. }) {
         return NOT_FOUND.to_owned();
     }
-    if let Some(message) = missing_object(error) {
-        return message.to_owned();
+    let text = sentence(error).map_or_else(|| with_causes(error), str::to_owned);
+    // The controller's own message says how to log in.
+    if is_unauthorized(error) && error.api().is_none() {
+        return format!(
+            "{text}\nhint: run `flynn login`, or `flynn cluster add -f` with the current cluster key"
+        );
     }
-    let text = with_causes(error);
     // The router found no controller, or lost it during the request.
     if matches!(error, ClientError::Status { status, .. } if matches!(status.as_u16(), 502 | 503)) {
         return format!("{text}\nhint: the controller may be restarting: try again");

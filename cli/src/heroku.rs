@@ -67,8 +67,26 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
     let optional = |word: Option<String>| word.map(|word| format!(" {word}")).unwrap_or_default();
     let pg = |action: &str| format!("pg{} {action}", optional(arguments.database()));
     Some(match name {
-        "login" | "auth:login" => "cluster add -p PIN NAME DOMAIN KEY".into(),
-        "logout" | "auth:logout" => "cluster remove NAME".into(),
+        "auth:login" => "login DOMAIN".into(),
+        "auth:logout" => "logout".into(),
+        "auth:whoami" => "whoami".into(),
+        "auth:2fa" | "2fa" => "user totp enable".into(),
+        "auth:2fa:disable" | "2fa:disable" => "user totp disable".into(),
+        "access:add" => {
+            let app = if arguments.has(&["-a", "--app"]) { "" } else { " --app APP" };
+            format!("user invite EMAIL --role ROLE{app}")
+        }
+        "access:update" => "access add EMAIL --role ROLE".into(),
+        "access:remove" => "access remove EMAIL".into(),
+        "teams" => "team".into(),
+        "members" => "team show TEAM".into(),
+        "members:add" => "user invite EMAIL --team TEAM --role ROLE".into(),
+        "members:set" => "team add TEAM EMAIL --role ROLE".into(),
+        "members:remove" => "team remove TEAM EMAIL".into(),
+        "apps:transfer" => "team move TEAM".into(),
+        "authorizations" | "sessions" => "token".into(),
+        "authorizations:create" | "auth:token" => "token create NAME".into(),
+        "authorizations:revoke" | "sessions:destroy" => "token revoke NAME".into(),
         "autocomplete" => format!("completion {}", first("SHELL")),
         "apps:create" | "create" => {
             let name = arguments.first().or_else(|| arguments.option(&["-a", "--app"]).map(shown));

@@ -20,6 +20,7 @@ mod progress;
 mod prompt;
 mod rc;
 mod render;
+mod role;
 mod similar;
 mod target;
 mod text;

@@ -11,7 +11,8 @@ use crate::{heroku, wrong_app};
 
 /// Runs one invocation. `words` do not include the program's own name.
 pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: Streams<'a>) -> u8 {
-    let mut context = Context { environment, args: TargetArgs::default(), streams };
+    let mut context =
+        Context { environment, args: TargetArgs::default(), names_app: false, streams };
     let result = match Invocation::parse(words) {
         Ok(invocation) => dispatch(invocation, &mut context).await,
         Err(exit) => exit_early(&mut context, exit),
@@ -43,6 +44,7 @@ async fn dispatch(invocation: Invocation, context: &mut Context<'_>) -> Result<(
     }
     let apps: Vec<_> = given.app.iter().chain(&scan.apps).cloned().collect();
     given.app = single_app(&apps)?;
+    context.names_app = given.app.is_some();
     context.args = TargetArgs {
         app: given.app.clone().or_else(|| context.environment.app.clone()),
         cluster: given.cluster.clone().or_else(|| context.environment.cluster.clone()),
@@ -52,7 +54,10 @@ async fn dispatch(invocation: Invocation, context: &mut Context<'_>) -> Result<(
     }
     let result = command.run(&scan.rest, context).await;
     result.map_err(|error| {
-        let hints = hints(command, &error, &given, &scan);
+        let mut hints = hints(command, &error, &given, &scan);
+        if error.is_unauthorized() && context.environment.token.is_some() {
+            hints.push("FLYNN_TOKEN is set, and is used instead of any login".to_owned());
+        }
         hints.into_iter().fold(error, Error::hint)
     })
 }

@@ -1,5 +1,7 @@
 //! The confirmation prompt of destructive commands.
 
+mod secret;
+
 use crate::context::Context;
 use crate::error::Error;
 

@@ -6,6 +6,9 @@ use std::path::PathBuf;
 
 pub(crate) use file::replace as replace_file;
 
+/// What tokens and sessions begin with, unlike cluster keys.
+pub(crate) const TOKEN_PREFIX: &str = "flynn_";
+
 /// Why the file could not be used or changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RcError {
@@ -43,6 +46,7 @@ impl RcError {
 pub(crate) struct Cluster {
     /// The name for `-c`.
     pub(crate) name: String,
+    /// The cluster key, a token or a session. Empty after a logout.
     pub(crate) key: String,
     /// Base64 SHA-256 of the server's certificate. If empty, the system's roots are trusted.
     pub(crate) tls_pin: String,
@@ -68,6 +72,26 @@ impl std::fmt::Debug for Cluster {
 }
 
 impl Cluster {
+    /// The URLs of the cluster with this domain or controller URL.
+    pub(crate) fn at(domain: &str) -> Self {
+        let domain = domain.strip_prefix("https://controller.").unwrap_or(domain);
+        let domain = domain.trim_end_matches('/');
+        Self {
+            controller_url: format!("https://controller.{domain}"),
+            git_url: format!("https://git.{domain}"),
+            image_url: format!("https://images.{domain}"),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn has_token(&self) -> bool {
+        self.key.starts_with(TOKEN_PREFIX)
+    }
+
+    pub(crate) fn has_cluster_key(&self) -> bool {
+        !self.key.is_empty() && !self.has_token()
+    }
+
     /// The host of the git remotes.
     pub(crate) fn git_host(&self) -> Option<&str> {
         let rest = self.git_url.split_once("://")?.1;

@@ -27,7 +27,7 @@ pub(crate) async fn check(
             Err(_) => continue,
         };
         let args = TargetArgs { app: Some(name.to_owned()), ..context.args.clone() };
-        let named = Target::find(&args, &context.rc()?, context.environment)?;
+        let named = Target::find(&args, &context.clusters()?, context.environment)?;
         let named_app = named.app?;
         if form == Form::Remote && context.environment.git().remote_url(name).is_none() {
             continue;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use operator::{BootstrapOptions, Target, UpdateMode, hinted, stdout};
+use operator::{BootstrapOptions, KEY_IS_RETIRED, Target, UpdateMode, hinted, stdout};
 
 pub use self::nightly_backup::BACKUP_DIR;
 use self::settings::Settings;
@@ -115,10 +115,15 @@ pub async fn run(
     // Set after the update, which must not add it to a platform that has none.
     options.env.insert(operator::NETWORK_VARIABLE.to_owned(), chosen.network.to_string());
     let cluster = bootstrap(options, &settings, &data_dir).await?;
-    let name = client::configure(&cluster, &data_dir).await?;
-    nightly_backup::enable(&name).await?;
-    if !args.brief {
-        stdout(&next_steps(&settings, &cluster));
+    // A retired key must not replace this user's current credential.
+    if let Some(cluster) = &cluster {
+        client::configure(cluster, &data_dir).await?;
+    }
+    nightly_backup::enable().await?;
+    match &cluster {
+        _ if args.brief => {}
+        Some(cluster) => stdout(&next_steps(&settings, cluster)),
+        None => stdout(&format!("\nFlynn is running at {}.\n{KEY_IS_RETIRED}\n", settings.domain)),
     }
     // Repeated, because the bootstrap's output has scrolled past them.
     stdout(&(warnings + &chosen.warnings));
@@ -163,17 +168,18 @@ pub(crate) fn platform_options(data_dir: &Path) -> anyhow::Result<BootstrapOptio
     Ok(options)
 }
 
-/// Runs the remaining bootstrap steps.
+/// Runs the remaining bootstrap steps. `None` if the key that they generated no longer works.
 async fn bootstrap(
     options: BootstrapOptions,
     settings: &Settings,
     data_dir: &Path,
-) -> anyhow::Result<client::Cluster> {
+) -> anyhow::Result<Option<client::Cluster>> {
     let outcome = operator::bootstrap(options, false, &Target::default()).await?;
     let line = outcome.cluster_add.context("the bootstrap did not return a cluster key")?;
-    let cluster = client::Cluster::parse(&line, settings)?;
+    let cluster =
+        Some(client::Cluster::parse(&line, settings)?).filter(|_| !outcome.is_key_retired);
     // For script/up, and so that the operator can look up the key later.
-    let text = format!("{}\n", cluster.line());
+    let text = cluster.as_ref().map_or(KEY_IS_RETIRED.to_owned(), client::Cluster::line) + "\n";
     kit_atomic_file::replace(&data_dir.join("bootstrap.out"), text.as_bytes(), 0o600)?;
     Ok(cluster)
 }

@@ -1,6 +1,7 @@
 //! Installs, starts and updates Flynn on this machine, using dpkg and systemd.
 #![forbid(unsafe_code)]
 
+pub mod admin_cli;
 pub mod init;
 pub mod install;
 mod service;

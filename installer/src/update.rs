@@ -34,6 +34,9 @@ pub struct UpdateArgs {
     /// Also update a database with fewer than three servers, which makes it unavailable for a few seconds.
     #[arg(long)]
     restart_database: bool,
+    /// Also replace the keys with which components call each other and sign build tokens.
+    #[arg(long, conflicts_with_all = ["check", "this_host", "file"])]
+    rotate_component_keys: bool,
     /// The daemon's data directory.
     #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
@@ -64,6 +67,7 @@ pub async fn run(args: UpdateArgs, import_images: impl ImportImages) -> anyhow::
     }
     let mut options = platform_options(&args.data_dir)?;
     options.restart_database = args.restart_database;
+    options.replace_component_keys = args.rotate_component_keys;
     let mode = if args.check { UpdateMode::Check } else { UpdateMode::Apply };
     operator::update(&options, mode).await.map(drop)
 }

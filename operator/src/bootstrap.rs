@@ -9,7 +9,7 @@ use clap::Args;
 use host_api::HostClient;
 use netplan::Block;
 
-use crate::{Target, choose_job_network, hinted, stdout};
+use crate::{KEY_IS_RETIRED, Target, choose_job_network, hinted, stdout};
 
 #[derive(Debug, Args)]
 pub struct BootstrapArgs {
@@ -79,7 +79,9 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     if !args.json {
         stdout(&warnings);
     }
-    if let Some(command) = outcome.cluster_add {
+    if outcome.is_key_retired {
+        stdout(&format!("bootstrapping complete\n{KEY_IS_RETIRED}\n"));
+    } else if let Some(command) = outcome.cluster_add {
         stdout(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
     }
     if is_restore { report_restore(&args.data_dir) } else { Ok(()) }

@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod access;
 mod bootstrap;
 mod cluster;
 mod credential;
@@ -29,6 +30,7 @@ pub use ::bootstrap::{
     Members, NETWORK_VARIABLE, Options as BootstrapOptions, UpdateMode, has_platform,
 };
 
+pub use self::access::{DirectAccess, KEY_IS_RETIRED};
 pub use self::bootstrap::{bootstrap, no_discovery_server};
 pub use self::job_network::{JobNetwork, choose_job_network};
 pub use self::output::{format_error, hinted, stdout};
@@ -83,6 +85,8 @@ pub enum Command {
     Demote(members::DemoteArgs),
     /// Show or change the credential that hosts require from other machines.
     Credential(credential::CredentialArgs),
+    /// Print a new cluster key, even if the key is disabled, or a single-use link for a cluster admin.
+    RestoreAccess(access::RestoreAccessArgs),
     /// List, create or delete volumes.
     Volume(volumes::VolumeArgs),
 }
@@ -110,6 +114,7 @@ pub async fn run(command: Command, target: &Target) -> anyhow::Result<ExitCode> 
         Command::Promote(args) => members::promote(args).await?,
         Command::Demote(args) => members::demote(args).await?,
         Command::Credential(args) => credential::run(args, &hosts, target).await?,
+        Command::RestoreAccess(args) => access::restore(args, target).await?,
         Command::Volume(args) => volumes::run(args, &hosts).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -215,7 +215,6 @@ fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
         version: crate::version(false).to_owned(),
         installer: Some(std::env::current_exe()?),
         resurrect: !args.no_resurrect,
-        isolate_apps: args.isolate_apps,
         background_services: BUILD_SERVICES.map(str::to_owned).into(),
         ..defaults
     })

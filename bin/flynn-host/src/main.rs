@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use installer::{init, install, start, update, watch};
+use installer::{admin_cli, init, install, start, update, watch};
 use operator::{Target, stdout};
 
 /// The package version, or the crate version in builds without a package.
@@ -49,6 +49,8 @@ enum Command {
     Start(start::StartArgs),
     #[command(flatten)]
     Operator(operator::Command),
+    /// Run a flynn command as a cluster admin, without the cluster key or a login.
+    Cli(admin_cli::CliArgs),
     /// Import or list this host's images.
     Image(image::ImageArgs),
     /// Show this host's disk usage.
@@ -105,6 +107,10 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             let configured_hosts = daemon::configured_hosts();
             return operator::run(command, &Target { host_url: cli.host_url, configured_hosts })
                 .await;
+        }
+        Command::Cli(args) => {
+            let target = Target { host_url: cli.host_url, ..Target::default() };
+            return admin_cli::run(args, &target).await;
         }
         Command::Install(args) => install::run(args, import_images, find_conflicts).await?,
         Command::Update(args) => update::run(args, import_images).await?,

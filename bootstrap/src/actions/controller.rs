@@ -4,6 +4,7 @@
 pub(super) mod baseline;
 mod engines;
 mod in_place;
+pub(crate) mod keys;
 mod running;
 mod update;
 
@@ -22,7 +23,7 @@ use crate::steps::{AppSpec, RouteSpec};
 
 pub(crate) use self::engines::name_conflict;
 pub(crate) use self::in_place::{recover, recover_local};
-pub(crate) use self::running::{controller_key, read_platform, require_images};
+pub(crate) use self::running::{read_platform, require_images};
 pub(crate) use self::update::{Change, refresh};
 
 const CONTROLLER: &str = "http://controller.discoverd";
@@ -108,10 +109,9 @@ pub(super) async fn create_artifact(
     Ok(context.record.store(context.step, &serde_json::json!({ "ID": id }))?)
 }
 
-/// A controller client with the key that an earlier step generated.
+/// A controller client with the component key.
 pub(super) async fn client(context: &Context<'_>) -> Result<Client, ActionError> {
-    let key = context.record.field("controller-key", "Data");
-    let key = key.ok_or(ActionError::NotRun("controller-key"))?.to_owned();
+    let key = keys::own_key(context.record)?.to_owned();
     let http = context
         .http_with(CONTROLLER, |builder| builder.key(key).retry_for(Duration::from_secs(30)));
     Ok(Client::from_http(http.await.map_err(call("connecting to the controller"))?))

@@ -15,8 +15,7 @@ use kit_backup::Backup;
 use kit_http::ClientError;
 
 pub(crate) use self::controller::{
-    Change, controller_key, name_conflict, read_platform, recover, recover_local, refresh,
-    require_images,
+    Change, keys, name_conflict, read_platform, recover, recover_local, refresh, require_images,
 };
 use crate::cluster::Host;
 use crate::options::Options;

@@ -24,7 +24,7 @@ pub(super) fn generate(spec: &RandomSpec, context: &mut Context<'_>) -> Result<(
     Ok(context.record.store(context.step, &Secret { data })?)
 }
 
-fn random_text(length: usize, encoding: Encoding) -> String {
+pub(super) fn random_text(length: usize, encoding: Encoding) -> String {
     let mut bytes = vec![0_u8; length];
     rand::fill(&mut bytes[..]);
     match encoding {

@@ -4,7 +4,7 @@
 use kit_diagnostics::with_causes;
 
 use super::{BootstrapError, emit, run_step};
-use crate::actions::{self, ActionError, Change, Context};
+use crate::actions::{self, ActionError, Change, Context, keys};
 use crate::cluster::Host;
 use crate::coordination::{self, Members};
 use crate::options::Options;
@@ -55,7 +55,7 @@ pub async fn update(
         if record.is_done("require-env") {
             return Err(failed(ActionError::BootstrapIncomplete));
         }
-        if actions::controller_key(hosts).await.map_err(failed)?.is_none() {
+        if keys::running_key(hosts).await.map_err(failed)?.is_none() {
             if runs_platform_jobs(hosts).await.map_err(failed)? {
                 return Err(failed(ActionError::NoController));
             }
@@ -123,6 +123,7 @@ async fn update_components(
     // A partial copy would look like an incomplete bootstrap.
     context.record.set_read_only(true);
     let settings = actions::read_platform(&all, &mut context).await.map_err(failed)?;
+    let has_new_keys = keys::choose(&mut context, mode).await.map_err(failed)?;
     record.set_read_only(mode == UpdateMode::Check);
     record.save()?;
     let mut options = options.clone();
@@ -132,7 +133,15 @@ async fn update_components(
     // A problem with a database of apps must not keep the platform on its old version.
     let engines = crate::engines::steps();
     all.sort_by_key(|step| (engines.iter().any(|it| it.id == step.id), LAST.contains(&step.id)));
-    for step in &all {
+    if has_new_keys {
+        move_before(&mut all, "blobstore", "controller");
+    }
+    // It must accept the key with which gitreceive signs build tokens.
+    move_before(&mut all, "registry", "gitreceive");
+    // Once their callers have the new keys, these components drop the former ones.
+    let verifiers = all.iter().filter(|step| keys::VERIFIERS.contains(&step.id));
+    let verifiers = verifiers.filter(|_| mode == UpdateMode::Apply);
+    for step in all.iter().chain(verifiers) {
         if let Action::DeployApp(spec) = &step.action {
             let context =
                 Context { step: step.id, hosts, options, record: &mut record, backup: None };
@@ -148,8 +157,8 @@ async fn update_components(
             updated.changed.push(step.id.to_owned());
             continue;
         }
-        let (id, record) = (step.id, &mut record);
-        let context = Context { step: id, hosts, options, record, backup: None };
+        let id = step.id;
+        let context = Context { step: id, hosts, options, record: &mut record, backup: None };
         match actions::refresh(&step.action, context, mode).await {
             Ok(Change::None) => {}
             Ok(Change::Differs) => updated.changed.push(id.to_owned()),
@@ -160,15 +169,30 @@ async fn update_components(
             Ok(Change::Kept(reason)) => updated.kept.push((id.to_owned(), reason)),
             Ok(Change::Made) => {
                 emit(sink, id, "update", StepState::Done, Some("updated".into()));
-                updated.changed.push(id.to_owned());
+                if !updated.changed.iter().any(|changed| changed == id) {
+                    updated.changed.push(id.to_owned());
+                }
             }
             Err(source) => {
                 emit(sink, id, "update", StepState::Error, Some(with_causes(&source).into()));
                 return Err(BootstrapError::Step { step: id, source });
             }
         }
+        if id == "controller" && mode == UpdateMode::Apply {
+            keys::use_wanted_key(&mut record).map_err(failed)?;
+        }
     }
     Ok(updated)
+}
+
+/// Moves a step in front of an earlier one.
+fn move_before(steps: &mut [Step], id: &str, earlier: &str) {
+    let position = |id| steps.iter().position(|step| step.id == id);
+    if let (Some(from), Some(to)) = (position(id), position(earlier))
+        && to < from
+    {
+        steps[to..=from].rotate_right(1);
+    }
 }
 
 /// After a boot, the database, controller and router take a moment to respond.

@@ -1,4 +1,4 @@
-//! `flynn apps`: lists all apps, including system apps.
+//! `flynn apps`: lists the apps that the user can see.
 
 use kit_terminal::Table;
 
@@ -19,9 +19,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.json {
         return context.json(&apps);
     }
-    let mut table = Table::with_header(&["ID", "NAME"]);
+    // Scripts count columns, so a cluster without teams keeps its two.
+    let columns = if apps.iter().all(|app| app.team.is_empty()) { 2 } else { 3 };
+    let mut table = Table::with_header(&["ID", "NAME", "TEAM"][..columns]);
     for app in apps {
-        table.row([app.id.map(|id| id.to_string()).unwrap_or_default(), app.name]);
+        let id = app.id.as_ref().map_or("", |id| id.as_str());
+        table.row([id, &app.name, app.team_name()].into_iter().take(columns));
     }
     context.print(&table.render())
 }

@@ -4,6 +4,8 @@
 mod files;
 mod lossless;
 pub(super) mod resources;
+pub(super) mod routes;
+mod store_jobs;
 pub(super) mod volumes;
 
 use std::fs::File;
@@ -14,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-pub(super) use files::{Files, is_stored, layer_name, manifest_of};
+pub(super) use files::{Files, is_stored, layer_part, manifest_of};
 pub(super) use lossless::Lossless;
 
 use crate::error::Error;

@@ -1,7 +1,8 @@
 //! `flynn cluster`: manages the configured clusters and the default one.
 
-mod add;
+pub(super) mod add;
 mod backup;
+mod key;
 
 use kit_terminal::Table;
 
@@ -16,6 +17,7 @@ use crate::rc::Cluster;
 [--docker-push-url <url>] [-p <tlspin>] <cluster-name> <domain> <key>\n\
     flynn cluster remove <cluster-name>\n\
     flynn cluster default [--json | <cluster-name>]\n\
+    flynn cluster key [--json | rotate [--grace <duration>] | disable | enable]\n\
     flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
     flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list [--json]]")]
 #[command(args_conflicts_with_subcommands = true)]
@@ -41,6 +43,8 @@ enum Action {
     /// Restore it with `flynn-host bootstrap --from-backup`. The backup contains the cluster's
     /// keys.
     Backup(backup::Args),
+    /// Show, rotate, disable or enable the cluster key
+    Key(key::Args),
     /// Show or set the default cluster
     Default {
         /// Name of the cluster
@@ -56,6 +60,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         None => list(args.json, context),
         Some(Action::Add(args)) => add::run(args, context).await,
         Some(Action::Backup(args)) => backup::run(args, context).await,
+        Some(Action::Key(args)) => key::run(args, context).await,
         Some(Action::Remove { name }) => remove(&name, context),
         Some(Action::Default { name: None, json }) => show_default(json, context),
         Some(Action::Default { name: Some(name), .. }) => set_default(&name, context),

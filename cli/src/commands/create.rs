@@ -2,13 +2,14 @@
 
 use controller_api::App;
 
-use crate::connection::connect;
+use super::account;
+use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
 /// Create an app; a name is generated if none is given
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn create [-r <remote>] [-y] [<name>]")]
+#[command(override_usage = "flynn create [-r <remote>] [-y] [--team <team>] [<name>]")]
 pub(crate) struct Args {
     /// Name of the git remote to create; empty for none
     #[arg(short, long, default_value = "flynn")]
@@ -16,6 +17,9 @@ pub(crate) struct Args {
     /// Replace an existing git remote without confirmation
     #[arg(short, long)]
     yes: bool,
+    /// The team that owns the app (default: the only team of which you are an admin)
+    #[arg(long, value_name = "team")]
+    team: Option<String>,
     /// Name of the app
     name: Option<String>,
 }
@@ -36,7 +40,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 .stderr("App not created: choose another remote with -r, or none with -r ''");
         }
     }
-    let app = controller.create_app(&App::named(&name)).await.map_err(|error| {
+    let team = checked_team(&controller, args.team).await?;
+    let app = controller.create_app(&App { team, ..App::named(&name) }).await.map_err(|error| {
         // A reserved name is a conflict. The message for a name in use is the original's.
         let is_reserved = error.api_code() == Some(kit_http::ErrorCode::Conflict);
         if is_reserved { Error::from(error).plain() } else { error.into() }
@@ -45,6 +50,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         git.set_remote(&args.remote, &format!("{}/{}.git", cluster.git_url, app.name))?;
     }
     context.stderr(format!("Created {}", app.name))
+}
+
+/// The value of `--team`, or an empty one for the controller's choice. An older controller would ignore it.
+pub(super) async fn checked_team(controller: &Controller, team: Option<String>) -> Result<String> {
+    let Some(team) = team else { return Ok(String::new()) };
+    let found = controller.team(&team).await.map_err(Error::from);
+    Ok(account::explain(found, controller, "create --team").await?.name)
 }
 
 /// Explains an invalid name and suggests a valid one. The controller's message only quotes a regular expression.

@@ -10,7 +10,7 @@ mod tunnel;
 
 use std::path::PathBuf;
 
-use controller_api::{ClientError, NewJob, Resource};
+use controller_api::{ClientError, NewJob, Release, Resource, Role};
 use kit_ids::ResourceId;
 
 use super::deploy;
@@ -21,6 +21,7 @@ use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
+use crate::role;
 
 /// The engines that have a command.
 pub(super) const ENGINES: [&Engine; 4] =
@@ -201,6 +202,7 @@ pub(super) async fn run(
         Action::Restore { quiet, file } => {
             let (controller, app) = context.controller_and_app()?;
             let input = transfer::Input::open(file, context).await?;
+            role::require(&controller, &app, Role::Admin, "restoring a database").await?;
             let resource = engine.resource(&controller, &app, db).await?;
             let database = (engine.provider, required_id(&resource)?);
             transfer::restore(&controller, database, input, quiet, context).await
@@ -250,12 +252,7 @@ pub(super) async fn console(
     let (Some(command), Some(servers)) = (command, resource.database_service()) else {
         return Err(Error::msg(format!("the {} provider has no console", engine.provider)));
     };
-    let release = deploy::current(&controller, servers).await?.ok_or_else(|| {
-        Error::verbatim(format!(
-            "error getting {} release: controller: resource not found",
-            engine.provider
-        ))
-    })?;
+    let release = engine.tools(&controller, &app, servers).await?;
     let job = NewJob {
         release: release.id,
         args: [command, console.arguments].concat(),
@@ -347,6 +344,26 @@ impl Engine {
     /// What identifies the database that these variables describe.
     pub(super) fn id<'a>(&self, vars: &'a Vars) -> Option<&'a str> {
         vars.get(self.id_variable).map(String::as_str).filter(|id| !id.is_empty())
+    }
+
+    /// The release whose image has the client tools of the database servers `servers`, for a job of the app.
+    pub(super) async fn tools(
+        &self,
+        controller: &Controller,
+        app: &str,
+        servers: &str,
+    ) -> Result<Release> {
+        // Older controllers lack this endpoint, and servers that are not the platform's are an ordinary app.
+        let release = match optional(controller.database_tools(app, servers).await)? {
+            Some(release) => Some(release),
+            None => deploy::current(controller, servers).await?,
+        };
+        release.ok_or_else(|| {
+            let provider = self.provider;
+            Error::verbatim(format!(
+                "error getting {provider} release: controller: resource not found"
+            ))
+        })
     }
 
     /// The variables of an app that describe its default database.
@@ -444,7 +461,11 @@ fn url_names(env: &Vars) -> impl Iterator<Item = &str> {
     env.keys().filter_map(|key| key.strip_suffix("_URL"))
 }
 
-/// The variables of an app; none before its first release.
+/// The variables of an app; none before its first release. Fails if their values are hidden.
 pub(super) async fn current_env(controller: &Controller, app: &str) -> Result<Vars> {
-    Ok(deploy::current(controller, app).await?.unwrap_or_default().env)
+    let env = deploy::current(controller, app).await?.unwrap_or_default().env;
+    if role::hides_values(controller, app, env.values()).await? {
+        return Err(Error::msg(role::hidden_values(app)));
+    }
+    Ok(env)
 }

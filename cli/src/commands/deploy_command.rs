@@ -1,7 +1,7 @@
 //! `flynn deploy`: uploads a container image and deploys it.
 
 use bytes::Bytes;
-use controller_api::{App, Artifact, ProcessCounts, Release};
+use controller_api::{App, Artifact, ProcessCounts, Release, Role};
 use futures_util::{StreamExt as _, stream};
 use kit_oci::Platform;
 use kit_units::format_size;
@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{Image, Registry, default_platform};
 use crate::rc::Cluster;
+use crate::role;
 
 /// Deploy a container image from a registry, from local Docker or Podman, or from a file
 #[derive(Debug, clap::Parser)]
@@ -50,6 +51,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (cluster, name) = (target.cluster, target.app?);
     let controller = context.connect(&cluster)?;
     let app = controller.app(&name).await?;
+    role::require(&controller, &name, Role::Deployer, "deploying an image").await?;
     let current = deploy::current(&controller, &name).await?;
     let formation = match current.as_ref().and_then(|release| release.id.as_ref()) {
         Some(id) => optional(controller.formation(&name, id).await)?,
@@ -120,7 +122,7 @@ impl Args {
 }
 
 /// Uploads the parts of the image that the cluster does not have.
-async fn push(
+pub(super) async fn push(
     cluster: &Cluster,
     controller: &Controller,
     app: &App,

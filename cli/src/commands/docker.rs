@@ -2,15 +2,16 @@
 
 mod upload;
 
-use controller_api::Release;
+use controller_api::{Release, Role};
 use registry_api::{META_DIGEST, META_IMAGE};
 
-use super::deploy;
+use super::{deploy, deploy_command};
 use crate::connection::image_client;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{Engine, Image, default_platform};
 use crate::rc::Cluster;
+use crate::role;
 
 /// The user name for the cluster's registry, which checks only the password.
 const USER: &str = "user";
@@ -60,8 +61,14 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let service = image_client(&cluster)?;
     let controller = context.connect(&cluster)?;
     let owner = controller.app(&app).await?;
+    role::require(&controller, &app, Role::Deployer, "deploying an image").await?;
     let mut image = export(name, context)?;
-    let artifact = upload::upload(&service, &mut image, context).await?;
+    // The original's upload API names no app, so it is only for cluster admins.
+    let artifact = if cluster.has_token() {
+        deploy_command::push(&cluster, &controller, &owner, &mut image, context).await?
+    } else {
+        upload::upload(&service, &mut image, context).await?
+    };
     let run = &image.config.config;
     let mut main = "";
     let edit = |release: &mut Release| {

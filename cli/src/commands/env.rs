@@ -11,6 +11,7 @@ use controller_api::Release;
 use super::{deploy, parse_variable, release_id};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::role;
 
 /// Manage the app's environment variables
 #[derive(Debug, clap::Parser)]
@@ -100,6 +101,13 @@ async fn list(process_type: Option<&str>, json: bool, context: &mut Context<'_>)
     let release = deploy::current(&controller, &app).await?;
     let vars = release.map(|release| effective_env(&release, process_type)).transpose()?;
     let vars = vars.unwrap_or_default();
+    if role::hides_values(&controller, &app, vars.values()).await? {
+        context.stderr(format!("warning: {}", role::hidden_values(&app)))?;
+        if json {
+            return context.json(&vars.keys().map(|name| (name, ())).collect::<BTreeMap<_, _>>());
+        }
+        return context.print(&vars.into_keys().map(|name| name + "\n").collect::<String>());
+    }
     if json {
         return context.json(&vars);
     }
@@ -112,7 +120,11 @@ async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -
     let Some(release) = deploy::current(&controller, &app).await? else {
         return Err(Error::verbatim("no app release found"));
     };
-    match effective_env(&release, process_type)?.get(var) {
+    let vars = effective_env(&release, process_type)?;
+    if role::hides_values(&controller, &app, vars.values()).await? {
+        return Err(Error::msg(role::hidden_values(&app)));
+    }
+    match vars.get(var) {
         Some(value) => context.stdout(value),
         None => Err(Error::verbatim(format!(
             "var {var:?} not found in release {:?}",

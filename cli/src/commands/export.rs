@@ -2,17 +2,17 @@
 
 mod image;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use controller_api::{App, Artifact, Release};
+use controller_api::{App, Artifact, Release, Role, Route};
 use serde_json::Value;
 
-use super::archive::{self, Files, Lossless, Parts, is_stored, layer_name, manifest_of};
+use super::archive::{self, Files, Lossless, Parts, is_stored, manifest_of};
 use crate::attached::Output;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::role;
 
 /// Export an app with its code, settings, databases and volumes, for flynn import on this or another cluster
 #[derive(Debug, clap::Parser)]
@@ -43,11 +43,15 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let (controller, name) = context.controller_and_app()?;
     let app: Lossless<App> = controller.app_as(&name).await?;
+    role::require(&controller, &name, Role::Deployer, "an export").await?;
     let mut parts = Parts::new()?;
     parts.add_json(archive::APP, &app)?;
     let app = app.value;
     let routes: Value = controller.app_routes_as(&name).await?;
     parts.add_json(archive::ROUTES, &routes)?;
+    for route in serde_json::from_value::<Vec<Route>>(routes).unwrap_or_default() {
+        archive::routes::warn_of_missing_secrets(&route, context)?;
+    }
     if let Some(page) = optional(controller.maintenance(&name).await)?.and_then(|it| it.page) {
         parts.add_json(archive::MAINTENANCE_PAGE, &page)?;
     }
@@ -94,7 +98,7 @@ async fn add_release(
     if !artifacts.is_empty() {
         parts.add_json(archive::ARTIFACTS, &artifacts)?;
     }
-    add_layers(controller, &artifacts, parts, context).await?;
+    add_layers(controller, app, &artifacts, parts, context).await?;
     let id = release.id.as_ref().map_or("", |id| id.as_str());
     let formation: Option<Value> = optional(controller.formation_as(app, id).await)?;
     if let Some(formation) = formation {
@@ -105,22 +109,19 @@ async fn add_release(
 
 async fn add_layers(
     controller: &Controller,
+    app: &str,
     artifacts: &[Lossless<Artifact>],
     parts: &mut Parts,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let mut layers = BTreeMap::new();
     for artifact in artifacts.iter().map(|it| &it.value).filter(|artifact| is_stored(artifact)) {
+        let files = Files::new(controller, app).await?;
         for layer in manifest_of(artifact)?.layers() {
-            layers.insert(layer.id.clone(), layer_name(artifact, &layer.id)?);
+            let name = archive::layer_part(layer);
+            if !parts.has(&name) {
+                files.download(artifact, layer, &parts.add(&name), context).await?;
+            }
         }
-    }
-    if layers.is_empty() {
-        return Ok(());
-    }
-    let files = Files::new(controller).await?;
-    for (layer, name) in &layers {
-        files.get_layer(name, &parts.add(&format!("{layer}.layer")), context).await?;
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if protocol != "https" {
         return Ok(());
     }
-    let rc = context.rc()?;
+    let rc = context.clusters()?;
     match rc.clusters.iter().find(|cluster| cluster.git_host() == Some(host.as_str())) {
         Some(cluster) => context.print(&format!(
             "protocol=https\nusername=user\nhost={host}\npassword={}\n",

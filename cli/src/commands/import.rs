@@ -1,23 +1,20 @@
 //! `flynn import`: creates an app from an archive of `flynn export`, on this or another cluster.
 
 use controller_api::{App, Artifact, Formation, ProcessCounts, Release, Route};
+use kit_http::ErrorCode;
 use kit_ids::ArtifactId;
 
 use super::archive::resources::Resources;
-use super::archive::{self, Files, Lossless, Parts, is_stored, layer_name, manifest_of};
+use super::archive::{self, Files, Lossless, Parts, is_stored};
 use super::{create, deploy};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// The app whose variable `RUNNER` names the current run image for buildpack apps.
-const BUILDS: &str = "gitreceive";
-const RUNNER: &str = "SLUGRUNNER_18_IMAGE_ID";
-
 /// Create an app from an archive of flynn export
 #[derive(Debug, clap::Parser)]
 #[command(
-    override_usage = "flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>] [--no-volumes]"
+    override_usage = "flynn import [-f <file>] [-n <name>] [--team <team>] [-q] [-r] [-j <jobs>] [--no-volumes]"
 )]
 pub(crate) struct Args {
     /// Input file (default: standard input)
@@ -26,6 +23,9 @@ pub(crate) struct Args {
     /// Name of the new app (default: the exported name)
     #[arg(short, long)]
     name: Option<String>,
+    /// The team that owns the new app (default: the only team of which you are an admin)
+    #[arg(long, value_name = "team")]
+    team: Option<String>,
     /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
@@ -51,6 +51,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let old_names = old.names().map(str::to_owned).collect();
     new.value = App {
         name: args.name.unwrap_or_else(|| old.name.clone()),
+        team: create::checked_team(&controller, args.team).await?,
         meta: old.meta,
         strategy: old.strategy,
         deploy_timeout: old.deploy_timeout,
@@ -70,7 +71,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     // The count includes the app's default route.
-    let routes = 1 + if args.routes { import.add_routes().await? } else { 0 };
+    let routes = 1 + if args.routes { import.add_routes(context).await? } else { 0 };
     let name = &import.app.name;
     context.stdout(format!(
         "Imported {name} (added {routes} routes, provisioned {resources} resources)"
@@ -143,36 +144,13 @@ impl Import {
         for id in &release.artifacts {
             let artifact = known.iter().find(|artifact| artifact.value.id.as_ref() == Some(id));
             ids.push(match artifact.filter(|artifact| is_stored(&artifact.value)) {
-                Some(artifact) => self.store(artifact, context).await?,
+                Some(artifact) => {
+                    self.files().await?.upload(artifact, &self.parts, context).await?
+                }
                 None => self.system_image(id).await?,
             });
         }
         Ok(ids)
-    }
-
-    /// Uploads an artifact's files and registers it with the controller.
-    async fn store(
-        &self,
-        exported: &Lossless<Artifact>,
-        context: &mut Context<'_>,
-    ) -> Result<ArtifactId> {
-        let artifact = &exported.value;
-        let files = Files::new(&self.controller).await?;
-        let manifest = manifest_of(artifact)?;
-        for layer in manifest.layers() {
-            let name = format!("{}.layer", layer.id);
-            if !self.parts.has(&name) {
-                return Err(Error::msg(format!("{name} is missing from the archive")));
-            }
-            files
-                .put_layer(&layer_name(artifact, &layer.id)?, &self.parts.path(&name), context)
-                .await?;
-        }
-        files.put_manifest(artifact, &manifest, context).await?;
-        let mut new = exported.clone();
-        (new.value.id, new.value.created_at) = (None, None);
-        let created = self.controller.create_artifact_from(&new).await?;
-        created.id.ok_or_else(|| Error::msg("the controller returned an artifact without an ID"))
     }
 
     /// The same system image if this cluster has it, or else the current run image.
@@ -180,9 +158,12 @@ impl Import {
         if optional(self.controller.artifact(id).await)?.is_some() {
             return Ok(id.clone());
         }
-        let builds = deploy::current(&self.controller, BUILDS).await?.unwrap_or_default();
-        let runner = builds.env.get(RUNNER).and_then(|id| id.parse().ok());
-        runner.ok_or_else(|| Error::msg(format!("this cluster has no image for artifact {id}")))
+        let image = self.files().await?.run_image().await?;
+        image.ok_or_else(|| Error::msg(format!("this cluster has no image for artifact {id}")))
+    }
+
+    async fn files(&self) -> Result<Files<'_>> {
+        Files::new(&self.controller, &self.app.name).await
     }
 
     /// Service names start with a name of the app. One name may be a prefix of another, so the longest counts.
@@ -204,7 +185,7 @@ impl Import {
     }
 
     /// Creates the routes that do not conflict with existing ones. Returns their number.
-    async fn add_routes(&self) -> Result<usize> {
+    async fn add_routes(&self, context: &mut Context<'_>) -> Result<usize> {
         let mut routes: Vec<Lossless<Route>> =
             self.parts.json(archive::ROUTES)?.unwrap_or_default();
         // A path route requires its domain's route, so shorter paths go first. A redirect could loop until its target exists.
@@ -212,11 +193,19 @@ impl Import {
         let mut added = 0;
         for mut imported in routes {
             let route = &mut imported.value;
+            if !archive::routes::prepare_import(route, context)? {
+                continue;
+            }
             self.rename_service(&mut route.service);
             (route.id, route.parent_ref) = (None, String::new());
             match self.controller.create_route_from(&self.app.name, &imported).await {
                 Ok(_) => added += 1,
                 Err(error) if error.is_conflict() => {}
+                // For example the exported app's own name below the cluster's domain.
+                Err(error) if error.api_code() == Some(ErrorCode::Forbidden) => {
+                    let reason = Error::from(error).description();
+                    archive::routes::warn_of_skipped(&imported.value, &reason, context)?;
+                }
                 Err(error) => return Err(error.into()),
             }
         }

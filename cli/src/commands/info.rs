@@ -121,6 +121,9 @@ fn details(info: &AppInfo) -> String {
     if !info.app.former_names.is_empty() {
         rows("Former names:", vec![info.app.former_names.join(", ")]);
     }
+    if !info.app.team.is_empty() {
+        rows("Team:", vec![info.app.team.clone()]);
+    }
     table.render()
 }
 

@@ -1,7 +1,10 @@
 //! The table of commands. Each module has one command's arguments and implementation.
 
+mod access;
+mod account;
 mod apps;
 mod archive;
+mod audit;
 mod check;
 mod cluster;
 mod completion;
@@ -24,6 +27,8 @@ mod info;
 mod kill;
 mod limit;
 mod log;
+mod login;
+mod logout;
 mod maintenance;
 mod meta;
 mod mongodb;
@@ -33,6 +38,7 @@ mod pg;
 mod promote;
 mod provider;
 mod ps;
+mod quota;
 mod redis;
 mod release;
 mod remote;
@@ -43,8 +49,12 @@ mod route;
 mod run;
 mod scale;
 mod stop_timeout;
+mod team;
+mod token;
+mod user;
 mod version;
 mod volume;
+mod whoami;
 
 use crate::arguments::{self, EarlyExit};
 use crate::context::Context;
@@ -107,6 +117,13 @@ macro_rules! commands {
 commands! {
     Help help_command "help" "show usage for a specific command" true;
     Cluster cluster "cluster" "manage clusters" true;
+    Login login "login" "log in to a cluster, or accept an invitation" true;
+    Logout logout "logout" "end your session" true;
+    Whoami whoami "whoami" "show who you are logged in as" true;
+    User user "user" "manage users and invitations" true;
+    Team team "team" "manage teams" true;
+    Access access "access" "manage who has access to an app" true;
+    Token token "token" "manage tokens" true;
     Create create "create" "create an app" true;
     Delete delete "delete" "delete an app" true;
     Apps apps "apps" "list all apps" true;
@@ -123,6 +140,7 @@ commands! {
     Scale scale "scale" "change formation" true;
     Env env "env" "manage env variables" true;
     Limit limit "limit" "manage resource limits" true;
+    Quota quota "quota" "manage the quotas of teams" true;
     Check check "check" "manage health checks" true;
     StopTimeout stop_timeout "stop-timeout" "manage how long jobs may take to stop" true;
     Meta meta "meta" "manage app metadata" true;
@@ -143,6 +161,7 @@ commands! {
     Deployment deployment "deployment" "list deployments" true;
     Export export "export" "export app data" true;
     Import import "import" "create app from exported data" true;
+    Audit audit "audit" "show who changed what" true;
     Completion completion "completion" "print a shell completion script" true;
     Version version "version" "show flynn version" true;
     GitCredentials git_credentials "git-credentials" "git credential helper" false;
@@ -167,8 +186,7 @@ impl Command {
 
     /// Whether it acts on the app that `-a` selects.
     pub(crate) fn takes_app(self) -> bool {
-        let others =
-            "apps cluster completion create git-credentials help import promote provider version";
+        let others = "apps cluster completion create git-credentials help import login logout promote provider version whoami";
         others.split(' ').all(|name| name != self.name())
     }
 }

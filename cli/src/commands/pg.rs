@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use controller_api::{NewJob, Release, Resource};
 
 use super::database::{self, Engine, Selection, credentials, transfer};
-use super::deploy;
 use super::resource::variables::Vars;
 use crate::attached::{self, Ends, Source};
 use crate::connection::Controller;
@@ -179,7 +178,7 @@ pub(super) async fn dump_to(
     quiet: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let job = dump(&Database::from_vars(controller, vars).await?, "custom");
+    let job = dump(&Database::from_vars(controller, app, vars).await?, "custom");
     let ends = Ends { input: Source::Nothing, output: Some(file) };
     attached::run_with_progress(controller, app, &job, ends, &Progress::new(quiet), context).await
 }
@@ -192,7 +191,7 @@ pub(super) async fn restore_from(
     quiet: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let database = Database::from_vars(controller, vars).await?;
+    let database = Database::from_vars(controller, app, vars).await?;
     let options = restore::Options { file: Some(file), clean: false, quiet };
     restore::run(options, (controller, app), &database, context).await
 }
@@ -210,13 +209,13 @@ impl Database {
         let env = database::current_env(controller, app).await?;
         let name = ENGINE.name(controller, app, &env, db).await?;
         match names::variables(&env, name.as_deref()) {
-            Some(vars) => Self::from_vars(controller, &vars).await,
+            Some(vars) => Self::from_vars(controller, app, &vars).await,
             None => Err(ENGINE.not_found(app, db, &names::additional(&env))),
         }
     }
 
     /// The database that an app's variables name.
-    async fn from_vars(controller: &Controller, vars: &Vars) -> Result<Self> {
+    async fn from_vars(controller: &Controller, app: &str, vars: &Vars) -> Result<Self> {
         let name = vars.get(DATABASE_APP).ok_or_else(|| Error::verbatim(NO_DATABASE))?;
         let mut env = Vars::new();
         for key in CONNECTION_VARS {
@@ -225,11 +224,7 @@ impl Database {
                 .ok_or_else(|| Error::verbatim(format!("missing {key} in app environment")))?;
             env.insert(key.to_owned(), value.clone());
         }
-        let found = deploy::current(controller, name).await?;
-        let release = found.ok_or_else(|| {
-            Error::verbatim("error getting postgres release: controller: resource not found")
-        })?;
-        Ok(Self { release, env })
+        Ok(Self { release: ENGINE.tools(controller, app, name).await?, env })
     }
 
     /// The app's resource for this database. None if the variables were set manually.

@@ -3,7 +3,7 @@
 mod list;
 pub(super) mod variables;
 
-use controller_api::{ClientError, Resource, ResourceReq};
+use controller_api::{ClientError, Resource, ResourceReq, Role};
 use kit_ids::{ReleaseId, ResourceId};
 use kit_terminal::Table;
 use kit_units::format_size;
@@ -14,6 +14,7 @@ use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::render::ago;
+use crate::role;
 
 /// Manage the app's resources
 #[derive(Debug, clap::Parser)]
@@ -209,6 +210,7 @@ async fn remove(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
+    role::require(&controller, &app, Role::Admin, "removing a resource").await?;
     let resource = match id {
         Some(id) => {
             let id = id.parse().map_err(|_| Error::msg(format!("invalid resource ID {id:?}")))?;

@@ -129,3 +129,28 @@ async fn help_lists_the_commands_and_their_options() {
         "{output:?}"
     );
 }
+
+#[tokio::test]
+async fn a_rotation_replaces_only_a_stored_cluster_key() {
+    let controller = demo().await;
+    let user = TestUser::with(&controller);
+    // The fingerprint of the user's key "kk".
+    let key = r#"{"fingerprint":"ad370ed99b18","created_at":null,"expires_at":null}"#;
+    controller
+        .answer("GET /cluster-key", &format!(r#"{{"enabled":true,"keys":[{key}]}}"#))
+        .answer("POST /cluster-key/rotate", r#"{"key":"next","grace_ends_at":null}"#);
+    let rows = [
+        "1| FINGERPRINT   CREATED        EXPIRES",
+        "1| ad370ed99b18  (in AUTH_KEY)  never    (this client)",
+    ];
+    let listed = user.flynn("cluster key").await.out;
+    assert_eq!(listed.lines().map(|line| format!("1| {}", line.trim_end())).collect::<Vec<_>>(), rows);
+    assert_eq!(user.flynn("cluster key rotate --grace soon").await.status, 1);
+    let ended = "2| The former cluster key no longer works.";
+    let lines = ["1| next", "2| Saved the new key for cluster \"default\".", ended];
+    TestUser::check(&user.flynn("cluster key rotate --grace 0").await, 0, &lines);
+    assert!(user.read_rc().contains("Key = \"next\""));
+    user.write_rc(&user.read_rc().replace("next", "flynn_session"));
+    TestUser::check(&user.flynn("cluster key rotate --grace 7d").await, 0, &["1| next", ended]);
+    assert!(user.read_rc().contains("flynn_session"));
+}

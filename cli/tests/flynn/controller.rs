@@ -8,6 +8,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 /// A scripted controller, listening until the test ends.
 pub(crate) struct Controller {
@@ -26,6 +27,9 @@ struct Reply {
 struct Script {
     answers: BTreeMap<String, Vec<Reply>>,
     asked: Vec<String>,
+    accepts_any_key: bool,
+    /// The key of the last request of each call.
+    keys: BTreeMap<String, String>,
 }
 
 impl Controller {
@@ -77,6 +81,16 @@ impl Controller {
         script.asked.iter().filter(|asked| !asked.starts_with("GET ")).cloned().collect()
     }
 
+    pub(crate) fn accept_any_key(&self) -> &Self {
+        self.script.lock().unwrap_or_else(PoisonError::into_inner).accepts_any_key = true;
+        self
+    }
+
+    /// The key or token with which `call` was last requested.
+    pub(crate) fn key_of(&self, call: &str) -> String {
+        self.script.lock().unwrap_or_else(PoisonError::into_inner).keys[call].clone()
+    }
+
     pub(crate) fn asked(&self) -> Vec<String> {
         self.script.lock().unwrap_or_else(PoisonError::into_inner).asked.clone()
     }
@@ -91,11 +105,14 @@ async fn answer(State(script): State<Arc<Mutex<Script>>>, request: Request) -> R
     script.asked.push(format!("{call} {}", String::from_utf8_lossy(&body)).trim_end().to_owned());
     let known = script.answers.get_mut(&call);
     let answer = known.map(|list| if list.len() > 1 { list.remove(0) } else { list[0].clone() });
-    // The key of the tests is `kk`: user name empty, as clients have always sent it.
-    let answer = match (key, answer) {
-        (Some("Basic Omtr"), Some(answer)) => answer,
-        (Some("Basic Omtr"), None) => Reply::empty(StatusCode::NOT_FOUND),
-        (Some(_) | None, _) => Reply::empty(StatusCode::UNAUTHORIZED),
+    // The user name is empty, as clients have always sent it.
+    let basic = key.and_then(|header| BASE64_STANDARD.decode(header.strip_prefix("Basic ")?).ok());
+    let key = basic.as_ref().and_then(|pair| pair.strip_prefix(b":")).unwrap_or_default();
+    script.keys.insert(call, String::from_utf8_lossy(key).into_owned());
+    let answer = if key == b"kk" || script.accepts_any_key {
+        answer.unwrap_or_else(|| Reply::empty(StatusCode::NOT_FOUND))
+    } else {
+        Reply::empty(StatusCode::UNAUTHORIZED)
     };
     answer.into_response()
 }

@@ -1,7 +1,9 @@
 //! Tests the output and requests of `flynn` against a scripted controller.
 
+mod accounts;
 mod answers;
 mod apps;
+mod audit;
 mod backups;
 mod certificates;
 mod changes;
@@ -21,6 +23,7 @@ mod processes;
 mod reference;
 mod registry;
 mod releases;
+mod roles;
 mod routes;
 mod volumes;
 mod wrong_app;

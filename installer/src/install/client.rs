@@ -41,8 +41,8 @@ impl Cluster {
     }
 }
 
-/// Adds the cluster under the name from an earlier run, or an unused one, and returns the name.
-pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Result<String> {
+/// Adds the cluster under the name from an earlier run, or an unused one.
+pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Result<()> {
     cli::ignore_proxy();
     let mut environment = Environment::of_process();
     // Some provisioning tools run commands without HOME.
@@ -61,8 +61,7 @@ pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Res
     if environment.find_program("git").is_some() {
         flynn(&environment, &add).await.map_err(anyhow::Error::msg)?;
     }
-    fs::write(name_file, format!("{name}\n")).context("cannot save the cluster's name")?;
-    Ok(name)
+    fs::write(name_file, format!("{name}\n")).context("cannot save the cluster's name")
 }
 
 fn unused_name(environment: &Environment) -> String {

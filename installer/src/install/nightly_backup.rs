@@ -23,8 +23,8 @@ pub(super) fn plan() -> String {
     if is_available() { line } else { String::new() }
 }
 
-/// `cluster` is the name in root's `~/.flynnrc`. Existing settings are preserved.
-pub(super) async fn enable(cluster: &str) -> anyhow::Result<()> {
+/// Existing settings are preserved.
+pub(super) async fn enable() -> anyhow::Result<()> {
     if !is_available() {
         return Ok(());
     }
@@ -33,7 +33,6 @@ pub(super) async fn enable(cluster: &str) -> anyhow::Result<()> {
         created.with_context(|| format!("cannot create {BACKUP_DIR}"))?;
         let text = format!(
             "# Environment and options of the nightly `flynn cluster backup`.\n\
-             FLYNN_CLUSTER={cluster}\n\
              OPTIONS=--to {BACKUP_DIR} --keep 2\n"
         );
         kit_atomic_file::replace(Path::new(SETTINGS), text.as_bytes(), 0o600)

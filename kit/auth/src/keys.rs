@@ -9,23 +9,34 @@ use crate::Credentials;
 
 /// The keys that a service accepts. Debug output does not contain them.
 #[derive(Clone)]
-pub struct Keys(Vec<String>);
+pub struct Keys {
+    keys: Vec<String>,
+    /// The keys of build tokens, if they have their own.
+    build: Vec<String>,
+}
 
 impl Keys {
     /// Parses a comma-separated list such as `AUTH_KEY`. Empty keys are ignored.
     pub fn parse(list: &str) -> Self {
         let keys = list.split(',').map(str::trim).filter(|key| !key.is_empty());
-        Self(keys.map(str::to_owned).collect())
+        Self { keys: keys.map(str::to_owned).collect(), build: Vec::new() }
+    }
+
+    /// Signs and verifies build tokens with the keys of this list (`BUILD_KEY`) only. They give no
+    /// other access. An empty list changes nothing, as on a platform that is not updated yet.
+    #[must_use]
+    pub fn with_build_keys(self, list: &str) -> Self {
+        Self { build: Self::parse(list).keys, ..self }
     }
 
     /// Whether there are no keys. All credentials are refused then.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.keys.is_empty()
     }
 
     /// The first key, which a service uses for its own requests.
     pub fn first(&self) -> Option<&str> {
-        self.0.first().map(String::as_str)
+        self.keys.first().map(String::as_str)
     }
 
     /// Whether `key` is one of these keys. It is compared with all keys in constant time. Digests
@@ -33,7 +44,7 @@ impl Keys {
     pub fn contains(&self, key: &str) -> bool {
         let given = Sha256::digest(key);
         let same = |known: &String| Sha256::digest(known).ct_eq(&given);
-        let any = self.0.iter().map(same).fold(Choice::from(0), |any, same| any | same);
+        let any = self.keys.iter().map(same).fold(Choice::from(0), |any, same| any | same);
         bool::from(any) && !key.is_empty()
     }
 
@@ -46,14 +57,21 @@ impl Keys {
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(String::as_str)
+    /// All keys, without those of build tokens.
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
+        self.keys.iter().map(String::as_str)
+    }
+
+    /// The keys of build tokens. The first one signs.
+    pub fn build_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = if self.build.is_empty() { &self.keys } else { &self.build };
+        keys.iter().map(String::as_str)
     }
 }
 
 impl fmt::Debug for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Keys({} keys)", self.0.len())
+        write!(f, "Keys({} keys)", self.keys.len())
     }
 }
 

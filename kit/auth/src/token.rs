@@ -1,5 +1,5 @@
 //! Build tokens: an HMAC of the build's scope and the time of expiry. They are created and checked
-//! with the cluster's key and not stored.
+//! with the build key and not stored.
 //!
 //! Format: `build1.<base64url of APP/ARTIFACT/EXPIRY>.<base64url of HMAC-SHA256>`, expiry in
 //! seconds since the epoch.
@@ -49,13 +49,13 @@ pub enum TokenError {
 }
 
 impl Keys {
-    /// Creates a token with the first key. None if there is no key.
+    /// Creates a token with the first build key. None if there is no key.
     pub fn mint(&self, scope: &BuildScope) -> Option<String> {
         let expires = scope.expires.since_epoch().as_secs();
         let payload = format!("{}/{}/{expires}", scope.app, scope.artifact);
         let payload = URL_SAFE_NO_PAD.encode(payload);
-        let signature =
-            URL_SAFE_NO_PAD.encode(mac(self.first()?, &payload).finalize().into_bytes());
+        let key = self.build_keys().next()?;
+        let signature = URL_SAFE_NO_PAD.encode(mac(key, &payload).finalize().into_bytes());
         Some(format!("{FORM}.{payload}.{signature}"))
     }
 
@@ -66,7 +66,7 @@ impl Keys {
             form.and_then(|rest| rest.split_once('.')).ok_or(TokenError::Form)?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| TokenError::Form)?;
         // verify_slice compares in constant time.
-        if !self.iter().any(|key| mac(key, payload).verify_slice(&signature).is_ok()) {
+        if !self.build_keys().any(|key| mac(key, payload).verify_slice(&signature).is_ok()) {
             return Err(TokenError::Signature);
         }
         let scope = parse(payload).ok_or(TokenError::Form)?;
@@ -129,6 +129,18 @@ mod tests {
         assert_eq!(Keys::parse("new").verify(&token, at(NOW)), Err(TokenError::Signature));
         assert_eq!(Keys::parse("").verify(&token, at(NOW)), Err(TokenError::Signature));
         assert_eq!(Keys::parse("").mint(&scope()), None);
+    }
+
+    #[test]
+    fn build_keys_only_sign_tokens_and_other_keys_do_not() {
+        let keys = Keys::parse("key").with_build_keys("build,former");
+        let token = keys.mint(&scope()).unwrap();
+        assert_eq!(Some(&token), Keys::parse("build").mint(&scope()).as_ref());
+        for (signer, is_valid) in [("build", true), ("former", true), ("key", false)] {
+            let token = Keys::parse(signer).mint(&scope()).unwrap();
+            assert_eq!(keys.verify(&token, at(NOW)).is_ok(), is_valid, "{signer}");
+        }
+        assert!(keys.contains("key") && !keys.contains("build"));
     }
 
     #[test]

@@ -45,6 +45,9 @@ pub enum ErrorCode {
     /// The key or token is missing or invalid.
     #[serde(rename = "unauthorized")]
     Unauthorized,
+    /// The credential is valid, but does not permit the request.
+    #[serde(rename = "forbidden")]
+    Forbidden,
     /// Too many requests at the same time.
     #[serde(rename = "ratelimited")]
     RateLimited,
@@ -69,6 +72,7 @@ impl ErrorCode {
             Self::Validation => "validation_error",
             Self::RequestBodyTooBig => "request_body_too_big",
             Self::Unauthorized => "unauthorized",
+            Self::Forbidden => "forbidden",
             Self::Unknown => "unknown_error",
             Self::RateLimited => "ratelimited",
             Self::ServiceUnavailable => "service_unavailable",
@@ -83,6 +87,7 @@ impl ErrorCode {
             Self::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
             Self::Syntax | Self::Validation | Self::RequestBodyTooBig => StatusCode::BAD_REQUEST,
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::Forbidden => StatusCode::FORBIDDEN,
             Self::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
             Self::RateLimited => StatusCode::TOO_MANY_REQUESTS,
             Self::ServiceUnavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -221,6 +226,11 @@ impl ApiError {
         Self::new(ErrorCode::Unauthorized, message)
     }
 
+    /// The credential is valid, but does not permit the request.
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::Forbidden, message)
+    }
+
     /// Too many requests at the same time. The request can be repeated.
     pub fn rate_limited(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::RateLimited, message).with_retry(true)
@@ -259,7 +269,7 @@ impl IntoResponse for ApiError {
 mod tests {
     use super::*;
 
-    const ALL: [ErrorCode; 12] = [
+    const ALL: [ErrorCode; 13] = [
         ErrorCode::NotFound,
         ErrorCode::ObjectNotFound,
         ErrorCode::ObjectExists,
@@ -269,6 +279,7 @@ mod tests {
         ErrorCode::Validation,
         ErrorCode::RequestBodyTooBig,
         ErrorCode::Unauthorized,
+        ErrorCode::Forbidden,
         ErrorCode::Unknown,
         ErrorCode::RateLimited,
         ErrorCode::ServiceUnavailable,
@@ -276,7 +287,7 @@ mod tests {
 
     #[test]
     fn codes_have_one_text_on_the_wire_and_in_messages() {
-        let statuses = [404, 404, 409, 409, 412, 400, 400, 400, 401, 500, 429, 503];
+        let statuses = [404, 404, 409, 409, 412, 400, 400, 400, 401, 403, 500, 429, 503];
         for (code, status) in ALL.into_iter().zip(statuses) {
             let wire = serde_json::to_string(&code).unwrap();
             assert_eq!(wire, format!("\"{code}\""));

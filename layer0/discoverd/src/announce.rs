@@ -12,6 +12,7 @@ use kit_http::{ClientError, Request};
 use kit_tasks::Tasks;
 use serde::Deserialize;
 
+use crate::callers::Callers;
 use crate::config::{Config, DnsConfig, join};
 use crate::dns;
 use crate::http::Context;
@@ -37,12 +38,14 @@ pub(crate) fn start(
     http: SocketAddr,
     dns: Option<SocketAddr>,
     clock: Arc<dyn Clock>,
+    callers: Callers,
 ) -> Result<(), StartError> {
     let client = Client::new(&Servers::parse(&reachable(http).to_string()));
     let client = client.map_err(StartError::Client)?;
     let own = join(&config.host, http.port());
     let context = Arc::clone(context);
-    let announcer = Announcer { config: config.clone(), context, clock, tasks: tasks.clone() };
+    let announcer =
+        Announcer { config: config.clone(), context, clock, callers, tasks: tasks.clone() };
     tasks.spawn_until_stop("announce", async move {
         announcer.context.node.ready().await;
         announcer.register(client, Instance::new("tcp", &own));
@@ -72,6 +75,7 @@ struct Announcer {
     config: Config,
     context: Arc<Context>,
     clock: Arc<dyn Clock>,
+    callers: Callers,
     tasks: Tasks,
 }
 
@@ -163,7 +167,7 @@ impl Announcer {
             let config = self.bridge(status).await;
             let (state, clock) = (Arc::clone(&self.context.state), Arc::clone(&self.clock));
             let zone = dns::Zone::new(state, clock, self.config.domain.clone());
-            match dns::start(&self.tasks, &config, zone).await {
+            match dns::start(&self.tasks, &config, zone, self.callers.clone()).await {
                 Ok(started) => return started,
                 Err(error) => {
                     tracing::warn!(%error, addr = %config.listen, "cannot serve DNS, trying again");

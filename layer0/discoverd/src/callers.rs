@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use host_api::AllowedCallers;
+use host_api::{AllowedCallers, DEFAULT_TEAM};
 use kit_http::{Client, ClientError};
 use kit_tasks::Tasks;
 use tokio::sync::{Notify, watch};
@@ -35,6 +35,15 @@ pub(crate) enum Purpose {
     Log,
 }
 
+/// Who sends a DNS query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Asker {
+    /// A host or a system job, which may resolve all names.
+    Platform,
+    /// A job of this team.
+    Team(String),
+}
+
 impl Callers {
     /// Follows what the host at `url` says. Without a host, everybody is allowed.
     pub(crate) fn follow(tasks: &Tasks, url: Option<&str>) -> Self {
@@ -58,8 +67,25 @@ impl Callers {
                     Purpose::Log => allowed.is_host(ip),
                 })
         };
+        self.wait_until(is_allowed).await
+    }
+
+    /// Who has this address, according to the host's last response.
+    pub(crate) fn asker(&self, ip: IpAddr) -> Option<Asker> {
+        asker(self.allowed.borrow().as_ref(), ip)
+    }
+
+    /// Asks the host about an unknown address. If the host is unavailable or does not know it, the address counts
+    /// as a job of the default team.
+    pub(crate) async fn identify(&self, ip: IpAddr) -> Asker {
+        self.wait_until(|allowed| asker(allowed.as_ref(), ip).is_some()).await;
+        self.asker(ip).unwrap_or_else(|| Asker::Team(DEFAULT_TEAM.to_owned()))
+    }
+
+    /// Whether a condition holds, if necessary after the host was asked again.
+    async fn wait_until(&self, holds: impl Fn(&Option<AllowedCallers>) -> bool) -> bool {
         let mut allowed = self.allowed.clone();
-        if is_allowed(&allowed.borrow_and_update()) {
+        if holds(&allowed.borrow_and_update()) {
             return true;
         }
         // The first answer may be to a request that was sent before the caller had its address.
@@ -69,11 +95,22 @@ impl Callers {
             if !matches!(answered, Ok(Ok(()))) {
                 return false;
             }
-            if is_allowed(&allowed.borrow_and_update()) {
+            if holds(&allowed.borrow_and_update()) {
                 return true;
             }
         }
         false
+    }
+}
+
+fn asker(allowed: Option<&AllowedCallers>, ip: IpAddr) -> Option<Asker> {
+    let Some(allowed) = allowed.filter(|allowed| !allowed.allows(ip)) else {
+        return Some(Asker::Platform);
+    };
+    match &allowed.teams {
+        Some(teams) => teams.get(&ip).cloned().map(Asker::Team),
+        // An older daemon runs only jobs of the default team.
+        None => Some(Asker::Team(DEFAULT_TEAM.to_owned())),
     }
 }
 

@@ -124,8 +124,9 @@ pub async fn start_with(config: Config, deps: Deps, tasks: &Tasks) -> Result<Run
     let context = Arc::new(Context::new(Arc::clone(&state), node.clone(), &serving, store));
     let router = router(Arc::clone(&context));
     let host = config.notify.as_deref().map(|url| announce::split(url).0);
+    let callers = Callers::follow(&serving, host);
     let service = Service {
-        callers: Callers::follow(&serving, host),
+        callers: callers.clone(),
         router,
         node: node.clone(),
         first_byte: config.first_byte,
@@ -136,10 +137,10 @@ pub async fn start_with(config: Config, deps: Deps, tasks: &Tasks) -> Result<Run
     if let Some(dns) = &config.dns {
         let zone =
             dns::Zone::new(Arc::clone(&state), Arc::clone(&deps.clock), config.domain.clone());
-        addrs.push(dns::start(&serving, dns, zone).await?.0);
+        addrs.push(dns::start(&serving, dns, zone, callers.clone()).await?.0);
     }
     let dns_addr = config.dns.is_some().then(|| addrs.last().copied()).flatten();
-    announce::start(&serving, &config, &context, addrs[0], dns_addr, deps.clock)?;
+    announce::start(&serving, &config, &context, addrs[0], dns_addr, deps.clock, callers)?;
     Ok(Running { addrs, tasks })
 }
 

@@ -56,9 +56,6 @@ pub struct Config {
     pub capacity: Option<Reservation>,
     /// Requests and limits of jobs that state none.
     pub defaults: WireDefaults,
-    /// Whether jobs reach those of other apps through the router only; see
-    /// [`host_network::Config::isolate_apps`].
-    pub isolate_apps: bool,
     /// When ended jobs are restarted.
     pub restart: RestartRule,
     /// Time between the signal that asks a program to end and the one that kills it.
@@ -94,7 +91,6 @@ impl Config {
             background_services: Vec::new(),
             capacity: None,
             defaults: WireDefaults::default(),
-            isolate_apps: false,
             restart: RestartRule::default(),
             stop_grace: Duration::from_secs(30),
             log_file_bytes: Bytes(100_000_000),

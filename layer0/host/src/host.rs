@@ -1,11 +1,12 @@
 //! The state that all parts of the daemon share, with short queries on it.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use host_api::Job;
+use host_api::{DEFAULT_TEAM, Job, JobOwner};
 use host_image::{Fetcher, Images, LayerMounts, LayerStore, Mounted};
 use host_job::{Limits, Stated, StatedResources};
 use kit_clock::Clock;
@@ -83,6 +84,14 @@ impl Host {
         Limits::of(&stated(job), &self.config.defaults)
     }
 
+    /// The owners of the running jobs outside partition `system`, by address.
+    pub(crate) async fn owners(&self) -> BTreeMap<IpAddr, JobOwner> {
+        let jobs = self.jobs.list().await.into_iter().map(|record| record.active);
+        let jobs = jobs.filter(|it| !it.status.has_ended() && it.job.partition != "system");
+        let owner = |job: &Job| JobOwner { team: job.team().map(str::to_owned), app: app_of(job) };
+        jobs.filter_map(|active| Some((active.internal_ip?, owner(&active.job)))).collect()
+    }
+
     /// Keeps layers mounted for a job.
     pub(crate) fn hold(&self, job: &JobId, layers: Vec<Mounted>) {
         self.held.lock().insert(job.clone(), layers);
@@ -99,6 +108,13 @@ pub(crate) fn app_of(job: &Job) -> Option<AppId> {
     let named =
         job.meta("flynn-controller.app").or(job.config.env.get("FLYNN_APP_ID").map(String::as_str));
     named.and_then(|app| app.parse().ok())
+}
+
+/// The only team that may see the job's instances in discoverd. `None` if all may: for system jobs, and for jobs
+/// with neither a team nor an app.
+pub(crate) fn instance_team(job: &Job) -> Option<&str> {
+    let is_of_app = job.partition != "system" && job.meta("flynn-controller.app").is_some();
+    job.team().or(is_of_app.then_some(DEFAULT_TEAM))
 }
 
 /// Whether a job is a database server or belongs to one. These system jobs run the apps' SQL, so

@@ -20,7 +20,7 @@ mod old_formats;
 mod probe;
 mod publish;
 mod registration_proxy;
-mod remote_apps;
+mod remote_owners;
 mod removed;
 mod resolver;
 mod runner;

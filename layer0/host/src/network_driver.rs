@@ -5,11 +5,11 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use async_trait::async_trait;
-use host_api::NetworkConflict;
+use host_api::{JobOwner, NetworkConflict};
 use host_network::{
     Block, JobNetwork, JobRequest, Network, NetworkError, Overlay, Restored, Subnet,
 };
-use kit_ids::{AppId, JobId};
+use kit_ids::JobId;
 
 /// What the daemon needs of a host's network; see [`Network`].
 #[async_trait]
@@ -24,6 +24,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn restrict_database(&self, _job: &JobId) -> Result<(), NetworkError> {
         Ok(())
     }
+    /// Restores the team of a job that is already attached.
+    async fn restore_team(&self, _job: &JobId, _team: &str) -> Result<(), NetworkError> {
+        Ok(())
+    }
     /// Extends the quarantine of ended jobs' addresses.
     async fn extend_quarantine(&self) {}
     /// Keeps the networks of running jobs and removes all others.
@@ -36,8 +40,12 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn set_known_hosts(&self, hosts: Vec<Ipv4Addr>) -> Result<(), NetworkError>;
     /// Sets how other hosts' jobs are reached.
     async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError>;
-    /// Sets the apps of jobs on other hosts, by address.
-    async fn set_remote_apps(&self, _apps: Vec<(Ipv4Addr, AppId)>) -> Result<(), NetworkError> {
+    /// Whether the firewall needs the owners of jobs on other hosts.
+    async fn needs_remote_owners(&self) -> bool {
+        false
+    }
+    /// Sets the owners of jobs on other hosts, by address.
+    async fn set_remote_owners(&self, _: Vec<(Ipv4Addr, JobOwner)>) -> Result<(), NetworkError> {
         Ok(())
     }
     /// Looks for the tunnel device, which the overlay creates.
@@ -68,6 +76,9 @@ impl NetworkDriver for Network {
     async fn restrict_database(&self, job: &JobId) -> Result<(), NetworkError> {
         Self::restrict_database(self, job).await
     }
+    async fn restore_team(&self, job: &JobId, team: &str) -> Result<(), NetworkError> {
+        Self::restore_team(self, job, team).await
+    }
     async fn extend_quarantine(&self) {
         Self::extend_quarantine(self).await;
     }
@@ -83,8 +94,11 @@ impl NetworkDriver for Network {
     async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError> {
         Self::set_overlay(self, overlay).await
     }
-    async fn set_remote_apps(&self, apps: Vec<(Ipv4Addr, AppId)>) -> Result<(), NetworkError> {
-        Self::set_remote_apps(self, apps).await
+    async fn needs_remote_owners(&self) -> bool {
+        Self::needs_remote_owners(self).await
+    }
+    async fn set_remote_owners(&self, all: Vec<(Ipv4Addr, JobOwner)>) -> Result<(), NetworkError> {
+        Self::set_remote_owners(self, all).await
     }
     async fn follow_tunnel(&self) {
         Self::follow_tunnel(self).await;

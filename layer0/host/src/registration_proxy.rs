@@ -14,7 +14,7 @@ use axum::routing::{get, put};
 use axum::{Extension, Router};
 use discoverd_api::{Client, DiscoverdError, Instance, Servers, ServiceConfig};
 use futures_util::StreamExt as _;
-use host_api::Job;
+use host_api::{DEFAULT_TEAM, INSTANCE_TEAM, Job, is_platform_service};
 use host_network::Subnet;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, Uri};
@@ -22,7 +22,7 @@ use kit_http::{ApiError, ClientError, Json, Request};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use crate::host::Host;
+use crate::host::{Host, instance_team};
 use crate::settings::HostSettings;
 
 /// Port of discoverd's HTTP API.
@@ -126,6 +126,7 @@ struct Caller {
     ip: IpAddr,
     app: Option<String>,
     app_id: Option<String>,
+    team: Option<String>,
     servers: Servers,
     client: Client,
 }
@@ -152,7 +153,8 @@ impl Caller {
         let of_other_type =
             job.meta(APP_NAME).is_some_and(|app| service.starts_with(&format!("{app}-")));
         let is_named = is_database || is_own || (access == Access::Read && of_other_type);
-        if !is_named && access == Access::Write {
+        if (!is_named && access == Access::Write) || (is_platform_service(service) && !is_database)
+        {
             return Err(denied());
         }
         let away = || ApiError::service_unavailable("discoverd is not configured on this host yet");
@@ -160,22 +162,46 @@ impl Caller {
         let client = Client::new(&servers).map_err(|_| away())?;
         let app = job.meta(APP_NAME).map(str::to_owned);
         let app_id = job.meta("flynn-controller.app").map(str::to_owned);
-        // A name that is derived from the app's may belong to another app, or to the platform.
-        if !(is_database || (is_own && job.config.register)) {
-            let instances = client.instances(service).await;
-            let instances =
-                instances.map_err(|error| if is_named { refusal(&error) } else { denied() })?;
-            let is_of_app = |instance: &Instance| {
-                instance.meta.get(META_APP) == app.as_ref()
-                    || (app_id.is_some() && instance.meta.get(META_APP_ID) == app_id.as_ref())
+        let team = instance_team(job).map(str::to_owned);
+        let caller = Self { ip, app, app_id, team, servers, client };
+        let is_declared = declared_services(job).any(|name| name == service);
+        let may_share = is_own && job.config.register && (is_declared || access == Access::Read);
+        let is_allowed = if is_database || may_share {
+            !caller.has_other_team(service).await?
+        } else {
+            // A name that is derived from the app's may belong to another app.
+            let instances = caller.client.instances(service).await;
+            let instances = match instances {
+                Err(error) if error.is_not_found() && is_own && job.config.register => Vec::new(),
+                Err(error) => return Err(if is_named { refusal(&error) } else { denied() }),
+                Ok(instances) => instances,
             };
             // A renamed app's services keep their names, so only their instances show whose they are.
-            let is_known = is_named || (app_id.is_some() && !instances.is_empty());
-            if !is_known || !instances.iter().all(is_of_app) {
-                return Err(denied());
-            }
+            let is_known = is_named || (caller.app_id.is_some() && !instances.is_empty());
+            is_known && instances.iter().all(|instance| caller.is_of_app(instance))
+        };
+        if is_allowed { Ok(caller) } else { Err(denied()) }
+    }
+
+    fn is_of_app(&self, instance: &Instance) -> bool {
+        instance.meta.get(META_APP) == self.app.as_ref()
+            || (self.app_id.is_some() && instance.meta.get(META_APP_ID) == self.app_id.as_ref())
+    }
+
+    /// Whether another team's job is registered in the service. After an app has moved, its jobs are in two teams.
+    async fn has_other_team(&self, service: &str) -> Result<bool, ApiError> {
+        if is_platform_service(service) {
+            return Ok(false);
         }
-        Ok(Self { ip, app, app_id, servers, client })
+        let instances = match self.client.instances(service).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            instances => instances.map_err(|error| refusal(&error))?,
+        };
+        let own = self.team.as_deref().unwrap_or(DEFAULT_TEAM);
+        Ok(instances.iter().any(|instance| {
+            let team = instance.meta.get(INSTANCE_TEAM).map_or(DEFAULT_TEAM, String::as_str);
+            team != own && !(self.app.is_some() && self.is_of_app(instance))
+        }))
     }
 
     fn is_own(&self, instance: &Instance) -> bool {
@@ -204,18 +230,23 @@ fn is_database_of(job: &Job, service: &str) -> bool {
     })
 }
 
-/// The services a job may register in: its app's, its process type's, and those of its ports.
+/// The services of a job's ports.
+fn declared_services(job: &Job) -> impl Iterator<Item = &str> {
+    job.config.ports.iter().filter_map(|port| Some(port.service.as_ref()?.name.as_str()))
+}
+
+/// The services a job may register in: those of its ports, its app's and its process type's. Another app may own
+/// the last two without having instances, so outside the default team they need `register`.
 fn services_of(job: &Job) -> BTreeSet<String> {
-    let ports = job.config.ports.iter().filter_map(|port| port.service.as_ref());
-    let mut services: BTreeSet<String> = ports.map(|service| service.name.clone()).collect();
-    if let Some(app) = job.meta(APP_NAME) {
-        services.insert(app.to_owned());
-        if let Some(kind) = job.meta("flynn-controller.type") {
-            // The type `api-web` of the app `shop` must not get the requests for the app `shop-api`.
-            if job.config.register || !kind.ends_with("-web") {
-                services.insert(format!("{app}-{kind}"));
-            }
-        }
+    let mut services: BTreeSet<String> = declared_services(job).map(str::to_owned).collect();
+    let register = job.config.register;
+    if let Some(app) = job.meta(APP_NAME).filter(|_| register || job.team().is_none()) {
+        // Neither the app `shop-web` nor the type `api-web` of the app `shop` may get the requests for the apps
+        // `shop` and `shop-api`.
+        let is_allowed = |part: &&str| register || !part.ends_with("-web");
+        services.extend(Some(app).filter(is_allowed).map(str::to_owned));
+        let kind = job.meta("flynn-controller.type").filter(is_allowed);
+        services.extend(kind.map(|kind| format!("{app}-{kind}")));
     }
     services
 }
@@ -253,10 +284,19 @@ async fn look_up(
     if let Some(kind) = found.headers().get(CONTENT_TYPE) {
         response.headers_mut().insert(CONTENT_TYPE, kind.clone());
     }
-    *response.body_mut() = Body::from_stream(found.into_stream(None).map(move |chunk| {
-        let _held = &open;
-        chunk
-    }));
+    // Another team may register in the service while the response is being sent.
+    let lookup = Arc::new((caller, service, open));
+    let chunks = found.into_stream(None).then(move |chunk| {
+        let lookup = lookup.clone();
+        async move {
+            let (caller, service, _held) = &*lookup;
+            match caller.has_other_team(service).await {
+                Ok(false) => chunk.map_err(std::io::Error::other),
+                Ok(true) | Err(_) => Err(std::io::ErrorKind::PermissionDenied.into()),
+            }
+        }
+    });
+    *response.body_mut() = Body::from_stream(chunks);
     Ok(response)
 }
 
@@ -269,6 +309,8 @@ async fn put_instance(
     let caller = Caller::of(&host, peer, &service, Access::Write).await?;
     instance.meta.extend(caller.app.clone().map(|app| (META_APP.to_owned(), app)));
     instance.meta.extend(caller.app_id.clone().map(|id| (META_APP_ID.to_owned(), id)));
+    instance.meta.remove(INSTANCE_TEAM);
+    instance.meta.extend(caller.team.clone().map(|team| (INSTANCE_TEAM.to_owned(), team)));
     if !caller.is_own(&instance) || instance.id.as_str() != id {
         return Err(ApiError::validation("addr", format!("must be at {}", caller.ip)));
     }
@@ -320,6 +362,10 @@ mod tests {
         job.config.ports = vec![Port { port: 1, proto: "tcp".into(), service: Some(service) }];
         let services: Vec<_> = services_of(&job).into_iter().collect();
         assert_eq!(services, ["shop", "shop-web", "till"]);
+        job.metadata.insert("flynn-controller.app_name".into(), "shop-web".into());
+        assert!(!services_of(&job).contains("shop-web"));
+        job.metadata.insert(host_api::META_TEAM.into(), "retail".into());
+        assert_eq!(services_of(&job), ["till".to_owned()].into());
     }
 
     #[test]

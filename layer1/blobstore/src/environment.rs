@@ -11,6 +11,7 @@ use crate::hosts::HostAddresses;
 use crate::server::Config;
 
 const PORT: u16 = 3001;
+const CONTROLLER: &str = "http://controller.discoverd";
 /// The largest file: a slug or layer of a very large app.
 const MAX_SIZE: u64 = 16 << 30;
 
@@ -26,7 +27,7 @@ pub enum EnvironmentError {
 }
 
 impl Config {
-    /// From PORT, DATABASE_URL or PG*, DEFAULT_BACKEND, BLOBSTORE_DIR and CONTROLLER_KEY.
+    /// From PORT, DATABASE_URL or PG*, DEFAULT_BACKEND, BLOBSTORE_DIR, CONTROLLER_KEY, BUILD_KEY and CONTROLLER_URL.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let set = |name: &str| get(name).filter(|value| !value.is_empty());
         let port = match set("PORT") {
@@ -45,7 +46,9 @@ impl Config {
             database: Settings::from_env(&get)?.application("blobstore"),
             backend,
             directory: directory.or_else(default),
-            keys: Keys::parse(&set("CONTROLLER_KEY").unwrap_or_default()),
+            keys: Keys::parse(&set("CONTROLLER_KEY").unwrap_or_default())
+                .with_build_keys(&set("BUILD_KEY").unwrap_or_default()),
+            controller: Some(set("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned())),
             hosts: std::fs::read_to_string("/proc/net/route")
                 .ok()
                 .and_then(|table| HostAddresses::from_routes(&table)),

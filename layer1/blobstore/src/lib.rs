@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod admins;
 mod builds;
 mod catalogue;
 mod contents;

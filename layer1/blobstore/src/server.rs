@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, State};
-use axum::http::header::{CONTENT_TYPE, LOCATION};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -22,6 +22,7 @@ use kit_tasks::{Running, Tasks};
 use percent_encoding::percent_decode_str;
 use tokio::net::TcpListener;
 
+use crate::admins::{Admins, FROM_OUTSIDE};
 use crate::contents::{Backend, Contents, ContentsError};
 use crate::hosts::{HostAddresses, Hosts};
 use crate::name::{self, Target};
@@ -43,6 +44,8 @@ pub struct Config {
     pub directory: Option<PathBuf>,
     /// The keys that give full access. Without any, everybody has it.
     pub keys: Keys,
+    /// The URL of the controller. The credentials of its cluster admins give full access too.
+    pub controller: Option<String>,
     /// The addresses that may read layers without a key.
     pub hosts: Option<HostAddresses>,
     /// The URL of this host's API. The hosts that it lists may also read layers without a key.
@@ -61,6 +64,7 @@ pub(crate) struct Store {
     pub backend: Backend,
     pub max_size: u64,
     keys: Keys,
+    admins: Option<Admins>,
     hosts: Arc<Hosts>,
     clock: Arc<dyn Clock>,
     /// Whether the schema is migrated.
@@ -82,6 +86,7 @@ pub async fn start(
         backend: config.backend,
         max_size: config.max_size,
         keys: config.keys,
+        admins: config.controller.as_deref().map(Admins::new).transpose()?,
         hosts: Arc::new(Hosts::new(config.hosts, config.host_api.as_deref())?),
         clock,
         ready: Arc::default(),
@@ -107,8 +112,8 @@ pub enum StartError {
     /// The connection pool cannot be made.
     #[error("cannot create the connection pool")]
     Pool(#[from] PgError),
-    /// `FLYNN_HOST_API` is not a valid URL.
-    #[error("invalid FLYNN_HOST_API")]
+    /// A URL in the environment is not valid.
+    #[error("invalid FLYNN_HOST_API or CONTROLLER_URL")]
     HostApi(#[from] kit_http::ClientError),
 }
 
@@ -142,10 +147,13 @@ impl Store {
     /// Checks a request for a file. Returns the build that sent it, if any.
     async fn authorize(&self, request: &Parts, name: &str) -> Result<Option<BuildScope>, Error> {
         let (now, method, headers) = (self.clock.wall(), &request.method, &request.headers);
+        if let Some(is_admin) = self.is_admin(headers).await? {
+            return if is_admin { Ok(None) } else { Err(Error::Unauthorized) };
+        }
         let peer = request.extensions.get::<ConnectInfo<SocketAddr>>();
         let holder = access::holder(&self.keys, now, headers);
         // The router connects from a host's address on behalf of anybody. It always sets this header.
-        let is_proxied = headers.contains_key("x-forwarded-for");
+        let is_proxied = headers.contains_key(FROM_OUTSIDE);
         let is_host = match peer.filter(|_| holder.is_none() && !is_proxied) {
             Some(peer) => self.hosts.contains(peer.0.ip()).await,
             None => false,
@@ -167,8 +175,24 @@ impl Store {
         Ok(Some(build))
     }
 
-    fn allows_directories(&self, headers: &HeaderMap) -> bool {
-        access::is_allowed_directories(&self.keys, self.clock.wall(), headers)
+    async fn authorize_directories(&self, headers: &HeaderMap) -> Result<(), Error> {
+        let has_key = || access::is_allowed_directories(&self.keys, self.clock.wall(), headers);
+        let is_allowed = self.is_admin(headers).await?.unwrap_or_else(has_key);
+        if is_allowed { Ok(()) } else { Err(Error::Unauthorized) }
+    }
+
+    /// The controller's decision about an unknown credential, or about a key that came through the router. `None` if
+    /// the blob store decides.
+    async fn is_admin(&self, headers: &HeaderMap) -> Result<Option<bool>, Error> {
+        let credential = headers.get(AUTHORIZATION).filter(|_| !self.keys.is_empty());
+        let (Some(admins), Some(credential)) = (&self.admins, credential) else { return Ok(None) };
+        match access::holder(&self.keys, self.clock.wall(), headers) {
+            Some(Holder::Key) if headers.contains_key(FROM_OUTSIDE) => {
+                admins.contains(credential).await.map(Some)
+            }
+            None => Ok(admins.contains(credential).await?.then_some(true)),
+            Some(_) => Ok(None),
+        }
     }
 }
 
@@ -190,13 +214,8 @@ async fn handle(
         Target::Redirect(to) => return moved(&to),
         _ if !store.ready.load(Ordering::Acquire) => Err(Error::Unavailable),
         Target::Root => match (&parts.method, query.unwrap_or_default().0.dir) {
-            (&Method::GET, _) | (&Method::DELETE, Some(_))
-                if !store.allows_directories(&parts.headers) =>
-            {
-                Err(Error::Unauthorized)
-            }
-            (&Method::GET, dir) => read::list(&store, &dir.unwrap_or_default()).await,
-            (&Method::DELETE, Some(dir)) => write::delete_directory(&store, &dir).await,
+            (&Method::GET, dir) => directory(&store, &parts, &dir.unwrap_or_default()).await,
+            (&Method::DELETE, Some(dir)) => directory(&store, &parts, &dir).await,
             (&Method::HEAD, _) => Ok(StatusCode::OK.into_response()),
             _ => return StatusCode::NOT_FOUND.into_response(),
         },
@@ -208,6 +227,15 @@ async fn handle(
         },
     };
     outcome.unwrap_or_else(IntoResponse::into_response)
+}
+
+async fn directory(store: &Store, request: &Parts, name: &str) -> Result<Response, Error> {
+    store.authorize_directories(&request.headers).await?;
+    if request.method == Method::DELETE {
+        write::delete_directory(store, name).await
+    } else {
+        read::list(store, name).await
+    }
 }
 
 async fn file(store: &Store, request: &Parts, name: &str, body: Body) -> Result<Response, Error> {

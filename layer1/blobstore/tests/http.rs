@@ -39,19 +39,30 @@ impl Store {
         keys: &str,
         host_api: Option<String>,
     ) -> Self {
+        Self::start_changed(database, backend, keys, |config| config.host_api = host_api).await
+    }
+
+    async fn start_changed(
+        database: TestDatabase,
+        backend: Backend,
+        keys: &str,
+        change: impl FnOnce(&mut Config),
+    ) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let tasks = Tasks::root("test");
-        let config = Config {
+        let mut config = Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             database: database.settings().clone(),
             backend,
             directory: Some(directory.path().to_owned()),
             keys: Keys::parse(keys),
+            controller: None,
             hosts: None,
-            host_api,
+            host_api: None,
             max_size: 64 << 20,
             version: "test".to_owned(),
         };
+        change(&mut config);
         let running =
             blobstore::start(config, Arc::new(SystemClock::start()), &tasks).await.unwrap();
         let client = Client::new(&format!("http://{}", running.addr())).unwrap();
@@ -431,6 +442,37 @@ async fn only_listed_hosts_read_layers_without_a_key() {
         assert_eq!(store.status(put("/a", &[], "")).await, 401);
         tasks.stop();
     }
+}
+
+#[tokio::test]
+async fn the_controller_decides_about_the_cluster_key_and_keys_from_outside() {
+    // The keys "root", "retired", "broken" and "component".
+    let [root, retired, broken, own] =
+        ["OnJvb3Q=", "OnJldGlyZWQ=", "OmJyb2tlbg==", "OmNvbXBvbmVudA=="]
+            .map(|key| format!("Basic {key}"));
+    let responses = [(root.clone(), 200), (broken.clone(), 503)];
+    let respond = async move |headers: axum::http::HeaderMap| {
+        assert!(headers.contains_key("x-forwarded-for"));
+        let known = responses.iter().find(|(key, _)| headers["authorization"] == *key);
+        axum::http::StatusCode::from_u16(known.map_or(401, |(_, status)| *status)).unwrap()
+    };
+    let router = axum::Router::new().route("/apps/controller", axum::routing::get(respond));
+    let tasks = Tasks::root("controller");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", kit_http::serve(&tasks, listener, router).unwrap().addr());
+    let database = TestDatabase::create().await;
+    let with_controller = |config: &mut Config| config.controller = Some(url);
+    let store = Store::start_changed(database, Backend::Fs, "component", with_controller).await;
+    for (key, direct, routed) in
+        [(&root, 200, 200), (&own, 200, 401), (&retired, 401, 401), (&broken, 503, 503)]
+    {
+        let headers = [("authorization", key.as_str()), ("x-forwarded-for", "192.0.2.1")];
+        for (headers, want) in [(&headers[..1], direct), (&headers[..], routed)] {
+            assert_eq!(store.status(put("/a", headers, "a")).await, want, "{headers:?}");
+            assert_eq!(store.status(get("/?dir=/", headers)).await, want, "{headers:?}");
+        }
+    }
+    tasks.stop();
 }
 
 /// Starts a script of the backup or the restore, with the client programs of the test server's version.

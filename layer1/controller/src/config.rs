@@ -23,8 +23,10 @@ const DUMP_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub struct Config {
     /// Where to listen; port 0 takes a free one.
     pub listen: SocketAddr,
-    /// The keys that give access.
+    /// The cluster keys in `AUTH_KEY`. Those that were rotated or disabled give no access.
     pub keys: Keys,
+    /// The keys of components and of build tokens. Without any, components use the cluster key.
+    pub component_keys: Keys,
     /// The database's address and credentials.
     pub database: Settings,
     /// Each app gets a route below this domain; no route without it.
@@ -65,6 +67,11 @@ pub enum ConfigError {
 }
 
 impl Config {
+    /// The key for requests to the controller itself and to the blob store.
+    pub(crate) fn own_key(&self) -> &str {
+        self.component_keys.first().or(self.keys.first()).unwrap_or_default()
+    }
+
     /// Reads the environment of the controller's job through `get`.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let given = |name: &str| get(name).filter(|value| !value.is_empty());
@@ -100,6 +107,8 @@ impl Config {
         Ok(Self {
             listen: SocketAddr::new(listen, port),
             keys,
+            component_keys: Keys::parse(&given("COMPONENT_KEY").unwrap_or_default())
+                .with_build_keys(&given("BUILD_KEY").unwrap_or_default()),
             database: Settings::from_env(&get)?,
             default_route_domain,
             certificates,
@@ -129,6 +138,7 @@ mod tests {
         let database = ("DATABASE_URL", "postgres://u:secret-p@h/d");
         let config = read(&[
             ("AUTH_KEY", "secret-new,secret-old"),
+            ("COMPONENT_KEY", "secret-own,secret-former"),
             database,
             ("PORT", "80"),
             ("EXTERNAL_IP", "10.0.0.2"),
@@ -138,6 +148,7 @@ mod tests {
         assert_eq!(config.listen.to_string(), "0.0.0.0:80");
         assert_eq!(config.advertise.unwrap().to_string(), "10.0.0.2:80");
         assert!(config.keys.contains("secret-old"));
+        assert_eq!(config.own_key(), "secret-own");
         assert!(!format!("{config:?}").contains("secret"), "{config:?}");
         assert!(matches!(read(&[database]), Err(ConfigError::NoKey)));
         assert!(matches!(read(&[("AUTH_KEY", ","), database]), Err(ConfigError::NoKey)));

@@ -11,6 +11,7 @@ use kit_ids::DeploymentId;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
@@ -32,6 +33,7 @@ struct Request {
 /// `POST /apps/A/deploy`
 pub(crate) async fn create(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Json<Deployment>> {
@@ -42,7 +44,8 @@ pub(crate) async fn create(
     let mut change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
     let app = store::apps::lock(&change, &app).await?;
-    let release = releases::named_in(&change, &store::apps::id(&app)?, body).await?;
+    let release = releases::named_in(&change, &caller, &app, body).await?;
+    check::fields::strategy(&caller, app.strategy)?;
     store::deployments::refuse_concurrent(&change, &app).await?;
     let base = match &request.base {
         Some(base) => {
@@ -66,6 +69,7 @@ pub(crate) async fn start(
     requested: ProcessCounts,
 ) -> Result<Deployment> {
     protection::scaling::check_release(change.tx(), app, release).await?;
+    let memory = crate::quotas::memory_of(change, &store::apps::id(app)?).await?;
     let (mut wanted, runs) = desired::of_app(change.tx(), app).await?;
     if !runs {
         formations::check_types(release, &requested)?;
@@ -94,6 +98,7 @@ pub(crate) async fn start(
         }
         deployment
     };
+    crate::quotas::check_memory(change, &store::apps::id(app)?, memory).await?;
     Ok(deployment)
 }
 
@@ -110,10 +115,15 @@ pub(crate) async fn list_of_app(
 /// `GET /deployments/:id`
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Deployment>> {
     let id: DeploymentId = id.parse().map_err(|_| Error::NotFound)?;
-    store::deployments::find(&controller.client().await?, &id).await.map(|(found, _)| Json(found))
+    let client = controller.client().await?;
+    let (deployment, _) = store::deployments::find(&client, &id).await?;
+    let app = deployment.app.as_ref().ok_or(Error::NotFound)?;
+    caller.role_on_app_id(&client, app).await?.ok_or(Error::NotFound)?;
+    Ok(Json(deployment))
 }
 
 /// A release based on another than the current one would undo the changes in between.

@@ -1,10 +1,12 @@
 //! Events: the list, single events, and the stream, which can resume after an id.
 
+mod audience;
+
 use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
-use controller_api::{Event, EventType};
+use controller_api::{Event, EventType, Role};
 use futures_util::{Stream, StreamExt as _, stream};
 use http::HeaderMap;
 use http::header::ACCEPT;
@@ -12,6 +14,8 @@ use kit_http::{Json, Query, sse};
 use kit_pg::GenericClient;
 use serde::Deserialize;
 
+use self::audience::Audience;
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::hub::Subscription;
 use crate::state::Controller;
@@ -35,53 +39,72 @@ pub(crate) struct Params {
 /// `GET /events`: a list for clients that accept exactly JSON, a stream for all others.
 pub(crate) async fn list_or_stream(
     controller: Controller,
+    caller: Caller,
     headers: HeaderMap,
     Query(params): Query<Params>,
 ) -> Result<Response> {
     let client = controller.client().await?;
-    let filter = Filter::of(&client, &params).await?;
+    let mut filter = Filter::of(&client, &caller, &params).await?;
+    let mut audience = Audience::new(&controller, caller);
+    // Subscribes before anything else is read, so that no event is missed between.
+    let subscription = controller.hub().subscribe();
+    let newest = store::events::newest_id(&client).await?;
+    if filter.app.is_none() {
+        filter.visible = audience.apps(&client).await?;
+    }
     if headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes() == b"application/json") {
         let range = Range {
             before: integer("before_id", params.before_id.as_deref())?.unwrap_or(i64::MAX),
             after: integer("since_id", params.since_id.as_deref())?.unwrap_or(0),
             count: count(&params)?,
         };
-        return Ok(Json(store::events::list(&client, &filter, range).await?).into_response());
+        let events = store::events::list(&client, &filter, range).await?;
+        drop(client);
+        return Ok(Json(audience.show_all(events).await?).into_response());
     }
     let last = headers.get("last-event-id").map(|id| id.to_str().unwrap_or("x"));
     let last = integer("Last-Event-Id", last)?.unwrap_or(0);
     let count = count(&params)?;
-    // Subscribes before the list is read, so that no event is missed between.
-    let subscription = controller.hub().subscribe();
     let (past, last) = if last > 0 || params.past.as_deref() == Some("true") {
-        let mut past =
-            store::events::list(&client, &filter, Range { after: last, before: i64::MAX, count })
-                .await?;
+        // Newer events come from the subscription: they may be of an app that is not in `filter.visible` yet.
+        let range = Range { after: last, before: newest + 1, count };
+        let mut past = store::events::list(&client, &filter, range).await?;
         past.reverse();
-        (past, last)
+        (past, last.max(newest))
     } else {
         // Stored events may still be in the subscription's buffer, but are not new.
-        (Vec::new(), store::events::newest_id(&client).await?)
+        (Vec::new(), newest)
     };
-    Ok(sse::response(events(past, subscription, filter, last)))
+    drop(client);
+    let past = audience.show_all(past).await?;
+    let past = stream::iter(past).map(|event| sse::Event::json(&event));
+    Ok(sse::response(past.chain(live(subscription, audience, filter, last))))
 }
 
 /// `GET /events/:id`
-pub(crate) async fn get(controller: Controller, Path(id): Path<String>) -> Result<Json<Event>> {
+pub(crate) async fn get(
+    controller: Controller,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<Event>> {
     let id = integer("id", Some(&id))?.unwrap_or(0);
-    store::events::find(&controller.client().await?, id).await.map(Json)
+    let event = store::events::find(&controller.client().await?, id).await?;
+    let shown = Audience::new(&controller, caller).show(Arc::new(event)).await?;
+    shown.map(Arc::unwrap_or_clone).map(Json).ok_or(Error::NotFound)
 }
 
 impl Filter {
-    async fn of(db: &impl GenericClient, params: &Params) -> Result<Self> {
+    async fn of(db: &impl GenericClient, caller: &Caller, params: &Params) -> Result<Self> {
         let app = match params.app_id.as_deref().filter(|app| !app.is_empty()) {
-            Some(app) => Some(store::apps::find_id(db, app).await?.to_string()),
+            Some(app) => {
+                Some(store::apps::id(&caller.app(db, app, Role::Viewer).await?)?.to_string())
+            }
             None => None,
         };
         let types = params.object_types.as_deref().unwrap_or_default().split(',');
         let types = types.filter(|kind| !kind.is_empty()).map(str::to_owned).collect();
         let object_id = params.object_id.clone().filter(|id| !id.is_empty());
-        Ok(Self { app, types, object_id })
+        Ok(Self { app, visible: None, types, object_id })
     }
 
     fn matches(&self, event: &Event) -> bool {
@@ -93,29 +116,34 @@ impl Filter {
     }
 }
 
-/// Stored events, then newer live ones, then the reason why the stream ended.
-fn events(
-    past: Vec<Event>,
+/// The live events after `last`, then the reason why the stream ended.
+fn live(
     subscription: Subscription,
+    audience: Audience,
     filter: Filter,
     last: i64,
 ) -> impl Stream<Item = sse::Event> + Send + 'static {
-    let last = past.last().map_or(last, |event| event.id);
-    let live = stream::unfold(Some(subscription), move |subscription| async move {
-        let mut subscription = subscription?;
-        match subscription.next_event().await {
-            Ok(event) => Some((Ok(event), Some(subscription))),
-            Err(lost) => Some((Err(lost), None)),
+    stream::unfold(Some((subscription, audience, filter)), move |open| async move {
+        let (mut subscription, mut audience, filter) = open?;
+        loop {
+            let event = match subscription.next_event().await {
+                Ok(event) => event,
+                Err(lost) => return Some((sse::Event::error(lost.to_string()), None)),
+            };
+            audience.observe(&event);
+            if event.id <= last || !filter.matches(&event) {
+                continue;
+            }
+            match audience.show(event).await {
+                Ok(Some(event)) => {
+                    let open = Some((subscription, audience, filter));
+                    return Some((sse::Event::json(event.as_ref()), open));
+                }
+                Ok(None) => {}
+                Err(error) => return Some((sse::Event::error(error.message().to_owned()), None)),
+            }
         }
-    });
-    let wanted = move |event: &Arc<Event>| event.id > last && filter.matches(event);
-    let live = live.filter_map(move |event| {
-        std::future::ready(match event {
-            Ok(event) => wanted(&event).then(|| sse::Event::json(event.as_ref())),
-            Err(lost) => Some(sse::Event::error(lost.to_string())),
-        })
-    });
-    stream::iter(past).map(|event| sse::Event::json(&event)).chain(live)
+    })
 }
 
 /// A count that is absent, zero or negative means the maximum.

@@ -9,12 +9,17 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod activity;
 mod apps;
 mod artifacts;
+mod audit;
+mod auth;
+mod authorize;
 mod backup;
 mod certificate_orders;
 mod check;
+mod cluster_key;
 mod config;
 mod databases;
 mod deployments;
@@ -24,8 +29,11 @@ mod formations;
 mod hosts;
 mod hub;
 mod jobs;
+mod moving;
 mod processes;
 mod protection;
+mod quotas;
+mod redact;
 mod releases;
 mod resources;
 mod routes;

@@ -11,6 +11,8 @@ use kit_pg::{Client, PgError, Pool};
 use kit_tasks::Tasks;
 use tokio::sync::{oneshot, watch};
 
+use crate::auth::AccessChanges;
+use crate::cluster_key::KeyCache;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::hosts::{Hosts, http_client};
@@ -40,6 +42,8 @@ struct Inner {
     pool: Pool,
     hosts: Hosts,
     hub: Hub,
+    access_changes: AccessChanges,
+    key_cache: KeyCache,
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
@@ -63,8 +67,19 @@ impl Controller {
         let pool = Pool::new(&config.database, kit_pg::DEFAULT_SIZE).map_err(StartError::Pool)?;
         let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
         let (hosts, hub) = (Hosts::new(config.discoverd.clone()), Hub::new());
+        let access_changes = AccessChanges::default();
         let tasks = tasks.clone();
-        Ok(Self(Arc::new(Inner { config, pool, hosts, hub, http, tasks, is_ready })))
+        Ok(Self(Arc::new(Inner {
+            config,
+            pool,
+            hosts,
+            hub,
+            access_changes,
+            key_cache: KeyCache::default(),
+            http,
+            tasks,
+            is_ready,
+        })))
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -87,6 +102,14 @@ impl Controller {
         &self.0.hub
     }
 
+    pub(crate) fn key_cache(&self) -> &KeyCache {
+        &self.0.key_cache
+    }
+
+    pub(crate) fn access_changes(&self) -> &AccessChanges {
+        &self.0.access_changes
+    }
+
     /// The client for calls to providers and for fetching manifests.
     pub(crate) fn http(&self) -> &kit_http::Client {
         &self.0.http
@@ -94,11 +117,11 @@ impl Controller {
 
     /// A client of this server's own API, for work that consists of several of its requests.
     pub(crate) fn own_api(&self) -> Result<controller_api::Client> {
-        let Config { listen, keys, .. } = self.config();
+        let listen = self.config().listen;
         let ip = Some(listen.ip()).filter(|ip| !ip.is_unspecified());
         let ip = ip.unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
         let url = format!("http://{}", std::net::SocketAddr::new(ip, listen.port()));
-        controller_api::Client::new(&url, keys.first().unwrap_or_default())
+        controller_api::Client::new(&url, self.config().own_key())
             .map_err(|error| Error::internal(&error))
     }
 
@@ -113,6 +136,7 @@ impl Controller {
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let (reply, response) = oneshot::channel();
+        let work = crate::audit::in_request(work);
         // The client may have disconnected.
         self.tasks().spawn(name, async move { drop(reply.send(work.await)) });
         response.await.map_err(|_| shutting_down())?

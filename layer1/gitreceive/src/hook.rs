@@ -95,7 +95,8 @@ pub(crate) async fn run(
         meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
     };
     let source = Source::Tree { directory: git.directory.clone(), time, submodules };
-    let push = Push { repositories: &repositories, staged: &staged, updates: &updates };
+    let requester = &context.requester;
+    let push = Push { requester, repositories: &repositories, staged: &staged, updates: &updates };
     receiver::receive(settings, order, source, Some(push), terminal).await?;
     // git needs room on this disk for the refs it writes when this hook has ended.
     drop(staged);

@@ -3,9 +3,9 @@
 
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use kit_auth::{Credentials, Keys};
+use controller_api::Action;
 
 use crate::lfs;
 
@@ -45,6 +45,23 @@ pub(crate) enum Operation {
     Rpc(Service),
     /// A large file of the repository, or where it is.
     Lfs(lfs::LfsRequest),
+}
+
+impl Operation {
+    /// What the controller must allow.
+    pub(crate) fn action(&self) -> Action {
+        match self {
+            Self::Advertisement(Some(Service::ReceivePack))
+            | Self::Rpc(Service::ReceivePack)
+            | Self::Lfs(lfs::LfsRequest::Upload(_) | lfs::LfsRequest::Locks) => Action::Push,
+            Self::Advertisement(_) | Self::Rpc(_) | Self::Lfs(_) => Action::Pull,
+        }
+    }
+
+    /// Whether the response is a part of the repository, which may take long to send.
+    pub(crate) fn is_download(&self) -> bool {
+        matches!(self, Self::Rpc(Service::UploadPack) | Self::Lfs(lfs::LfsRequest::Download(_)))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,18 +116,13 @@ fn is_name(text: &str) -> bool {
     text.split('-').all(|part| !part.is_empty() && part.bytes().all(plain))
 }
 
-/// Whether a request shows one of the keys.
-pub(crate) fn is_admitted(headers: &HeaderMap, keys: &Keys) -> bool {
-    let header = headers.get(axum::http::header::AUTHORIZATION);
-    let credentials = header.and_then(|value| Credentials::parse(value.to_str().ok()?));
-    credentials.is_some_and(|credentials| keys.accept(&credentials))
-}
-
 /// Why a request is not answered as asked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Unauthorized,
     Forbidden,
+    /// The controller's message for a role that is too weak.
+    Role(String),
     UnknownApp,
     RenamedApp,
     DumbProtocol,
@@ -120,9 +132,13 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    fn status_and_text(self) -> (StatusCode, &'static str) {
-        match self {
-            Self::Unauthorized => (StatusCode::UNAUTHORIZED, "Authentication required\n"),
+    fn status_and_text(self) -> (StatusCode, String) {
+        let (status, text) = match self {
+            Self::Unauthorized => (
+                StatusCode::UNAUTHORIZED,
+                "Authentication required\nRun `flynn login`, or use a token as the password\n",
+            ),
+            Self::Role(message) => return (StatusCode::FORBIDDEN, message + "\n"),
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden\n"),
             Self::UnknownApp => (StatusCode::NOT_FOUND, "unknown app\n"),
             Self::RenamedApp => (
@@ -139,7 +155,8 @@ impl Refusal {
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "Internal server error\nA platform component may be restarting: try again\n",
             ),
-        }
+        };
+        (status, text.to_owned())
     }
 }
 
@@ -151,7 +168,7 @@ impl IntoResponse for Refusal {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        if self == Self::Unauthorized {
+        if status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic"));
         }
         response

@@ -7,9 +7,11 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Request};
 use axum::response::{IntoResponse, Response};
-use controller_api::Client;
+use controller_api::{Action, AuthorizeRequest, Client, Denial, Requester};
+use futures_util::StreamExt as _;
 use kit_diagnostics::with_causes;
 use kit_http::{Status, status_router};
 use kit_ids::AppId;
@@ -26,7 +28,7 @@ use crate::lfs::Files;
 use crate::orphans::{self, Pushes};
 use crate::push_context::PushContext;
 use crate::repository::{Repositories, Repository};
-use crate::request::{GitRequest, Operation, Refusal, Service, is_admitted};
+use crate::request::{GitRequest, Operation, Refusal, Service};
 use crate::session::{self, Ending, Input, OUTPUT_BOUND, Output};
 use crate::settings::SettingsError;
 
@@ -103,16 +105,38 @@ impl Server {
     /// The order of the checks is part of what clients see.
     async fn respond(&self, request: Request<Body>) -> Result<Response, Refusal> {
         let (parts, body) = request.into_parts();
-        if !is_admitted(&parts.headers, self.0.config.settings.keys()) {
-            return Err(Refusal::Unauthorized);
-        }
+        let requester = Requester::from_headers(&parts.headers).ok_or(Refusal::Unauthorized)?;
+        let controller = self.0.controller.on_behalf_of(&requester);
         let query = parts.uri.query().unwrap_or_default();
-        let request =
-            GitRequest::parse(&parts.method, parts.uri.path(), query).ok_or(Refusal::Forbidden)?;
-        let app = self.app(&request.app).await?;
-        match request.operation {
+        let Some(GitRequest { app, operation }) =
+            GitRequest::parse(&parts.method, parts.uri.path(), query)
+        else {
+            authorize(&controller, Action::Login, None).await?;
+            return Err(Refusal::Forbidden);
+        };
+        let app = authorize(&controller, operation.action(), Some(&app)).await?;
+        let app = app.ok_or(Refusal::Internal)?;
+        if !operation.is_download() {
+            return self.operate(operation, app, requester, &parts, body).await;
+        }
+        let denied = controller.denied(AuthorizeRequest::new(Action::Pull, Some(app.as_str())));
+        let response = self.operate(operation, app, requester, &parts, body).await?;
+        Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(denied))))
+    }
+
+    async fn operate(
+        &self,
+        operation: Operation,
+        app: AppId,
+        requester: Requester,
+        parts: &Parts,
+        body: Body,
+    ) -> Result<Response, Refusal> {
+        match operation {
             Operation::Advertisement(service) => self.advertise(&app, service).await,
-            Operation::Rpc(service) => self.serve(app, service, &parts.headers, body).await,
+            Operation::Rpc(service) => {
+                self.serve(app, service, requester, &parts.headers, body).await
+            }
             Operation::Lfs(request) => {
                 let _slot = self.slot(&self.0.read_slots).await?;
                 let (blobs, limit) = (&self.0.repositories.blobs, self.0.config.limits.body.0);
@@ -120,19 +144,6 @@ impl Server {
                 let answered = files.answer(request, parts.uri.path(), &parts.headers, body).await;
                 answered.map_err(|error| internal("serve a Git LFS request", &error))
             }
-        }
-    }
-
-    async fn app(&self, name: &str) -> Result<AppId, Refusal> {
-        match self.0.controller.app(name).await {
-            Ok(app) => app.id.ok_or(Refusal::Internal),
-            Err(error) if error.is_not_found() => {
-                let apps = self.0.controller.apps().await.unwrap_or_default();
-                let is_renamed =
-                    apps.iter().flat_map(|app| &app.former_names).any(|old| old == name);
-                Err(if is_renamed { Refusal::RenamedApp } else { Refusal::UnknownApp })
-            }
-            Err(error) => Err(internal("get the app from the controller", &error)),
         }
     }
 
@@ -153,6 +164,7 @@ impl Server {
         &self,
         app: AppId,
         service: Service,
+        requester: Requester,
         headers: &HeaderMap,
         body: Body,
     ) -> Result<Response, Refusal> {
@@ -165,7 +177,7 @@ impl Server {
             Service::UploadPack => None,
             Service::ReceivePack => {
                 let capabilities = input.capabilities(self.0.config.limits.silence).await;
-                Some(self.push_context(&repository, &capabilities))
+                Some(self.push_context(&repository, requester, &capabilities))
             }
         };
         let (output, pieces) = mpsc::channel(OUTPUT_BOUND);
@@ -181,8 +193,14 @@ impl Server {
     }
 
     /// git's capability `quiet` says that its output does not go to a terminal.
-    fn push_context(&self, repository: &Repository, capabilities: &str) -> PushContext {
+    fn push_context(
+        &self,
+        repository: &Repository,
+        requester: Requester,
+        capabilities: &str,
+    ) -> PushContext {
         PushContext {
+            requester,
             app: repository.app.clone(),
             push: Uuid::new_v4().to_string(),
             seen: repository.seen.clone(),
@@ -247,6 +265,30 @@ impl Server {
         let opened = self.0.repositories.open(app).await;
         opened.map_err(|error| internal("open the repository", &error))
     }
+}
+
+/// Checks the client's credential and role with the controller, and returns the app's ID.
+async fn authorize(
+    controller: &Client,
+    action: Action,
+    app: Option<&str>,
+) -> Result<Option<AppId>, Refusal> {
+    let error = match controller.authorize(&AuthorizeRequest::new(action, app)).await {
+        Ok(allowed) => return Ok(allowed.app.and_then(|app| app.id)),
+        Err(error) => error,
+    };
+    Err(match Denial::from_error(&error) {
+        Some(Denial::Unauthorized) => Refusal::Unauthorized,
+        Some(Denial::Forbidden(message)) => Refusal::Role(message),
+        Some(Denial::NotFound) => {
+            // The list has only the apps that the client may see.
+            let apps = controller.apps().await.unwrap_or_default();
+            let mut former = apps.iter().flat_map(|app| &app.former_names);
+            let is_renamed = former.any(|old| Some(old.as_str()) == app);
+            if is_renamed { Refusal::RenamedApp } else { Refusal::UnknownApp }
+        }
+        None => internal("authorize the request", &error),
+    })
 }
 
 /// Held while a service works.

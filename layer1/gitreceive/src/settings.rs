@@ -30,8 +30,9 @@ const DOCKERBUILDER: &str = "DOCKERBUILDER_IMAGE_ID";
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// The variables the receiver reads.
-const KNOWN: [&str; 17] = [
+const KNOWN: [&str; 18] = [
     "BLOBSTORE_URL",
+    "BUILD_KEY",
     BUILD_TIMEOUT,
     CA_BUNDLE,
     "CONTROLLER_KEY",
@@ -84,7 +85,8 @@ impl Settings {
             .into_iter()
             .filter(|(name, value)| is_known(name) && !value.is_empty())
             .collect();
-        let keys = Keys::parse(variables.get("CONTROLLER_KEY").map_or("", String::as_str));
+        let list = |name: &str| variables.get(name).map_or("", String::as_str);
+        let keys = Keys::parse(list("CONTROLLER_KEY")).with_build_keys(list("BUILD_KEY"));
         if keys.is_empty() { Err(SettingsError::NoKey) } else { Ok(Self { variables, keys }) }
     }
 

@@ -100,7 +100,7 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// From PORT, CONTROLLER_KEY, CONTROLLER_URL, BLOBSTORE_URL and TMPDIR.
+    /// From PORT, CONTROLLER_KEY, BUILD_KEY, CONTROLLER_URL, BLOBSTORE_URL and TMPDIR.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let set = |name: &str| get(name).filter(|value| !value.is_empty());
         let or = |name: &str, default: &str| set(name).unwrap_or_else(|| default.to_owned());
@@ -108,7 +108,7 @@ impl Config {
             Some(port) => port.parse().map_err(|_| ConfigError::Port(port))?,
             None => PORT,
         };
-        let keys = Keys::parse(&set("CONTROLLER_KEY").unwrap_or_default());
+        let keys = Keys::parse(&or("CONTROLLER_KEY", "")).with_build_keys(&or("BUILD_KEY", ""));
         if keys.is_empty() {
             return Err(ConfigError::NoKey);
         }

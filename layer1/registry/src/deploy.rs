@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use controller_api::{
-    App, Artifact, Client, DeployRefusal as _, Deployment, DeploymentEvent, DeploymentStatus,
-    EventFilter, EventType, Job, JobState, ProcessCounts, Release, free_service_name, service_name,
-    taken_service,
+    App, Artifact, Client, Denial, DeployRefusal as _, Deployment, DeploymentEvent,
+    DeploymentStatus, EventFilter, EventType, Job, JobState, ProcessCounts, Release,
+    free_service_name, service_name, taken_service,
 };
 use kit_diagnostics::{CRASH_LINES, crash_excerpt, with_causes};
 use kit_http::{ClientError, Request};
@@ -145,7 +145,10 @@ async fn follow(
                 known = now;
                 last_response = Instant::now();
             }
-            Err(error) if error.is_not_found() || last_response.elapsed() > OUTAGE_TIMEOUT => {
+            Err(error)
+                if Denial::from_error(&error).is_some()
+                    || last_response.elapsed() > OUTAGE_TIMEOUT =>
+            {
                 return Err(error.into());
             }
             Err(error) => tracing::debug!(%error, "cannot get the deployment, retrying"),

@@ -22,6 +22,7 @@ use crate::names::{self, RepositoryDir};
 use crate::ownership::Ownership;
 use crate::quota::Quotas;
 use crate::request::Reference;
+use crate::server::Target;
 use crate::store::Store;
 
 /// Layers that are fetched or converted at the same time.
@@ -73,11 +74,11 @@ impl Images {
     /// Converts an image and registers it with the controller, under the build's artifact ID if there is one.
     pub(crate) async fn create(
         &self,
-        dir: &RepositoryDir,
+        target: &Target,
         image: &Manifest,
-        build: Option<&ArtifactId>,
         meta: BTreeMap<String, String>,
     ) -> Result<Artifact, Error> {
+        let (dir, build) = (&target.dir, target.build.as_ref());
         let config = self.config(&image.config).await?;
         let (platform, host) = (&config.platform, Platform::host());
         if !platform.runs_on(&host) {
@@ -97,16 +98,17 @@ impl Images {
         if let Some(build) = build {
             manifest.meta.insert(META_BUILD.to_owned(), build.to_string());
         }
-        let known = self.register(manifest, build, meta.clone()).await?;
+        let known = self.register(manifest, Some(target), meta.clone()).await?;
         // The same image may have been pushed under another name before.
         Ok(Artifact { meta: known.meta.into_iter().chain(meta).collect(), ..known })
     }
 
-    /// Stores a Flynn manifest and creates its artifact in the controller.
+    /// Stores a Flynn manifest and creates its artifact in the controller. The old push API has no target, so its
+    /// artifacts belong to no app.
     pub(crate) async fn register(
         &self,
         manifest: ImageManifest,
-        id: Option<&ArtifactId>,
+        target: Option<&Target>,
         meta: BTreeMap<String, String>,
     ) -> Result<Artifact, Error> {
         let failed = |error: ManifestError| Error::internal("encode the manifest", &error);
@@ -116,10 +118,11 @@ impl Images {
         let (uri, layers) = (self.url(&name), self.url(names::LAYERS));
         let mut artifact =
             kit_artifact::Artifact::of_manifest(manifest, uri, layers).map_err(failed)?;
-        artifact.id = id.cloned();
+        artifact.id = target.and_then(|target| target.build.clone());
         artifact.meta = meta;
         artifact.meta.insert(META_BLOBSTORE.to_owned(), "true".to_owned());
-        Ok(self.controller.http().post_json("/artifacts", &artifact).await?)
+        let owner = target.map(|target| format!("?app={}", target.id)).unwrap_or_default();
+        Ok(self.controller.http().post_json(&format!("/artifacts{owner}"), &artifact).await?)
     }
 
     fn url(&self, name: &str) -> String {

@@ -4,6 +4,7 @@
 
 mod background;
 mod blobs;
+mod caller;
 mod collection;
 mod config;
 mod deploy;

@@ -14,6 +14,7 @@ use registry_api::{META_DIGEST, META_IMAGE};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::background::waits;
+use crate::caller::refused;
 use crate::deploy::{DeployError, deploy};
 use crate::error::{Code, Error};
 use crate::request::Reference;
@@ -102,7 +103,8 @@ impl Registry {
         Ok(response)
     }
 
-    /// Creates the image's artifact, and deploys it if the cluster key pushed it to the app's main repository.
+    /// Creates the image's artifact, and deploys it with the client's credential if it was pushed to the app's main
+    /// repository.
     async fn image(
         &self,
         target: &Target,
@@ -112,11 +114,10 @@ impl Registry {
         let Some(image) = self.images.runnable(&target.dir, document).await? else {
             return Ok(None);
         };
-        let build = target.build.as_ref();
-        let artifact = self.images.create(&target.dir, &image, build, meta).await?;
-        if build.is_none() && target.rest.is_empty() {
+        let artifact = self.images.create(target, &image, meta).await?;
+        if let Some(controller) = target.controller.as_ref().filter(|_| target.rest.is_empty()) {
             let others = self.config.limits.deploy_wait;
-            deploy(&self.controller, &target.app, &artifact, others).await.map_err(not_deployed)?;
+            deploy(controller, &target.app, &artifact, others).await.map_err(not_deployed)?;
         }
         Ok(Some(artifact))
     }
@@ -138,7 +139,7 @@ fn created(target: &Target, digest: &Digest) -> Response {
 
 fn not_deployed(error: DeployError) -> Error {
     match error {
-        DeployError::Controller(error) => error.into(),
+        DeployError::Controller(error) => refused(error),
         DeployError::Failed(_) | DeployError::Others => Error::new(Code::Denied, error.to_string()),
     }
 }

@@ -2,8 +2,6 @@
 //! so paths are parsed from the end.
 
 use http::{HeaderMap, Method, Uri};
-use kit_auth::{Credentials, Holder, Keys};
-use kit_clock::Wall;
 use kit_oci::{Digest, Repository, Tag};
 use serde::Deserialize;
 use uuid::Uuid;
@@ -95,12 +93,6 @@ fn repository(name: &str) -> Result<Repository, Error> {
 pub(crate) fn digest(text: &str) -> Result<Digest, Error> {
     text.parse()
         .map_err(|error: kit_oci::DigestError| Error::new(Code::DigestInvalid, error.to_string()))
-}
-
-/// Authenticates a request by its `Authorization` header.
-pub(crate) fn holder(keys: &Keys, headers: &HeaderMap, now: Wall) -> Option<Holder> {
-    let header = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?;
-    keys.holder(&Credentials::parse(header)?, now)
 }
 
 /// The query parameters of all endpoints.

@@ -1,4 +1,4 @@
-//! The HTTP server: authorization and routing.
+//! The HTTP server and its routing.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,10 +7,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use controller_api::{App, Client};
+use controller_api::{Action, App, Client};
 use http::{Method, Request, StatusCode};
-use kit_auth::Holder;
-use kit_clock::{Clock as _, SystemClock};
 use kit_http::{ClientError, Status, not_found, status_router};
 use kit_ids::{AppId, ArtifactId};
 use kit_oci::{Digest, Repository};
@@ -18,6 +16,7 @@ use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 
 use crate::blobs::Blobs;
+use crate::caller::Caller;
 use crate::collection::{self, InUse};
 use crate::config::Config;
 use crate::error::{API_VERSION, Code, Error};
@@ -28,7 +27,7 @@ use crate::manifests::Manifests;
 use crate::names::RepositoryDir;
 use crate::ownership::Ownership;
 use crate::quota::Quotas;
-use crate::request::{OldOperation, Operation, holder};
+use crate::request::{OldOperation, Operation};
 use crate::store::Store;
 use crate::uploads::Uploads;
 
@@ -89,6 +88,7 @@ pub(crate) struct Parts {
     pub(crate) manifests: Manifests,
     pub(crate) layers: Layers,
     pub(crate) images: Images,
+    /// With the registry's own credential.
     pub(crate) controller: Client,
     /// One push at a time for each app.
     pub(crate) pushes: Locks<AppId>,
@@ -159,44 +159,41 @@ pub(crate) struct Target {
     pub(crate) name: Repository,
     /// The build whose token the request has.
     pub(crate) build: Option<ArtifactId>,
+    /// For all other requests: a client of the controller with their credential.
+    pub(crate) controller: Option<Client>,
 }
 
 async fn handle(State(registry): State<Registry>, request: Request<Body>) -> Response {
-    let now = SystemClock::start().wall();
-    let holder = holder(&registry.config.keys, request.headers(), now);
     let path = request.uri().path().to_owned();
     if let Some(path) =
         path.strip_prefix("/v2").filter(|rest| rest.is_empty() || rest.starts_with('/'))
     {
         let operation = path.strip_prefix('/').unwrap_or(path).to_owned();
-        let result = registry.distribution(&operation, holder, request).await;
+        let result = registry.distribution(&operation, request).await;
         let mut response = result.unwrap_or_else(Error::into_response);
         let (name, version) = API_VERSION;
         response.headers_mut().insert(name, version);
         return response;
     }
-    // Older clients expect a 401 without a body.
-    match (holder, OldOperation::parse(request.method(), &path)) {
-        (Some(Holder::Key), Some(operation)) => {
-            registry.old_client(operation, request.into_body()).await
+    let allowed = match registry.caller(request.headers()) {
+        Ok(caller) => caller.authorize(Action::LegacyPush).await,
+        Err(error) => Err(error),
+    };
+    match (allowed, OldOperation::parse(request.method(), &path)) {
+        (Ok(()), Some(operation)) => registry.old_client(operation, request.into_body()).await,
+        (Ok(()), None) => not_found(),
+        // Older clients expect a 401 without a body.
+        (Err(error), _) if error.code == Code::Unauthorized => {
+            StatusCode::UNAUTHORIZED.into_response()
         }
-        (Some(Holder::Key), None) => not_found(),
-        (Some(Holder::Build(_)) | None, _) => StatusCode::UNAUTHORIZED.into_response(),
+        (Err(error), _) => error.into_response(),
     }
 }
 
 impl Registry {
-    async fn distribution(
-        &self,
-        path: &str,
-        holder: Option<Holder>,
-        request: Request<Body>,
-    ) -> Result<Response, Error> {
-        let Some(holder) = holder else {
-            let text = "docker login needs the cluster key as the password, with any user name";
-            return Err(Error::new(Code::Unauthorized, text));
-        };
-        let Holder::Build(scope) = &holder else { return self.route(path, holder, request).await };
+    async fn distribution(&self, path: &str, request: Request<Body>) -> Result<Response, Error> {
+        let caller = self.caller(request.headers())?;
+        let Caller::Build(scope) = &caller else { return self.route(path, &caller, request).await };
         let (build, quotas) = (scope.artifact.clone(), &self.images.quotas);
         if self.store.has_build_ended(&build).await? {
             return Err(Error::new(
@@ -205,43 +202,52 @@ impl Registry {
             ));
         }
         if !matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH) {
-            return self.route(path, holder, request).await;
+            return self.route(path, &caller, request).await;
         }
         let (parts, body) = request.into_parts();
         let request = Request::from_parts(parts, quotas.meter(&build, body)?);
         // To the handlers, a body that exceeds the quota looks like a lost connection.
-        let result = self.route(path, holder, request).await;
+        let result = self.route(path, &caller, request).await;
         result.map_err(|error| quotas.charge(&build, 0).err().unwrap_or(error))
     }
 
     async fn route(
         &self,
         path: &str,
-        holder: Holder,
+        caller: &Caller,
         request: Request<Body>,
     ) -> Result<Response, Error> {
         let method = request.method().clone();
-        match (Operation::parse(path)?, method) {
-            (Operation::Check, Method::GET | Method::HEAD) => Ok(StatusCode::OK.into_response()),
-            (Operation::Tags(name), Method::GET) => {
-                self.tags(&self.target(name, &holder).await?, request.uri()).await
+        let is_read = matches!(method, Method::GET | Method::HEAD);
+        let action = if is_read { Action::Pull } else { Action::Push };
+        let target = |name| self.target(name, caller, action);
+        match (Operation::parse(path), method) {
+            (Ok(Operation::Tags(name)), Method::GET) => {
+                self.tags(&target(name).await?, request.uri()).await
             }
-            (Operation::Manifest(name, reference), method) => {
-                let target = self.target(name, &holder).await?;
+            (Ok(Operation::Manifest(name, reference)), method) => {
+                let target = target(name).await?;
                 match method {
                     Method::GET | Method::HEAD => self.manifest(&target, &reference, &method).await,
                     Method::PUT => self.push(target, reference, request).await,
-                    Method::DELETE if holder == Holder::Key => {
+                    Method::DELETE if target.build.is_none() => {
                         self.manifests.delete(&target.dir, &reference).await?;
                         Ok(StatusCode::ACCEPTED.into_response())
                     }
                     _ => Err(unsupported()),
                 }
             }
-            (Operation::Blob(name, digest), method) => {
-                let target = self.target(name, &holder).await?;
+            (Ok(Operation::Blob(name, digest)), Method::HEAD) => match target(name).await {
+                // A push begins with this request, whose response has no body. After a 404 the client starts an
+                // upload, and shows why that is refused.
+                Err(error) if error.code == Code::Denied => {
+                    Ok(StatusCode::NOT_FOUND.into_response())
+                }
+                target => self.blob_head(&target?, &digest).await,
+            },
+            (Ok(Operation::Blob(name, digest)), method) => {
+                let target = target(name).await?;
                 match method {
-                    Method::HEAD => self.blob_head(&target, &digest).await,
                     Method::GET => self.blob(&target, &digest, request.headers()).await,
                     Method::DELETE => {
                         let text =
@@ -251,59 +257,41 @@ impl Registry {
                     _ => Err(unsupported()),
                 }
             }
-            (Operation::BeginUpload(name), Method::POST) => {
-                self.begin_upload(&self.target(name, &holder).await?, request).await
+            (Ok(Operation::BeginUpload(name)), Method::POST) => {
+                self.begin_upload(&target(name).await?, request).await
             }
-            (Operation::Upload(name, id), method) => {
-                let target = self.target(name, &holder).await?;
-                self.upload(&target, id, &method, request).await
+            (Ok(Operation::Upload(name, id)), method) => {
+                self.upload(&target(name).await?, id, &method, request).await
             }
-            _ => Err(unsupported()),
-        }
-    }
-
-    /// A build's app may have been renamed since the build began.
-    async fn find_app(&self, name: &str, holder: &Holder) -> Result<App, kit_http::ClientError> {
-        match (self.controller.app(name).await, holder) {
-            (Err(error), Holder::Build(scope)) if error.is_not_found() => {
-                let app = self.controller.app(scope.app.as_str()).await?;
-                if app.names().any(|own| own == name) { Ok(app) } else { Err(error) }
+            (operation, _) => {
+                caller.authorize(Action::Login).await?;
+                let is_check = operation? == Operation::Check && is_read;
+                is_check.then(|| StatusCode::OK.into_response()).ok_or_else(unsupported)
             }
-            (found, _) => found,
         }
     }
 
     /// Finds the app that a repository belongs to.
-    async fn target(&self, name: Repository, holder: &Holder) -> Result<Target, Error> {
+    async fn target(
+        &self,
+        name: Repository,
+        caller: &Caller,
+        action: Action,
+    ) -> Result<Target, Error> {
         let (first, rest) = name.as_str().split_once('/').unwrap_or((name.as_str(), ""));
-        let app = match self.find_app(first, holder).await {
-            Ok(app) => app,
-            Err(error) if error.is_not_found() => {
-                let text =
-                    format!("app {first:?} not found: create it with `flynn create {first}`");
-                return Err(Error::new(Code::NameUnknown, text));
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let app = self.authorize_app(caller, action, first).await?;
         let unknown = || Error::new(Code::NameUnknown, "the app has no id");
         let id = app.id.clone().ok_or_else(unknown)?;
-        match holder {
-            Holder::Key if app.is_system() => {
+        let (build, controller) = match caller {
+            Caller::Build(scope) => (Some(scope.artifact.clone()), None),
+            Caller::Client(_) if app.is_system() => {
                 let text = format!("cannot push to {first}: it is a system app");
                 return Err(Error::new(Code::Denied, text));
             }
-            Holder::Build(scope) if scope.app != id => {
-                let text = "a build token is valid only for its own app";
-                return Err(Error::new(Code::Denied, text));
-            }
-            Holder::Key | Holder::Build(_) => {}
-        }
-        let (dir, rest) = (RepositoryDir::new(&id, rest), rest.to_owned());
-        let build = match holder {
-            Holder::Build(scope) => Some(scope.artifact.clone()),
-            Holder::Key => None,
+            Caller::Client(controller) => (None, Some(controller.clone())),
         };
-        Ok(Target { app, id, rest, dir, name, build })
+        let (dir, rest) = (RepositoryDir::new(&id, rest), rest.to_owned());
+        Ok(Target { app, id, rest, dir, name, build, controller })
     }
 }
 

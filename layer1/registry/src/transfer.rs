@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
+use controller_api::{Action, AuthorizeRequest};
+use futures_util::StreamExt as _;
 use http::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE,
 };
@@ -102,7 +104,12 @@ impl Registry {
         if let Ok(digest) = HeaderValue::from_str(&digest.to_string()) {
             response.headers_mut().insert(DIGEST, digest);
         }
-        *response.body_mut() = Body::from_stream(found.into_stream(Some(IDLE_TIMEOUT)));
+        let bytes = found.into_stream(Some(IDLE_TIMEOUT));
+        let request = AuthorizeRequest::new(Action::Pull, Some(target.id.as_str()));
+        *response.body_mut() = match target.controller.clone() {
+            Some(controller) => Body::from_stream(bytes.take_until(controller.denied(request))),
+            None => Body::from_stream(bytes),
+        };
         Ok(response)
     }
 

@@ -83,6 +83,7 @@ pub(crate) struct Machine {
     pub(crate) clock: (i64, u64),
     /// The cluster members known to the host.
     pub(crate) members: BTreeSet<Ipv4Addr>,
+    pub(crate) isolates_teams: bool,
 }
 
 /// One job on a host.
@@ -92,6 +93,8 @@ pub(crate) struct JobReport {
     /// Empty for a job without an app.
     pub(crate) app: String,
     pub(crate) process: String,
+    /// The team that it started in; None for a system job.
+    pub(crate) team: Option<String>,
     pub(crate) state: JobState,
     /// Whether its host restarts it.
     pub(crate) resurrect: bool,
@@ -162,6 +165,8 @@ pub(crate) struct Platform {
     pub(crate) app_databases: Vec<AppDatabase>,
     /// The current names of renamed apps, by former name.
     pub(crate) renamed: BTreeMap<String, String>,
+    /// The teams of apps, by app name.
+    pub(crate) teams: BTreeMap<String, String>,
 }
 
 /// The servers of a database engine or of one resource.

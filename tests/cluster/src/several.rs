@@ -144,6 +144,11 @@ async fn start_core(
 pub async fn start_app(node: &Node, program: &str, partition: &str) -> anyhow::Result<String> {
     let mut job = node.job(&[program]).await?.job;
     job.partition = partition.to_owned();
+    start_server(node, job).await
+}
+
+/// Starts a job that listens on port 8080 and returns its address.
+pub async fn start_server(node: &Node, mut job: host_api::Job) -> anyhow::Result<String> {
     job.config.disable_log = false;
     job.config.ports = vec![Port { port: 8080, proto: "tcp".to_owned(), service: None }];
     node.client.add_job(&job).await?;

@@ -16,8 +16,16 @@ use serde::Deserialize;
 use self::tree::Tree;
 
 /// Crates without input, output, clock and randomness.
-const PURE: [&str; 7] =
-    ["host-job", "discoverd-registry", "netplan", "routes", "placement", "rollout", "sirenia"];
+const PURE: [&str; 8] = [
+    "access",
+    "host-job",
+    "discoverd-registry",
+    "netplan",
+    "routes",
+    "placement",
+    "rollout",
+    "sirenia",
+];
 
 /// What pure crates may use beside `std`. Optional dependencies are for those who store or send their types.
 const PURE_MAY_USE: [&str; 6] =

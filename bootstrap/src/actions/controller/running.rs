@@ -3,33 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{App, Client, META_APP_NAME, Release};
+use controller_api::{App, Client, Release};
 
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
 use super::baseline::Baseline;
-use super::{client, engines};
+use super::{client, engines, keys};
 use crate::cluster::Host;
+use crate::platform::CLUSTER_KEY;
 use crate::steps::{Action, AppSpec, Step};
 use crate::values::Value;
-
-const KEY_STEP: &str = "controller-key";
-
-/// The key of a controller that runs on one of the hosts.
-pub(crate) async fn controller_key(hosts: &[Host]) -> Result<Option<String>, ActionError> {
-    for host in hosts {
-        let jobs = host.client.active_jobs().await;
-        let jobs = jobs.map_err(call(format!("listing the jobs of host {}", host.id)))?;
-        let key = jobs
-            .values()
-            .filter(|active| active.job.meta(META_APP_NAME) == Some("controller"))
-            .find_map(|active| active.job.config.env.get("AUTH_KEY")?.split(',').next());
-        if let Some(key) = key {
-            return Ok(Some(key.to_owned()));
-        }
-    }
-    Ok(None)
-}
 
 /// Fails unless the local host, which is the first, has every system image.
 pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(), ActionError> {
@@ -55,9 +38,7 @@ pub(crate) async fn read_platform(
     steps: &[Step],
     context: &mut Context<'_>,
 ) -> Result<BTreeMap<String, String>, ActionError> {
-    if let Some(key) = controller_key(context.hosts).await? {
-        context.record.set_field(KEY_STEP, "Data", &key)?;
-    }
+    keys::read_own_key(context.hosts, context.record).await?;
     let client = client(context).await?;
     let reading = || call("reading the platform's state from the controller");
     let mut apps = client.apps().await.map_err(reading())?;
@@ -95,7 +76,8 @@ pub(crate) async fn read_platform(
         let release = Release { env: baseline.env, processes: baseline.processes, ..current };
         context.record.store(step.id, &Plan::from_release(app.clone(), release))?;
     }
-    for ((step, field), text) in results.iter().filter(|((step, _), _)| *step != KEY_STEP) {
+    for ((step, field), text) in &results {
+        let text = if *step == CLUSTER_KEY { text.split(',').next().unwrap_or(text) } else { text };
         context.record.set_field(step, field, text)?;
     }
     let providers = client.providers().await.map_err(reading())?;

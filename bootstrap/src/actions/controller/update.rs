@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
 use super::baseline::{Baseline, depends_on_version};
-use super::{client, create_artifact, engines, formation, in_place, wait_for_jobs};
+use super::{client, create_artifact, engines, formation, in_place, keys, wait_for_jobs};
 use crate::cluster::Host;
 use crate::engine::UpdateMode;
 use crate::steps::{Action, AppSpec};
@@ -124,6 +124,7 @@ async fn refresh_app(
     let processes = processes(spec, context)?;
     let mut next = current.clone();
     change_env(&mut next.env, &plan.release.env, &env);
+    next.env.extend(keys::next_lists(spec, &current.env, &client, context).await?);
     change_processes(&mut next.processes, &plan.release.processes, &processes);
     if next == current && runs_image(&current, &artifact, &client).await? {
         if mode == UpdateMode::Apply {

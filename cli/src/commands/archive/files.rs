@@ -1,19 +1,27 @@
-//! Transfers blob store files through jobs, because the store is reachable only inside the cluster.
+//! Downloads and uploads the layers of an app's artifacts.
 
+use std::io::Write as _;
 use std::path::Path;
+use std::time::Duration;
 
-use controller_api::{Artifact, META_BLOBSTORE, META_SYSTEM_IMAGE, NewJob, Partition, Release};
-use kit_artifact::{ImageManifest, LayerId};
+use controller_api::{Artifact, META_BLOBSTORE, META_SYSTEM_IMAGE, RunImage};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use kit_artifact::{ImageManifest, Layer, Verifier};
+use kit_ids::ArtifactId;
+use tokio_util::io::ReaderStream;
 
-use crate::attached::{self, Ends, Source};
+use super::store_jobs::{StoreJobs, layer_name};
+use super::{Lossless, Parts};
 use crate::commands::deploy;
-use crate::connection::Controller;
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// The blob store's app, whose jobs have its key.
-const STORE: &str = "blobstore";
-const PROGRAM: &str = "/bin/flynn-component";
+/// How long a download may stall.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The app whose variable `RUNNER` names the current run image for buildpack apps.
+const BUILDS: &str = "gitreceive";
+const RUNNER: &str = "SLUGRUNNER_18_IMAGE_ID";
 
 /// Whether an artifact's files are the app's own, in the blob store. Others are system images.
 pub(in crate::commands) fn is_stored(artifact: &Artifact) -> bool {
@@ -29,102 +37,100 @@ pub(in crate::commands) fn manifest_of(artifact: &Artifact) -> Result<ImageManif
     })
 }
 
+/// The name of a layer in an archive.
+pub(in crate::commands) fn layer_part(layer: &Layer) -> String {
+    format!("{}.layer", layer.id)
+}
+
 pub(in crate::commands) struct Files<'a> {
     controller: &'a Controller,
-    release: Release,
+    app: &'a str,
+    /// `None` if the controller is too old for the endpoints below the app.
+    run_image: Option<RunImage>,
 }
 
 impl<'a> Files<'a> {
-    pub(in crate::commands) async fn new(controller: &'a Controller) -> Result<Self> {
-        let release = deploy::current(controller, STORE).await?;
-        let missing =
-            || Error::verbatim("error getting blobstore release: controller: resource not found");
-        Ok(Self { controller, release: release.ok_or_else(missing)? })
+    pub(in crate::commands) async fn new(controller: &'a Controller, app: &'a str) -> Result<Self> {
+        Ok(Self { controller, app, run_image: optional(controller.run_image(app).await)? })
     }
 
-    /// Downloads a layer to a file.
-    pub(in crate::commands) async fn get_layer(
+    /// The image on which this cluster runs slugs.
+    pub(in crate::commands) async fn run_image(self) -> Result<Option<ArtifactId>> {
+        if let Some(image) = self.run_image {
+            return Ok(image.artifact);
+        }
+        let builds = deploy::current(self.controller, BUILDS).await?.unwrap_or_default();
+        Ok(builds.env.get(RUNNER).and_then(|id| id.parse().ok()))
+    }
+
+    /// Downloads one of the artifact's layers to a file.
+    pub(in crate::commands) async fn download(
         &self,
-        name: &str,
+        artifact: &Artifact,
+        layer: &Layer,
         to: &Path,
         context: &mut Context<'_>,
     ) -> Result<()> {
-        let ends = Ends { input: Source::Nothing, output: Some(to.to_owned()) };
-        self.run(&["get", name], ends, context).await
-    }
-
-    /// Uploads a layer unless it already exists.
-    pub(in crate::commands) async fn put_layer(
-        &self,
-        name: &str,
-        from: &Path,
-        context: &mut Context<'_>,
-    ) -> Result<()> {
-        let failed = || Error::io(format!("cannot read {}", from.display()));
-        let mut file = std::fs::File::open(from).map_err(failed())?;
-        let length = file.metadata().map_err(failed())?.len().to_string();
-        let input = Source::Made(Box::new(move |job| std::io::copy(&mut file, job).map(drop)));
-        self.run(&["put", name, &length], Ends { input, output: None }, context).await
-    }
-
-    /// Uploads a manifest to the artifact's directory.
-    pub(in crate::commands) async fn put_manifest(
-        &self,
-        artifact: &Artifact,
-        manifest: &ImageManifest,
-        context: &mut Context<'_>,
-    ) -> Result<()> {
-        let (text, id) = manifest.canonical().map_err(|error| Error::msg(error.to_string()))?;
-        let (name, length) =
-            (format!("{}/images/{id}.json", directory(artifact)?), text.len().to_string());
-        let input = Source::Made(Box::new(move |job| job.write_all(&text)));
-        self.run(&["put", &name, &length], Ends { input, output: None }, context).await
-    }
-
-    async fn run(&self, command: &[&str], ends: Ends, context: &mut Context<'_>) -> Result<()> {
-        let args = [&[PROGRAM, "file"][..], command].concat();
-        let job = NewJob {
-            release: self.release.id.clone(),
-            release_env: true,
-            disable_log: true,
-            // Jobs of user apps cannot reach the store's network.
-            partition: Some(Partition::System),
-            args: args.into_iter().map(str::to_owned).collect(),
-            ..NewJob::default()
+        // This also refuses layers outside the blob store with a clear message.
+        let name = layer_name(artifact, &layer.id)?;
+        let (Some(_), Some(id)) = (&self.run_image, &artifact.id) else {
+            return StoreJobs::new(self.controller).await?.get_layer(&name, to, context).await;
         };
-        attached::run(self.controller, STORE, &job, ends, context).await
+        let what = format!("cannot download layer {}", layer.id);
+        let mut verifier =
+            Verifier::new(layer.length, &layer.hashes).map_err(Error::about(&what))?;
+        let response = self.controller.download_layer(self.app, id, &layer.id).await?;
+        let mut chunks = std::pin::pin!(response.into_stream(Some(IDLE_TIMEOUT)));
+        let failed = || Error::io(format!("cannot write {}", to.display()));
+        let mut file = std::fs::File::create(to).map_err(failed())?;
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(Error::about(&what))?;
+            verifier.update(&chunk).map_err(Error::about(&what))?;
+            file.write_all(&chunk).map_err(failed())?;
+        }
+        // A proxy may end an aborted response without an error.
+        verifier.finish().map_err(Error::about(&what))
+    }
+
+    /// Creates an artifact from the archive's layers.
+    pub(in crate::commands) async fn upload(
+        &self,
+        exported: &Lossless<Artifact>,
+        parts: &Parts,
+        context: &mut Context<'_>,
+    ) -> Result<ArtifactId> {
+        let manifest = manifest_of(&exported.value)?;
+        let files = manifest.layers().map(|layer| layer_file(parts, layer));
+        let files = files.collect::<Result<Vec<_>>>()?;
+        let mut new = exported.clone();
+        (new.value.id, new.value.created_at) = (None, None);
+        let created = if self.run_image.is_some() {
+            let layers = stream::iter(files)
+                .then(tokio::fs::File::open)
+                .map_ok(|file| ReaderStream::with_capacity(file, 256 << 10))
+                .try_flatten();
+            self.controller.upload_artifact(self.app, &new, layers).await?
+        } else {
+            let jobs = StoreJobs::new(self.controller).await?;
+            for (layer, file) in manifest.layers().zip(&files) {
+                jobs.put_layer(&layer_name(&new.value, &layer.id)?, file, context).await?;
+            }
+            jobs.put_manifest(&new.value, &manifest, context).await?;
+            self.controller.create_artifact_from(&new).await?
+        };
+        created.id.ok_or_else(|| Error::msg("the controller returned an artifact without an ID"))
     }
 }
 
-/// The name of one of an artifact's layers in the blob store.
-pub(in crate::commands) fn layer_name(artifact: &Artifact, id: &LayerId) -> Result<String> {
-    Ok(format!("{}/layers/{id}.squashfs", directory(artifact)?))
-}
-
-/// The directory of slugs or that of container images. An archive cannot name any other place in the store.
-fn directory(artifact: &Artifact) -> Result<&'static str> {
-    let template = &artifact.layer_url_template;
-    let is_used =
-        |directory: &&str| template.ends_with(&format!("{directory}/layers/{{id}}.squashfs"));
-    ["/slugs", "/tarreceive"].into_iter().find(is_used).ok_or_else(|| {
-        Error::msg(format!("unsupported layer URL {template:?} in artifact {}", artifact.uri))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn layer_names_follow_the_url_template() {
-        let id: LayerId = "ab".repeat(32).parse().unwrap();
-        let name = |directory: &str| {
-            let layer_url_template =
-                format!("http://blobstore.discoverd{directory}/layers/{{id}}.squashfs");
-            layer_name(&Artifact { layer_url_template, ..Artifact::default() }, &id).ok()
-        };
-        assert_eq!(name("/slugs"), Some(format!("/slugs/layers/{id}.squashfs")));
-        assert_eq!(name("/tarreceive"), Some(format!("/tarreceive/layers/{id}.squashfs")));
-        assert_eq!(name("/repos"), None);
+fn layer_file(parts: &Parts, layer: &Layer) -> Result<std::path::PathBuf> {
+    let name = layer_part(layer);
+    let path = parts.path(&name);
+    match std::fs::metadata(&path).map(|file| file.len()) {
+        Ok(length) if length == layer.length => Ok(path),
+        Ok(length) => Err(Error::msg(format!(
+            "{name} in the archive has {length} bytes, expected {}",
+            layer.length
+        ))),
+        Err(_) => Err(Error::msg(format!("{name} is missing from the archive"))),
     }
 }

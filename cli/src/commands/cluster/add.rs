@@ -2,12 +2,11 @@
 
 use std::ffi::OsString;
 
-use http::StatusCode;
 use kit_http::ClientError;
 
 use crate::connection::connect;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, is_unauthorized};
 use crate::rc::{Cluster, replace_file};
 
 /// Arguments of `cluster add`.
@@ -38,7 +37,7 @@ pub(super) struct Args {
     name: String,
     /// Cluster domain or controller URL
     domain: String,
-    /// Controller key
+    /// Cluster key, or a token
     key: String,
 }
 
@@ -64,17 +63,13 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 impl Args {
     fn into_cluster(self) -> Cluster {
-        let domain = self.domain.strip_prefix("https://controller.").unwrap_or(&self.domain);
-        let domain = domain.trim_end_matches('/');
-        let git_url = if self.no_git {
-            String::new()
-        } else {
-            self.git_url.unwrap_or_else(|| format!("https://git.{domain}"))
-        };
+        let derived = Cluster::at(&self.domain);
+        let git_url =
+            if self.no_git { String::new() } else { self.git_url.unwrap_or(derived.git_url) };
         Cluster {
-            controller_url: format!("https://controller.{domain}"),
+            controller_url: derived.controller_url,
             git_url,
-            image_url: self.image_url.unwrap_or_else(|| format!("https://images.{domain}")),
+            image_url: self.image_url.unwrap_or(derived.image_url),
             docker_push_url: self.docker_push_url.unwrap_or_default(),
             tls_pin: self.tls_pin.unwrap_or_default(),
             oauth_url: String::new(),
@@ -85,7 +80,10 @@ impl Args {
 }
 
 /// Configures git to trust the cluster's CA and to use `flynn` as its credential helper.
-async fn configure_git(cluster: &Cluster, context: &Context<'_>) -> Result<()> {
+pub(in crate::commands) async fn configure_git(
+    cluster: &Cluster,
+    context: &Context<'_>,
+) -> Result<()> {
     let git = context.environment.git();
     git.check_installed()?;
     let Some(path) = context.environment.ca_path(&cluster.name) else {
@@ -110,9 +108,8 @@ async fn configure_git(cluster: &Cluster, context: &Context<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The controller responds to a wrong key with a bare 401.
 fn explain(error: ClientError, cluster: &Cluster) -> Error {
-    if !matches!(error, ClientError::Status { status: StatusCode::UNAUTHORIZED, .. }) {
+    if !is_unauthorized(&error) || cluster.has_token() {
         return error.into();
     }
     Error::msg(format!("{} rejected the key, so the cluster was not added", cluster.controller_url))

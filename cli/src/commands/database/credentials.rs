@@ -8,6 +8,7 @@ use crate::commands::resource::required_id;
 use crate::commands::resource::variables::{Vars, password_in};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::role;
 
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::commands) enum Action {
@@ -28,7 +29,10 @@ pub(in crate::commands) async fn rotate(
     // Apps also share a database by copies of its URL.
     for user in controller.apps().await?.into_iter().filter(|app| !app.is_system()) {
         let env = deploy::current(&controller, &user.name).await?.unwrap_or_default().env;
-        if updated(&env) == env {
+        let is_attached = user.id.as_ref().is_some_and(|id| old.apps.contains(id));
+        let is_hidden = role::hides_values(&controller, &user.name, env.values());
+        // The deployment of an attached app whose values are hidden fails, and is reported below.
+        if updated(&env) == env && !(is_attached && is_hidden.await?) {
             continue;
         }
         let deployed = deploy::change(&controller, &user.name, context, |release| {
@@ -52,6 +56,10 @@ pub(in crate::commands) async fn rotate(
                     )));
             }
         }
+    }
+    if !role::is_cluster_admin(&controller).await? {
+        context
+            .stderr("Only apps that you can deploy were checked for copies of the old password.")?;
     }
     result
 }

@@ -2,13 +2,19 @@
 
 use chrono::Utc;
 use controller_api::{Connections, DatabaseServer, ResourceInfo};
+use kit_ids::ResourceId;
 use kit_terminal::Table;
 use kit_units::format_size;
 
 use super::{Attached, Engine, request_failed};
+use crate::commands::deploy;
+use crate::commands::resource::required_id;
+use crate::commands::resource::variables::url_variable;
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::render::ago;
+use crate::role;
 
 pub(super) async fn run(
     engine: &Engine,
@@ -16,7 +22,15 @@ pub(super) async fn run(
     db: Option<&str>,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let Attached { controller, app, id, .. } = Attached::find(engine, db, context).await?;
+    let (controller, app) = context.controller_and_app()?;
+    let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
+    let (app, id) = if role::hides_values(&controller, &app, env.values()).await? {
+        let id = find_without_values(engine, &controller, &app, db).await?;
+        (app, id)
+    } else {
+        let Attached { app, id, .. } = Attached::find(engine, db, context).await?;
+        (app, id)
+    };
     let info = controller.resource_info(&app, &id).await.map_err(request_failed)?;
     if json {
         return context.json(&info);
@@ -40,6 +54,34 @@ pub(super) async fn run(
         table.row([label, if value.is_empty() { "-" } else { &value }]);
     }
     context.print(&format!("=== {} database of {app}\n{}", engine.title, table.render()))
+}
+
+/// Finds the database by the names of its variables, which the controller also tells viewers.
+async fn find_without_values(
+    engine: &Engine,
+    controller: &Controller,
+    app: &str,
+    db: Option<&str>,
+) -> Result<ResourceId> {
+    let mut resources = controller.app_resources(app).await?;
+    resources.retain(|resource| resource.env.contains_key(engine.marker));
+    let mut names = Vec::new();
+    for resource in &resources {
+        let id = required_id(resource)?;
+        let variables = controller.resource_info(app, id).await?.variables;
+        let is_selected = match db {
+            Some(db) => variables.contains(&url_variable(db)),
+            None => {
+                resources.len() == 1 || variables.iter().any(|it| resource.env.contains_key(it))
+            }
+        };
+        if is_selected {
+            return Ok(id.clone());
+        }
+        names.extend(variables);
+    }
+    let names: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix("_URL")).collect();
+    Err(engine.not_found(app, db, &names))
 }
 
 fn connections(Connections { open, limit, is_limit_shared }: Connections) -> String {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use controller_api::{NewJob, ProcessType, Release};
+use controller_api::{NewJob, ProcessType, Release, Role};
 use kit_artifact::{ImageManifest, entrypoint_for};
 use kit_oci::{DEFAULT_PATH, Empty, ImageConfig, RunConfig};
 use tempfile::TempDir;
@@ -17,6 +17,7 @@ use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{LayerFile, Registry, default_platform, write_archive};
+use crate::role;
 
 /// The port of processes that do not specify one.
 const DEFAULT_PORT: u16 = 8080;
@@ -40,6 +41,7 @@ pub(super) async fn export(
     let target = context.target()?;
     let (cluster, app) = (target.cluster, target.app?);
     let controller = connect(&cluster)?;
+    role::require(&controller, &app, Role::Deployer, "an export").await?;
     let release = deploy::current(&controller, &app).await?;
     let nothing = || Error::msg(format!("{app} has no code to export")).hint("deploy it first");
     let release = release.filter(|it| !it.artifacts.is_empty()).ok_or_else(nothing)?;

@@ -16,6 +16,7 @@ use crate::commands::deploy;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::role;
 
 const APP: &str = "postgres-backup";
 const PROCESS: &str = "backup";
@@ -215,7 +216,8 @@ async fn wait_for_archiving(controller: &Controller) -> Result<()> {
 }
 
 pub(super) async fn require_enabled(controller: &Controller) -> Result<()> {
-    if is_enabled(controller).await? {
+    // Others cannot see the service. The controller tells them at their next request.
+    if !role::is_cluster_admin(controller).await? || is_enabled(controller).await? {
         return Ok(());
     }
     Err(Error::msg("continuous backups are not enabled")
@@ -242,8 +244,12 @@ async fn release_id(controller: &Controller) -> Result<ReleaseId> {
 }
 
 async fn release(controller: &Controller) -> Result<Release> {
-    optional(controller.app_release(APP).await)?.ok_or_else(|| {
-        Error::msg("this cluster's version does not support continuous backups")
-            .hint("run `flynn-host update`")
-    })
+    match optional(controller.app_release(APP).await)? {
+        Some(release) => Ok(release),
+        None if role::is_cluster_admin(controller).await? => {
+            Err(Error::msg("this cluster's version does not support continuous backups")
+                .hint("run `flynn-host update`"))
+        }
+        None => Err(Error::msg("changing the backups requires the role cluster-admin")),
+    }
 }

@@ -43,7 +43,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     };
     let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
     let copy = async |resource: &Resource, context: &mut Context<'_>| {
-        let to = Database::from_vars(&controller, &resource.env).await?;
+        let to = Database::from_vars(&controller, &app, &resource.env).await?;
         match args.at {
             Some(at) => restore_backup(&controller, &from, to.env, at, context).await.map(drop),
             None => {
@@ -75,7 +75,7 @@ pub(super) async fn database_at(
     };
     let name = ENGINE.name(controller, app, &current_env(controller, app).await?, db).await?;
     match release.and_then(|release| names::variables(&release.env, name.as_deref())) {
-        Some(vars) => Database::from_vars(controller, &vars).await,
+        Some(vars) => Database::from_vars(controller, app, &vars).await,
         None => Database::for_app(controller, app, db).await,
     }
 }
@@ -90,7 +90,7 @@ pub(super) async fn restore_backup(
     context: &mut Context<'_>,
 ) -> Result<String> {
     let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
-    let request = DatabaseRestoreRequest { database, at: Timestamp(at), into };
+    let request = DatabaseRestoreRequest { database, at: Timestamp(at), into, untrusted: false };
     let mut restore = controller.start_database_restore(PROVIDER, &request).await?;
     while !restore.is_finished {
         tokio::time::sleep(POLL_INTERVAL).await;

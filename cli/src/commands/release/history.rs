@@ -20,7 +20,8 @@ const SHORT_HASH: usize = 10;
 pub(super) async fn json(reveal: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut releases: Vec<Lossless<Release>> = controller.app_releases_as(&app).await?;
-    secrets::hide(releases.iter_mut().map(|release| &mut release.value), reveal, context)?;
+    let values = releases.iter_mut().map(|release| &mut release.value).collect();
+    secrets::hide(&controller, values, reveal, context).await?;
     context.json(&releases)
 }
 

@@ -2,30 +2,40 @@
 
 use controller_api::Release;
 
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
+use crate::role;
 
 const MASK: &str = "********";
 
-/// Masks the values and says so, unless they are to be revealed or the output is redirected.
-pub(super) fn hide<'a>(
-    releases: impl IntoIterator<Item = &'a mut Release>,
+/// Masks the values and says so, unless they are to be revealed or the output is redirected. Values that the controller
+/// has removed are always masked, so that they do not look empty.
+pub(super) async fn hide(
+    controller: &Controller,
+    mut releases: Vec<&mut Release>,
     reveal: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    if reveal || !context.environment.prints_to_terminal {
+    let app = releases.iter().find_map(|release| release.app_id.clone());
+    let mut values: Vec<&mut String> = Vec::new();
+    for release in &mut releases {
+        let of_types = release.processes.values_mut().flat_map(|process| process.env.values_mut());
+        values.extend(release.env.values_mut().chain(of_types));
+    }
+    let are_removed = match app {
+        Some(app) => {
+            role::hides_values(controller, app.as_str(), values.iter().map(|it| &**it)).await?
+        }
+        None => false,
+    };
+    if values.is_empty() || !are_removed && (reveal || !context.environment.prints_to_terminal) {
         return Ok(());
     }
-    let mut is_masked = false;
-    for release in releases {
-        let of_types = release.processes.values_mut().flat_map(|process| process.env.values_mut());
-        for value in release.env.values_mut().chain(of_types) {
-            MASK.clone_into(value);
-            is_masked = true;
-        }
-    }
-    if is_masked {
-        context.stderr("The values of variables are hidden. To show them, add --reveal.")?;
-    }
-    Ok(())
+    values.into_iter().for_each(|value| MASK.clone_into(value));
+    context.stderr(if are_removed {
+        "The values of variables are hidden: reading them requires the role deployer."
+    } else {
+        "The values of variables are hidden. To show them, add --reveal."
+    })
 }

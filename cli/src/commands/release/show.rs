@@ -36,7 +36,7 @@ pub(super) async fn run(
             (controller, release.ok_or_else(missing)?)
         }
     };
-    secrets::hide([&mut release.value], reveal, context)?;
+    secrets::hide(&controller, vec![&mut release.value], reveal, context).await?;
     if json {
         let text =
             serde_json::to_string(&release).map_err(|error| Error::msg(error.to_string()))?;

@@ -71,6 +71,8 @@ fn has(env: &Vars, (key, value): (&String, &String)) -> bool {
 /// Whether [`named`] produces this variable for some name.
 fn is_named_copy(resource: &Resource, (key, value): (&String, &String)) -> bool {
     match url(resource) {
+        // A viewer gets only empty values.
+        _ if value.is_empty() && resource.env.values().all(String::is_empty) => false,
         Some(_) => {
             let is_same = |(own, url): (&String, &String)| is_url_variable(own) && url == value;
             is_url_variable(key) && resource.env.iter().any(is_same)

@@ -1,7 +1,7 @@
 //! Adds and removes volumes by deploying a release. The data of a removed volume is deleted later.
 //! Resizing needs no release.
 
-use controller_api::Volume;
+use controller_api::{Role, Volume};
 use kit_units::format_size;
 
 use super::existing;
@@ -10,6 +10,7 @@ use crate::commands::{deploy, exec};
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::role;
 
 pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let name = Name::parse(name)?;
@@ -81,6 +82,7 @@ fn in_use(name: &Name, volumes: Vec<Volume>) -> Vec<Volume> {
 pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> Result<()> {
     let name = Name::parse(name)?;
     let (controller, app) = context.controller_and_app()?;
+    role::require(&controller, &app, Role::Admin, "removing a volume").await?;
     let current = deploy::current(&controller, &app).await?;
     let is_in_release = current.is_some_and(|release| name.is_in(&release));
     if !is_in_release && in_use(&name, existing(&controller, &app).await?).is_empty() {

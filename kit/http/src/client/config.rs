@@ -163,6 +163,7 @@ impl ClientBuilder {
                 max_body: self.max_body,
             }),
             keys: None,
+            headers: Arc::default(),
         })
     }
 }

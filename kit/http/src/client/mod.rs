@@ -54,6 +54,8 @@ pub struct Client {
     inner: Arc<Inner>,
     /// Used instead of the fixed key, if there is one.
     keys: Option<Arc<dyn KeySource>>,
+    /// Added to every request.
+    headers: Arc<HeaderMap>,
 }
 
 #[derive(Debug)]
@@ -94,6 +96,13 @@ impl Client {
     #[must_use]
     pub fn with_keys(self, keys: Arc<dyn KeySource>) -> Self {
         Self { keys: Some(keys), ..self }
+    }
+
+    /// Adds these headers to every request. An `Authorization` header replaces the client's key, and
+    /// is also sent to absolute URLs.
+    #[must_use]
+    pub fn with_headers(self, headers: HeaderMap) -> Self {
+        Self { headers: Arc::new(headers), ..self }
     }
 
     /// Whether requests are sent with a key.
@@ -234,7 +243,8 @@ impl Client {
     }
 
     /// Sends the request with the client's key and follows redirects.
-    async fn send_following(&self, request: Request) -> Result<Response, ClientError> {
+    async fn send_following(&self, mut request: Request) -> Result<Response, ClientError> {
+        request.headers.extend(HeaderMap::clone(&self.headers));
         let Some(keys) = &self.keys else {
             return self.send_to_any(request, self.inner.authorization.as_ref()).await;
         };

@@ -9,8 +9,9 @@ use hickory_proto::rr::rdata::{A, AAAA, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use rand::seq::SliceRandom as _;
 
-use super::name::{self, QueryName};
+use super::name;
 use super::zone::{Endpoint, FoundService, Zone};
+use crate::callers::Asker;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
@@ -29,6 +30,8 @@ pub(super) enum Outcome {
     Answer(Box<Message>),
     /// The query has to be forwarded.
     Forward,
+    /// The answer depends on who asks, which is not known yet.
+    Identify,
 }
 
 /// Answers a query, unless it is about another zone. `recursion` tells whether other queries are
@@ -36,6 +39,7 @@ pub(super) enum Outcome {
 pub(super) fn answer(
     zone: &Zone,
     asked: &Message,
+    asker: Option<&Asker>,
     transport: Transport,
     recursion: bool,
 ) -> Outcome {
@@ -55,8 +59,11 @@ pub(super) fn answer(
     let Some(wanted) = name::read(&query.name) else {
         return router_answer(zone, query, reply, transport);
     };
+    if asker.is_none() && zone.is_of_team(&wanted) {
+        return Outcome::Identify;
+    }
     reply.metadata.authoritative = true;
-    service_answer(zone, query, &wanted, transport, &mut reply);
+    service_answer(zone, query, zone.find(&wanted, asker), transport, &mut reply);
     Outcome::Answer(Box::new(reply))
 }
 
@@ -87,12 +94,12 @@ fn router_answer(zone: &Zone, query: &Query, mut reply: Message, transport: Tran
 fn service_answer(
     zone: &Zone,
     query: &Query,
-    wanted: &QueryName,
+    found: Option<FoundService>,
     transport: Transport,
     reply: &mut Message,
 ) {
     let own_soa = || soa(label(&Name::root(), "discoverd"), zone.serial());
-    let Some(mut found) = zone.find(wanted) else {
+    let Some(mut found) = found else {
         reply.metadata.response_code = ResponseCode::NXDomain;
         reply.authorities.push(own_soa());
         return;

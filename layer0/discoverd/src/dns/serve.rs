@@ -1,7 +1,7 @@
 //! The sockets of the DNS server: a loop for UDP and one for TCP, on the same port.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use super::answer::{self, Outcome, Transport};
 use super::forward::forward;
 use super::limits::QueryLimits;
 use super::zone::Zone;
+use crate::callers::{Asker, Callers};
 use crate::config::DnsConfig;
 use crate::server::StartError;
 
@@ -32,6 +33,9 @@ const HEAD: usize = 12;
 #[derive(Clone, Debug)]
 struct Server {
     zone: Zone,
+    callers: Callers,
+    /// The address that it listens on, from which the host's own processes send queries.
+    own: IpAddr,
     recursors: watch::Receiver<Vec<SocketAddr>>,
     limits: QueryLimits,
 }
@@ -44,13 +48,15 @@ pub(crate) async fn start(
     tasks: &Tasks,
     config: &DnsConfig,
     zone: Zone,
+    callers: Callers,
 ) -> Result<(SocketAddr, Recursors), StartError> {
     let (udp, tcp) =
         bind(config.listen).map_err(|source| StartError::Listen { addr: config.listen, source })?;
     let addr = udp.local_addr();
     let addr = addr.map_err(|source| StartError::Listen { addr: config.listen, source })?;
     let (recursors, followed) = watch::channel(config.recursors.clone());
-    let server = Server { zone, recursors: followed, limits: QueryLimits::default() };
+    let limits = QueryLimits::default();
+    let server = Server { zone, callers, own: addr.ip(), recursors: followed, limits };
     let tasks = tasks.child("dns");
     tasks.spawn_until_stop("udp", serve_udp(tasks.clone(), server.clone(), udp));
     tasks.spawn_until_stop("tcp", serve_tcp(tasks.clone(), server, tcp));
@@ -98,7 +104,7 @@ async fn serve_udp(tasks: Tasks, server: Server, socket: UdpSocket) {
                 continue;
             }
         };
-        match server.parse_and_answer(&buffer[..length], Transport::Udp) {
+        match server.parse_and_answer(&buffer[..length], Transport::Udp, peer.ip()) {
             Some(Reply::Answer(answer)) => reply(&socket, &answer, peer).await,
             Some(Reply::Forward(asked)) => {
                 let (server, socket) = (server.clone(), Arc::clone(&socket));
@@ -107,6 +113,14 @@ async fn serve_udp(tasks: Tasks, server: Server, socket: UdpSocket) {
                     let asker = peer.ip();
                     let answer =
                         server.forward_query(&asked, &question, Transport::Udp, asker).await;
+                    reply(&socket, &answer, peer).await;
+                });
+            }
+            Some(Reply::Identify(asked)) => {
+                let (server, socket) = (server.clone(), Arc::clone(&socket));
+                tasks.spawn_until_stop("identify", async move {
+                    let answer =
+                        server.identify_and_answer(&asked, Transport::Udp, peer.ip()).await;
                     reply(&socket, &answer, peer).await;
                 });
             }
@@ -149,6 +163,7 @@ async fn serve_tcp(tasks: Tasks, server: Server, listener: TcpListener) {
 enum Reply {
     Answer(Vec<u8>),
     Forward(Box<Message>),
+    Identify(Box<Message>),
 }
 
 impl Server {
@@ -162,10 +177,13 @@ impl Server {
             };
             let mut question = vec![0; length];
             tokio::time::timeout(SILENCE, stream.read_exact(&mut question)).await??;
-            let answer = match self.parse_and_answer(&question, Transport::Tcp) {
+            let answer = match self.parse_and_answer(&question, Transport::Tcp, peer) {
                 Some(Reply::Answer(answer)) => answer,
                 Some(Reply::Forward(asked)) => {
                     self.forward_query(&asked, &question, Transport::Tcp, peer).await
+                }
+                Some(Reply::Identify(asked)) => {
+                    self.identify_and_answer(&asked, Transport::Tcp, peer).await
                 }
                 None => return Ok(()),
             };
@@ -177,17 +195,42 @@ impl Server {
     }
 
     /// Parses and answers a query; `None` for invalid ones, which get no answer.
-    fn parse_and_answer(&self, question: &[u8], transport: Transport) -> Option<Reply> {
+    fn parse_and_answer(&self, question: &[u8], transport: Transport, ip: IpAddr) -> Option<Reply> {
         if question.len() < HEAD {
             return None;
         }
         let asked = Message::from_vec(question)
             .inspect_err(|error| tracing::debug!(%error, "invalid DNS query"))
             .ok()?;
-        match answer::answer(&self.zone, &asked, transport, !self.recursors.borrow().is_empty()) {
+        let is_own = ip == self.own || ip == Ipv4Addr::LOCALHOST;
+        let asker = if is_own { Some(Asker::Platform) } else { self.callers.asker(ip) };
+        match answer::answer(&self.zone, &asked, asker.as_ref(), transport, self.has_recursors()) {
             Outcome::Answer(answer) => Some(Reply::Answer(encode(&answer, &asked))),
             Outcome::Forward => Some(Reply::Forward(Box::new(asked))),
+            Outcome::Identify => Some(Reply::Identify(Box::new(asked))),
         }
+    }
+
+    fn has_recursors(&self) -> bool {
+        !self.recursors.borrow().is_empty()
+    }
+
+    /// Answers the query of a job that started after the host was asked last.
+    async fn identify_and_answer(
+        &self,
+        asked: &Message,
+        transport: Transport,
+        ip: IpAddr,
+    ) -> Vec<u8> {
+        let recursion = self.has_recursors();
+        if let Some(_permit) = self.limits.take(ip) {
+            let asker = self.callers.identify(ip).await;
+            let outcome = answer::answer(&self.zone, asked, Some(&asker), transport, recursion);
+            if let Outcome::Answer(answer) = outcome {
+                return encode(&answer, asked);
+            }
+        }
+        encode(&answer::server_failure(asked, recursion), asked)
     }
 
     async fn forward_query(

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use discoverd_registry::Instance;
 use hickory_proto::rr::Name;
+use host_api::INSTANCE_TEAM;
 use kit_clock::Clock;
 
 use super::name::QueryName;
+use crate::callers::Asker;
 use crate::config::ClusterDomain;
 use crate::state::State;
 
@@ -53,8 +55,25 @@ impl Zone {
         Self { state, clock, domain }
     }
 
-    /// The instances that a name stands for; `None` for an unknown name.
-    pub(super) fn find(&self, wanted: &QueryName) -> Option<FoundService> {
+    /// Whether the result of [`find`](Self::find) depends on who asks.
+    pub(super) fn is_of_team(&self, wanted: &QueryName) -> bool {
+        let (QueryName::Service { service, .. }
+        | QueryName::Leader { service }
+        | QueryName::Instance { service, .. }) = wanted
+        else {
+            return false;
+        };
+        self.state.read(|registry| registry.instances(service).any(|it| team(it).is_some()))
+    }
+
+    /// The instances that a name stands for, without those of other teams; `None` if there are none. An unknown
+    /// asker sees no team's instances.
+    pub(super) fn find(&self, wanted: &QueryName, asker: Option<&Asker>) -> Option<FoundService> {
+        let is_visible = |instance: &Instance| match (team(instance), asker) {
+            (None, _) | (_, Some(Asker::Platform)) => true,
+            (Some(team), Some(Asker::Team(own))) => team == own,
+            (Some(_), None) => false,
+        };
         let one = |service: &str, instance: &Instance| FoundService {
             service: service.to_owned(),
             endpoints: endpoint(instance).into_iter().collect(),
@@ -62,7 +81,7 @@ impl Zone {
         };
         self.state.read(|registry| match wanted {
             QueryName::Service { service, proto } => {
-                let all: Vec<_> = registry.instances(service).collect();
+                let all: Vec<_> = registry.instances(service).filter(|it| is_visible(it)).collect();
                 if all.is_empty() {
                     return None;
                 }
@@ -72,12 +91,14 @@ impl Zone {
                 let endpoints = all.iter().filter(fits).filter_map(|i| endpoint(i)).collect();
                 Some(FoundService { service: service.clone(), endpoints, many: true })
             }
-            QueryName::Leader { service } => {
-                registry.leader(service).map(|found| one(service, found))
-            }
-            QueryName::Instance { service, id } => {
-                registry.instance(service, id).map(|found| one(service, found))
-            }
+            QueryName::Leader { service } => registry
+                .leader(service)
+                .filter(|it| is_visible(it))
+                .map(|found| one(service, found)),
+            QueryName::Instance { service, id } => registry
+                .instance(service, id)
+                .filter(|it| is_visible(it))
+                .map(|found| one(service, found)),
             QueryName::Unknown => None,
         })
     }
@@ -92,6 +113,10 @@ impl Zone {
     pub(super) fn serial(&self) -> u32 {
         u32::try_from(self.clock.wall().since_epoch().as_secs()).unwrap_or(u32::MAX)
     }
+}
+
+fn team(instance: &Instance) -> Option<&String> {
+    instance.registration.meta.get(INSTANCE_TEAM)
 }
 
 /// `None` for an address whose port is not a number.

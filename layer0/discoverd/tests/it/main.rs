@@ -13,5 +13,6 @@ mod partitions;
 mod rebuild;
 mod simulated_disk;
 mod support;
+mod teams;
 mod test_cluster;
 mod watch;

@@ -1,6 +1,6 @@
 //! Who may use the ports of a host's own components, as its firewall has it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,9 @@ pub struct AllowedCallers {
     pub hosts: BTreeSet<Ipv4Addr>,
     /// The addresses of this host's system jobs.
     pub jobs: BTreeSet<IpAddr>,
+    /// The teams of this host's other jobs, by address. They may only use DNS. `None` from older daemons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub teams: Option<BTreeMap<IpAddr, String>>,
 }
 
 impl AllowedCallers {

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use kit_http::{Client, ClientError, EventStream, Ignored, Request, Response, SseError};
+use kit_http::{ApiError, Client, ClientError, EventStream, Ignored, Request, Response, SseError};
 use kit_ids::{AppId, JobId};
 
 use crate::{
     ActiveJob, AttachReq, Attachment, Credential, CredentialOrder, CredentialStatus,
-    DiscoverdConfig, Draining, Event, HostHealth, HostPort, HostStatus, Job, MemberChange,
-    NetworkConfig, OwnHost, PackageStatus, ProviderSpec, ResourceCheck, Sink, SinkInfo,
-    UPGRADE_PROTOCOL, VolumeInfo,
+    DiscoverdConfig, Draining, Event, HostHealth, HostPort, HostStatus, Job, JobOwner,
+    MemberChange, NetworkConfig, OwnHost, PackageStatus, ProviderSpec, ResourceCheck, Sink,
+    SinkInfo, UPGRADE_PROTOCOL, VolumeInfo,
 };
 
 /// The default port of a host's API.
@@ -72,9 +72,21 @@ impl HostClient {
 
     /// Adds a job. A `conflict` whose detail reads as [`Refusal`](crate::Refusal) says that the host has
     /// no room for it.
+    ///
+    /// A job with a [team](Job::team) is sent to a path that older daemons do not have, because they would run it
+    /// in the default team. Their response is reported as a `conflict`.
     pub async fn add_job(&self, job: &Job) -> Result<(), ClientError> {
-        let path = format!("/host/jobs/{}", job.id);
-        self.http.put_json::<_, Ignored>(&path, job).await.map(drop)
+        let collection = if job.team().is_some() { "team-jobs" } else { "jobs" };
+        let path = format!("/host/{collection}/{}", job.id);
+        match (self.http.put_json::<_, Ignored>(&path, job).await, job.team()) {
+            (Err(ClientError::NotFound { .. }), Some(team)) => Err(ClientError::Api {
+                status: http::StatusCode::CONFLICT,
+                error: Box::new(ApiError::conflict(format!(
+                    "this version of flynn-host cannot isolate jobs of team {team:?}: run `flynn-host update`"
+                ))),
+            }),
+            (added, _) => added.map(drop),
+        }
     }
 
     /// Stops a job: asks its program to end, after 30 s kills it.
@@ -222,6 +234,18 @@ impl HostClient {
     /// The apps of its running jobs, by address.
     pub async fn apps(&self) -> Result<BTreeMap<IpAddr, AppId>, ClientError> {
         self.http.get_json("/host/apps").await
+    }
+
+    /// The owners of its running jobs outside partition `system`, by address. Older daemons have no teams, and
+    /// include system jobs.
+    pub async fn owners(&self) -> Result<BTreeMap<IpAddr, JobOwner>, ClientError> {
+        match self.http.get_json("/host/owners").await {
+            Err(ClientError::NotFound { .. }) => {
+                let owner = |(ip, app)| (ip, JobOwner { team: None, app: Some(app) });
+                Ok(self.apps().await?.into_iter().map(owner).collect())
+            }
+            owners => owners,
+        }
     }
 
     /// Which credential the host has.

@@ -19,9 +19,11 @@ mod health;
 mod job;
 mod omit;
 mod package;
+mod services;
 mod sink;
 mod status;
 mod tags;
+mod teams;
 mod timestamp;
 mod volume;
 mod volume_files;
@@ -46,12 +48,14 @@ pub use job::{
     Job, META_PREDECESSOR, META_RESTARTS, Mountspec, Profile, Resource, ResourceKind, Resources,
 };
 pub use package::{PackageState, PackageStatus};
+pub use services::is_platform_service;
 pub use sink::{Sink, SinkInfo};
 pub use status::{
     Capacity, Command, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, Isolation,
     MemberChange, NetworkConfig, OverlayConfig, PullInfo, Refusal, ResourceCheck,
 };
 pub use tags::parse_tags;
+pub use teams::{DEFAULT_TEAM, INSTANCE_TEAM, JobOwner, META_TEAM};
 pub use timestamp::Timestamp;
 pub use volume::{
     ProviderSpec, VOLUME_KEPT_FREE, VolumeEvent, VolumeEventKind, VolumeInfo, VolumeResize,

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use host_api::JobOwner;
 use host_job::{AddressPool, AssignedAddress};
 use kit_clock::Mono;
 use kit_ids::{AppId, JobId};
 use serde::{Deserialize, Serialize};
 
+use crate::groups::{Groups, NO_GROUP};
 use crate::job::{Endpoint, JobRequest, Partition};
+use crate::policy::Policy;
 use crate::subnet::Subnet;
 
 /// A job's address and what the firewall must know of it.
@@ -20,6 +23,12 @@ pub(crate) struct Lease {
     pub(crate) partition: Partition,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub(crate) app: Option<AppId>,
+    /// `None` for the default team and for system jobs.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub(crate) team: Option<String>,
+    /// The number of its group, set by [`Addresses::number_groups`].
+    #[serde(skip)]
+    pub(crate) group: u32,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub(crate) allow: Vec<Endpoint>,
     /// Ports that jobs of partition `background` may reach.
@@ -111,7 +120,8 @@ impl Addresses {
         let allow = request.allow.iter().copied().collect();
         let for_builds = request.for_builds.iter().copied().collect();
         let JobRequest { partition, database, .. } = *request;
-        let lease = Lease { ip, partition, app, allow, for_builds, database };
+        let (team, group) = (request.team.clone(), NO_GROUP);
+        let lease = Lease { ip, partition, app, team, group, allow, for_builds, database };
         self.leases.insert(job.clone(), lease.clone());
         Ok(lease)
     }
@@ -128,6 +138,20 @@ impl Addresses {
     pub(crate) fn mark_database(&mut self, job: &JobId) -> Option<Ipv4Addr> {
         let lease = self.leases.get_mut(job)?;
         (!std::mem::replace(&mut lease.database, true)).then_some(lease.ip)
+    }
+
+    /// Sets a job's team; true if it had another one.
+    pub(crate) fn set_team(&mut self, job: &JobId, team: &str) -> bool {
+        let lease = self.leases.get_mut(job);
+        lease.is_some_and(|lease| lease.team.replace(team.to_owned()).as_deref() != Some(team))
+    }
+
+    /// Gives every lease the number of its group.
+    pub(crate) fn number_groups(&mut self, groups: &mut Groups, policy: Policy) {
+        for lease in self.leases.values_mut().filter(|it| it.partition != Partition::System) {
+            let owner = JobOwner { team: lease.team.clone(), app: lease.app.clone() };
+            lease.group = groups.number(policy, owner);
+        }
     }
 
     /// Releases a job's address, whose quarantine starts now.

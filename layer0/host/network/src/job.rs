@@ -69,6 +69,8 @@ pub struct JobRequest {
     pub partition: Partition,
     /// The app, if there is one. Its jobs may reuse each other's addresses without quarantine.
     pub app: Option<AppId>,
+    /// Its team; `None` for the default team. System jobs have none.
+    pub team: Option<String>,
     /// What the job may reach beyond its partition's rules.
     pub allow: BTreeSet<Endpoint>,
     /// Its TCP ports that jobs of partition `background` may reach.
@@ -81,7 +83,7 @@ impl JobRequest {
     /// A job without an app and with its partition's rules.
     pub fn new(job: JobId, partition: Partition) -> Self {
         let (allow, for_builds) = (BTreeSet::new(), BTreeSet::new());
-        Self { job, partition, app: None, allow, for_builds, database: false }
+        Self { job, partition, app: None, team: None, allow, for_builds, database: false }
     }
 
     /// Sets the app that the job belongs to.

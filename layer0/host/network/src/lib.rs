@@ -20,6 +20,7 @@ mod coexistence;
 mod config;
 mod fastpath;
 mod forwarding;
+mod groups;
 mod job;
 mod link;
 mod names;

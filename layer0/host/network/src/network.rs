@@ -10,9 +10,9 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use host_api::{ConflictKind, NetworkConflict};
+use host_api::{ConflictKind, JobOwner, NetworkConflict};
 use kit_clock::{Clock as _, Mono, SystemClock};
-use kit_ids::{AppId, JobId};
+use kit_ids::JobId;
 use netplan::Block;
 use parking_lot::MutexGuard;
 use tokio::sync::Mutex;
@@ -21,12 +21,12 @@ use crate::addresses::{Lease, NoAddress};
 use crate::coexistence::{self, Traffic};
 use crate::config::Config;
 use crate::fastpath::FastPath;
+use crate::groups::{Groups, NO_GROUP};
 use crate::job::{Endpoint, JobNetwork, JobRequest};
 use crate::link::{self, LinkError};
 use crate::nft::{Nft, NftError};
 use crate::overlay::Overlay;
-use crate::policy::app_number;
-use crate::ruleset::RemoteApps;
+use crate::ruleset::RemoteGroups;
 use crate::state_file::{NetworkState, StateFile};
 use crate::subnet::Subnet;
 use crate::{forwarding, namespace, ruleset};
@@ -50,8 +50,9 @@ pub struct Network {
     /// Whether the kernel's rules may be older than the state, after an error or a cancelled call.
     /// The next call then loads all rules.
     outdated: AtomicBool,
-    /// The apps of jobs on other hosts, if apps are isolated.
-    remote_apps: parking_lot::Mutex<RemoteApps>,
+    groups: parking_lot::Mutex<Groups>,
+    /// The groups of jobs on other hosts.
+    remote_groups: parking_lot::Mutex<RemoteGroups>,
     /// The firewall's rules as the kernel showed them after they were loaded.
     loaded: parking_lot::Mutex<Option<String>>,
     /// Why the exceptions in iptables could not be added at the last attempt.
@@ -115,7 +116,7 @@ impl Network {
         let (state, loading) = (Mutex::new(state), Default::default());
         let outdated = AtomicBool::new(false);
         let fast_path = FastPath::open(&config);
-        let (loaded, remote_apps, exceptions_error) = Default::default();
+        let (loaded, groups, remote_groups, exceptions_error) = Default::default();
         let network = Self {
             config,
             clock,
@@ -125,11 +126,13 @@ impl Network {
             state,
             loading,
             outdated,
-            remote_apps,
+            groups,
+            remote_groups,
             loaded,
             exceptions_error,
         };
-        let state = network.state.lock().await;
+        let mut state = network.state.lock().await;
+        network.number_groups(&mut state);
         network.save(&state).await?;
         network.load_all_rules(&state).await?;
         let leases: Vec<_> = state.addresses.leases().values().cloned().collect();
@@ -198,28 +201,50 @@ impl Network {
         Ok(())
     }
 
-    /// Sets the apps of the jobs on other hosts, by address. Only needed if apps are isolated.
-    pub async fn set_remote_apps(
-        &self,
-        apps: impl IntoIterator<Item = (Ipv4Addr, AppId)>,
-    ) -> Result<(), NetworkError> {
-        if !self.config.isolate_apps {
-            return Ok(());
-        }
+    /// Whether the rules depend on [`set_remote_owners`](Self::set_remote_owners).
+    pub async fn needs_remote_owners(&self) -> bool {
         let state = self.state.lock().await;
-        let own = state.subnet.map(Subnet::block);
-        let is_elsewhere = |ip: &Ipv4Addr| own.is_none_or(|own| !own.contains(*ip));
-        let apps = apps.into_iter().filter(|(ip, _)| is_elsewhere(ip));
-        let after: RemoteApps = apps.map(|(ip, app)| (ip, app_number(Some(&app)))).collect();
-        let before = std::mem::replace(&mut *self.remote_apps.lock(), after.clone());
-        if before == after {
+        self.config.isolate_apps || state.addresses.leases().values().any(|it| it.team.is_some())
+    }
+
+    /// Sets the owners of the jobs on other hosts, by address. To be called regularly.
+    pub async fn set_remote_owners(
+        &self,
+        owners: impl IntoIterator<Item = (Ipv4Addr, JobOwner)>,
+    ) -> Result<(), NetworkError> {
+        let state = self.state.lock().await;
+        let after = self.number_remote_groups(&state, owners);
+        let before = std::mem::replace(&mut *self.remote_groups.lock(), after.clone());
+        if before == after && !self.is_outdated() {
             return Ok(());
         }
-        match self.nft.load(&ruleset::remote_apps(&self.config, &before, &after)).await {
-            Ok(()) => Ok(()),
-            // The kernel's elements are not those that were loaded last.
-            Err(_) => self.load_all_rules(&state).await,
+        let was_outdated = self.outdated.swap(true, Ordering::Relaxed);
+        let rules = ruleset::remote_groups(&self.config, &before, &after);
+        // After an error, the kernel's elements are not those that were loaded last.
+        if was_outdated || self.nft.load(&rules).await.is_err() {
+            self.load_all_rules(&state).await?;
         }
+        self.outdated.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Also forgets the groups that have no jobs left.
+    fn number_remote_groups(
+        &self,
+        state: &NetworkState,
+        owners: impl IntoIterator<Item = (Ipv4Addr, JobOwner)>,
+    ) -> RemoteGroups {
+        let (own, mut groups) = (state.subnet.map(Subnet::block), self.groups.lock());
+        let remote = owners.into_iter().filter(|(ip, _)| own.is_none_or(|own| !own.contains(*ip)));
+        let remote = remote.map(|(ip, owner)| (ip, groups.number(self.config.policy(), owner)));
+        let remote: RemoteGroups = remote.filter(|(_, group)| *group != NO_GROUP).collect();
+        let local = state.addresses.leases().values().map(|lease| lease.group);
+        groups.retain(&local.chain(remote.values().copied()).collect());
+        remote
+    }
+
+    fn number_groups(&self, state: &mut NetworkState) {
+        state.addresses.number_groups(&mut self.groups.lock(), self.config.policy());
     }
 
     /// Restores the firewall's rules if another program changed or removed them, as a restart of
@@ -288,6 +313,8 @@ impl Network {
         let had = state.addresses.leases().contains_key(&request.job);
         let lease =
             state.addresses.lease(&request, subnet, self.config.quarantine, self.clock.mono())?;
+        self.number_groups(&mut state);
+        let lease = state.addresses.leases().get(&request.job).cloned().unwrap_or(lease);
         let network = self.describe(&lease, subnet, state.mtu, &request.job);
         if had && self.is_complete(&network).await? {
             return Ok(network);
@@ -329,6 +356,18 @@ impl Network {
         let Some(ip) = state.addresses.mark_database(job) else { return Ok(()) };
         let rules = ruleset::add_database(&self.config, ip);
         self.save_and_apply(&state, Some(&rules)).await
+    }
+
+    /// Restores the team of a running job, which an older version drops from the stored state.
+    pub async fn restore_team(&self, job: &JobId, team: &str) -> Result<(), NetworkError> {
+        let mut state = self.state.lock().await;
+        if !state.addresses.set_team(job, team) {
+            return Ok(());
+        }
+        self.number_groups(&mut state);
+        let lease = state.addresses.leases().get(job).cloned();
+        self.fast_path.add(lease.as_slice()).await;
+        self.save_and_apply(&state, None).await
     }
 
     /// Prepares spare resources for the next job.
@@ -553,8 +592,8 @@ impl Network {
         let hosts = self.known_hosts(state);
         let leases = state.addresses.leases();
         let overlay = state.overlay.as_ref();
-        let apps = self.remote_apps.lock().clone();
-        let rules = ruleset::complete(&self.config, state.subnet, overlay, &hosts, leases, &apps);
+        let remote = self.remote_groups.lock().clone();
+        let rules = ruleset::complete(&self.config, state.subnet, overlay, &hosts, leases, &remote);
         self.nft.load(&rules).await?;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;

@@ -1,16 +1,14 @@
 //! Which connections jobs may open to each other: the one table that both the firewall's rules and
 //! the programs of the fast path are generated from. Pure.
 
-use kit_ids::AppId;
-
 use crate::job::Partition;
 
 /// The connections that jobs of one partition may open to jobs of another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     All,
-    /// Those between jobs of one app.
-    SameApp,
+    /// Those between jobs of one [group](crate::groups).
+    SameGroup,
     /// Those to the TCP ports of databases.
     Databases,
     Nothing,
@@ -21,8 +19,10 @@ pub(crate) enum Access {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FastPackets {
     All,
-    /// Those between jobs of one app.
-    SameApp,
+    /// Those between jobs of one group.
+    SameGroup,
+    /// Those between jobs of the default team, which need no look-up of the other host's job.
+    DefaultTeam,
     /// Those from the port of a database.
     FromDatabases,
     /// Those to the port of a database.
@@ -44,8 +44,7 @@ impl Policy {
         match (from, to) {
             (System, _) => Access::All,
             (User | Background, System) => Access::Databases,
-            (User | Background, User) if self.isolate_apps => Access::SameApp,
-            (User | Background, User) => Access::All,
+            (User | Background, User) => Access::SameGroup,
             (User | Background, Background) => Access::Nothing,
         }
     }
@@ -54,10 +53,10 @@ impl Policy {
     pub(crate) fn fast_between(self, from: Partition, to: Partition) -> FastPackets {
         match (self.access(from, to), self.access(to, from)) {
             (Access::All, Access::All) => FastPackets::All,
-            (Access::SameApp, Access::SameApp) => FastPackets::SameApp,
+            (Access::SameGroup, Access::SameGroup) => FastPackets::SameGroup,
             (Access::All, Access::Databases) => FastPackets::FromDatabases,
             (Access::Databases, Access::All) => FastPackets::ToDatabases,
-            (Access::All | Access::SameApp | Access::Databases | Access::Nothing, _) => {
+            (Access::All | Access::SameGroup | Access::Databases | Access::Nothing, _) => {
                 FastPackets::None
             }
         }
@@ -68,25 +67,15 @@ impl Policy {
     /// about them.
     pub(crate) fn fast_from_other_hosts(self, to: Partition) -> FastPackets {
         let accesses = Partition::ALL.map(|from| self.access(from, to));
-        if accesses.iter().all(|access| *access == Access::All) {
-            FastPackets::All
-        } else if accesses.iter().all(|a| matches!(a, Access::All | Access::Databases)) {
+        let is_at_least = |least| accesses.iter().all(|a| *a == Access::All || *a == least);
+        if is_at_least(Access::SameGroup) && !self.isolate_apps {
+            FastPackets::DefaultTeam
+        } else if is_at_least(Access::Databases) {
             FastPackets::ToDatabases
         } else {
             FastPackets::None
         }
     }
-}
-
-/// The number that stands for an app in rules and maps; 0 stands for no app.
-pub(crate) fn app_number(app: Option<&AppId>) -> u32 {
-    let Some(app) = app else { return 0 };
-    // FNV-1a: the same on all hosts.
-    let hash = app
-        .as_str()
-        .bytes()
-        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    hash.max(1)
 }
 
 #[cfg(test)]
@@ -96,10 +85,10 @@ mod tests {
 
     #[test]
     fn the_fast_path_takes_whole_flows_only() {
-        for (isolate_apps, users) in [(false, FastPackets::All), (true, FastPackets::SameApp)] {
+        for isolate_apps in [false, true] {
             let policy = Policy { isolate_apps };
             for (from, to, want) in [
-                (User, User, users),
+                (User, User, FastPackets::SameGroup),
                 (System, System, FastPackets::All),
                 (User, System, FastPackets::ToDatabases),
                 (Background, System, FastPackets::ToDatabases),
@@ -111,7 +100,7 @@ mod tests {
             ] {
                 assert_eq!(policy.fast_between(from, to), want, "{from} {to} {isolate_apps}");
             }
-            let received = if isolate_apps { FastPackets::None } else { FastPackets::All };
+            let received = if isolate_apps { FastPackets::None } else { FastPackets::DefaultTeam };
             assert_eq!(policy.fast_from_other_hosts(User), received);
             assert_eq!(policy.fast_from_other_hosts(System), FastPackets::ToDatabases);
             assert_eq!(policy.fast_from_other_hosts(Background), FastPackets::None);
@@ -128,16 +117,5 @@ mod tests {
                 assert_eq!(policy.access(System, to), Access::All);
             }
         }
-    }
-
-    #[test]
-    fn apps_have_different_numbers() {
-        let app = |n: u8| -> AppId {
-            format!("00000000-0000-4000-8000-0000000000{n:02x}").parse().unwrap()
-        };
-        let numbers: std::collections::BTreeSet<_> =
-            (0..=255).map(|n| app_number(Some(&app(n)))).collect();
-        assert_eq!((numbers.len(), numbers.contains(&0)), (256, false));
-        assert_eq!(app_number(None), 0);
     }
 }

@@ -11,6 +11,10 @@
 //! A packet to another host's job has a mark for the sender's partition in its DSCP field (RFC
 //! 2474). The sending host writes the mark, and the receiving host decides by it. Hosts trust only
 //! each other: packets of the tunnel are accepted from members only.
+//!
+//! Jobs of teams other than the default one have marks of their own, which older hosts drop. Such a
+//! job reaches another host's job only if both hosts know both addresses to be of the same group
+//! (ADR 25).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write as _};
@@ -20,10 +24,11 @@ use kit_ids::JobId;
 
 use crate::addresses::Lease;
 use crate::config::{Config, DISCOVERD_PORT};
+use crate::groups::NO_GROUP;
 use crate::job::Partition;
 use crate::link::{job_mac, veth_name};
 use crate::overlay::{Overlay, OverlayBackend};
-use crate::policy::{Access, app_number};
+use crate::policy::Access;
 use crate::subnet::Subnet;
 
 /// TCP ports from `first` to `last`, both included.
@@ -50,8 +55,8 @@ impl Display for PortRange {
     }
 }
 
-/// The numbers of apps by the addresses of their jobs on other hosts.
-pub(crate) type RemoteApps = BTreeMap<Ipv4Addr, u32>;
+/// The numbers of groups by the addresses of their jobs on other hosts.
+pub(crate) type RemoteGroups = BTreeMap<Ipv4Addr, u32>;
 
 /// All rules: replaces both tables in one transaction.
 pub(crate) fn complete(
@@ -60,22 +65,20 @@ pub(crate) fn complete(
     overlay: Option<&Overlay>,
     known_hosts: &BTreeSet<Ipv4Addr>,
     leases: &BTreeMap<JobId, Lease>,
-    remote_apps: &RemoteApps,
+    remote_groups: &RemoteGroups,
 ) -> String {
     let mut text = remove(config);
     let table = &config.table;
     let _ = writeln!(text, "table inet {table} {{");
     text += &sets(config, overlay, known_hosts, leases);
-    if config.isolate_apps {
-        text += &app_sets(leases, remote_apps);
-        text += SAME_APP;
-    }
+    text += &group_sets(leases, remote_groups);
+    text += SAME_GROUP;
     text += GUARD;
     match subnet {
         Some(subnet) => {
             let peers = PeerRules::of(config, subnet, overlay);
             text += &bridge_chains(config, subnet, &peers);
-            text += &peers.chains(&reachable_by_users(config));
+            text += &peers.chains(config);
         }
         None => text += GUARD_ONLY_INPUT,
     }
@@ -123,7 +126,7 @@ pub(crate) fn attach(config: &Config, lease: &Lease) -> String {
     for element in for_builds(lease) {
         let _ = writeln!(text, "add element inet {table} for_builds {{ {element} }}");
     }
-    for (set, element) in app_elements(config, lease) {
+    for (set, element) in isolation_elements(lease) {
         let _ = writeln!(text, "add element inet {table} {set} {{ {element} }}");
     }
     if lease.database {
@@ -144,7 +147,7 @@ pub(crate) fn detach(config: &Config, lease: &Lease) -> String {
     let mut elements = vec![(lease.partition.as_str(), lease.ip.to_string())];
     elements.extend(allowed(lease).into_iter().map(|element| ("allowed", element)));
     elements.extend(for_builds(lease).into_iter().map(|element| ("for_builds", element)));
-    elements.extend(app_elements(config, lease));
+    elements.extend(isolation_elements(lease));
     elements.extend(lease.database.then(|| ("databases", lease.ip.to_string())));
     for (set, element) in elements {
         for verb in ["add", "delete"] {
@@ -172,15 +175,19 @@ pub(crate) fn allow(config: &Config, before: &Lease, after: &Lease) -> String {
     text
 }
 
-/// Replaces the apps of jobs on other hosts.
-pub(crate) fn remote_apps(config: &Config, before: &RemoteApps, after: &RemoteApps) -> String {
+/// Replaces the groups of jobs on other hosts.
+pub(crate) fn remote_groups(
+    config: &Config,
+    before: &RemoteGroups,
+    after: &RemoteGroups,
+) -> String {
     let table = &config.table;
     let mut text = String::new();
-    for (ip, app) in before.iter().filter(|(ip, app)| after.get(*ip) != Some(*app)) {
-        let _ = writeln!(text, "delete element inet {table} apps {{ {ip} : {app} }}");
-    }
-    for (ip, app) in after.iter().filter(|(ip, app)| before.get(*ip) != Some(*app)) {
-        let _ = writeln!(text, "add element inet {table} apps {{ {ip} : {app} }}");
+    for (verb, these, others) in [("delete", before, after), ("add", after, before)] {
+        let changed = these.iter().filter(|(ip, group)| others.get(*ip) != Some(*group));
+        for (set, element) in changed.flat_map(|(ip, group)| group_elements(*ip, *group)) {
+            let _ = writeln!(text, "{verb} element inet {table} {set} {{ {element} }}");
+        }
     }
     text
 }
@@ -243,29 +250,31 @@ fn sets(
     text + &set("router_ports", "inet_service", ranges, &list(&config.router_ports))
 }
 
-/// The apps of jobs, by the addresses of those that open connections and of those that accept them.
-fn app_sets(leases: &BTreeMap<JobId, Lease>, remote_apps: &RemoteApps) -> String {
-    let local = leases.values().filter(|lease| lease.app.is_some());
-    let local: Vec<_> = local.map(|lease| (lease.ip, app_number(lease.app.as_ref()))).collect();
-    let known = local.iter().copied().chain(remote_apps.iter().map(|(ip, app)| (*ip, *app)));
-    let apps = list(known.map(|(ip, app)| format!("{ip} : {app}")));
-    let apps = if apps.is_empty() { apps } else { format!("elements = {{ {apps} }};") };
-    format!("  map apps {{ type ipv4_addr : mark; {apps} }}\n")
-        + &set(
-            "app_jobs",
-            "ipv4_addr . mark",
-            "",
-            &list(local.iter().map(|(ip, app)| format!("{ip} . {app}"))),
-        )
+/// The groups of all hosts' jobs, as a map for senders and as a set for receivers, and this host's
+/// jobs that are not of the default team.
+fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> String {
+    let remote = remote_groups.iter().flat_map(|(ip, group)| group_elements(*ip, *group));
+    let all: Vec<_> = leases.values().flat_map(isolation_elements).chain(remote).collect();
+    let of = |name| list(all.iter().filter(|(set, _)| *set == name).map(|(_, element)| element));
+    let groups = of("groups");
+    let groups = if groups.is_empty() { groups } else { format!("elements = {{ {groups} }};") };
+    format!("  map groups {{ type ipv4_addr : mark; {groups} }}\n")
+        + &set("group_members", "ipv4_addr . mark", "", &of("group_members"))
+        + &set("teams", "ipv4_addr", "", &of("teams"))
 }
 
-/// The same for one job.
-fn app_elements(config: &Config, lease: &Lease) -> Vec<(&'static str, String)> {
-    let (ip, app) = (lease.ip, app_number(lease.app.as_ref()));
-    if !config.isolate_apps || app == 0 {
+/// The elements of these sets for a job of this host.
+fn isolation_elements(lease: &Lease) -> Vec<(&'static str, String)> {
+    let mut elements = group_elements(lease.ip, lease.group);
+    elements.extend(lease.team.is_some().then(|| ("teams", lease.ip.to_string())));
+    elements
+}
+
+fn group_elements(ip: Ipv4Addr, group: u32) -> Vec<(&'static str, String)> {
+    if group == NO_GROUP {
         return Vec::new();
     }
-    vec![("apps", format!("{ip} : {app}")), ("app_jobs", format!("{ip} . {app}"))]
+    vec![("groups", format!("{ip} : {group}")), ("group_members", format!("{ip} . {group}"))]
 }
 
 fn set(name: &str, of: &str, flags: &str, elements: &str) -> String {
@@ -305,30 +314,42 @@ const GUARD_ONLY_INPUT: &str = "
   }
 ";
 
-/// Accepts connections between jobs of one app. The packet's mark holds the app's number meanwhile.
-const SAME_APP: &str = "
-  chain of_same_app {
+/// Accepts connections between jobs of one group. The packet's mark holds the group's number meanwhile.
+const SAME_GROUP: &str = "
+  chain of_same_group {
     meta mark set 0
     accept
   }
 
-  chain same_app {
+  chain same_group {
     meta mark set 0
-    meta mark set ip saddr map @apps
-    ip daddr . meta mark @app_jobs goto of_same_app
+    meta mark set ip saddr map @groups
+    ip daddr . meta mark @group_members goto of_same_group
     meta mark set 0
   }
 ";
 
-/// Accepts the connections to jobs that apps and builds may open, which are the same for both.
-fn reachable_by_users(config: &Config) -> String {
-    let rule = |to: Partition| match config.policy().access(Partition::User, to) {
-        Access::All => Some(format!("ip daddr @{to} accept")),
-        Access::SameApp => Some(format!("ip daddr @{to} jump same_app")),
-        Access::Databases => Some(format!("ip daddr @{to} tcp dport @database_ports accept")),
-        Access::Nothing => None,
-    };
-    Partition::ALL.into_iter().filter_map(rule).collect::<Vec<_>>().join("\n    ")
+/// Accepts the connections to jobs of these partitions that apps and builds may open, which are the
+/// same for both.
+fn reachable_by_users(config: &Config, partitions: &[Partition]) -> String {
+    let mut rules = Vec::new();
+    for to in partitions {
+        match config.policy().access(Partition::User, *to) {
+            Access::All => rules.push(format!("ip daddr @{to} accept")),
+            Access::SameGroup => {
+                if !config.isolate_apps {
+                    let of_default_team = "ip daddr != @teams ip saddr != @teams";
+                    rules.push(format!("ip daddr @{to} {of_default_team} accept"));
+                }
+                rules.push(format!("ip daddr @{to} jump same_group"));
+            }
+            Access::Databases => {
+                rules.push(format!("ip daddr @{to} tcp dport @database_ports accept"));
+            }
+            Access::Nothing => {}
+        }
+    }
+    rules.join("\n    ")
 }
 
 /// Link-local addresses (RFC 3927), where clouds give a machine its secrets without authentication.
@@ -355,7 +376,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
     let closed =
         if closed.is_empty() { String::new() } else { format!("ip daddr {{ {closed} }} drop") };
     let (share, lookups) = job_limits(config).unwrap_or_default();
-    let jobs = reachable_by_users(config);
+    let jobs = reachable_by_users(config, &Partition::ALL);
     let api_port = config.api_port;
     let PeerRules { inside, host, through, relay, out, .. } = peers;
     format!(
@@ -457,6 +478,13 @@ pub(crate) mod label {
     pub(crate) const USER: u8 = 17;
     /// Jobs of partition `background`.
     pub(crate) const BACKGROUND: u8 = 25;
+    /// Jobs of a team other than the default one, to a job of their group.
+    pub(crate) const TEAMMATE: u8 = 33;
+    /// Such jobs of partition `user`, to other addresses.
+    pub(crate) const TEAM_USER: u8 = 41;
+    /// Such jobs of partition `background`, to other addresses.
+    pub(crate) const TEAM_BACKGROUND: u8 = 49;
+    pub(crate) const OF_TEAMS: [u8; 3] = [TEAMMATE, TEAM_USER, TEAM_BACKGROUND];
 }
 
 /// The rules for packets between hosts, as parts of the bridge's chains. Empty if hosts are not
@@ -515,9 +543,12 @@ impl PeerRules {
 
     /// The additional chains. Every packet is marked and not only the first of a connection,
     /// because the other host may have lost its connection table.
-    fn chains(&self, reachable_by_users: &str) -> String {
+    fn chains(&self, config: &Config) -> String {
         let Some(leaves) = &self.leaves else { return String::new() };
         let (system, user, background) = (label::SYSTEM, label::USER, label::BACKGROUND);
+        let [teammate, team_user, team_background] = label::OF_TEAMS;
+        let jobs = reachable_by_users(config, &Partition::ALL);
+        let system_jobs = reachable_by_users(config, &[Partition::System]);
         format!(
             "
   chain peer_to_host {{
@@ -531,11 +562,22 @@ impl PeerRules {
     ip dscp {user} goto peer_user_to_job
     ip dscp {background} ip daddr . tcp dport @for_builds accept
     ip dscp {background} goto peer_user_to_job
+    ip dscp {teammate} ip daddr @teams ip daddr @user jump same_group
+    ip dscp {teammate} goto peer_team_to_job
+    ip dscp {team_user} goto peer_team_to_job
+    ip dscp {team_background} ip daddr . tcp dport @for_builds accept
+    ip dscp {team_background} goto peer_team_to_job
     drop
   }}
 
   chain peer_user_to_job {{
-    {reachable_by_users}
+    ip daddr @teams drop
+    {jobs}
+    drop
+  }}
+
+  chain peer_team_to_job {{
+    {system_jobs}
     drop
   }}
 
@@ -544,7 +586,17 @@ impl PeerRules {
     {leaves} goto label
   }}
 
+  chain team_label {{
+    meta mark set 0
+    meta mark set ip saddr map @groups
+    ip daddr . meta mark @group_members meta mark set 0 ip dscp set {teammate} accept
+    meta mark set 0
+    ip saddr @background ip dscp set {team_background} accept
+    ip dscp set {team_user} accept
+  }}
+
   chain label {{
+    ip saddr @teams goto team_label
     ip saddr @user ip dscp set {user} accept
     ip saddr @background ip dscp set {background} accept
     ip saddr @system ip dscp set {system} accept

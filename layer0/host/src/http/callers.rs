@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use host_api::{AllowedCallers, Job};
+use host_api::{AllowedCallers, DEFAULT_TEAM, Job, JobOwner};
 use host_network::Partition;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -95,10 +95,17 @@ pub(super) async fn allowed(
         !active.status.has_ended() && active.job.partition.parse() == Ok(Partition::System)
     });
     let jobs = jobs.filter_map(|active| active.internal_ip).collect();
-    Ok(Json(AllowedCallers { hosts, jobs }))
+    let team = |(ip, owner): (_, JobOwner)| (ip, owner.team.unwrap_or_else(|| DEFAULT_TEAM.into()));
+    let teams = Some(host.owners().await.into_iter().map(team).collect());
+    Ok(Json(AllowedCallers { hosts, jobs, teams }))
 }
 
-/// The apps of this host's jobs, by address: other hosts need them if apps are isolated.
+/// The owners of this host's jobs, by address, for the firewalls of other hosts.
+pub(super) async fn owners(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAddr, JobOwner>> {
+    Json(host.owners().await)
+}
+
+/// The apps of this host's jobs, by address: older daemons need them if apps are isolated.
 pub(super) async fn apps(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAddr, AppId>> {
     let jobs = host.jobs.list().await;
     let running = jobs.iter().map(|record| &record.active).filter(|job| !job.status.has_ended());

@@ -24,6 +24,7 @@ pub(super) async fn health(State(host): State<Arc<Host>>) -> Result<Json<HostHea
         disk,
         memory,
         members: members::addresses(&host).into_iter().collect(),
+        isolates_teams: true,
         now: Timestamp::from(host.clock.wall()),
     }))
 }

@@ -35,6 +35,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
     let routes = Router::new()
         .route("/host/jobs", get(jobs::list))
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
+        .route("/host/team-jobs/{id}", put(jobs::add))
         .route("/host/jobs/{id}/discoverd-deregister", put(jobs::deregister))
         .route("/host/jobs/{id}/signal/{signal}", put(jobs::signal))
         .route("/host/jobs/{id}/exec", post(exec::exec))
@@ -47,6 +48,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/members", post(status::members))
         .route("/host/callers", get(callers::allowed))
         .route("/host/apps", get(callers::apps))
+        .route("/host/owners", get(callers::owners))
         .route(
             "/host/credential",
             get(credential::status).put(credential::take).post(credential::change),

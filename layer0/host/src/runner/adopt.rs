@@ -40,6 +40,13 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
             tracing::error!(job = %job.id, %error, "cannot apply a database server's firewall rules");
         }
     }
+    for job in stages.iter().map(|(record, _)| &record.active.job) {
+        if let Some(team) = job.team()
+            && let Err(error) = host.network.restore_team(&job.id, team).await
+        {
+            tracing::error!(job = %job.id, team, %error, "cannot apply a team's firewall rules");
+        }
+    }
     host.scratch.sweep(&live).await;
     sweep_layers(host).await;
     sweep_folders(host, &stages.iter().map(|(record, _)| &record.active.job.id).collect());

@@ -60,6 +60,8 @@ pub(super) enum InvalidJob {
     Partition(String),
     #[error("host: {0} need partition \"system\"")]
     NotSystem(&'static str),
+    #[error("host: service {0:?} is reserved for the platform: choose another name")]
+    PlatformService(String),
     #[error("host: profiles other than \"build\" are not supported")]
     Profile,
     #[error("host: profile \"build\" needs partition \"background\"")]
@@ -114,6 +116,12 @@ pub(super) fn id_space_of(job: &Job) -> Result<IdSpace, InvalidJob> {
         _ => return Err(InvalidJob::Profile),
     }
     check_ports(&config.ports)?;
+    let mut services = config.ports.iter().filter_map(|port| port.service.as_ref());
+    if partition != Partition::System
+        && let Some(service) = services.find(|it| host_api::is_platform_service(&it.name))
+    {
+        return Err(InvalidJob::PlatformService(service.name.clone()));
+    }
     stop_signal(config)?;
     if config.mounts.iter().any(|mount| mount.device.is_empty() && mount.target.is_empty()) {
         return Err(InvalidJob::MountTarget);
@@ -199,6 +207,8 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         let value = env.get(*key)?;
         Some(((*key).to_owned(), value.clone()))
     });
+    let team = crate::host::instance_team(job);
+    let team = team.map(|team| (host_api::INSTANCE_TEAM.to_owned(), team.to_owned()));
     Ok(JobSpec {
         job_id: job.id.clone(),
         job_dir: made.job_dir,
@@ -209,7 +219,7 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         uid: wire.uid.unwrap_or(0),
         gid: wire.gid.unwrap_or(0),
         args: wire.args.clone(),
-        instance_meta: instance_meta.collect(),
+        instance_meta: instance_meta.chain(team).collect(),
         env: env.into_iter().collect(),
         working_dir: wire.working_dir.clone(),
         hostname: hostname(&job.id),
@@ -492,6 +502,18 @@ mod tests {
             id_space_of(&job(ContainerConfig::default(), "nonexistent")).unwrap_err().to_string(),
             "host: invalid job partition \"nonexistent\""
         );
+    }
+
+    #[test]
+    fn only_system_jobs_may_have_services_of_the_platform() {
+        let service = Service { name: "logaggregator".into(), create: false, check: None };
+        let ports = vec![Port { port: 80, proto: "tcp".into(), service: Some(service) }];
+        let config = ContainerConfig { ports, ..Default::default() };
+        assert_eq!(id_space_of(&job(config.clone(), "system")), Ok(IdSpace::Mapped));
+        for partition in ["", "user", "background"] {
+            let refused = InvalidJob::PlatformService("logaggregator".into());
+            assert_eq!(id_space_of(&job(config.clone(), partition)), Err(refused));
+        }
     }
 
     #[test]

@@ -258,6 +258,7 @@ async fn network(host: &Host, job: &Job) -> Result<Option<JobNetwork>, PrepareEr
     let partition = description::partition_of(job)?;
     let mut request = JobRequest::new(job.id.clone(), partition);
     request.database = is_database(job);
+    request.team = job.team().map(str::to_owned);
     if let Some(app) = app_of(job) {
         request = request.of_app(app);
     }

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::{get, put};
-use host_api::{DiscoverdConfig, EventKind, NetworkConfig, Port, Service};
+use host_api::{
+    DiscoverdConfig, EventKind, HostClient, Job, JobOwner, META_TEAM, NetworkConfig, Port, Service,
+};
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -15,6 +17,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::mock_host::{BRIDGE, JOB_IP, Machine, TIMEOUT, kinds_until};
 
 const APP_ID: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
+
+/// The proxy has a fixed port, so each test that uses it needs an address of its own.
+const TEAM_BRIDGE: Ipv4Addr = Ipv4Addr::new(127, 77, 1, 1);
 
 type Written = Arc<Mutex<Vec<(String, Value)>>>;
 
@@ -34,6 +39,10 @@ fn discoverd(tasks: &Tasks, listener: tokio::net::TcpListener) -> (String, Writt
         axum::Json(match service.as_str() {
             "shop" | "other-web" => json!([foreign]),
             "till" | "former-admin-web" => json!([{"addr": "10.0.0.8:80", "meta": meta}]),
+            "shop-blog" => {
+                let meta = json!({"FLYNN_APP_NAME": "shop-blog", "FLYNN_TEAM": "press"});
+                json!([{"addr": "10.0.0.7:80", "meta": meta}])
+            }
             _ => json!([]),
         })
     };
@@ -48,14 +57,18 @@ fn discoverd(tasks: &Tasks, listener: tokio::net::TcpListener) -> (String, Writt
 
 /// Registers an instance at `addr` from this address, and returns the status.
 async fn register(from: Ipv4Addr, service: &str, addr: &str) -> u16 {
+    ask(from, SocketAddr::from((BRIDGE, 1111)), &registration(service, addr)).await
+}
+
+fn registration(service: &str, addr: &str) -> String {
     let id = discoverd_api::instance_id("tcp", addr);
-    let body = json!({"id": id, "addr": addr, "proto": "tcp"}).to_string();
-    let request = format!(
+    let meta = json!({"FLYNN_TEAM": "forged"});
+    let body = json!({"id": id, "addr": addr, "proto": "tcp", "meta": meta}).to_string();
+    format!(
         "PUT /services/{service}/instances/{id} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
          content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
-    );
-    ask(from, SocketAddr::from((BRIDGE, 1111)), &request).await
+    )
 }
 
 /// Sends a request from this address, and returns the status.
@@ -145,6 +158,80 @@ async fn use_the_proxy(has_register_flag: bool) {
     assert_eq!(written, ["shop-web", "till"]);
     host.client.stop_job(&job.id).await.unwrap();
     host.stop().await;
+    tasks.stop();
+}
+
+#[tokio::test]
+async fn a_job_reaches_no_service_of_the_platform_or_of_another_team() {
+    // The app, the process type, and a service with its status for writing and reading.
+    for (app, kind, service, write, read) in [
+        ("shop", "web", "shop-web", 200, 200),
+        ("shop", "blog", "shop-blog", 401, 401),
+        ("shop", "web", "shop", 401, 401),
+        ("flynn", "host", "flynn-host", 401, 401),
+        ("flynn", "web", "flynn-update", 401, 401),
+        ("shop", "web", "postgres", 401, 200),
+    ] {
+        let tasks = Tasks::root("test");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, written) = discoverd(&tasks, listener);
+        let machine = Machine::new();
+        let host = machine.start().await;
+        let network =
+            NetworkConfig { subnet: format!("{TEAM_BRIDGE}/24"), ..NetworkConfig::default() };
+        host.client.configure_network(&network).await.unwrap();
+        let config = DiscoverdConfig { url, ..DiscoverdConfig::default() };
+        host.client.configure_discoverd(&config).await.unwrap();
+        let mut job = machine.job("host1-self", &["wait", ""]).await;
+        (job.config.host_network, job.config.register) = (false, true);
+        job.partition = "user".to_owned();
+        job.config.env = [("FLYNN_POSTGRES".to_owned(), "postgres".to_owned())].into();
+        for (key, value) in [("app_name", app), ("app", APP_ID), ("type", kind), ("team", "retail")]
+        {
+            job.metadata.insert(format!("flynn-controller.{key}"), value.to_owned());
+        }
+        let mut events = host.client.events(Some(&job.id)).await.unwrap();
+        host.client.add_job(&job).await.unwrap();
+        kinds_until(&mut events, EventKind::Start).await;
+        assert_eq!(machine.supervisors.specs()[0].instance_meta["FLYNN_TEAM"], "retail");
+        let owner = JobOwner { team: Some("retail".to_owned()), app: APP_ID.parse().ok() };
+        assert_eq!(host.client.owners().await.unwrap(), [(JOB_IP.into(), owner)].into());
+
+        let proxy = SocketAddr::from((TEAM_BRIDGE, 1111));
+        let put = registration(service, &format!("{JOB_IP}:80"));
+        let get = format!(
+            "GET /services/{service}/instances HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"
+        );
+        let statuses = (ask(JOB_IP, proxy, &put).await, ask(JOB_IP, proxy, &get).await);
+        assert_eq!(statuses, (write, read), "{app} {kind} {service}");
+        if write == 200 {
+            let written = written.lock().unwrap();
+            let (_, instance) = written.iter().find(|(name, _)| name == service).unwrap();
+            assert_eq!(instance["meta"]["FLYNN_TEAM"], "retail");
+        }
+        host.stop_with_jobs().await;
+        tasks.stop();
+    }
+}
+
+#[tokio::test]
+async fn an_older_daemon_gets_no_job_of_a_team() {
+    let tasks = Tasks::root("test");
+    let old = Router::new()
+        .route("/host/jobs/{id}", put(async || axum::Json(json!({}))))
+        .route("/host/apps", get(async || axum::Json(json!({"10.0.0.2": APP_ID}))));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = kit_http::serve(&tasks, listener, kit_http::finish(old)).unwrap().addr();
+    let http = kit_http::Client::builder(&format!("http://{addr}")).build().unwrap();
+    let client = HostClient::from_client(http);
+    let mut job = Job::new("host1-a".parse().unwrap());
+    client.add_job(&job).await.unwrap();
+    job.metadata.insert(META_TEAM.to_owned(), "retail".to_owned());
+    let refusal = client.add_job(&job).await.unwrap_err();
+    assert_eq!(refusal.api_code(), Some(kit_http::ErrorCode::Conflict));
+    assert!(refusal.to_string().contains("cannot isolate jobs of team \"retail\""), "{refusal}");
+    let owners: Vec<_> = client.owners().await.unwrap().into_values().collect();
+    assert_eq!(owners, [JobOwner { team: None, app: APP_ID.parse().ok() }]);
     tasks.stop();
 }
 

@@ -49,6 +49,10 @@ pub struct DatabaseRestoreRequest {
     /// The variables of the empty resource to restore into. If there are none, the dump is stored as a file
     /// beside the backups, and the restore's id is the file's name.
     pub into: BTreeMap<String, String>,
+    /// The superuser runs no statement in the target, because its owner may have put code there. Extensions and
+    /// foreign servers that an operator set up are then not restored.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub untrusted: bool,
 }
 
 /// The status of a restore.

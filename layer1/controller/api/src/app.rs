@@ -30,6 +30,8 @@ pub const META_DATABASE_REMOVED: &str = "flynn-database-removed";
 pub const META_DEPLOY_BATCH_SIZE: &str = "flynn-deploy-batch-size";
 /// Metadata: how many inactive releases made by a push are kept, or `"false"`.
 pub const META_GC_MAX_INACTIVE: &str = "gc.max_inactive_slug_releases";
+/// The team that every cluster has. It owns the apps that were created without a team.
+pub const DEFAULT_TEAM: &str = "default";
 
 /// A named thing that runs on the platform.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,9 +63,17 @@ pub struct App {
     /// The names that it had before it was renamed, oldest first. No other app can have them. Set by the controller.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub former_names: Vec<String>,
+    /// The team that owns it. Empty for [`DEFAULT_TEAM`].
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub team: String,
 }
 
 impl App {
+    /// The name of the team that owns it.
+    pub fn team_name(&self) -> &str {
+        if self.team.is_empty() { DEFAULT_TEAM } else { &self.team }
+    }
+
     /// Its current name, then its former ones.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.name).chain(&self.former_names).map(String::as_str)

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use host_api::{ContainerConfig, Job, Mountspec, Profile, ResourceKind, VolumeBinding};
+use host_api::{ContainerConfig, Job, META_TEAM, Mountspec, Profile, ResourceKind, VolumeBinding};
 use kit_artifact::{Entrypoint, ImageManifest, Layer, entrypoint_for};
 use kit_ids::{AppId, JobId, ReleaseId};
 
-use crate::{App, Artifact, META_SYSTEM_IMAGE, NewJob, ProcessType, Release, Resources};
+use crate::{App, Artifact, META_SYSTEM_IMAGE, NewJob, Partition, ProcessType, Release, Resources};
 
 /// Metadata of a job: its app's id.
 pub const META_APP: &str = "flynn-controller.app";
@@ -27,6 +27,17 @@ pub const META_NAME: &str = "flynn-controller.name";
 pub const META_FORMATION: &str = "flynn-controller.formation";
 /// What all metadata keys of the controller begin with.
 pub const META_PREFIX: &str = "flynn-controller.";
+
+/// Whether hosts, the scheduler or gitreceive act on a metadata key. Jobs do not inherit such keys from their app
+/// or request.
+pub fn is_platform_job_meta(key: &str) -> bool {
+    [META_PREFIX, "flynn-host.", "gitreceive."].iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// The platform's keys that describe a build.
+fn is_build_meta(key: &str) -> bool {
+    key == META_TYPE || key == "flynn-host.memory" || key.starts_with("gitreceive.")
+}
 
 /// Makes jobs of one app's release.
 #[derive(Clone, Debug)]
@@ -113,6 +124,7 @@ impl<'a> JobBuilder<'a> {
         config.volumes = volumes;
         config.env = self.formation_env(&id, process_type, process, entrypoint.env);
         let mut metadata = self.app.meta.clone();
+        metadata.retain(|key, _| !is_platform_job_meta(key));
         metadata.extend(self.metadata());
         metadata.insert(META_FORMATION.to_owned(), "true".to_owned());
         metadata.insert(META_TYPE.to_owned(), process_type.to_owned());
@@ -158,7 +170,10 @@ impl<'a> JobBuilder<'a> {
             mounts: mounts.map(|process| process.mounts.clone()).unwrap_or_default(),
             ..ContainerConfig::default()
         };
+        // Only cluster admins and components may choose this partition.
+        let is_build = request.partition == Some(Partition::Background);
         let mut metadata = request.meta.clone();
+        metadata.retain(|key, _| !is_platform_job_meta(key) || (is_build && is_build_meta(key)));
         metadata.extend(self.metadata());
         Ok(Job {
             mountspecs: self.mountspecs()?,
@@ -201,12 +216,15 @@ impl<'a> JobBuilder<'a> {
         Ok(specs)
     }
 
-    fn metadata(&self) -> [(String, String); 3] {
+    fn metadata(&self) -> impl Iterator<Item = (String, String)> {
+        let team = Some(self.app.team_name()).filter(|team| *team != crate::DEFAULT_TEAM);
         [
             (META_APP.to_owned(), self.app_id.to_string()),
             (META_APP_NAME.to_owned(), self.app.name.clone()),
             (META_RELEASE.to_owned(), self.release_id.to_string()),
         ]
+        .into_iter()
+        .chain(team.map(|team| (META_TEAM.to_owned(), team.to_owned())))
     }
 
     /// Image, release, process; what Flynn states wins always.

@@ -7,11 +7,15 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod app;
 mod app_info;
 mod artifact;
+mod audit;
+mod authorize;
 mod backup;
 mod client;
+mod cluster_key;
 mod database;
 mod deployment;
 mod event;
@@ -23,17 +27,26 @@ mod limits;
 mod maintenance;
 mod names;
 mod process_settings;
+mod quota;
 mod release;
 mod resource;
 mod restart;
 mod service;
+mod transfer;
 pub mod tunnel;
 mod volume;
 mod wire;
 
+pub use accounts::{
+    AppAccess, AppMove, CallerKind, Grant, GrantUpdate, Invitation, InvitationAcceptance,
+    InvitationCode, InvitationDetails, IssuedInvitation, IssuedToken, Login, MIN_PASSWORD_LENGTH,
+    MovedApp, NewInvitation, NewTeam, NewToken, PasswordChange, PasswordProof,
+    REASON_TOTP_REQUIRED, REASON_UNVERIFIED_USER, Team, Token, TotpCode, TotpEnrollment, User,
+    Whoami,
+};
 pub use app::{
     App, AppDeletion, AppDeletionEvent, AppGarbageCollection, AppGarbageCollectionEvent,
-    AppRelease, AppUpdate, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED,
+    AppRelease, AppUpdate, DEFAULT_TEAM, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED,
     META_DEPLOY_BATCH_SIZE, META_GC_MAX_INACTIVE, META_PROVIDER, META_SYSTEM_APP,
     META_SYSTEM_CRITICAL, META_SYSTEM_UPDATING, Strategy,
 };
@@ -41,8 +54,11 @@ pub use app_info::{
     AppInfo, AppRename, DependentRoute, ProcessSummary, ResourceSummary, RouteSummary,
 };
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
+pub use audit::{AuditEntry, AuditFilter, AuditVerification};
+pub use authorize::{Action, Authorization, AuthorizeRequest, Requester};
 pub use backup::{BackupStatus, ClusterBackup};
-pub use client::{Client, DeployRefusal, EventStream, EventsFrom, FormationStream};
+pub use client::{Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream};
+pub use cluster_key::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
 pub use database::{
     BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
     DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
@@ -59,7 +75,7 @@ pub use job::{
 };
 pub use job_builder::{
     BuildJobError, JobBuilder, META_APP, META_APP_NAME, META_FORMATION, META_NAME, META_PREFIX,
-    META_RELEASE, META_TYPE, reserved, with_defaults,
+    META_RELEASE, META_TYPE, is_platform_job_meta, reserved, with_defaults,
 };
 pub use limits::{LimitTooLow, limits_too_low};
 pub use maintenance::{
@@ -70,6 +86,7 @@ pub use process_settings::{
     DEFAULT_STOP_TIMEOUT, ProcessSettings, SettingError, StopTimeout, effective_stop_timeout,
     missing_volumes_warning,
 };
+pub use quota::{QuotaLimits, QuotaUsage, REASON_QUOTA_EXCEEDED, TeamQuota};
 pub use release::{
     AUTHOR_HEADER, META_RELEASE_COMMAND, Port, ProcessType, Promotion, PromotionEvent, Release,
     ReleaseDeletion, ReleaseDeletionEvent, VolumeReq, parse_release_number,
@@ -77,8 +94,10 @@ pub use release::{
 pub use resource::{CopyRequest, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq};
 pub use restart::{Restart, RestartRequest, RestartStep};
 pub use service::{free_service_name, service_name, taken_service};
+pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use volume::{ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
 
+pub use access::Role;
 pub use appliance_api::provider::{
     Connections, Description as ProviderDescription, RemovedResource, ResourceUsage, TunnelClient,
 };

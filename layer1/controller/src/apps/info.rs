@@ -1,20 +1,28 @@
 //! The summary of an app: what `flynn info` shows, and what `flynn delete` would remove.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::Path;
-use controller_api::{AppInfo, ProcessSummary, Release, RouteSummary, VolumeState, VolumeType};
+use controller_api::{
+    AppInfo, ProcessSummary, Release, Role, RouteSummary, VolumeState, VolumeType,
+};
 use kit_http::Json;
+use kit_pg::GenericClient;
 
+use crate::auth::Caller;
 use crate::error::Result;
 use crate::state::Controller;
-use crate::store;
+use crate::{redact, store};
 
 /// Process types that only hold the settings of builds and of the release command.
 const NOT_SCALED: [&str; 2] = ["slugbuilder", "release"];
 
 /// `GET /apps/A/info`
-pub(crate) async fn get(controller: Controller, Path(app): Path<String>) -> Result<Json<AppInfo>> {
+pub(crate) async fn get(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+) -> Result<Json<AppInfo>> {
     let mut client = controller.client().await?;
     let db = kit_pg::snapshot(&mut client).await?;
     let app = store::apps::find(&db, &app).await?;
@@ -42,7 +50,7 @@ pub(crate) async fn get(controller: Controller, Path(app): Path<String>) -> Resu
     let routes = store::routes::of_app(&db, &id).await?;
     let without_secrets =
         |release| Release { env: BTreeMap::new(), processes: BTreeMap::new(), ..release };
-    Ok(Json(AppInfo {
+    let mut info = AppInfo {
         release: release.map(without_secrets),
         processes,
         resources: store::app_info::resources(&db, &id).await?,
@@ -51,5 +59,28 @@ pub(crate) async fn get(controller: Controller, Path(app): Path<String>) -> Resu
         maintenance: store::maintenance::of_app(&db, &id).await?.enabled,
         dependent_routes: store::app_info::dependent_routes(&db, &id).await?,
         app,
-    }))
+    };
+    if !caller.can(&info.app, Role::Deployer) {
+        info.release.iter_mut().for_each(redact::release);
+    }
+    if !caller.is_cluster_admin() {
+        remove_hidden_apps(&db, &caller, &mut info).await?;
+    }
+    Ok(Json(info))
+}
+
+async fn remove_hidden_apps(
+    db: &impl GenericClient,
+    caller: &Caller,
+    info: &mut AppInfo,
+) -> Result<()> {
+    let apps = store::apps::list(db, &caller.rights.grants).await?.into_iter();
+    let visible: BTreeSet<String> =
+        apps.filter(|app| caller.can(app, Role::Viewer)).map(|app| app.name).collect();
+    info.dependent_routes.retain(|route| visible.contains(&route.app));
+    for resource in &mut info.resources {
+        resource.shared_with.retain(|name| visible.contains(name));
+        resource.referenced_by.retain(|name| visible.contains(name));
+    }
+    Ok(())
 }

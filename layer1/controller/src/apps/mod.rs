@@ -4,21 +4,23 @@ pub(crate) mod deletion;
 pub(crate) mod info;
 mod names;
 pub(crate) mod rename;
+mod team;
 
 use std::collections::BTreeMap;
 
 use axum::extract::Path;
 use controller_api::{App, EventType, META_GC_MAX_INACTIVE, Route, Strategy};
-use kit_http::Json;
+use kit_http::{ApiError, ErrorCode, Json};
 use kit_pg::GenericClient;
 use serde_json::Value;
 
-use crate::error::Result;
-use crate::releases::services;
+use crate::auth::Caller;
+use crate::error::{Error, Result};
+use crate::releases::{namespace, services};
 use crate::state::Controller;
 use crate::store::apps::Changes;
 use crate::store::change::{Change, Op};
-use crate::{check, protection, routes, store};
+use crate::{audit, check, protection, routes, store};
 
 /// Inactive releases created by a push that are kept by default.
 const DEFAULT_GC_MAX: &str = "10";
@@ -26,7 +28,11 @@ const DEFAULT_GC_MAX: &str = "10";
 const DEFAULT_DEPLOY_TIMEOUT: i32 = 120;
 
 /// `POST /apps`
-pub(crate) async fn create(controller: Controller, Json(body): Json<Value>) -> Result<Json<App>> {
+pub(crate) async fn create(
+    controller: Controller,
+    caller: Caller,
+    Json(body): Json<Value>,
+) -> Result<Json<App>> {
     let body = check::object(body)?;
     check::new_app_name(&body)?;
     check::strategy(&body)?;
@@ -35,10 +41,17 @@ pub(crate) async fn create(controller: Controller, Json(body): Json<Value>) -> R
     let mut app: App = check::read(body)?;
     check::meta(&app.meta, &BTreeMap::new())?;
     let mut client = controller.client().await?;
+    app.team = team::choose(&client, &caller, &app.team).await?;
+    check::fields::new_app(&caller, &app)?;
     fill_in(&mut app, &client).await?;
+    audit::note("team", app.team_name());
     let mut change = Change::begin(&mut client).await?;
-    let app = store::apps::insert(&change, app).await?;
+    let name = app.name.clone();
+    let app = store::apps::insert(&change, app).await.map_err(hide_owner(&caller, &name))?;
+    namespace::check_app_name(&change, &caller, &app).await?;
+    routes::check_default_domain(&controller, change.tx(), &caller, &app).await?;
     change.announce(app.id.as_ref(), EventType::App, store::apps::id(&app)?, Op::Create, &app)?;
+    crate::quotas::check_new_app(&change, &app).await?;
     change.commit().await?;
     // The route takes a connection of its own; two at a time could starve the pool.
     drop(client);
@@ -47,8 +60,10 @@ pub(crate) async fn create(controller: Controller, Json(body): Json<Value>) -> R
 }
 
 /// `GET /apps`
-pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<App>>> {
-    store::apps::list(&controller.client().await?).await.map(Json)
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<App>>> {
+    let mut apps = store::apps::list(&controller.client().await?, &caller.rights.grants).await?;
+    apps.retain(|app| caller.role_on(app).is_some());
+    Ok(Json(apps))
 }
 
 /// `GET /apps/A`
@@ -59,21 +74,34 @@ pub(crate) async fn get(controller: Controller, Path(app): Path<String>) -> Resu
 /// `POST /apps/A`: the body is validated before the app.
 pub(crate) async fn update(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Json<App>> {
     let changes = Changes::read(body)?;
-    apply(&controller, &app, changes).await.map(Json)
+    apply(&controller, &caller, &app, changes).await.map(Json)
 }
 
 /// `POST /apps/A/meta`: the app is looked up before the body is validated.
 pub(crate) async fn update_meta(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Json<App>> {
     store::apps::find(&controller.client().await?, &app).await?;
-    apply(&controller, &app, Changes::read(body)?).await.map(Json)
+    apply(&controller, &caller, &app, Changes::read(body)?).await.map(Json)
+}
+
+/// The conflict with a former name names the app that had it, which the caller may not be allowed to see.
+fn hide_owner<'a>(caller: &'a Caller, name: &'a str) -> impl FnOnce(Error) -> Error + 'a {
+    move |error| {
+        let is_conflict = matches!(&error, Error::Api(error) if error.code == ErrorCode::Conflict);
+        if is_conflict && !caller.is_cluster_admin() {
+            return ApiError::object_exists(format!("application {name:?} already exists")).into();
+        }
+        error
+    }
 }
 
 async fn fill_in(app: &mut App, db: &impl GenericClient) -> Result<()> {
@@ -125,16 +153,26 @@ impl Changes {
 }
 
 /// Stores the changes. The response has the previous `updated_at`, as clients of the original expect.
-async fn apply(controller: &Controller, app: &str, changes: Changes) -> Result<App> {
+async fn apply(
+    controller: &Controller,
+    caller: &Caller,
+    app: &str,
+    changes: Changes,
+) -> Result<App> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let before = store::apps::find(change.tx(), app).await?;
     let id = store::apps::id(&before)?;
     check::meta(changes.meta.as_ref().unwrap_or(&before.meta), &before.meta)?;
+    check::fields::app_update(caller, &before, changes.meta.as_ref(), changes.strategy)?;
     protection::check_app_update(&before, changes.meta.as_ref(), changes.strategy)?;
     store::apps::update(&change, &id, &changes).await?;
     let after = store::apps::find(change.tx(), id.as_str()).await?;
     change.announce(Some(&id), EventType::App, &id, Op::Update, &after)?;
+    crate::releases::description::note_names("meta", &before.meta, &after.meta);
+    if let Some(strategy) = changes.strategy {
+        audit::note("strategy", strategy);
+    }
     change.commit().await?;
     Ok(App { updated_at: before.updated_at, ..after })
 }

@@ -11,11 +11,12 @@ use controller_api::{App, AppRename, EventType, Route, RouteSummary};
 use kit_http::Json;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
-use crate::releases::services;
+use crate::releases::{namespace, services};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
-use crate::{check, routes, store};
+use crate::{audit, check, routes, store};
 
 /// How many names one app may reserve besides its current one.
 const MAX_FORMER_NAMES: usize = 20;
@@ -23,6 +24,7 @@ const MAX_FORMER_NAMES: usize = 20;
 /// `POST /apps/A/rename`
 pub(crate) async fn rename(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Json<AppRename>> {
@@ -37,7 +39,13 @@ pub(crate) async fn rename(
     store::routes::lock(&change).await?;
     let old = store::apps::lock(&change, &id).await?;
     check_rename(&old, &name)?;
-    let app = store::apps::rename(&change, &old, &name).await?;
+    let app = store::apps::rename(&change, &old, &name)
+        .await
+        .map_err(super::hide_owner(&caller, &name))?;
+    namespace::check_app_name(&change, &caller, &app).await?;
+    routes::check_default_domain(&controller, change.tx(), &caller, &app).await?;
+    audit::note("old_name", &old.name);
+    audit::note("name", &name);
     change.announce(Some(&id), EventType::App, &id, Op::Update, &app)?;
     let kept = store::routes::of_app(change.tx(), &id).await?;
     let mut added_routes = Vec::new();

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use controller_api::{Artifact, META_BLOBSTORE};
 use discoverd_api::{Client as Discoverd, DiscoverdResolver};
+use http::header::AUTHORIZATION;
 use http::{Method, StatusCode};
-use kit_artifact::ImageManifest;
+use kit_artifact::{HashAlgorithm, Hashes, ImageManifest, Layer};
 use kit_http::{ApiError, ClientError, Request};
 
 use crate::config::Config;
@@ -25,6 +26,9 @@ pub(crate) const DELETION_DELAY: Duration = Duration::from_secs(3600);
 /// How long the blob store may take for one file.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Metadata of a slug: the layers with tools that the app's next build mounts, as JSON.
+const META_TOOLS: &str = "slugbuilder.tools";
+
 /// A client of the blob store.
 pub(crate) fn client(
     key: &str,
@@ -38,7 +42,7 @@ pub(crate) fn client(
 }
 
 pub(super) fn client_for(config: &Config) -> Result<kit_http::Client> {
-    let client = client(config.keys.first().unwrap_or_default(), config.discoverd.as_ref());
+    let client = client(config.own_key(), config.discoverd.as_ref());
     client.map_err(|error| Error::internal(&error))
 }
 
@@ -58,18 +62,52 @@ pub(super) async fn verify(config: &Config, change: &Change<'_>, image: &Artifac
     for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers) {
         let id = layer.id.as_str();
         let request = Request::new(Method::HEAD, &template.replace("{id}", id));
-        let problem = match blobs.send_raw(request).await.map(|response| response.status()) {
-            Ok(status) if status.is_success() || status.is_redirection() => continue,
-            Ok(StatusCode::NOT_FOUND) => {
-                let text =
-                    format!("layer {id} is missing from the blob store: push the image again");
-                return Err(Error::invalid(text));
-            }
-            Ok(status) => format!("status {status}"),
-            Err(error) => kit_diagnostics::with_causes(&error),
-        };
-        let text = format!("cannot check layer {id} in the blob store, try again: {problem}");
-        return Err(ApiError::service_unavailable(text).into());
+        if !is_found(&blobs, request, id).await? {
+            let text = format!("layer {id} is missing from the blob store: push the image again");
+            return Err(Error::invalid(text));
+        }
     }
     Ok(())
+}
+
+/// Whether a build, whose token is in `authorization`, can read all layers that its slug names. Hosts mount whatever
+/// they have under a stated hash, so any other layer could be another app's code.
+pub(super) async fn are_readable_with(
+    config: &Config,
+    authorization: &str,
+    slug: &Artifact,
+) -> Result<bool> {
+    let manifest = slug.manifest.clone().map(serde_json::from_value::<ImageManifest>);
+    let tools = slug.meta.get(META_TOOLS).map_or("[]", String::as_str);
+    let (Some(Ok(manifest)), Some(template)) =
+        (manifest, slug.layer_url_template.strip_prefix(BLOBSTORE))
+    else {
+        return Ok(false);
+    };
+    let tools: Vec<Layer> = serde_json::from_str(tools).unwrap_or_default();
+    let blobs = client("", config.discoverd.as_ref()).map_err(|error| Error::internal(&error))?;
+    for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers).chain(&tools) {
+        let id = layer.id.as_str();
+        let request = Request::new(Method::HEAD, &template.replace("{id}", id));
+        let request = request
+            .header(AUTHORIZATION, authorization)
+            .map_err(|error| Error::internal(&error))?;
+        if layer.hashes != Hashes::of(HashAlgorithm::Sha512_256, id)
+            || (config.discoverd.is_some() && !is_found(&blobs, request, id).await?)
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn is_found(blobs: &kit_http::Client, request: Request, layer: &str) -> Result<bool> {
+    let problem = match blobs.send_raw(request).await.map(|response| response.status()) {
+        Ok(status) if status.is_success() || status.is_redirection() => return Ok(true),
+        Ok(StatusCode::NOT_FOUND) => return Ok(false),
+        Ok(status) => format!("status {status}"),
+        Err(error) => kit_diagnostics::with_causes(&error),
+    };
+    let text = format!("cannot check layer {layer} in the blob store, try again: {problem}");
+    Err(ApiError::service_unavailable(text).into())
 }

@@ -20,8 +20,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use self::archive::{Archive, Outlet, Summary};
 use crate::error::Result;
 use crate::state::Controller;
-use crate::store;
 use crate::store::change::{Change, Op};
+use crate::{audit, store};
 
 /// The id of the events about this backup.
 const ID: HeaderName = HeaderName::from_static("flynn-backup");
@@ -55,6 +55,8 @@ pub(crate) async fn get(
         updated_at: Some(Timestamp(now)),
         ..ClusterBackup::default()
     };
+    audit::note("backup", &backup.id);
+    audit::record_read(&controller).await?;
     announce(&controller, &backup, Op::Create).await?;
     let id = backup.id.clone();
     let (pieces, body) = mpsc::channel(AHEAD);

@@ -123,7 +123,9 @@ async fn list(
 /// `None` if the resource was removed.
 async fn reload(controller: &Controller, resource: &Resource) -> Result<Option<Resource>> {
     let id = resource.id.as_ref().ok_or(Error::NotFound)?;
-    optional(store::resources::find(&controller.client().await?, id).await)
+    optional(
+        store::resources::find(&controller.client().await?, id).await.map(|owned| owned.resource),
+    )
 }
 
 /// The backup is complete without it, but the controller's dump may still have it, so a restore must create it.

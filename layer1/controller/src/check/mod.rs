@@ -2,6 +2,7 @@
 //! the wrong JSON type are refused later, by `read`.
 
 mod body;
+pub(crate) mod fields;
 
 use std::collections::BTreeMap;
 

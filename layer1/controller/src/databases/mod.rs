@@ -12,6 +12,7 @@ use kit_http::{ApiError, ClientError, Json};
 use serde::{Deserialize, Serialize};
 
 use self::servers::{Chain, Server};
+use crate::audit;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 
@@ -72,6 +73,8 @@ pub(crate) async fn continue_alone(
     let chosen = chosen.ok_or_else(|| {
         Error::Api(ApiError::conflict("no matching database server is reachable"))
     })?;
+    audit::note("server", &chosen.id);
+    audit::note("accept_loss", accept_loss);
     forward(chosen, "/alone", &AloneRequest { accept_loss }).await
 }
 

@@ -6,40 +6,44 @@ mod stream;
 
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
-use controller_api::{Formation, ProcessCounts, Release, ScaleRequest};
+use controller_api::{ExpandedFormation, Formation, ProcessCounts, Release, Role, ScaleRequest};
 use http::HeaderMap;
 use kit_http::{Json, Query};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
-use crate::{check, releases, store};
+use crate::{check, redact, releases, store};
 
 /// `PUT /apps/A/formations/:rel`
 pub(crate) async fn put(
     controller: Controller,
+    caller: Caller,
     Path((app, release)): Path<(String, String)>,
     Json(body): Json<Value>,
 ) -> Result<Json<Formation>> {
     let body = check::object(body)?;
     check::counts(&body, "processes")?;
-    let wanted: Formation = check::read(body)?;
+    // Without `..`, so that a new field must be classified (`check::fields`).
+    let Formation { processes, tags, app: _, release: _, created_at: _, updated_at: _ } =
+        check::read(body)?;
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
-    let release = store::releases::find_in(&client, &app, &release).await?;
+    let release = releases::find_for(&client, &caller, &app, &release).await?;
     deployable(&release)?;
     releases::rules::startable(&release)?;
     let none = || release.processes.keys().map(|kind| (kind.clone(), 0)).collect();
-    let processes = wanted.processes.unwrap_or_else(none);
-    let request = ScaleRequest::pending(Some(processes.clone()), wanted.tags.clone());
+    let processes = processes.unwrap_or_else(none);
+    let request = ScaleRequest::pending(Some(processes.clone()), tags.clone());
     let (hosts, kind) = (controller.hosts(), scaling::Kind::Scale);
     let created = scaling::submit(hosts, &mut client, &app, &release, request, kind).await?;
     Ok(Json(Formation {
         app: Some(app),
         release: release.id,
         processes: Some(processes),
-        tags: wanted.tags,
+        tags,
         created_at: created.created_at,
         updated_at: created.updated_at,
     }))
@@ -53,6 +57,7 @@ pub(crate) struct Expand {
 /// `GET /apps/A/formations/:rel`
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path((app, release)): Path<(String, String)>,
     Query(query): Query<Expand>,
 ) -> Result<Response> {
@@ -64,7 +69,7 @@ pub(crate) async fn get(
         store::formations::find(&client, &app, &release).await?.ok_or(Error::NotFound)?;
     if query.expand.as_deref() == Some("true") {
         let found = store::formations::expanded(&client, app.as_str(), &release).await?;
-        return Ok(Json(found.ok_or(Error::NotFound)?).into_response());
+        return Ok(Json(seen_by(&caller, found.ok_or(Error::NotFound)?)).into_response());
     }
     Ok(Json(formation).into_response())
 }
@@ -104,10 +109,12 @@ pub(crate) struct ListQuery {
 /// `GET /formations`: those with a count above zero, or a stream of changes.
 pub(crate) async fn list(
     controller: Controller,
+    caller: Caller,
     headers: HeaderMap,
     Query(query): Query<ListQuery>,
 ) -> Result<Response> {
     if kit_http::wants_sse(&headers) {
+        caller.require_cluster_admin("the stream of formations")?;
         let since = query.since.unwrap_or_default();
         return Ok(stream::respond(&controller, &since));
     }
@@ -116,7 +123,22 @@ pub(crate) async fn list(
     }
     let mut client = controller.client().await?;
     let client = kit_pg::snapshot(&mut client).await?;
-    Ok(Json(store::formations::active(&client).await?).into_response())
+    let apps = caller.visible(&client).await?.ids();
+    let active = store::formations::active(&client, apps.as_deref()).await?.into_iter();
+    Ok(Json(active.map(|formation| seen_by(&caller, formation)).collect::<Vec<_>>())
+        .into_response())
+}
+
+/// A cluster admin can scale another app's release in an app, whose deployers do not get its secrets.
+fn seen_by(caller: &Caller, mut formation: ExpandedFormation) -> ExpandedFormation {
+    let is_own =
+        formation.app.as_ref().zip(formation.release.as_ref()).is_some_and(|(app, release)| {
+            caller.can(app, Role::Deployer) && releases::belongs_to(release, app)
+        });
+    if !is_own && !caller.is_cluster_admin() {
+        redact::formation(&mut formation);
+    }
+    formation
 }
 
 /// Whether a release can run at all.

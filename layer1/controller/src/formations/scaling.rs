@@ -14,6 +14,7 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::Client;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::hosts::Hosts;
 use crate::protection::scaling as protection;
@@ -22,7 +23,7 @@ use crate::store::change::{Change, Op};
 use crate::store::desired::DesiredCounts;
 use crate::store::scale_requests::{DeferredOutcome, ScaleOrigin};
 use crate::store::{self, rows};
-use crate::{check, formations};
+use crate::{audit, check, formations, releases};
 
 /// What happens to the formation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +35,7 @@ pub(crate) enum Kind {
 /// `PUT /apps/A/scale/:rel`
 pub(crate) async fn put(
     controller: Controller,
+    caller: Caller,
     Path((app, release)): Path<(String, String)>,
     Json(body): Json<Value>,
 ) -> Result<Json<ScaleRequest>> {
@@ -41,9 +43,10 @@ pub(crate) async fn put(
     check::always_one_of(&body, "state", &check::names(ScaleState::ALL, ScaleState::as_str))?;
     check::counts(&body, "new_processes")?;
     let request: ScaleRequest = check::read(body)?;
+    check::fields::scale_request(&caller, &request)?;
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
-    let release = store::releases::find_in(&client, &app, &release).await?;
+    let release = releases::find_for(&client, &caller, &app, &release).await?;
     match request.state {
         Some(ScaleState::Pending) => {
             submit(controller.hosts(), &mut client, &app, &release, request, Kind::Scale)
@@ -83,10 +86,16 @@ pub(crate) async fn submit(
         };
         protection::check_scale(change.tx(), hosts, &locked, &before, &request).await?;
     }
+    let memory = crate::quotas::memory_of(&change, app).await?;
+    audit::note("release", release.label());
+    if let Some(counts) = request.wanted_processes() {
+        audit::note("processes", counts);
+    }
     let created = match deployment {
         Some(deployment) => defer(&mut change, &deployment, app, release, request).await?,
         None => add_in(&mut change, app, release, request, kind, ScaleOrigin::User).await?,
     };
+    crate::quotas::check_memory(&change, app, memory).await?;
     change.commit().await?;
     Ok(created)
 }

@@ -13,12 +13,14 @@ use host_api::{
     Offsets,
 };
 use kit_http::{ApiError, Upgraded, Upgrading};
-use kit_tasks::Tasks;
+use kit_ids::JobId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::jobs::host_call::{NotStarted, add, from_host};
+use crate::state::Controller;
 
 /// How long an attached job may take to start; its images may have to be fetched first.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,6 +35,7 @@ const TERMINAL_LOST: &str = "the terminal connection was lost and the job is bei
 /// A running job with an attached client.
 pub(crate) struct Attached {
     host: HostClient,
+    job: JobId,
     request: AttachReq,
     tty: bool,
     attachment: Attachment,
@@ -65,21 +68,36 @@ impl Attached {
             Greeting::Attached => attachment,
             Greeting::Waiting | Greeting::Refused => established(host, job, attachment).await?,
         };
-        Ok(Self { host: host.clone(), request, tty: job.config.tty, attachment })
+        Ok(Self {
+            host: host.clone(),
+            job: job.id.clone(),
+            request,
+            tty: job.config.tty,
+            attachment,
+        })
     }
 
-    /// Forwards frames both ways in a task, once the client's connection is upgraded.
-    pub(crate) fn relay(self, tasks: &Tasks, upgrading: Upgrading) {
-        tasks.spawn_until_stop("attached-job", async move {
+    /// Forwards frames both ways in a task, once the client's connection is upgraded. If the caller loses access, the
+    /// connection is closed and the job is stopped.
+    pub(crate) fn relay(self, controller: &Controller, caller: &Caller, upgrading: Upgrading) {
+        let (host, job, revoked) =
+            (self.host.clone(), self.job.clone(), caller.revoked(controller));
+        let relayed = async move {
             match upgrading.connection().await {
                 Ok(client) => self.pass(client).await,
                 Err(error) => tracing::info!(%error, "the client of an attached job disconnected"),
+            }
+        };
+        controller.tasks().spawn_until_stop("attached-job", async move {
+            tokio::select! {
+                () = relayed => {}
+                () = revoked => stop_revoked(&host, &job).await,
             }
         });
     }
 
     async fn pass(self, client: Upgraded) {
-        let Self { host, request, tty, attachment } = self;
+        let Self { host, job: _, request, tty, attachment } = self;
         let (reader, writer) = tokio::io::split(client);
         let mut input = Input { reader, buffer: BytesMut::new(), pending: None };
         let mut output = Output { writer, offsets: Offsets::default() };
@@ -108,6 +126,18 @@ impl Attached {
             break;
         }
         drop(output.writer.shutdown().await);
+    }
+}
+
+/// Tries again while the host's daemon is restarting.
+async fn stop_revoked(host: &HostClient, job: &JobId) {
+    tracing::info!(%job, "stopping an attached job, because its client has lost access");
+    let give_up = Instant::now() + REATTACH_FOR;
+    while let Err(error) = host.stop_job(job).await {
+        if error.api().is_some() || Instant::now() >= give_up {
+            return tracing::warn!(%error, %job, "cannot stop an attached job");
+        }
+        sleep(REATTACH_PAUSE).await;
     }
 }
 

@@ -18,14 +18,15 @@ use tokio::time::{Instant, sleep};
 
 use super::attached::Attached;
 use super::host_call::{NotStarted, from_host};
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::state::Controller;
-use crate::store;
 use crate::volumes::files::find_host;
+use crate::{audit, releases, store};
 
 /// The entry point of slugs. It loads the buildpack's profile before it runs a command.
-const SLUG_INIT: &str = "/runner/init";
+pub(super) const SLUG_INIT: &str = "/runner/init";
 /// How long a copy waits for a volume's last job to exit: longer than open requests and the exit may take by default.
 const VOLUME_WAIT: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,6 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// `POST /apps/A/jobs/:id/exec`: a process type means its first job.
 pub(crate) async fn exec(
     controller: Controller,
+    caller: Caller,
     Path((app, reference)): Path<(String, String)>,
     request: Request,
 ) -> Result<Response> {
@@ -45,7 +47,7 @@ pub(crate) async fn exec(
         let hint = "or run the command in a new job with `flynn run`";
         return Err(not_running(&controller, &app, &reference, hint).await?);
     };
-    let (host, running) = find_on_host(&controller, &app, job).await?;
+    let (host, running) = find_on_host(&controller, &caller, &app, job).await?;
     let is_slug = running.config.args.first().is_some_and(|program| program == SLUG_INIT);
     let newline = if wanted.tty { "\r\n" } else { "\n" };
     let notice = (jobs.len() > 1)
@@ -57,10 +59,11 @@ pub(crate) async fn exec(
         height: wanted.tty_lines,
         width: wanted.tty_columns,
     };
+    super::note_command(&request.args);
     let connection = host.client.exec(&running.id, &request).await;
     let connection = connection.map_err(|error| from_host(&error, "cannot run the command"))?;
     tracing::info!(app = %app.name, job = %running.id, "running a command in a job");
-    forward(&controller, upgrading, connection, notice);
+    forward(&controller, &caller, upgrading, connection, notice);
     Ok(response)
 }
 
@@ -81,6 +84,7 @@ fn command(wanted: &NewExec, is_slug: bool) -> Vec<String> {
 /// `POST /apps/A/jobs/:id/copy`
 pub(crate) async fn copy(
     controller: Controller,
+    caller: Caller,
     Path((app, reference)): Path<(String, String)>,
     request: Request,
 ) -> Result<Response> {
@@ -89,6 +93,8 @@ pub(crate) async fn copy(
     if path.is_empty() || path.contains('\0') {
         return Err(Error::field("path", "must be a path in the job"));
     }
+    audit::note("direction", direction);
+    audit::note("path", &path);
     let program = match direction {
         CopyDirection::Download => host_api::DOWNLOAD_COMMAND,
         CopyDirection::Upload => host_api::UPLOAD_COMMAND,
@@ -97,7 +103,7 @@ pub(crate) async fn copy(
     match jobs.as_slice() {
         [] => {
             let attached = start_with_volume(&controller, &app, &reference, &path, args).await?;
-            attached.relay(controller.tasks(), upgrading);
+            attached.relay(&controller, &caller, upgrading);
         }
         [job, _, ..] if job.process_type == reference => {
             let (count, example) = (jobs.len(), label(job));
@@ -106,11 +112,11 @@ pub(crate) async fn copy(
             )));
         }
         [job, ..] => {
-            let (host, running) = find_on_host(&controller, &app, job).await?;
+            let (host, running) = find_on_host(&controller, &caller, &app, job).await?;
             let request = ExecRequest { args, ..ExecRequest::default() };
             let connection = host.client.exec(&running.id, &request).await;
             let connection = connection.map_err(|error| from_host(&error, "cannot copy"))?;
-            forward(&controller, upgrading, connection, None);
+            forward(&controller, &caller, upgrading, connection, None);
         }
     }
     tracing::info!(app = %app.name, job = reference, ?direction, "copying files");
@@ -146,6 +152,7 @@ async fn find_jobs(controller: &Controller, app: &str, reference: &str) -> Resul
 /// The job as its host has it. Its record is not trusted: it does not show the partition, and clients can write it.
 async fn find_on_host(
     controller: &Controller,
+    caller: &Caller,
     app: &App,
     job: &Job,
 ) -> Result<(Host, host_api::Job)> {
@@ -162,6 +169,14 @@ async fn find_on_host(
     if !matches!(running.partition.as_str(), "" | "user") {
         return Err(Error::invalid(format!("cannot enter job {id}: it is a build or system job")));
     }
+    if let Some(release) = job.release.as_ref().filter(|_| !caller.is_cluster_admin()) {
+        let release =
+            store::releases::find_any(&controller.client().await?, release.as_str()).await?;
+        if !releases::belongs_to(&release, app) {
+            caller.require_cluster_admin("entering a job that runs another app's release")?;
+        }
+    }
+    audit::note("job", id);
     Ok((host, running))
 }
 
@@ -267,8 +282,16 @@ fn label(job: &Job) -> String {
     if job.name.is_empty() { id() } else { job.name.clone() }
 }
 
-/// Connects the client with the host until either leaves. The client gets `notice` on stderr first.
-fn forward(controller: &Controller, client: Upgrading, mut host: Upgraded, notice: Option<String>) {
+/// Connects the client with the host until either leaves or the caller loses access. The host kills the command when
+/// its connection is closed. The client gets `notice` on stderr first.
+fn forward(
+    controller: &Controller,
+    caller: &Caller,
+    client: Upgrading,
+    mut host: Upgraded,
+    notice: Option<String>,
+) {
+    let revoked = caller.revoked(controller);
     controller.tasks().spawn_until_stop("exec", async move {
         let forwarded = async {
             let mut client = client.connection().await?;
@@ -280,8 +303,11 @@ fn forward(controller: &Controller, client: Upgrading, mut host: Upgraded, notic
             tokio::io::copy_bidirectional_with_sizes(&mut client, &mut host, 64 << 10, 64 << 10)
                 .await
         };
-        if let Err(error) = forwarded.await {
-            tracing::debug!(%error, "the connection of a command broke");
+        tokio::select! {
+            result = forwarded => if let Err(error) = result {
+                tracing::debug!(%error, "the connection of a command broke");
+            },
+            () = revoked => tracing::info!("ending a command, because its client has lost access"),
         }
     });
 }

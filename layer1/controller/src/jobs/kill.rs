@@ -7,6 +7,7 @@ use controller_api::Job;
 use kit_http::ApiError;
 
 use super::host_call::from_host;
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{protection, store};
@@ -17,10 +18,11 @@ const EXIT_WAIT: Duration = Duration::from_secs(50);
 /// `DELETE /apps/A/jobs/:id`: one job by its ID or name, or all running jobs of a process type.
 pub(crate) async fn delete(
     controller: Controller,
+    caller: Caller,
     Path((app, reference)): Path<(String, String)>,
 ) -> Result<()> {
     let client = controller.client().await?;
-    let job = super::find(&client, &app, &reference).await?;
+    let job = super::find(&client, &caller, &app, &reference).await?;
     let jobs = if job.process_type == reference {
         let app = store::apps::find(&client, &app).await?;
         if app.is_system() {

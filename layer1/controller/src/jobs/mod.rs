@@ -10,15 +10,16 @@ mod original_client;
 pub(crate) mod run;
 
 use axum::extract::Path;
-use controller_api::{EventType, Job, JobState};
+use controller_api::{EventType, Job, JobState, Role};
 use http::HeaderMap;
 use kit_http::Json;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
-use crate::{check, store};
+use crate::{audit, check, redact, store};
 
 /// The states that can be stored; a blocked job is stored as pending.
 const RECORDED: [&str; 7] = ["pending", "starting", "up", "stopping", "down", "crashed", "failed"];
@@ -47,24 +48,41 @@ pub(crate) async fn put(
 /// `GET /apps/A/jobs`
 pub(crate) async fn list_of_app(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<Job>>> {
     let client = controller.client().await?;
-    let app = store::apps::find_id(&client, &app).await?;
-    store::jobs::of_app(&client, &app).await.map(Json)
+    let app = store::apps::find(&client, &app).await?;
+    let mut jobs = store::jobs::of_app(&client, &store::apps::id(&app)?).await?;
+    if !caller.can(&app, Role::Deployer) {
+        jobs.iter_mut().for_each(redact::job);
+    }
+    Ok(Json(jobs))
 }
 
 /// `GET /apps/A/jobs/:id`
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path((app, id)): Path<(String, String)>,
 ) -> Result<Json<Job>> {
-    find(&controller.client().await?, &app, &id).await.map(Json)
+    let client = controller.client().await?;
+    let mut job = find(&client, &caller, &app, &id).await?;
+    let app = job.app.as_ref().ok_or(Error::NotFound)?;
+    if caller.role_on_app_id(&client, app).await? < Some(Role::Deployer) {
+        redact::job(&mut job);
+    }
+    Ok(Json(job))
 }
 
-/// A job by its ID, name or process type. With an ID the app is ignored, because old clients send any.
-async fn find(db: &impl kit_pg::GenericClient, app: &str, reference: &str) -> Result<Job> {
-    if store::jobs::parse_id(reference).is_some() {
+/// A job by its ID, name or process type. Old clients send any app with an ID, which only cluster admins may.
+async fn find(
+    db: &impl kit_pg::GenericClient,
+    caller: &Caller,
+    app: &str,
+    reference: &str,
+) -> Result<Job> {
+    if caller.is_cluster_admin() && store::jobs::parse_id(reference).is_some() {
         return store::jobs::find(db, reference).await;
     }
     store::jobs::resolve(db, &store::apps::find_id(db, app).await?, reference).await
@@ -96,6 +114,23 @@ async fn resolve_log_query(
 }
 
 /// `GET /active-jobs`
-pub(crate) async fn list_active(controller: Controller) -> Result<Json<Vec<Job>>> {
-    store::jobs::active(&controller.client().await?).await.map(Json)
+pub(crate) async fn list_active(controller: Controller, caller: Caller) -> Result<Json<Vec<Job>>> {
+    let client = controller.client().await?;
+    let visible = caller.visible(&client).await?;
+    let mut jobs = store::jobs::active(&client, visible.ids().as_deref()).await?;
+    for job in &mut jobs {
+        if !job.app.as_ref().is_some_and(|app| visible.can(app, Role::Deployer)) {
+            redact::job(job);
+        }
+    }
+    Ok(Json(jobs))
+}
+
+/// Adds a command's name to the request's audit entry. Arguments and assignments of variables can be secrets.
+fn note_command(args: &[String]) {
+    let program = args.iter().find(|arg| *arg != exec::SLUG_INIT);
+    let name = program.and_then(|program| program.split_whitespace().next());
+    if let Some(name) = name.filter(|name| !name.contains('=')) {
+        audit::note("command", name);
+    }
 }

@@ -9,21 +9,23 @@ use controller_api::{
 use host_api::{HostClient, VolumeBinding, VolumeInfo};
 use http::header::UPGRADE;
 use kit_http::{ApiError, Json, accept_upgrade};
-use kit_ids::JobId;
+use kit_ids::{ArtifactId, JobId};
 use kit_pg::GenericClient;
 use kit_units::{Bytes, Millicpu};
 use serde_json::Value;
 
-use crate::error::{Error, Result};
+use crate::auth::Caller;
+use crate::error::{Error, Result, optional};
 use crate::hosts::Host;
 use crate::jobs::attached::Attached;
 use crate::jobs::host_call::{NotStarted, add, from_host};
 use crate::state::Controller;
-use crate::{check, store};
+use crate::{audit, check, quotas, releases, store};
 
 /// `POST /apps/A/jobs`
 pub(crate) async fn run(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     mut request: Request,
 ) -> Result<Response> {
@@ -32,14 +34,16 @@ pub(crate) async fn run(
     });
     let switching = upgrade.then(|| accept_upgrade(&mut request, host_api::UPGRADE_PROTOCOL));
     let Json(mut body) = Json::<Value>::from_request(request, &()).await?;
-    crate::releases::resolve_member(&controller, &app, &mut body).await?;
+    releases::resolve_member(&controller, &app, &mut body).await?;
     let new_job = read(body)?;
-    let spec = JobSpec::find(&controller, &app, new_job).await?;
+    let spec = JobSpec::find(&controller, &caller, &app, new_job).await?;
     let (job, attached) = place(&controller, &spec, switching.is_some()).await?;
+    audit::note("job", &job.id);
+    super::note_command(&job.config.args);
     let Some(((response, upgrading), attached)) = switching.zip(attached) else {
         return detached(&job, &spec);
     };
-    attached.relay(controller.tasks(), upgrading);
+    attached.relay(&controller, &caller, upgrading);
     Ok(response)
 }
 
@@ -64,11 +68,14 @@ async fn place(
             }
         };
         let job = spec.build(JobId::random(id), attach)?;
+        let reservation =
+            quotas::reserve_job(controller, &spec.app, &spec.release, &spec.request, &job).await?;
         match start(host, job, spec, attach).await {
             Ok(started) => return Ok(started),
             Err(NotStarted::Failed(error)) => return Err(error),
             Err(NotStarted::Refused(error)) => {
                 tracing::info!(app = %spec.app.name, host = %id, ?error, "host refused a job");
+                quotas::cancel_job(controller, reservation).await;
                 candidates.remove(id);
                 refusal = Some(error);
             }
@@ -111,19 +118,46 @@ struct JobSpec {
 }
 
 impl JobSpec {
-    async fn find(controller: &Controller, app: &str, request: NewJob) -> Result<Self> {
+    async fn find(
+        controller: &Controller,
+        caller: &Caller,
+        app: &str,
+        request: NewJob,
+    ) -> Result<Self> {
         let client = controller.client().await?;
         let app = store::apps::find(&client, app).await?;
         let release = request.release.as_ref().map_or("", |id| id.as_str());
         let release = store::releases::find(&client, release).await?;
-        let (app, release, request) =
-            super::original_client::adapt(&client, app, release, request).await?;
+        let (app, release, request) = if caller.is_cluster_admin() {
+            super::original_client::adapt(&client, app, release, request).await?
+        } else {
+            let release = Self::usable_part(&client, &app, release).await?;
+            check::fields::job(caller, &request, &release)?;
+            let id = store::apps::id(&app)?;
+            for artifact in &request.artifacts {
+                if !store::artifacts::is_usable_by(&client, &id, artifact).await? {
+                    return Err(missing_artifact(artifact));
+                }
+            }
+            (app, release, request)
+        };
         let id = release.id.as_ref().map_or("", |id| id.as_str());
         let artifacts = Self::artifacts(&client, &request, id).await?;
         if artifacts.is_empty() {
             return Err(Error::field("release.ArtifactIDs", "cannot be empty"));
         }
         Ok(Self { app, release, artifacts, request })
+    }
+
+    /// What the app's deployers may run of a release: all of their own, and the image of a database's.
+    async fn usable_part(db: &impl GenericClient, app: &App, release: Release) -> Result<Release> {
+        if releases::belongs_to(&release, app) {
+            return Ok(release);
+        }
+        let owner = release.app_id.as_ref().map_or("", |id| id.as_str());
+        let owner = optional(store::apps::find(db, owner).await)?;
+        owner.filter(releases::has_console_image).ok_or(Error::NotFound)?;
+        Ok(releases::image_only(release))
     }
 
     async fn artifacts(
@@ -136,9 +170,11 @@ impl JobSpec {
         }
         let mut found = Vec::with_capacity(request.artifacts.len());
         for id in &request.artifacts {
-            found.push(store::artifacts::find(db, id).await.map_err(|error| {
-                error.if_not_found(Error::field("artifacts", format!("{id} does not exist")))
-            })?);
+            found.push(
+                store::artifacts::find(db, id)
+                    .await
+                    .map_err(|error| error.if_not_found(missing_artifact(id)))?,
+            );
         }
         Ok(found)
     }
@@ -157,6 +193,10 @@ impl JobSpec {
             .and_then(|builder| builder.one_off_job(id, &self.request, attached));
         built.map_err(|error| Error::invalid(error.to_string()))
     }
+}
+
+fn missing_artifact(id: &ArtifactId) -> Error {
+    Error::field("artifacts", format!("{id} does not exist"))
 }
 
 fn read(body: Value) -> Result<NewJob> {

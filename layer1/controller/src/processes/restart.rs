@@ -65,6 +65,7 @@ pub(crate) async fn post(
     warnings.extend(
         skipped.map(|name| format!("{name} has no running job to restart: see `flynn ps -a`")),
     );
+    crate::audit::note("jobs", jobs.iter().map(|job| &job.name).collect::<Vec<_>>());
     let restart = Restart {
         jobs: jobs.iter().filter_map(|job| job.uuid.clone()).collect(),
         warnings,

@@ -3,18 +3,19 @@
 
 use axum::extract::Path;
 use controller_api::{
-    App, Deployment, HealthCheck, ProcessCounts, ProcessSettings, ProcessType, Release,
+    App, Deployment, HealthCheck, ProcessCounts, ProcessSettings, ProcessType, Release, Role,
     SettingError, StopTimeout,
 };
 use kit_http::Json;
 use kit_pg::GenericClient;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::releases::Author;
 use crate::state::Controller;
 use crate::store::change::Change;
-use crate::{check, deployments, releases, store};
+use crate::{check, deployments, redact, releases, store};
 
 /// The members of a health check that a request may set.
 const CHECK_FIELDS: [&str; 7] =
@@ -26,10 +27,15 @@ type Changed = Result<Json<Option<Deployment>>>;
 /// `GET /apps/A/processes`
 pub(crate) async fn list(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<ProcessSettings>>> {
     let client = controller.client().await?;
-    let release = current(&client, &store::apps::find(&client, &app).await?).await?;
+    let app = store::apps::find(&client, &app).await?;
+    let mut release = current(&client, &app).await?;
+    if !caller.can(&app, Role::Deployer) {
+        redact::release(&mut release);
+    }
     let types = release.processes.iter().filter(|(name, _)| super::is_long_running(name));
     let settings = types.map(|(name, process)| ProcessSettings {
         process_type: name.clone(),
@@ -42,6 +48,7 @@ pub(crate) async fn list(
 /// `PUT /apps/A/processes/:type/check`
 pub(crate) async fn put_check(
     controller: Controller,
+    caller: Caller,
     Path(path): Path<(String, String)>,
     author: Author,
     Json(body): Json<Value>,
@@ -52,21 +59,23 @@ pub(crate) async fn put_check(
         return Err(Error::field(field, format!("is not supported: expected one of {known}")));
     }
     let check: HealthCheck = check::read(body)?;
-    change(&controller, path, &author, |process| process.set_check(Some(check))).await
+    change(&controller, &caller, path, &author, |process| process.set_check(Some(check))).await
 }
 
 /// `DELETE /apps/A/processes/:type/check`
 pub(crate) async fn delete_check(
     controller: Controller,
+    caller: Caller,
     Path(path): Path<(String, String)>,
     author: Author,
 ) -> Changed {
-    change(&controller, path, &author, |process| process.set_check(None)).await
+    change(&controller, &caller, path, &author, |process| process.set_check(None)).await
 }
 
 /// `PUT /apps/A/processes/:type/stop-timeout`
 pub(crate) async fn put_stop_timeout(
     controller: Controller,
+    caller: Caller,
     Path(path): Path<(String, String)>,
     author: Author,
     Json(body): Json<Value>,
@@ -74,20 +83,23 @@ pub(crate) async fn put_stop_timeout(
     let body = check::object(body)?;
     check::required(&body, "stop_timeout")?;
     let timeout = check::read::<StopTimeout>(body)?.stop_timeout.duration();
-    change(&controller, path, &author, |process| process.set_stop_timeout(Some(timeout))).await
+    change(&controller, &caller, path, &author, |process| process.set_stop_timeout(Some(timeout)))
+        .await
 }
 
 /// `DELETE /apps/A/processes/:type/stop-timeout`
 pub(crate) async fn delete_stop_timeout(
     controller: Controller,
+    caller: Caller,
     Path(path): Path<(String, String)>,
     author: Author,
 ) -> Changed {
-    change(&controller, path, &author, |process| process.set_stop_timeout(None)).await
+    change(&controller, &caller, path, &author, |process| process.set_stop_timeout(None)).await
 }
 
 async fn change(
     controller: &Controller,
+    caller: &Caller,
     (app, name): (String, String),
     author: &Author,
     edit: impl FnOnce(&mut ProcessType) -> Result<(), SettingError>,
@@ -100,6 +112,7 @@ async fn change(
         let text = format!("cannot change {name} of {}: it is part of the platform", app.name);
         return Err(Error::invalid(text));
     }
+    check::fields::strategy(caller, app.strategy)?;
     store::deployments::refuse_concurrent(&change, &app).await?;
     let old = current(change.tx(), &app).await?;
     let mut new = old.clone();
@@ -110,7 +123,7 @@ async fn change(
         return Ok(Json(None));
     }
     let new = Release { id: None, app_id: Some(id.clone()), ..new };
-    let new = releases::create_in(&mut change, &id, new, author).await?;
+    let new = releases::create_in(&mut change, caller, &id, new, author).await?;
     let deployment = deployments::start(&mut change, &app, &new, ProcessCounts::new()).await?;
     change.commit().await?;
     Ok(Json(Some(deployment)))

@@ -109,6 +109,7 @@ pub(crate) async fn check_release(
             return refuse(format!("needs the volume {path} of {kind}"));
         }
     }
+    super::keys::check_release(db, app, (&current, next)).await?;
     let differs = |key: &&str| current.env.get(*key) != next.env.get(*key);
     match super::data::DATABASE_VARIABLES.into_iter().find(differs) {
         Some(key) if name == "controller" => refuse(format!("needs its database: keep {key}")),

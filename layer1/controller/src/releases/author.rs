@@ -1,4 +1,4 @@
-//! Who creates a release. There are no accounts, so the name is whatever the client claims.
+//! Who creates a release: the owner of the request's token. A key is shared, so its client may claim any name.
 
 use std::convert::Infallible;
 
@@ -8,11 +8,12 @@ use http::request::Parts;
 use percent_encoding::percent_decode;
 
 use super::description::{new_commit, single_line};
+use crate::auth::Caller;
 
 /// Counted in characters, not bytes.
 const MAX_LENGTH: usize = 100;
 
-/// The name in a request's author header; empty without one.
+/// Empty for a key without the author header.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Author(String);
 
@@ -20,6 +21,9 @@ impl<S: Sync> FromRequestParts<S> for Author {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        if let Some(caller) = parts.extensions.get::<Caller>().filter(|it| it.token().is_some()) {
+            return Ok(Self(caller.name()));
+        }
         let encoded = parts.headers.get(AUTHOR_HEADER).map_or(&[][..], |value| value.as_bytes());
         Ok(Self(percent_decode(encoded).decode_utf8_lossy().into_owned()))
     }

@@ -15,6 +15,7 @@ use kit_ids::AppId;
 use kit_pg::{Client, GenericClient};
 
 use crate::artifacts;
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::formations::scaling;
 use crate::state::Controller;
@@ -30,11 +31,13 @@ const TAR_LAYERS: &str = "http://blobstore.discoverd/tarreceive/layers";
 /// `DELETE /apps/A/releases/:id`
 pub(crate) async fn delete(
     controller: Controller,
+    caller: Caller,
     Path((app, release)): Path<(String, String)>,
 ) -> Result<()> {
     let mut client = controller.client().await?;
     let app = store::apps::find(&client, &app).await?;
-    let release = store::releases::find_in(&client, &store::apps::id(&app)?, &release).await?;
+    let release = super::find_for(&client, &caller, &store::apps::id(&app)?, &release).await?;
+    crate::audit::note("release", release.label());
     delete_from(&mut client, &app, &release).await
 }
 

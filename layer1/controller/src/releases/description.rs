@@ -62,6 +62,19 @@ fn changed_meta<'a>(old: &Release, new: &'a Release, key: &str) -> Option<&'a st
     new.meta.get(key).filter(|value| old.meta.get(key) != Some(value)).map(String::as_str)
 }
 
+/// Adds the names of the changed entries to the request's audit entry.
+pub(crate) fn note_names(
+    key: &str,
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+) {
+    let names = old.keys().chain(new.keys());
+    let changed: BTreeSet<_> = names.filter(|name| old.get(*name) != new.get(*name)).collect();
+    if !changed.is_empty() {
+        crate::audit::note(key, changed);
+    }
+}
+
 fn variables(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Vec<String> {
     let set = new.keys().filter(|name| old.get(*name) != new.get(*name));
     let unset = old.keys().filter(|name| !new.contains_key(*name));

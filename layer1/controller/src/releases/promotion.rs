@@ -11,7 +11,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use controller_api::{
     App, ClientError, DeployRefusal as _, NewJob, ProcessCounts, Promotion, PromotionEvent,
-    Release, free_service_name, missing_volumes_warning, service_name,
+    Release, Role, free_service_name, missing_volumes_warning, service_name,
 };
 use kit_http::{Json, sse};
 use kit_ids::{AppId, ReleaseId};
@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Author, description};
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::Change;
@@ -52,6 +53,7 @@ struct Plan {
 /// `POST /apps/A/promote`
 pub(crate) async fn promote(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     author: Author,
     Json(body): Json<Value>,
@@ -62,7 +64,7 @@ pub(crate) async fn promote(
     let api = controller.own_api()?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let plan = plan(&mut change, &app, &promotion, &author).await?;
+    let plan = plan(&mut change, &caller, &app, &promotion, &author).await?;
     change.commit().await?;
     let (events, stream) = mpsc::channel(QUEUE);
     controller.tasks().spawn_until_stop("promotion", async move {
@@ -79,13 +81,15 @@ pub(crate) async fn promote(
 
 async fn plan(
     change: &mut Change<'_>,
+    caller: &Caller,
     app: &str,
     promotion: &Promotion,
     author: &Author,
 ) -> Result<Plan> {
     let id = store::apps::find_id(change.tx(), app).await?;
     let app = store::apps::lock(change, &id).await?;
-    let (from, source) = find_source(change, &app, promotion).await?;
+    let (from, source) = find_source(change, caller, &app, promotion).await?;
+    check::fields::strategy(caller, app.strategy)?;
     store::deployments::refuse_concurrent(change, &app).await?;
     let source_id = source.id.as_ref().map_or("", |id| id.as_str());
     let Some(artifact) = store::artifacts::of_release(change.tx(), source_id).await?.pop() else {
@@ -102,13 +106,16 @@ async fn plan(
         None => (Release::default(), false),
     };
     let mut release = build::release(&app, &current, &source, &artifact);
-    avoid_taken_services(change, &app, &mut release).await?;
+    avoid_taken_services(change, caller, &app, &mut release).await?;
     super::complete(change, &id, &mut release).await?;
     let name = description::build_name(&Release::default(), &source);
     let text = format!("Promote {} {}: {name}", from.name, source.label());
     release.description = description::single_line(&text, description::MAX_LENGTH);
     release.author = author.name();
-    let release = super::store_checked(change, &id, release).await?;
+    for artifact in &release.artifacts {
+        store::artifacts::add_owner(change, artifact, &id).await?;
+    }
+    let release = super::store_checked(change, caller, &app, release, &current).await?;
     let first_counts = if is_scaled {
         ProcessCounts::new()
     } else {
@@ -133,11 +140,12 @@ async fn plan(
 /// The app and the release that have the build. The release cannot be deleted until the transaction ends.
 async fn find_source(
     change: &Change<'_>,
+    caller: &Caller,
     target: &App,
     promotion: &Promotion,
 ) -> Result<(App, Release)> {
     let missing = Error::invalid(format!("app {:?} not found", promotion.from));
-    let from = store::apps::find(change.tx(), &promotion.from).await;
+    let from = caller.app(change.tx(), &promotion.from, Role::Deployer).await;
     let from = from.map_err(|error| error.if_not_found(missing))?;
     let name = &from.name;
     if let Some(system) = [&from, target].into_iter().find(|app| app.is_system()) {
@@ -165,13 +173,18 @@ async fn find_source(
 }
 
 /// Gives a process type the service `APP--TYPE` if another app owns `APP-TYPE`, as a push does.
-async fn avoid_taken_services(change: &Change<'_>, app: &App, release: &mut Release) -> Result<()> {
+async fn avoid_taken_services(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    release: &mut Release,
+) -> Result<()> {
     let id = store::apps::id(app)?;
     for (name, process) in &mut release.processes {
         let usual = service_name(&app.name, name);
         if process.service != usual
             || store::services::is_named(change.tx(), id.as_str(), &usual).await?
-            || store::services::other_owner(change, &id, &usual).await?.is_none()
+            || super::services::other_owner(change, caller, app, &usual).await?.is_none()
         {
             continue;
         }

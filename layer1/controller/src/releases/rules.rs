@@ -2,27 +2,38 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{ProcessType, Release, limits_too_low};
-use kit_ids::AppId;
+use controller_api::{App, ProcessType, Release, limits_too_low};
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
-use crate::releases::services;
-use crate::store;
+use crate::releases::{namespace, services};
 use crate::store::change::Change;
+use crate::{check, store};
 
-/// Refuses a release with a limit of zero, with another app's service, or with a new limit so low that no job could
-/// start. A limit that the current release has already is accepted, so that a change of one process type is not
-/// refused because of another.
-pub(crate) async fn check(change: &Change<'_>, app: &AppId, release: &Release) -> Result<()> {
-    let current = store::apps::find(change.tx(), app.as_str()).await?.release;
-    let current = match &current {
-        Some(id) => Some(store::releases::find_any(change.tx(), id.as_str()).await?.processes),
-        None => None,
-    };
-    for (process_type, process) in &release.processes {
-        limits(process_type, process, current.as_ref())?;
+/// Refuses a release with something that the caller may not use, with another app's service, with a limit of zero, or
+/// with a new limit so low that no job could start. A limit that the current release has already is accepted, so that a
+/// change of one process type is not refused because of another.
+pub(crate) async fn check(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    release: &Release,
+    current: &Release,
+) -> Result<()> {
+    check::fields::release(caller, release, current)?;
+    if !caller.is_cluster_admin() {
+        let id = store::apps::id(app)?;
+        for artifact in &release.artifacts {
+            if !store::artifacts::is_usable_by(change.tx(), &id, artifact).await? {
+                return Err(Error::invalid("an artifact does not exist"));
+            }
+        }
     }
-    services::claim(change, app, release).await
+    for (process_type, process) in &release.processes {
+        limits(process_type, process, app.release.as_ref().map(|_| &current.processes))?;
+    }
+    namespace::check_release(change, caller, app, release, current).await?;
+    services::claim(change, caller, app, release).await
 }
 
 /// Refuses a release of which no job could start. It can be stored nevertheless, since it may never be scaled up.

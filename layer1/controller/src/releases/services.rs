@@ -12,34 +12,92 @@ use kit_ids::AppId;
 use kit_pg::GenericClient;
 use serde_json::json;
 
+use super::namespace;
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::change::Change;
 
 /// The process type that a default route points to.
-const WEB: &str = "web";
+pub(super) const WEB: &str = "web";
 
 /// Claims the services that a new release names for its app.
 ///
 /// # Errors
 /// When one of them belongs to another app. An app whose earlier releases name the service too keeps it.
-pub(crate) async fn claim(change: &Change<'_>, app: &AppId, release: &Release) -> Result<()> {
+pub(crate) async fn claim(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    release: &Release,
+) -> Result<()> {
+    let id = store::apps::id(app)?;
     // In one order for everybody, so that two releases never wait for each other.
     for (service, process) in named_by(release) {
-        let Some(owner) = store::services::other_owner(change, app, service).await? else {
+        let Some(owner) = other_owner(change, caller, app, service).await? else {
             continue;
         };
-        if !store::services::is_named(change.tx(), app.as_str(), service).await? {
-            return Err(taken(service, process, &owner));
+        if !store::services::is_named(change.tx(), id.as_str(), service).await? {
+            return Err(taken(service, process, caller.is_cluster_admin().then_some(&owner)));
         }
     }
     Ok(())
 }
 
+/// The name of another app that owns the service or could take its requests. Without one, the service is claimed.
+pub(super) async fn other_owner(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    service: &str,
+) -> Result<Option<String>> {
+    let is_admin = caller.is_cluster_admin();
+    if !is_admin {
+        store::services::lock_names(change).await?;
+    }
+    match rival(change.tx(), app, service, is_admin).await? {
+        None => store::services::other_owner(change, &store::apps::id(app)?, service).await,
+        found => Ok(found),
+    }
+}
+
+/// Whether a service is named after the app, and is either its own or of no concern to another app.
+pub(crate) async fn is_available_to(
+    db: &impl GenericClient,
+    app: &App,
+    service: &str,
+) -> Result<bool> {
+    let id = store::apps::id(app)?;
+    Ok(namespace::contains(app, service)
+        && (store::services::is_named(db, id.as_str(), service).await?
+            || !store::services::is_taken(db, service).await?
+                && rival(db, app, service, false).await?.is_none()))
+}
+
+/// The name of an app whose jobs can register in the service (`namespace`), or whose name is closer to it. Within a
+/// team, this does not apply to a cluster admin, nor to the service that the default route points to.
+async fn rival(
+    db: &impl GenericClient,
+    app: &App,
+    service: &str,
+    is_admin: bool,
+) -> Result<Option<String>> {
+    let is_trusted = is_admin || service == service_name(&app.name, WEB);
+    let own = namespace::own_prefix(app, service).unwrap_or(0);
+    let neighbors = store::services::neighbors(db, &store::apps::id(app)?, service).await?;
+    let rival = neighbors.into_iter().find(|other| {
+        let overlaps = other.uses || other.can_register || (!is_admin && other.prefix > own);
+        overlaps && !(is_trusted && other.team == app.team_name())
+    });
+    Ok(rival.map(|other| other.name))
+}
+
 /// The service that a new app's default route points to.
 pub(crate) async fn of_new_app(db: &impl GenericClient, app: &App) -> Result<String> {
     let usual = service_name(&app.name, WEB);
-    let is_taken = store::services::is_taken(db, &usual).await?;
+    let is_taken = store::services::is_taken(db, &usual).await?
+        || store::sharing::is_routed_by_other(db, &store::apps::id(app)?, &usual).await?;
+    let is_taken = is_taken || rival(db, app, &usual, true).await?.is_some();
     Ok(if is_taken { free_service_name(&app.name, WEB) } else { usual })
 }
 
@@ -102,9 +160,11 @@ pub(crate) fn named_by(release: &Release) -> BTreeMap<&str, &str> {
     of_process.filter(|(name, _)| !name.is_empty()).collect()
 }
 
-fn taken(service: &str, process: &str, owner: &str) -> Error {
+/// `owner` is `None` if the caller may not learn its name.
+fn taken(service: &str, process: &str, owner: Option<&String>) -> Error {
+    let app = owner.map_or_else(|| "another app".to_owned(), |name| format!("app {name:?}"));
     let text = format!(
-        "process {process:?} cannot have the service {service:?}: it belongs to app {owner:?}. \
+        "process {process:?} cannot have the service {service:?}: it belongs to {app}. \
          Rename the process or give it another service"
     );
     let detail = json!({ "field": "processes", "service": service, "app": owner });

@@ -7,27 +7,37 @@ use appliance_api::transfer::{MEDIA_TYPE, Transfer, encode};
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
-use controller_api::{CopyRequest, Provider};
+use controller_api::{CopyRequest, Provider, Role};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use kit_http::{ClientError, Json};
 
 use super::provisioning::{self, forwarded};
+use super::rights::{self, Need};
 use super::{find_of_app, find_of_provider, is_unsupported};
+use crate::auth::Caller;
 use crate::error::{Error, Result};
-use crate::protection;
 use crate::state::Controller;
+use crate::store::resources::Owned;
+use crate::{audit, protection};
+
+/// Deployers can read the data with the credentials in their app's variables anyway.
+const READ: Need = Need::User(Role::Deployer);
 
 /// `GET /providers/P/resources/:id/dump`: frames for clients that accept them. Others get the dump itself, and an
 /// aborted connection if it fails.
 pub(crate) async fn dump(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
-    let transfer = client(&controller, &provider).await?.dump(&resource.provisioned()).await;
+    let (provider, owned) = find_of_provider(&controller, &caller, &provider, &id, READ).await?;
+    let client = client(&controller, &provider).await?;
+    rights::note_in_audit(&controller.client().await?, &owned).await?;
+    audit::record_read(&controller).await?;
+    let transfer = client.dump(&owned.resource.provisioned()).await;
     if headers.get(ACCEPT).is_some_and(|accept| accept == MEDIA_TYPE) {
         return relay(provider, transfer);
     }
@@ -38,10 +48,12 @@ pub(crate) async fn dump(
 /// `PUT /providers/P/resources/:id/dump`
 pub(crate) async fn restore(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
     body: Body,
 ) -> Result<Response> {
-    let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
+    let (provider, Owned { resource, .. }) =
+        find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
     let (client, resource) = (client(&controller, &provider).await?, resource.provisioned());
     let transfer =
@@ -52,15 +64,19 @@ pub(crate) async fn restore(
 /// `POST /providers/P/resources/:id/copy`
 pub(crate) async fn copy(
     controller: Controller,
+    caller: Caller,
     Path((name, id)): Path<(String, String)>,
     Json(CopyRequest { from }): Json<CopyRequest>,
 ) -> Result<Response> {
-    let (provider, resource) = find_of_provider(&controller, &name, &id).await?;
+    let (provider, Owned { resource, .. }) =
+        find_of_provider(&controller, &caller, &name, &id, Need::Owner).await?;
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
     let unknown =
         Error::field("from", format!("{from} is not a resource of provider {}", provider.name));
-    let source = find_of_provider(&controller, &name, from.as_str()).await;
-    let (_, source) = source.map_err(|error| error.if_not_found(unknown))?;
+    let source = find_of_provider(&controller, &caller, &name, from.as_str(), READ).await;
+    let (_, Owned { resource: source, .. }) =
+        source.map_err(|error| error.if_not_found(unknown))?;
+    audit::note("from", &from);
     let client = client(&controller, &provider).await?;
     let transfer = client.copy(&resource.provisioned(), &source.provisioned()).await;
     relay(provider, transfer)
@@ -69,9 +85,11 @@ pub(crate) async fn copy(
 /// `POST /apps/A/resources/:id/reset`
 pub(crate) async fn reset(
     controller: Controller,
+    caller: Caller,
     Path((app, id)): Path<(String, String)>,
 ) -> Result<Response> {
-    let (app, provider, resource) = find_of_app(&controller, &app, &id).await?;
+    let (app, provider, resource) =
+        find_of_app(&controller, &caller, &app, &id, Need::Owner).await?;
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
     tracing::info!(app = %app.name, resource = %id, "resetting a database");
     let transfer =

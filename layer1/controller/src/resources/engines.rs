@@ -6,11 +6,14 @@
 use std::time::Duration;
 
 use axum::extract::Path;
-use controller_api::{App, META_PROVIDER, ProcessCounts, Provider, ProviderStatus, ScaleRequest};
+use controller_api::{
+    App, META_PROVIDER, ProcessCounts, Provider, ProviderStatus, Role, ScaleRequest,
+};
 use kit_http::{ApiError, ClientError, ErrorCode, Json};
 use tokio::time::Instant;
 
 use super::provisioning::{self, forwarded};
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::formations::scaling::{self, Kind};
 use crate::state::Controller;
@@ -38,9 +41,15 @@ pub(crate) async fn get_status(
 /// `POST /providers/P/start`
 pub(crate) async fn post_start(
     controller: Controller,
+    caller: Caller,
     Path(provider): Path<String>,
 ) -> Result<Json<ProviderStatus>> {
     let provider = store::providers::find(&controller.client().await?, &provider).await?;
+    let managed = caller.visible(&controller.client().await?).await?.ids_with(Role::Admin);
+    if managed.is_some_and(|apps| apps.is_empty()) {
+        let error = ApiError::forbidden("starting an engine requires the role admin on an app");
+        return Err(error.with_detail(serde_json::json!({ "role": Role::Admin })).into());
+    }
     start(&controller, &provider).await?;
     status(&controller, &provider).await.map(Json)
 }

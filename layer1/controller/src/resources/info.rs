@@ -1,21 +1,25 @@
 //! The state of an app's database, from its provider, its servers and the controller's records.
 
 use axum::extract::Path;
-use controller_api::{App, Resource, ResourceInfo, ResourceUsage};
+use controller_api::{App, Resource, ResourceInfo, ResourceUsage, Role};
 use kit_http::Json;
 
 use super::find_of_app;
 use super::provisioning::{self, forwarded, reason};
-use crate::error::{Error, Result};
+use super::rights::Need;
+use crate::auth::Caller;
+use crate::error::{Error, Result, optional};
 use crate::state::Controller;
 use crate::{databases, store};
 
 /// `GET /apps/A/resources/:id/info`: also responds while the database is down, with the cause as its problem.
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path((app, id)): Path<(String, String)>,
 ) -> Result<Json<ResourceInfo>> {
-    let (app, provider, resource) = find_of_app(&controller, &app, &id).await?;
+    let (app, provider, resource) =
+        find_of_app(&controller, &caller, &app, &id, Need::User(Role::Viewer)).await?;
     let (client, provisioned) =
         (provisioning::client(&controller, &provider), resource.provisioned());
     let description = client.describe().await.map_err(|error| forwarded(&provider, &error))?;
@@ -28,14 +32,19 @@ pub(crate) async fn get(
     );
     let mut usage = usage.unwrap_or_else(|error| ResourceUsage {
         engine: description.engine,
-        problem: Some(reason(&error)),
+        problem: Some(provisioning::without_credentials(&provider, &reason(&error))),
         ..ResourceUsage::default()
     });
     let db = controller.client().await?;
     usage.backed_up_at = store::events::last_backup_of(&db, &[id.as_str()]).await?;
     let password = resource.env.get(&description.password_variable).filter(|it| !it.is_empty());
-    let mut shared_with = store::resources::app_names(&db, &resource, password).await?;
-    shared_with.retain(|name| *name != app.name);
+    let mut shared_with = Vec::new();
+    for name in store::resources::app_names(&db, &resource, password).await? {
+        let other = optional(store::apps::find(&db, &name).await)?;
+        if name != app.name && other.is_some_and(|other| caller.can(&other, Role::Viewer)) {
+            shared_with.push(name);
+        }
+    }
     let variables = url_variables(&db, &app, &resource, password).await?;
     let provider = provider.name;
     Ok(Json(ResourceInfo { id: resource.id, provider, usage, variables, shared_with, servers }))

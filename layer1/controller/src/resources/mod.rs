@@ -6,11 +6,12 @@ pub(crate) mod info;
 pub(crate) mod providers;
 pub(crate) mod provisioning;
 pub(crate) mod requests;
+pub(crate) mod rights;
 pub(crate) mod tunnel;
 
 use axum::extract::Path;
 use controller_api::{
-    App, EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage,
+    App, EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage, Role,
 };
 use kit_http::{ClientError, Json, Query};
 use kit_ids::{AppId, ProviderId, ResourceId};
@@ -19,60 +20,94 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result, optional};
 use crate::resources::provisioning::{Data, forwarded};
 use crate::resources::requests::ProvisionRequest;
+use crate::resources::rights::Need;
 use crate::state::{self, Controller};
 use crate::store::change::{Change, Op};
-use crate::{check, databases, protection, store};
+use crate::store::resources::Owned;
+use crate::{audit, check, databases, protection, store};
 
 /// `GET /resources`
-pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<Resource>>> {
-    store::resources::list(&controller.client().await?).await.map(Json)
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Resource>>> {
+    list_visible(&controller.client().await?, &caller, None).await
 }
 
 /// `GET /providers/P/resources`
 pub(crate) async fn list_of_provider(
     controller: Controller,
+    caller: Caller,
     Path(provider): Path<String>,
 ) -> Result<Json<Vec<Resource>>> {
     let client = controller.client().await?;
     let provider = provider_id(&store::providers::find(&client, &provider).await?)?;
-    store::resources::of_provider(&client, &provider).await.map(Json)
+    list_visible(&client, &caller, Some(&provider)).await
+}
+
+async fn list_visible(
+    db: &impl GenericClient,
+    caller: &Caller,
+    provider: Option<&ProviderId>,
+) -> Result<Json<Vec<Resource>>> {
+    let visible = caller.visible(db).await?;
+    let found = store::resources::list_owned(db, provider, visible.ids()).await?;
+    Ok(Json(found.into_iter().map(|owned| rights::shown(&visible, owned)).collect()))
 }
 
 /// `GET /apps/A/resources`
 pub(crate) async fn list_of_app(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<Resource>>> {
     let client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
-    store::resources::of_app(&client, &app).await.map(Json)
+    let (found, visible) =
+        (store::resources::of_app(&client, &app).await?, caller.visible(&client).await?);
+    // The owner is one of the attached apps.
+    let shown = |resource| rights::shown(&visible, Owned { resource, owner: None });
+    Ok(Json(found.into_iter().map(shown).collect()))
 }
 
 /// `GET /providers/P/resources/:id`
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<Resource>> {
     let client = controller.client().await?;
     store::providers::find(&client, &provider).await?;
-    store::resources::find(&client, &parse(&id)?).await.map(Json)
+    let owned = find(&client, &caller, &id, Need::User(Role::Viewer)).await?;
+    Ok(Json(rights::shown(&caller.visible(&client).await?, owned)))
 }
 
 /// `POST /providers/P/resources`: apps are looked up first, so that the provider creates nothing for unknown
 /// apps.
 pub(crate) async fn provision(
     controller: Controller,
+    caller: Caller,
     Path(provider): Path<String>,
     Json(body): Json<Value>,
 ) -> Result<Json<Resource>> {
     let request: ResourceReq = check::read(check::object(body)?)?;
     let client = controller.client().await?;
     let provider = store::providers::find(&client, &provider).await?;
-    let apps = find_apps(&client, &request.apps).await?;
+    let apps = find_apps(&client, &caller, &request.apps).await?;
     let mut config = request.config.unwrap_or_else(|| Value::Object(serde_json::Map::new()));
+    audit::note("provider", &provider.name);
+    if let Some(app) = apps.first() {
+        audit::set_app(app);
+    }
+    rights::check_provision(&client, &caller, &provider_id(&provider)?, &apps, &config).await?;
+    if let Some(removed) = config.get("restore") {
+        audit::note("restore", removed);
+    }
+    let apps: Vec<_> = apps.into_iter().filter_map(|app| app.id).collect();
+    if let Some(owner) = apps.first() {
+        crate::quotas::check_next_database(&client, owner).await?;
+    }
     // Providers may take minutes, and connections are few.
     drop(client);
     if let (Some(servers), Value::Object(config)) =
@@ -83,13 +118,14 @@ pub(crate) async fn provision(
     let request = ProvisionRequest::record(&controller.client().await?, provider, config).await?;
     let (reply, response) = oneshot::channel();
     let work = request.run(controller.clone(), apps, reply);
-    controller.tasks().spawn("provision", work);
+    controller.tasks().spawn("provision", crate::audit::in_request(work));
     response.await.map_err(|_| state::shutting_down())?.map(Json)
 }
 
 /// `GET /providers/P/removed-resources`
 pub(crate) async fn list_removed(
     controller: Controller,
+    caller: Caller,
     Path(provider): Path<String>,
 ) -> Result<Json<Vec<RemovedResource>>> {
     let provider = store::providers::find(&controller.client().await?, &provider).await?;
@@ -98,7 +134,12 @@ pub(crate) async fn list_removed(
     }
     let mut removed = provisioning::removed(controller.http(), &provider).await?;
     let provider = provider_id(&provider)?;
-    store::resources::add_former_apps(&controller.client().await?, &provider, &mut removed).await?;
+    let client = controller.client().await?;
+    if caller.is_cluster_admin() {
+        store::resources::add_former_apps(&client, &provider, &mut removed).await?;
+    } else {
+        removed = rights::filter_removed(&client, &caller, &provider, removed).await?;
+    }
     removed.sort_by_key(|resource| std::cmp::Reverse(resource.removed_at));
     Ok(Json(removed))
 }
@@ -106,9 +147,11 @@ pub(crate) async fn list_removed(
 /// `GET /providers/P/resources/:id/usage`
 pub(crate) async fn usage(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<ResourceUsage>> {
-    let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
+    let (provider, Owned { resource, .. }) =
+        find_of_provider(&controller, &caller, &provider, &id, Need::User(Role::Viewer)).await?;
     let usage = provisioning::client(&controller, &provider).usage(&resource.provisioned()).await;
     let mut usage = usage.map_err(|error| match is_unsupported(&error) {
         true => Error::NotFound,
@@ -130,18 +173,22 @@ fn is_unsupported(error: &ClientError) -> bool {
 /// `POST /providers/P/resources/:id/credentials`: the caller gives the new ones to the resource's apps.
 pub(crate) async fn rotate(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<Resource>> {
-    let (provider, resource) = find_of_provider(&controller, &provider, &id).await?;
+    let (provider, Owned { resource, owner }) =
+        find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
     for app in &resource.apps {
         if store::apps::find(&controller.client().await?, app.as_str()).await?.is_system() {
             let why = "cannot rotate the credentials of a system app's resource: the platform needs them to deploy the new ones";
             return Err(Error::invalid(why));
         }
     }
+    let visible = caller.visible(&controller.client().await?).await?;
     // The old password stops working, so the new one must be stored even if the client disconnects.
     let work = replace_credentials(controller.clone(), provider, id, resource);
-    controller.finish("rotate credentials", work).await.map(Json)
+    let resource = controller.finish("rotate credentials", work).await?;
+    Ok(Json(rights::shown(&visible, Owned { resource, owner })))
 }
 
 async fn replace_credentials(
@@ -171,26 +218,44 @@ async fn replace_credentials(
     Ok(resource)
 }
 
+/// The only lookup of a resource by its ID.
+async fn find(db: &impl GenericClient, caller: &Caller, id: &str, need: Need) -> Result<Owned> {
+    let owned = store::resources::find(db, &parse(id)?).await?;
+    rights::require(db, caller, &owned, need).await?;
+    if need == Need::Owner {
+        rights::note_in_audit(db, &owned).await?;
+    }
+    Ok(owned)
+}
+
 async fn find_of_provider(
     controller: &Controller,
+    caller: &Caller,
     provider: &str,
     id: &str,
-) -> Result<(Provider, Resource)> {
+    need: Need,
+) -> Result<(Provider, Owned)> {
     let client = controller.client().await?;
     let provider = store::providers::find(&client, provider).await?;
-    let resource = store::resources::find(&client, &parse(id)?).await?;
-    if resource.provider == provider.id { Ok((provider, resource)) } else { Err(Error::NotFound) }
+    let owned = find(&client, caller, id, need).await?;
+    if owned.resource.provider == provider.id {
+        Ok((provider, owned))
+    } else {
+        Err(Error::NotFound)
+    }
 }
 
 /// A resource that is attached to the app. Those of other apps are not found.
 async fn find_of_app(
     controller: &Controller,
+    caller: &Caller,
     app: &str,
     id: &str,
+    need: Need,
 ) -> Result<(App, Provider, Resource)> {
     let client = controller.client().await?;
     let app = store::apps::find(&client, app).await?;
-    let resource = store::resources::find(&client, &parse(id)?).await?;
+    let Owned { resource, .. } = find(&client, caller, id, need).await?;
     if !resource.apps.contains(&store::apps::id(&app)?) {
         return Err(Error::NotFound);
     }
@@ -201,6 +266,7 @@ async fn find_of_app(
 /// `PUT /providers/P/resources/:id`: stores a resource that was created elsewhere.
 pub(crate) async fn put(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
     Json(body): Json<Value>,
 ) -> Result<Json<Resource>> {
@@ -218,7 +284,9 @@ pub(crate) async fn put(
     }
     let mut client = controller.client().await?;
     let provider = store::providers::find(&client, &provider).await?.id;
-    let apps = find_apps(&client, &apps.unwrap_or_default()).await?;
+    let apps = find_apps(&client, &caller, &apps.unwrap_or_default()).await?;
+    let apps = apps.into_iter().filter_map(|app| app.id).collect();
+    audit::note("external_id", &resource.external_id);
     let mut change = Change::begin(&mut client).await?;
     let resource =
         store::resources::insert(&mut change, Resource { provider, apps, ..resource }).await?;
@@ -237,29 +305,38 @@ pub(crate) struct Removal {
 /// `now=true`. With `app=A`, the request fails unless that app has the resource.
 pub(crate) async fn delete(
     controller: Controller,
+    caller: Caller,
     Path((provider, id)): Path<(String, String)>,
     Query(removal): Query<Removal>,
 ) -> Result<Json<Resource>> {
     let client = controller.client().await?;
     store::providers::find(&client, &provider).await?;
-    let resource = store::resources::find(&client, &parse(&id)?).await?;
+    let owned = find(&client, &caller, &id, Need::Owner).await?;
+    let resource = owned.resource.clone();
     if let Some(app) = &removal.app {
-        check_owner(&client, &resource, app).await?;
+        check_attached(&client, &caller, &resource, app).await?;
     }
     protection::data::check_resource_removal(&client, &resource).await?;
+    let visible = caller.visible(&client).await?;
     drop(client);
     let data = if removal.now.as_deref() == Some("true") { Data::Destroy } else { Data::Keep };
+    audit::note("destroy", data == Data::Destroy);
     let work = {
-        let (controller, resource) = (controller.clone(), resource.clone());
+        let controller = controller.clone();
         async move { remove(&controller, &resource, data).await }
     };
     controller.finish("remove resource", work).await?;
-    Ok(Json(resource))
+    Ok(Json(rights::shown(&visible, owned)))
 }
 
-async fn check_owner(db: &impl GenericClient, resource: &Resource, app: &str) -> Result<()> {
+async fn check_attached(
+    db: &impl GenericClient,
+    caller: &Caller,
+    resource: &Resource,
+    app: &str,
+) -> Result<()> {
     let unknown = || Error::field("app", format!("{app:?} does not exist"));
-    let app = optional(store::apps::find(db, app).await)?.ok_or_else(unknown)?;
+    let app = optional(caller.app(db, app, Role::Viewer).await)?.ok_or_else(unknown)?;
     if resource.apps.contains(&store::apps::id(&app)?) {
         return Ok(());
     }
@@ -295,48 +372,51 @@ async fn remove(controller: &Controller, resource: &Resource, data: Data) -> Res
 /// `PUT /providers/P/resources/:id/apps/:app`
 pub(crate) async fn add_app(
     controller: Controller,
+    caller: Caller,
     Path((provider, id, app)): Path<(String, String, String)>,
 ) -> Result<Json<Resource>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let (mut resource, app) = find_both(change.tx(), &provider, &id, &app).await?;
-    store::resources::link(&change, &resource, std::slice::from_ref(&app)).await?;
-    resource.apps.push(app.clone());
-    change.announce(Some(&app), EventType::Resource, id, Op::Update, &resource)?;
+    store::providers::find(change.tx(), &provider).await?;
+    let mut owned = find(change.tx(), &caller, &id, Need::Owner).await?;
+    let app = caller.app(change.tx(), &app, Role::Admin).await?;
+    rights::check_link(change.tx(), &caller, &owned, &app).await?;
+    audit::note("attached", &app.name);
+    let app = store::apps::id(&app)?;
+    store::resources::link(&change, &owned.resource, std::slice::from_ref(&app)).await?;
+    owned.resource.apps.push(app.clone());
+    change.announce(Some(&app), EventType::Resource, id, Op::Update, &owned.resource)?;
+    let visible = caller.visible(change.tx()).await?;
     change.commit().await?;
-    Ok(Json(resource))
+    Ok(Json(rights::shown(&visible, owned)))
 }
 
 /// `DELETE /providers/P/resources/:id/apps/:app`
 pub(crate) async fn remove_app(
     controller: Controller,
+    caller: Caller,
     Path((provider, id, app)): Path<(String, String, String)>,
 ) -> Result<Json<Resource>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let (mut resource, app) = find_both(change.tx(), &provider, &id, &app).await?;
+    store::providers::find(change.tx(), &provider).await?;
+    let Owned { mut resource, owner } =
+        find(change.tx(), &caller, &id, Need::User(Role::Viewer)).await?;
+    let app = store::apps::id(&caller.app(change.tx(), &app, Role::Admin).await?)?;
     store::resources::unlink(&change, &id, &app).await?;
     protection::data::check_resource_unlink(change.tx(), &resource, &app).await?;
     resource.apps.retain(|other| *other != app);
     change.announce(Some(&app), EventType::ResourceAppDeletion, id, Op::Other, &resource)?;
+    let visible = caller.visible(change.tx()).await?;
     change.commit().await?;
-    Ok(Json(resource))
+    Ok(Json(rights::shown(&visible, Owned { resource, owner })))
 }
 
-async fn find_both(
-    db: &impl GenericClient,
-    provider: &str,
-    id: &str,
-    app: &str,
-) -> Result<(Resource, AppId)> {
-    store::providers::find(db, provider).await?;
-    Ok((store::resources::find(db, &parse(id)?).await?, store::apps::find_id(db, app).await?))
-}
-
-async fn find_apps(db: &impl GenericClient, names: &[String]) -> Result<Vec<AppId>> {
+/// The apps that are to get a resource.
+async fn find_apps(db: &impl GenericClient, caller: &Caller, names: &[String]) -> Result<Vec<App>> {
     let mut found = Vec::with_capacity(names.len());
     for name in names {
-        found.push(store::apps::find_id(db, name).await.map_err(|error| {
+        found.push(caller.app(db, name, Role::Admin).await.map_err(|error| {
             error.if_not_found(Error::field("apps", format!("{name:?} does not exist")))
         })?);
     }

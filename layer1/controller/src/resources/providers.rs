@@ -5,10 +5,11 @@ use controller_api::{EventType, Provider};
 use kit_http::Json;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
-use crate::{check, store};
+use crate::{audit, check, store};
 
 /// `POST /providers`
 pub(crate) async fn create(
@@ -29,20 +30,29 @@ pub(crate) async fn create(
     let mut change = Change::begin(&mut client).await?;
     let provider = store::providers::insert(&change, &provider).await?;
     let id = provider.id.as_ref().ok_or(Error::NotFound)?;
+    audit::note("provider", &provider.name);
     change.announce(None, EventType::Provider, id, Op::Create, &provider)?;
     change.commit().await?;
     Ok(Json(provider))
 }
 
 /// `GET /providers`
-pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<Provider>>> {
-    store::providers::list(&controller.client().await?).await.map(Json)
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Provider>>> {
+    let providers = store::providers::list(&controller.client().await?).await?;
+    Ok(Json(providers.into_iter().map(|provider| shown(&caller, provider)).collect()))
 }
 
 /// `GET /providers/:id-or-name`
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path(provider): Path<String>,
 ) -> Result<Json<Provider>> {
-    store::providers::find(&controller.client().await?, &provider).await.map(Json)
+    let provider = store::providers::find(&controller.client().await?, &provider).await?;
+    Ok(Json(shown(&caller, provider)))
+}
+
+/// A provider's URL may contain a password.
+fn shown(caller: &Caller, provider: Provider) -> Provider {
+    if caller.is_cluster_admin() { provider } else { Provider { url: String::new(), ..provider } }
 }

@@ -110,6 +110,15 @@ pub(crate) fn reason(error: &ClientError) -> String {
     error.api().map_or_else(|| kit_diagnostics::with_causes(error), |error| error.message.clone())
 }
 
+/// A message without the credentials and the query of the provider's URL, which only cluster admins may see.
+pub(crate) fn without_credentials(provider: &Provider, message: &str) -> String {
+    let (address, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
+    let user = address.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+    let secrets = [user.map_or("", |(user, _)| user), query];
+    let secrets = secrets.into_iter().filter(|secret| !secret.is_empty());
+    secrets.fold(message.to_owned(), |message, secret| message.replace(secret, "…"))
+}
+
 /// A provider's error for the client. Its codes 401 and 404 would be mistaken for the controller's own.
 pub(crate) fn forwarded(provider: &Provider, error: &ClientError) -> ApiError {
     match error.api() {
@@ -118,7 +127,11 @@ pub(crate) fn forwarded(provider: &Provider, error: &ClientError) -> ApiError {
         }
         _ => ApiError::new(
             ErrorCode::Unknown,
-            format!("provider {}: {}", provider.name, reason(error)),
+            format!(
+                "provider {}: {}",
+                provider.name,
+                without_credentials(provider, &reason(error))
+            ),
         ),
     }
 }

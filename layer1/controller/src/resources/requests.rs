@@ -94,6 +94,9 @@ impl ProvisionRequest {
             // Earlier attempts to restore this resource have nothing left to undo.
             store::provision_requests::delete_restores(&change, &self.provider, &external_id)
                 .await?;
+            if let Some(owner) = resource.apps.first() {
+                crate::quotas::check_new_database(&change, owner).await?;
+            }
             change.commit().await?;
             Ok(resource)
         };

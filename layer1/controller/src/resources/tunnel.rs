@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::{Path, Request};
 use axum::response::Response;
+use controller_api::Role;
 use controller_api::tunnel::{MAX_CONNECTIONS, PROTOCOL, relay};
 use http::header::UPGRADE;
 use kit_http::{ApiError, accept_upgrade};
@@ -17,6 +18,8 @@ use kit_ids::AppId;
 use tokio::net::TcpStream;
 
 use super::find_of_app;
+use super::rights::Need;
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::{databases, store};
@@ -57,11 +60,13 @@ impl Slots {
 /// `POST /apps/A/resources/:id/tunnel`
 pub(crate) async fn open(
     controller: Controller,
+    caller: Caller,
     Path((app, id)): Path<(String, String)>,
     Extension(slots): Extension<Slots>,
     mut request: Request,
 ) -> Result<Response> {
-    let (app, _, resource) = find_of_app(&controller, &app, &id).await?;
+    let (app, _, resource) =
+        find_of_app(&controller, &caller, &app, &id, Need::User(Role::Deployer)).await?;
     if request.headers().get(UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {
         return Err(Error::invalid(format!(
             "a tunnel requires the header `Upgrade: {PROTOCOL}`: check that no proxy removes it"
@@ -81,6 +86,7 @@ pub(crate) async fn open(
         let Ok(client) = upgrading.connection().await else { return };
         tokio::select! {
             () = relay(client, server) => {}
+            () = caller.revoked(&controller) => {}
             () = until_replaced(&controller, &service, &address) => {}
         }
     });

@@ -8,7 +8,7 @@ use super::routers::{self, Wait};
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::Change;
-use crate::{protection, store};
+use crate::{audit, protection, store};
 
 /// The limit for the copies of one app's page in the list of all routes.
 const MAX_COPIES: usize = 16 << 20;
@@ -66,6 +66,7 @@ async fn save(
         return Err(Error::field("page", problem));
     }
     store::routes::announce_app(&mut change, &id).await?;
+    audit::note("enabled", stored.enabled);
     change.commit().await?;
     tracing::info!(app = %app.name, enabled = stored.enabled, "maintenance mode set");
     Ok(stored)

@@ -1,11 +1,14 @@
 //! Routes of apps: the domains, paths and ports that point to services. `router_api` checks a route by itself;
-//! this module checks it against other routes, and stores it.
+//! this module checks it against other routes and the caller's rights, and stores it.
 
 mod certificates;
+mod domains;
 pub(crate) mod maintenance;
 mod managed;
 mod redirects;
+mod rights;
 pub(crate) mod routers;
+mod secrets;
 
 use axum::extract::Path;
 use bytes::Bytes;
@@ -16,35 +19,45 @@ use kit_ids::{AppId, RouteId};
 use kit_pg::PgError;
 use router_api::{RouteBodyError, RouteRefusal, WARNING_HEADER};
 
-use crate::certificate_orders::CertificateSettings;
+pub(crate) use self::domains::ClusterDomain;
+pub(crate) use self::rights::{check_default_domain, check_tcp_limit};
+use crate::auth::Caller;
 use crate::error::{Error, Result};
-use crate::protection;
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::store::{self, rows};
+use crate::{audit, protection};
 
 /// A stored route with warnings about it.
 type Stored = (HeaderMap, Json<Route>);
 
 /// `GET /routes`
-pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<Route>>> {
-    store::routes::list(&controller.client().await?).await.map(Json)
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Route>>> {
+    let client = controller.client().await?;
+    let routes = match caller.visible(&client).await?.ids() {
+        Some(apps) => store::routes::of_apps(&client, &apps).await?,
+        None => store::routes::list(&client).await?,
+    };
+    Ok(Json(routes.into_iter().map(|route| secrets::shown(&caller, route)).collect()))
 }
 
 /// `GET /apps/A/routes`
 pub(crate) async fn list_of_app(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<Route>>> {
     let client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let routes = store::routes::of_app(&client, &app).await?;
-    Ok(Json(routes.into_iter().map(Route::without_page).collect()))
+    let shown = |route: Route| secrets::shown(&caller, route.without_page());
+    Ok(Json(routes.into_iter().map(shown).collect()))
 }
 
 /// `POST /apps/A/routes`
 pub(crate) async fn create(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -52,24 +65,28 @@ pub(crate) async fn create(
     is_json(&headers)?;
     let app = store::apps::find_id(&controller.client().await?, &app).await?;
     let route = Route::from_create_body(&body).map_err(|error| body_error(&error))?;
-    let stored = create_for(&controller, &app, route).await?;
-    Ok((warnings(&stored), Json(stored)))
+    let route = Route { restricted: !caller.is_cluster_admin(), ..route };
+    let stored = commit_new(&controller, Some(&caller), &app, route).await?;
+    Ok((warnings(&stored), Json(secrets::shown(&caller, stored))))
 }
 
 /// `GET /apps/A/routes/:type/:id`
 pub(crate) async fn get(
     controller: Controller,
+    caller: Caller,
     Path((app, kind, id)): Path<(String, String, String)>,
 ) -> Result<Json<Route>> {
     let client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let (kind, id) = key(&kind, &id)?;
-    store::routes::find_of(&client, &app, kind, &id).await.map(Route::without_page).map(Json)
+    let route = store::routes::find_of(&client, &app, kind, &id).await?;
+    Ok(Json(secrets::shown(&caller, route.without_page())))
 }
 
 /// `PUT /apps/A/routes/:type/:id`
 pub(crate) async fn update(
     controller: Controller,
+    caller: Caller,
     Path((app, kind, id)): Path<(String, String, String)>,
     headers: HeaderMap,
     body: Bytes,
@@ -78,20 +95,24 @@ pub(crate) async fn update(
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let (kind, id) = key(&kind, &id)?;
-    let wanted =
+    let mut wanted =
         Route::from_update_body(&body, kind, id.clone()).map_err(|error| body_error(&error))?;
     let mut change = Change::begin(&mut client).await?;
     store::routes::lock(&change).await?;
     let stored = store::routes::find_of(change.tx(), &app, kind, &id).await?;
     protection::routes::check_change(controller.config(), &stored, Some(&wanted))?;
+    secrets::restore(&caller, &mut wanted, &stored);
     let is_new_pair = wanted.wanted_certificate().is_some();
-    let orders = controller.config().certificates.as_ref();
-    let route = replace(&change, orders, &app, &stored, wanted).await?;
-    redirects::refuse_loop(&change, &route).await?;
+    let route = replace(&controller, &change, &caller, &app, &stored, wanted).await?;
+    redirects::refuse_loop(&change, Some(&caller), &route).await?;
+    note_in_audit(&route);
+    if is_new_pair {
+        audit::note("new_certificate", true);
+    }
     change.announce(Some(&app), EventType::Route, &id, Op::Update, &route)?;
     change.commit().await?;
     let warnings = if is_new_pair { warnings(&route) } else { HeaderMap::new() };
-    Ok((warnings, Json(route.without_page())))
+    Ok((warnings, Json(secrets::shown(&caller, route.without_page()))))
 }
 
 /// `DELETE /apps/A/routes/:type/:id`
@@ -108,28 +129,53 @@ pub(crate) async fn delete(
     protection::routes::check_change(controller.config(), &route, None)?;
     refuse_orphans(&change, &route).await?;
     store::routes::delete(&change, &id).await?;
+    note_in_audit(&route);
     change.announce(Some(&app), EventType::RouteDeletion, &id, Op::Other, &route)?;
     change.commit().await?;
     Ok(())
 }
 
+/// Stores a route that the controller has chosen, without checking the caller's rights.
 pub(crate) async fn create_for(
     controller: &Controller,
+    app: &AppId,
+    route: Route,
+) -> Result<Route> {
+    commit_new(controller, None, app, route).await
+}
+
+/// Like [`create_for`], in the caller's transaction.
+pub(crate) async fn create_in(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    app: &AppId,
+    route: Route,
+) -> Result<Route> {
+    insert(controller, change, None, app, route).await
+}
+
+async fn commit_new(
+    controller: &Controller,
+    caller: Option<&Caller>,
     app: &AppId,
     route: Route,
 ) -> Result<Route> {
     let requested = route.clone();
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let stored = create_in(controller, &mut change, app, route).await?;
+    let stored = insert(controller, &mut change, caller, app, route).await?;
+    if caller.is_some() {
+        note_in_audit(&stored);
+    }
     change.commit().await.map_err(|error| duplicate(error, &requested))?;
     Ok(stored)
 }
 
-/// Checks and stores a route in the caller's transaction.
-pub(crate) async fn create_in(
+/// Checks and stores a route. `caller` is `None` for one that the controller has chosen.
+async fn insert(
     controller: &Controller,
     change: &mut Change<'_>,
+    caller: Option<&Caller>,
     app: &AppId,
     mut route: Route,
 ) -> Result<Route> {
@@ -142,7 +188,15 @@ pub(crate) async fn create_in(
     protection::routes::check_new(controller.config(), &route)?;
     store::routes::lock(change).await?;
     keep_service(change, app, &mut route).await?;
-    store::routes::check_conflicts(change, &mut route, None).await?.map_err(refused)?;
+    if let Some(caller) = caller {
+        rights::check(controller, change, caller, app, &route, None).await?;
+    }
+    if let Err(refusal) = store::routes::check_conflicts(change, &mut route, None).await? {
+        return Err(refused(rights::conceal(change.tx(), caller, refusal).await?));
+    }
+    if is_whole_domain(&route) {
+        store::certificate_orders::discard_foreign(change, app, &route.domain).await?;
+    }
     route.certificate = match route.wanted_certificate() {
         Some(pair) => certificates::store(change, orders, &route, pair).await?,
         // An empty certificate counts as none and is returned as sent.
@@ -152,7 +206,7 @@ pub(crate) async fn create_in(
     let mut stored = store::routes::insert(change, route).await?;
     let id = stored.id.clone().ok_or(Error::NotFound)?;
     let announced = store::routes::find(change.tx(), &id).await?;
-    redirects::refuse_loop(change, &announced).await?;
+    redirects::refuse_loop(change, caller, &announced).await?;
     stored.managed_certificate.clone_from(&announced.managed_certificate);
     stored.maintenance.clone_from(&announced.maintenance);
     change.announce(Some(app), EventType::Route, &id, Op::Create, &announced)?;
@@ -181,8 +235,31 @@ pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Resul
     Ok(found)
 }
 
+fn is_whole_domain(route: &Route) -> bool {
+    route.kind == RouteKind::Http && route.path == "/"
+}
+
+/// The domain and path, or the port.
+fn label(route: &Route) -> String {
+    match route.kind {
+        RouteKind::Http => format!("{}{}", route.domain, route.path.trim_end_matches('/')),
+        RouteKind::Tcp => format!("tcp:{}", route.port),
+    }
+}
+
+fn note_in_audit(route: &Route) {
+    audit::note("route", label(route));
+    audit::note("service", &route.service);
+    if let Some(domain) = &route.redirect_to {
+        audit::note("redirect_to", domain);
+    }
+    if let Some(settings) = route.settings.as_ref().filter(|settings| !settings.users.is_empty()) {
+        audit::note("users", Vec::from_iter(settings.users.iter().map(|user| &user.name)));
+    }
+}
+
 async fn refuse_orphans(change: &Change<'_>, route: &Route) -> Result<()> {
-    if route.kind != RouteKind::Http || route.path != "/" {
+    if !is_whole_domain(route) {
         return Ok(());
     }
     let has_paths = store::routes::has_paths(change, route).await?;
@@ -191,13 +268,14 @@ async fn refuse_orphans(change: &Change<'_>, route: &Route) -> Result<()> {
 
 /// Domain and draining cannot change; a body without a certificate keeps the stored one.
 async fn replace(
+    controller: &Controller,
     change: &Change<'_>,
-    orders: Option<&CertificateSettings>,
+    caller: &Caller,
     app: &AppId,
     stored: &Route,
     wanted: Route,
 ) -> Result<Route> {
-    let requested = wanted.clone();
+    let (requested, orders) = (wanted.clone(), controller.config().certificates.as_ref());
     if wanted.kind == RouteKind::Http
         && store::routes::normal(&wanted.domain) != store::routes::normal(&stored.domain)
     {
@@ -221,10 +299,18 @@ async fn replace(
     if route.service != stored.service {
         keep_service(change, app, &mut route).await?;
     }
+    let is_same_service = route.service == stored.service;
+    route.restricted = if is_same_service { stored.restricted } else { !caller.is_cluster_admin() };
+    rights::check(controller, change, caller, app, &route, Some(stored)).await?;
     let id = stored.id.clone().ok_or(Error::NotFound)?;
-    if !stored.shadowed {
-        let checked = store::routes::check_conflicts(change, &mut route, Some(&id)).await?;
-        checked.map_err(|refusal| refuse(&refusal, &requested))?;
+    if !stored.shadowed
+        && let Err(refusal) = store::routes::check_conflicts(change, &mut route, Some(&id)).await?
+    {
+        let refusal = rights::conceal(change.tx(), Some(caller), refusal).await?;
+        return Err(refuse(&refusal, &requested));
+    }
+    if is_whole_domain(&route) && !is_whole_domain(stored) && !stored.shadowed {
+        store::certificate_orders::discard_foreign(change, app, &route.domain).await?;
     }
     if stored.path == "/" && route.path != "/" {
         refuse_orphans(change, stored).await?;

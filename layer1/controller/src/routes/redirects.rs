@@ -4,20 +4,26 @@ use ::routes::{DEFAULT_PORT, Domain, Matcher, PathPrefix, Redirect, Rule, Table}
 use controller_api::{Route, RouteKind};
 use router_api::RouteRefusal;
 
+use crate::auth::Caller;
 use crate::error::Result;
 use crate::store;
 use crate::store::change::Change;
 
-/// Checks a route that was stored in this transaction. Loops that it is not part of do not count.
-pub(super) async fn refuse_loop(change: &Change<'_>, changed: &Route) -> Result<()> {
+/// Checks a route that was stored in this transaction. Loops that it is not part of do not count. Only cluster
+/// admins are told where the loop was found, because that may be a route of a hidden app.
+pub(super) async fn refuse_loop(
+    change: &Change<'_>,
+    caller: Option<&Caller>,
+    changed: &Route,
+) -> Result<()> {
     if changed.redirect_to.is_none() {
         return Ok(());
     }
     let all = store::routes::list(change.tx()).await?;
-    match looping_site(&all, changed) {
-        Some(site) => Err(super::refuse(&RouteRefusal::RedirectLoop(site), changed)),
-        None => Ok(()),
-    }
+    let Some(site) = looping_site(&all, changed) else { return Ok(()) };
+    let site =
+        if caller.is_none_or(Caller::is_cluster_admin) { site } else { super::label(changed) };
+    Err(super::refuse(&RouteRefusal::RedirectLoop(site), changed))
 }
 
 /// A domain and path whose requests would pass `changed` again and again.

@@ -1,21 +1,18 @@
 //! Runs before every handler: cross-origin headers, authentication, redirects of paths with trailing slashes,
-//! and refusal while the database is not ready. A build's token gives access to one request: the creation of
-//! its artifact.
+//! and refusal while the database is not ready. Authorization follows in `crate::auth::guard`.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use http::header::{AUTHORIZATION, HeaderName, HeaderValue, LOCATION, ORIGIN};
+use http::header::{HeaderName, HeaderValue, LOCATION, ORIGIN};
 use http::{HeaderMap, Method, StatusCode};
-use kit_auth::{Credentials, Holder};
-use kit_clock::{Clock as _, SystemClock};
 
+use crate::auth::{self, Guarded, Identity};
 use crate::databases;
 use crate::state::Controller;
 
 const CA_CERT: &str = "/ca-cert";
 const PING: &str = "/ping";
-const ARTIFACTS: &str = "/artifacts";
 
 /// Preflight requests and `/ping` need no key; all other requests are authenticated before
 /// anything else about them is checked.
@@ -37,45 +34,34 @@ pub(crate) async fn admit(
 }
 
 async fn decide(controller: &Controller, mut request: Request, next: Next) -> Response {
-    let path = request.uri().path();
-    if path == PING {
+    if request.uri().path() == PING {
         return StatusCode::OK.into_response();
     }
-    let credentials = credentials(request.headers());
-    let is_public = path == CA_CERT && is_anonymous(request.headers(), credentials.as_ref());
-    let now = SystemClock::start().wall();
-    match credentials.and_then(|given| controller.config().keys.holder(&given, now)) {
-        Some(Holder::Key) => {}
-        Some(Holder::Build(scope)) if request.method() == Method::POST && path == ARTIFACTS => {
-            request.extensions_mut().insert(scope);
-        }
-        None if is_public => {}
-        Some(Holder::Build(_)) | None => return StatusCode::UNAUTHORIZED.into_response(),
-    }
+    let caller = match auth::authenticate(controller, request.headers()).await {
+        Ok(caller) => caller,
+        Err(error) => return auth::refusal(error),
+    };
+    let (is_authenticated, is_anonymous) =
+        (caller.is_authenticated(), matches!(caller.identity, Identity::Anonymous));
+    request.extensions_mut().insert(caller);
     let path = request.uri().path();
-    if path.len() > 1 && path.ends_with('/') {
+    if !is_authenticated && path == kit_http::STATUS_PATH {
+        return auth::unauthorized();
+    }
+    if is_authenticated && path.len() > 1 && path.ends_with('/') {
         return without_slash(&request);
     }
     let works_without = [CA_CERT, kit_http::STATUS_PATH].contains(&path);
     let needs_database = !works_without && !path.starts_with(databases::PATHS);
-    if needs_database && !controller.is_ready() {
-        let text = "the database is not available yet, try again";
-        return kit_http::ApiError::service_unavailable(text).into_response();
+    if needs_database && !is_anonymous && !controller.is_ready() {
+        return auth::not_ready().into_response();
     }
-    next.run(request).await
-}
-
-fn credentials(headers: &HeaderMap) -> Option<Credentials> {
-    Credentials::parse(headers.get(AUTHORIZATION)?.to_str().ok()?)
-}
-
-/// Whether the request has no key at all, as opposed to a wrong one.
-fn is_anonymous(headers: &HeaderMap, credentials: Option<&Credentials>) -> bool {
-    match credentials {
-        None => !headers.contains_key(AUTHORIZATION),
-        Some(Credentials::Basic { password, .. }) => password.is_empty(),
-        Some(Credentials::Bearer(_)) => false,
-    }
+    let response = next.run(request).await;
+    // Callers without a credential do not learn which other paths and methods exist.
+    let is_admitted = is_authenticated
+        || response.extensions().get::<Guarded>().is_some()
+        || response.status() == StatusCode::TOO_MANY_REQUESTS;
+    if is_admitted { response } else { auth::unauthorized() }
 }
 
 /// Redirects to the same path without trailing slashes.

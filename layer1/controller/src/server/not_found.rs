@@ -1,5 +1,5 @@
 //! Names the missing object in a header of 404 responses. Their body stays empty, which is how older clients
-//! recognize them, with one exception in `describe`.
+//! recognize them, with one exception in `describe`. An app that the caller cannot see is described as a missing one.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use http::{StatusCode, Uri};
 use kit_http::{ApiError, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
 use kit_pg::GenericClient;
 
+use crate::auth::Caller;
 use crate::error::{Result, optional};
 use crate::state::Controller;
 use crate::store;
@@ -23,6 +24,7 @@ const MAX_NAME: usize = 100;
 pub(crate) async fn describe(
     State(controller): State<Controller>,
     route: MatchedPath,
+    caller: Caller,
     params: Result<RawPathParams, RawPathParamsRejection>,
     request: Request,
     next: Next,
@@ -33,7 +35,7 @@ pub(crate) async fn describe(
         return response;
     }
     let params = params.as_ref().map(|params| params.iter().collect()).unwrap_or_default();
-    let target = MissingTarget { route: route.as_str(), params, uri: &uri };
+    let target = MissingTarget { route: route.as_str(), params, uri: &uri, caller: &caller };
     let missing = match controller.client().await {
         Ok(client) => target.missing(&client).await.ok().flatten(),
         Err(_) => None,
@@ -64,6 +66,7 @@ struct MissingTarget<'a> {
     route: &'a str,
     params: BTreeMap<&'a str, &'a str>,
     uri: &'a Uri,
+    caller: &'a Caller,
 }
 
 impl MissingTarget<'_> {
@@ -76,16 +79,23 @@ impl MissingTarget<'_> {
         }
         let app = self.params.get("app").map(|app| (*app).to_owned()).or_else(|| self.filter());
         if let Some(app) = app
-            && optional(store::apps::find(db, &app).await)?.is_none()
+            && !self.is_visible(db, &app).await?
         {
             let mut missing = not_found("app", &app);
-            if let Some(name) = store::apps::renamed_to(db, &app).await? {
+            if let Some(name) = store::apps::renamed_to(db, &app).await?
+                && self.is_visible(db, &name).await?
+            {
                 missing.message =
                     format!("{}: it was renamed to {}", missing.message, shown(&name));
             }
             return Ok(Some(missing));
         }
         Ok(self.of_existing_owner())
+    }
+
+    async fn is_visible(&self, db: &impl GenericClient, app: &str) -> Result<bool> {
+        let app = optional(store::apps::find(db, app).await)?;
+        Ok(app.is_some_and(|app| self.caller.role_on(&app).is_some()))
     }
 
     /// The missing object, when its app or provider exists.

@@ -22,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a client may wait for the events of a deletion.
 const EVENT_WAIT: Duration = Duration::from_secs(3600);
+/// How long audit entries are kept, unless `HISTORY_DAYS` is longer.
+const AUDIT: Duration = Duration::from_secs(400 * 24 * 3600);
 
 /// Deletes old rows every ten minutes.
 pub(crate) async fn keep_deleting(controller: Controller) {
@@ -53,6 +55,7 @@ async fn delete(controller: &Controller, age: Age, statement: &str) -> Result<u6
     let age = match age {
         Age::History => controller.config().history,
         Age::EventWait => EVENT_WAIT,
+        Age::Audit => AUDIT.max(controller.config().history),
     };
     let mut count = 0;
     loop {

@@ -11,7 +11,7 @@ use super::{Db, all, execute, exists, one, rows};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, name, meta, strategy, release_id::text AS release_id, \
-     deploy_timeout, created_at, updated_at, former_names";
+     deploy_timeout, created_at, updated_at, former_names, coalesce(nullif(team, 'default'), '') AS team";
 
 /// The parts of an app that can be changed.
 pub(crate) struct Changes {
@@ -20,10 +20,19 @@ pub(crate) struct Changes {
     pub(crate) deploy_timeout: Option<i32>,
 }
 
-pub(crate) async fn list(db: &impl Db) -> Result<Vec<App>> {
-    let query =
-        format!("SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL ORDER BY created_at DESC");
-    all(db, &query, &[], from_row).await
+/// The apps in the scope of any of the grants.
+pub(crate) async fn list(db: &impl Db, grants: &[access::Grant]) -> Result<Vec<App>> {
+    let (is_cluster, teams, apps) = super::access::scopes(grants);
+    let query = format!(
+        "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL \
+         AND ($1 OR team = ANY($2) OR id = ANY($3::text[]::uuid[])) ORDER BY created_at DESC"
+    );
+    all(db, &query, params! { is_cluster, teams, apps }, from_row).await
+}
+
+/// The names of the teams that an app can belong to.
+pub(crate) async fn teams(db: &impl Db) -> Result<Vec<String>> {
+    all(db, "SELECT name FROM teams ORDER BY name", &[], |row| rows::text(row, "name")).await
 }
 
 pub(crate) async fn with_meta(db: &impl Db, key: &str, value: &str) -> Result<Vec<App>> {
@@ -51,6 +60,8 @@ pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
     if id_or_name.contains('\0') {
         return Err(Error::NotFound);
     }
+    let authorized = crate::auth::authorized_app(id_or_name);
+    let id_or_name = authorized.as_ref().map_or(id_or_name, |id| id.as_str());
     one(db, &query, &[&id_or_name, &rows::uuid_form(id_or_name)], from_row).await
 }
 
@@ -64,18 +75,20 @@ pub(crate) fn id(app: &App) -> Result<AppId> {
 }
 
 pub(crate) async fn insert(change: &Change<'_>, app: App) -> Result<App> {
-    let query = "INSERT INTO apps (id, name, meta, strategy, deploy_timeout) \
-         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5) \
-         RETURNING id::text AS id, created_at, updated_at";
+    let query = "INSERT INTO apps (id, name, meta, strategy, deploy_timeout, team) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5, $6) \
+         RETURNING id::text AS id, created_at, updated_at, coalesce(nullif(team, 'default'), '') AS team";
     let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce).as_str();
     let id = rows::text_of(app.id.as_ref());
-    let values = params! { id, app.name, Jsonb(&app.meta), strategy, app.deploy_timeout };
+    let team = app.team_name();
+    let values = params! { id, app.name, Jsonb(&app.meta), strategy, app.deploy_timeout, team };
     let row = write_name(change, &app.name, query, values).await?;
     Ok(App {
         id: Some(rows::parsed(&row, "id")?),
         created_at: rows::maybe_time(&row, "created_at")?,
         updated_at: rows::maybe_time(&row, "updated_at")?,
         former_names: Vec::new(),
+        team: rows::text(&row, "team")?,
         ..app
     })
 }
@@ -137,6 +150,7 @@ fn from_row(row: &Row) -> Result<App> {
         created_at: rows::maybe_time(row, "created_at")?,
         updated_at: rows::maybe_time(row, "updated_at")?,
         former_names: row.try_get("former_names")?,
+        team: rows::text(row, "team")?,
     })
 }
 

@@ -3,22 +3,59 @@
 use std::time::Duration;
 
 use controller_api::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
-use kit_ids::ArtifactId;
+use kit_ids::{AppId, ArtifactId};
 use kit_pg::{Json as Jsonb, Row};
 use serde_json::json;
 
 use super::change::Change;
-use super::{Db, all, execute, exists, one, rows};
+use super::{AppFilter, Db, OF_APPS, all, execute, exists, one, rows};
 use crate::error::Result;
 
 const COLUMNS: &str = "artifacts.id::text AS id, type, uri, meta, manifest, hashes, size, layer_url_template, \
      artifacts.created_at";
 
-pub(crate) async fn list(db: &impl Db) -> Result<Vec<Artifact>> {
+/// The apps' artifacts, and the system images.
+pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Artifact>> {
     let query = format!(
-        "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL ORDER BY created_at DESC"
+        "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL AND ($1::text[] IS NULL OR meta ->> $2 = 'true' \
+           OR artifacts.id IN (SELECT artifact_id FROM app_artifacts WHERE {OF_APPS})) ORDER BY created_at DESC"
     );
-    all(db, &query, &[], from_row).await
+    all(db, &query, &[&apps, &META_SYSTEM_IMAGE], from_row).await
+}
+
+/// The IDs of the apps' artifacts.
+pub(crate) async fn owned_by(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<ArtifactId>> {
+    let query = format!("SELECT artifact_id::text AS id FROM app_artifacts WHERE {OF_APPS}");
+    all(db, &query, &[&apps], |row| rows::parsed(row, "id")).await
+}
+
+/// The existing apps that own the artifact.
+pub(crate) async fn owners(db: &impl Db, id: &ArtifactId) -> Result<Vec<AppId>> {
+    let query = "SELECT app_id::text AS app_id FROM app_artifacts JOIN apps ON apps.id = app_id \
+         WHERE artifact_id = $1::text::uuid AND deleted_at IS NULL";
+    all(db, query, &[&id.as_str()], |row| rows::parsed(row, "app_id")).await
+}
+
+pub(crate) async fn is_owned_by(db: &impl Db, id: &ArtifactId, app: &AppId) -> Result<bool> {
+    let query = "SELECT 1 FROM app_artifacts WHERE artifact_id = $1::text::uuid AND app_id = $2::text::uuid";
+    exists(db, query, &[&id.as_str(), &app.as_str()]).await
+}
+
+/// Whether the artifact is a system image, the app's own, or part of its current release, which a cluster admin may have
+/// taken from another app.
+pub(crate) async fn is_usable_by(db: &impl Db, app: &AppId, id: &ArtifactId) -> Result<bool> {
+    let query = "SELECT 1 FROM artifacts WHERE id = $1::text::uuid AND (meta ->> $3 = 'true' \
+         OR EXISTS (SELECT 1 FROM release_artifacts JOIN apps USING (release_id) \
+           WHERE artifact_id = artifacts.id AND apps.id = $2::text::uuid))";
+    Ok(is_owned_by(db, id, app).await?
+        || exists(db, query, &[&id.as_str(), &app.as_str(), &META_SYSTEM_IMAGE]).await?)
+}
+
+/// Does nothing if the app does not exist.
+pub(crate) async fn add_owner(change: &Change<'_>, id: &ArtifactId, app: &AppId) -> Result<()> {
+    let query = "INSERT INTO app_artifacts SELECT id, $1::text::uuid FROM apps WHERE id = $2::text::uuid \
+         ON CONFLICT DO NOTHING";
+    execute(change.tx(), query, &[&id.as_str(), &app.as_str()]).await
 }
 
 /// The artifact, unless it was deleted.
@@ -62,8 +99,11 @@ pub(crate) async fn make_uri_unique(change: &Change<'_>, artifact: &mut Artifact
     Ok(())
 }
 
-/// Stores the artifact, or returns the stored one with the same URI.
-pub(crate) async fn insert_or_find(change: &Change<'_>, artifact: Artifact) -> Result<Artifact> {
+/// Stores the artifact, or returns the stored one with the same URI. The flag says whether it is new.
+pub(crate) async fn insert_or_find(
+    change: &Change<'_>,
+    artifact: Artifact,
+) -> Result<(Artifact, bool)> {
     let kind = artifact.kind.unwrap_or(ArtifactType::Flynn).as_str();
     let query = "INSERT INTO artifacts \
            (id, type, uri, meta, manifest, hashes, size, layer_url_template) \
@@ -78,12 +118,13 @@ pub(crate) async fn insert_or_find(change: &Change<'_>, artifact: Artifact) -> R
         params! { id, kind, artifact.uri, meta, manifest, hashes, artifact.size, template };
     if let Some(row) = change.tx().query_opt(query, values).await? {
         let id = Some(rows::parsed(&row, "id")?);
-        return Ok(Artifact { id, created_at: rows::maybe_time(&row, "created_at")?, ..artifact });
+        let created_at = rows::maybe_time(&row, "created_at")?;
+        return Ok((Artifact { id, created_at, ..artifact }, true));
     }
     let query = format!(
         "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL AND type = $1 AND uri = $2"
     );
-    from_row(&change.tx().query_one(&query, &[&kind, &artifact.uri]).await?)
+    Ok((from_row(&change.tx().query_one(&query, &[&kind, &artifact.uri]).await?)?, false))
 }
 
 fn from_row(row: &Row) -> Result<Artifact> {

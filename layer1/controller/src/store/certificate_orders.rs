@@ -54,6 +54,18 @@ pub(crate) async fn request(
     Ok(change.tx().execute(query, values).await? > 0)
 }
 
+/// Discards the certificate of a domain that an app is about to get, if the domain last belonged to another team.
+pub(crate) async fn discard_foreign(change: &Change<'_>, app: &AppId, domain: &str) -> Result<()> {
+    let query = "UPDATE managed_certificates SET certificate_id = NULL, \
+           due_at = CASE WHEN cause IS NULL THEN now() ELSE due_at END \
+         WHERE domain = $1 AND certificate_id IS NOT NULL AND ( \
+           SELECT former.team IS DISTINCT FROM (SELECT team FROM apps WHERE id = $2::text::uuid) \
+           FROM routes JOIN apps AS former ON parent_ref = 'controller/apps/' || former.id::text \
+           WHERE routes.domain = $1 AND type = 'http' AND path = '/' AND NOT shadowed \
+           ORDER BY routes.deleted_at DESC LIMIT 1)";
+    execute(change.tx(), query, &[&domain, &app.as_str()]).await
+}
+
 /// Adds the domains of routes that are older than the settings.
 pub(crate) async fn add_missing(db: &impl Db, covers: impl Fn(&str) -> bool) -> Result<()> {
     let query = format!(

@@ -1,4 +1,4 @@
-//! A change of the controller's state: one transaction, with its events.
+//! A change of the controller's state: one transaction, with its events and its audit entry.
 //!
 //! Events are written last, under a lock held until the commit, so that their ids are in commit order and a
 //! reader that resumes after an id misses none.
@@ -8,6 +8,7 @@ use kit_ids::AppId;
 use kit_pg::{Client, Json, PgError, Transaction};
 use serde::Serialize;
 
+use crate::audit;
 use crate::error::{Error, Result};
 
 /// Serializes the writers of events.
@@ -72,7 +73,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Writes the events and commits.
+    /// Writes the events and the audit entry of the current request, and commits.
     pub(crate) async fn commit(self) -> Result<(), PgError> {
         if !self.events.is_empty() {
             self.tx.execute("SELECT pg_advisory_xact_lock($1)", &[&EVENT_LOCK]).await?;
@@ -85,6 +86,11 @@ impl<'a> Change<'a> {
                 params! { event.app, kind, event.object_id, event.unique_id, event.op, data };
             self.tx.execute(insert, values).await?;
         }
-        Ok(self.tx.commit().await?)
+        let app = self.events.iter().find_map(|event| event.app.as_ref()?.parse().ok());
+        let Some(entry) = audit::pending_entry(app) else { return Ok(self.tx.commit().await?) };
+        super::audit::append(&self.tx, entry).await?;
+        self.tx.commit().await?;
+        audit::committed();
+        Ok(())
     }
 }

@@ -18,6 +18,8 @@ pub(crate) async fn find(db: &impl Db, id: i64) -> Result<Event> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
     pub(crate) app: Option<String>,
+    /// The apps whose stored events the caller sees. `None` also selects events without an app.
+    pub(crate) visible: Option<Vec<String>>,
     pub(crate) types: Vec<String>,
     pub(crate) object_id: Option<String>,
 }
@@ -36,9 +38,12 @@ pub(crate) async fn list(db: &impl Db, filter: &Filter, range: Range) -> Result<
         "SELECT {COLUMNS} FROM events WHERE id > $1 AND id < $2 \
          AND ($3::text IS NULL OR app_id = $3::text::uuid) \
          AND (cardinality($4::text[]) = 0 OR object_type = ANY($4)) \
+         AND ($7::text[] IS NULL OR app_id = ANY($7::text[]::uuid[])) \
          AND ($5::text IS NULL OR object_id = $5) ORDER BY id DESC LIMIT $6"
     );
-    let values = params! { range.after, range.before, filter.app, filter.types, filter.object_id, range.count };
+    let values = params! {
+        range.after, range.before, filter.app, filter.types, filter.object_id, range.count, filter.visible,
+    };
     all(db, &query, values, from_row).await
 }
 

@@ -5,7 +5,9 @@ use kit_ids::AppId;
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
-use super::{Db, all, apps, artifacts, execute, releases, rows, scale_requests};
+use super::{
+    AppFilter, Db, OF_APPS, all, apps, artifacts, execute, releases, rows, scale_requests,
+};
 use crate::error::Result;
 
 const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, processes, tags, created_at, \
@@ -16,14 +18,14 @@ const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, p
          AND status = 'complete' AND restart -> 'jobs' ? uuid::text)) AS replaced";
 
 /// The formations that have a count above zero.
-pub(crate) async fn active(db: &impl Db) -> Result<Vec<ExpandedFormation>> {
+pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<ExpandedFormation>> {
     let query = format!(
         "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND processes IS NOT NULL AND \
          (SELECT coalesce(sum(value::int), 0) FROM jsonb_each_text(processes)) > 0 \
          AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
-         ORDER BY updated_at DESC"
+         AND {OF_APPS} ORDER BY updated_at DESC"
     );
-    expand_all(db, &db.query(&query, &[]).await?).await
+    expand_all(db, &db.query(&query, &[&apps]).await?).await
 }
 
 /// The formations of an app, the newest first.

@@ -6,7 +6,7 @@ use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
 pub(crate) use super::job_names::{resolve, running};
-use super::{Db, all, apps, exists, job_names, one, rows, scalar};
+use super::{AppFilter, Db, OF_APPS, all, apps, exists, job_names, one, rows, scalar};
 use crate::error::{Error, Result};
 
 pub(super) const COLUMNS: &str = "cluster_id, uuid::text AS uuid, host_id, app_id::text AS app_id, \
@@ -29,9 +29,11 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Job>> {
     all(db, &query, &[&app.as_str(), &MAX_LISTED], from_row).await
 }
 
-pub(crate) async fn active(db: &impl Db) -> Result<Vec<Job>> {
-    let query = format!("SELECT {COLUMNS} FROM jobs WHERE {IS_ACTIVE} ORDER BY updated_at DESC");
-    all(db, &query, &[], from_row).await
+pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Job>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM jobs WHERE {IS_ACTIVE} AND {OF_APPS} ORDER BY updated_at DESC"
+    );
+    all(db, &query, &[&apps], from_row).await
 }
 
 /// A job by its UUID, or by its id on a host.

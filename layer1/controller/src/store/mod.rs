@@ -9,23 +9,30 @@ macro_rules! params {
     };
 }
 
+pub(crate) mod access;
 pub(crate) mod activity;
 pub(crate) mod app_info;
 pub(crate) mod apps;
 pub(crate) mod artifacts;
+pub(crate) mod audit;
 pub(crate) mod certificate_orders;
 pub(crate) mod certificates;
 pub(crate) mod change;
+pub(crate) mod cluster_keys;
 pub(crate) mod deployments;
 pub(crate) mod desired;
 pub(crate) mod events;
 pub(crate) mod formations;
+pub(crate) mod grants;
+pub(crate) mod invitations;
 mod job_names;
 pub(crate) mod jobs;
+pub(crate) mod login_attempts;
 pub(crate) mod maintenance;
 pub(crate) mod providers;
 pub(crate) mod provision_requests;
 pub(crate) mod queue;
+pub(crate) mod quotas;
 pub(crate) mod releases;
 pub(crate) mod resources;
 pub(crate) mod restarts;
@@ -34,6 +41,10 @@ pub(crate) mod routes;
 pub(crate) mod rows;
 pub(crate) mod scale_requests;
 pub(crate) mod services;
+pub(crate) mod sharing;
+pub(crate) mod teams;
+pub(crate) mod tokens;
+pub(crate) mod users;
 pub(crate) mod volumes;
 
 use std::time::Duration;
@@ -62,6 +73,13 @@ pub(crate) const MIGRATIONS: Migrations = &[
         "V11__redirects_and_maintenance",
         include_str!("../../migrations/V11__redirects_and_maintenance.sql"),
     ),
+    ("V13__accounts", include_str!("../../migrations/V13__accounts.sql")),
+    ("V14__audit", include_str!("../../migrations/V14__audit.sql")),
+    ("V15__credentials", include_str!("../../migrations/V15__credentials.sql")),
+    ("V16__artifact_owners", include_str!("../../migrations/V16__artifact_owners.sql")),
+    ("V17__resource_owners", include_str!("../../migrations/V17__resource_owners.sql")),
+    ("V18__quotas", include_str!("../../migrations/V18__quotas.sql")),
+    ("V19__cluster_keys", include_str!("../../migrations/V19__cluster_keys.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.
@@ -82,6 +100,11 @@ pub(crate) async fn health(pool: &Pool, is_migrated: bool) -> Status {
         .await
         .map_or_else(|error| Status::unhealthy(error.to_string()), |()| Status::healthy())
 }
+
+/// The IDs of the apps that a listing is limited to. None stands for all apps.
+pub(crate) type AppFilter<'a> = Option<&'a [String]>;
+/// The condition for an [`AppFilter`] in `$1`.
+const OF_APPS: &str = "($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))";
 
 type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
 type Read<T> = fn(&Row) -> Result<T>;

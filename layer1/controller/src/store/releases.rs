@@ -5,7 +5,7 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::{Change, Op};
-use super::{Db, all, apps, exists, one, rows};
+use super::{AppFilter, Db, OF_APPS, all, apps, exists, one, rows};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, processes, created_at, \
@@ -13,9 +13,9 @@ const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, 
      ARRAY(SELECT artifact_id::text FROM release_artifacts \
            WHERE release_id = releases.id ORDER BY index) AS artifacts FROM releases";
 
-pub(crate) async fn list(db: &impl Db) -> Result<Vec<Release>> {
-    let query = format!("{SELECT} WHERE deleted_at IS NULL ORDER BY created_at DESC");
-    all(db, &query, &[], from_row).await
+pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Release>> {
+    let query = format!("{SELECT} WHERE deleted_at IS NULL AND {OF_APPS} ORDER BY created_at DESC");
+    all(db, &query, &[&apps], from_row).await
 }
 
 /// The releases of an app, the newest first.

@@ -7,19 +7,46 @@ use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::{Change, Op};
-use super::{Db, Params, all, apps, execute, rows};
+use super::{Db, Params, all, apps, execute, one, rows};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS provider_id, external_id, env, \
+     owner_id::text AS owner_id, \
      resources.created_at, ARRAY(SELECT app_id::text FROM app_resources \
        WHERE resource_id = resources.id ORDER BY created_at DESC, index) AS apps FROM resources";
 
-pub(crate) async fn list(db: &impl Db) -> Result<Vec<Resource>> {
-    select(db, "true", &[]).await
+/// A resource, and the app whose admins manage it.
+#[derive(Clone, Debug)]
+pub(crate) struct Owned {
+    pub(crate) resource: Resource,
+    /// It may have been detached or deleted. `None` if the resource was never attached.
+    pub(crate) owner: Option<AppId>,
+}
+
+impl Owned {
+    /// The attached apps and the owner.
+    pub(crate) fn apps(&self) -> impl Iterator<Item = &AppId> {
+        self.resource.apps.iter().chain(&self.owner)
+    }
 }
 
 pub(crate) async fn of_provider(db: &impl Db, id: &ProviderId) -> Result<Vec<Resource>> {
     select(db, "provider_id = $1::text::uuid", &[&id.as_str()]).await
+}
+
+/// The resources of a provider that these apps have or own. `None` selects all.
+pub(crate) async fn list_owned(
+    db: &impl Db,
+    provider: Option<&ProviderId>,
+    apps: Option<Vec<String>>,
+) -> Result<Vec<Owned>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND ($1::text IS NULL OR provider_id = $1::text::uuid) \
+         AND ($2::text[] IS NULL OR owner_id = ANY($2::text[]::uuid[]) \
+           OR id IN (SELECT resource_id FROM app_resources WHERE app_id = ANY($2::text[]::uuid[]))) \
+         ORDER BY created_at DESC"
+    );
+    all(db, &query, params! { rows::text_of(provider), apps }, owned_from_row).await
 }
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Resource>> {
@@ -68,9 +95,36 @@ pub(crate) async fn unlink(change: &Change<'_>, id: &str, app: &AppId) -> Result
     Ok(())
 }
 
-pub(crate) async fn find(db: &impl Db, id: &ResourceId) -> Result<Resource> {
-    let found = select(db, "id = $1::text::uuid", &[&id.as_str()]).await?;
-    found.into_iter().next().ok_or(Error::NotFound)
+pub(crate) async fn find(db: &impl Db, id: &ResourceId) -> Result<Owned> {
+    let query = format!("{SELECT} WHERE deleted_at IS NULL AND id = $1::text::uuid");
+    one(db, &query, &[&id.as_str()], owned_from_row).await
+}
+
+/// The last record of a removed resource, unless it was restored since.
+pub(crate) async fn find_removed(
+    db: &impl Db,
+    provider: &ProviderId,
+    external_id: &str,
+) -> Result<Owned> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NOT NULL AND id = (SELECT id FROM resources \
+           WHERE provider_id = $1::text::uuid AND external_id = $2 ORDER BY deleted_at DESC LIMIT 1)"
+    );
+    one(db, &query, &[&provider.as_str(), &external_id], owned_from_row).await
+}
+
+/// The last record of one of an engine's databases, even if it was removed. Its external ID is `/databases/USER:NAME`.
+pub(crate) async fn find_database(db: &impl Db, provider: &str, name: &str) -> Result<Owned> {
+    let query = format!(
+        "{SELECT} WHERE provider_id IN (SELECT id FROM providers WHERE name = $1 AND deleted_at IS NULL) \
+         AND substring(external_id FROM '^/databases/[^:]+:(.+)$') = $2 ORDER BY deleted_at DESC LIMIT 1"
+    );
+    one(db, &query, &[&provider, &name], owned_from_row).await
+}
+
+/// The name of an app, even if it was deleted.
+pub(crate) async fn app_name(db: &impl Db, app: &AppId) -> Result<String> {
+    Ok(apps::find_any(db, app.as_str()).await?.name)
 }
 
 async fn select(db: &impl Db, condition: &str, values: Params<'_>) -> Result<Vec<Resource>> {
@@ -123,6 +177,10 @@ pub(crate) fn announce(
         change.announce(Some(app), kind, &id, Op::Other, resource)?;
     }
     Ok(())
+}
+
+fn owned_from_row(row: &Row) -> Result<Owned> {
+    Ok(Owned { resource: from_row(row)?, owner: rows::maybe(row, "owner_id")? })
 }
 
 fn from_row(row: &Row) -> Result<Resource> {

@@ -21,11 +21,56 @@ pub(crate) enum Age {
     History,
     /// How long clients may wait for the events of a deletion.
     EventWait,
+    /// How long audit entries are kept.
+    Audit,
 }
 
 /// Statements that each delete up to $2 rows that ended more than $1 seconds ago. Rows that refer to others
 /// go before those.
 pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
+    ("audit entries", Age::Audit, super::audit::DELETE_OLD),
+    (
+        "expired tokens",
+        Age::History,
+        "DELETE FROM tokens WHERE id IN ( \
+           SELECT id FROM tokens WHERE expires_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "expired invitations",
+        Age::EventWait,
+        "DELETE FROM invitations WHERE id IN ( \
+           SELECT id FROM invitations WHERE expires_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "expired login attempts",
+        Age::EventWait,
+        "DELETE FROM login_attempts WHERE key IN ( \
+           SELECT key FROM login_attempts WHERE expires_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "grants of deleted apps",
+        Age::EventWait,
+        "DELETE FROM grants WHERE id IN ( \
+           SELECT grants.id FROM apps JOIN grants ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF grants SKIP LOCKED)",
+    ),
+    (
+        "tokens of deleted apps",
+        Age::EventWait,
+        "DELETE FROM tokens WHERE id IN ( \
+           SELECT tokens.id FROM apps JOIN tokens ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF tokens SKIP LOCKED)",
+    ),
+    (
+        "invitations of deleted apps",
+        Age::EventWait,
+        "DELETE FROM invitations WHERE id IN ( \
+           SELECT invitations.id FROM apps JOIN invitations ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF invitations SKIP LOCKED)",
+    ),
     (
         "secrets of deleted releases",
         Age::EventWait,

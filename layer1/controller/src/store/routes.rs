@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, port, leader, domain, path, \
      sticky, drain_backends, disable_keep_alives, upgrades, log_requests, shadowed, settings, \
-     redirect_to, strip_prefix, maintenance.since IS NOT NULL AS in_maintenance, maintenance.page, \
+     redirect_to, strip_prefix, restricted, maintenance.since IS NOT NULL AS in_maintenance, maintenance.page, \
      managed_domain, managed_certificate, problem, due_at, challenge, \
      routes.created_at, routes.updated_at, \
      certificates.id::text AS certificate_id, cert, key, certificates.created_at AS cert_created_at, \
@@ -34,6 +34,15 @@ const PARENT: &str = "controller/apps/";
 pub(crate) async fn list(db: &impl Db) -> Result<Vec<Route>> {
     let query = format!("{SELECT} WHERE deleted_at IS NULL ORDER BY routes.created_at DESC");
     all(db, &query, &[], from_row).await
+}
+
+/// The routes of these apps.
+pub(crate) async fn of_apps(db: &impl Db, apps: &[String]) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND parent_ref = ANY($1) ORDER BY routes.created_at DESC"
+    );
+    let parents: Vec<_> = apps.iter().map(|app| format!("{PARENT}{app}")).collect();
+    all(db, &query, &[&parents], from_row).await
 }
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
@@ -65,16 +74,20 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
     let port = i32::try_from(route.port).unwrap_or_default();
     let query = "UPDATE routes SET parent_ref = $2, service = $3, port = $4, leader = $5, sticky = $6, path = $7, \
            disable_keep_alives = $8, certificate_id = $9::text::uuid, upgrades = $10, log_requests = $11, \
-           domain = $12, settings = $13, redirect_to = $14, strip_prefix = $15, \
+           domain = $12, settings = $13, redirect_to = $14, strip_prefix = $15, restricted = $16, \
            updated_at = clock_timestamp() WHERE id = $1::text::uuid";
     let strip_prefix = route.strips_prefix();
+    // With a domain and the path `/`, a TCP route would be joined with that domain's certificate.
+    let is_http = route.kind == RouteKind::Http;
+    let (domain, path) =
+        if is_http { (route.domain.as_str(), route.path.as_str()) } else { ("", "") };
     let (upgrades, log_requests) =
         (route.upgrades.unwrap_or_default(), route.log_requests == Some(true));
     let settings = kit_pg::Json(route.settings.unwrap_or_default());
     let values = params! {
-        id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, route.path,
-        route.disable_keep_alives, certificate, upgrades, log_requests, route.domain, settings,
-        route.redirect_to, strip_prefix,
+        id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, path,
+        route.disable_keep_alives, certificate, upgrades, log_requests, domain, settings,
+        route.redirect_to, strip_prefix, route.restricted,
     };
     change.tx().execute(query, values).await?;
     find(change.tx(), id).await
@@ -192,8 +205,8 @@ async fn free_port(change: &Change<'_>) -> Result<i64> {
 pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let query = "INSERT INTO routes (type, parent_ref, service, port, leader, domain, path, sticky, \
            drain_backends, disable_keep_alives, certificate_id, upgrades, log_requests, settings, \
-           redirect_to, strip_prefix) \
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16) \
+           redirect_to, strip_prefix, restricted) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16, $17) \
          RETURNING id::text AS id, created_at, updated_at";
     let is_http = route.kind == RouteKind::Http;
     let (domain, path) =
@@ -206,7 +219,7 @@ pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let values = params! {
         kind, route.parent_ref, route.service, port, route.leader, domain, path, route.sticky,
         route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
-        settings, route.redirect_to, route.strips_prefix(),
+        settings, route.redirect_to, route.strips_prefix(), route.restricted,
     };
     let row = change.tx().query_one(query, values).await?;
     Ok(Route {
@@ -251,6 +264,7 @@ fn from_row(row: &Row) -> Result<Route> {
         upgrades: Some(row.try_get("upgrades")?).filter(|names: &Vec<String>| !names.is_empty()),
         log_requests: Some(row.try_get("log_requests")?).filter(|logs| *logs),
         shadowed: row.try_get("shadowed")?,
+        restricted: row.try_get("restricted")?,
         settings: Some(rows::json(row, "settings")?).filter(|one: &HttpSettings| !one.is_default()),
         redirect_to: row.try_get("redirect_to")?,
         strip_prefix: Some(row.try_get("strip_prefix")?).filter(|strips| *strips),

@@ -8,7 +8,7 @@ use kit_pg::{Json as Jsonb, Row};
 use serde::Deserialize;
 
 use super::change::Change;
-use super::{Db, all, first, one, rows};
+use super::{AppFilter, Db, OF_APPS, all, first, one, rows};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type, state, \
@@ -21,9 +21,11 @@ const FOR_SCHEDULERS: &str = "greatest(updated_at, (SELECT updated_at FROM jobs 
      coalesce(kept_until < now(), false) OR EXISTS ( \
        SELECT 1 FROM apps WHERE id = app_id AND deleted_at IS NOT NULL) AS app_deleted";
 
-pub(crate) async fn list(db: &impl Db) -> Result<Vec<Volume>> {
-    let query = format!("SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes ORDER BY updated_at DESC");
-    let found = db.query(&query, &[]).await?;
+pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Volume>> {
+    let query = format!(
+        "SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes WHERE {OF_APPS} ORDER BY updated_at DESC"
+    );
+    let found = db.query(&query, &[&apps]).await?;
     let volume = |row: &Row| {
         let (used_at, app_deleted) =
             (rows::maybe_time(row, "used_at")?, row.try_get("app_deleted")?);

@@ -17,6 +17,7 @@ use kit_pg::GenericClient;
 use placement::HostState;
 use serde::Deserialize;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::state::Controller;
@@ -43,6 +44,7 @@ pub(crate) async fn export(
     let id: VolumeId = id.parse().map_err(|_| Error::NotFound)?;
     let volume = store::volumes::find_of(&client, app.as_str(), &id).await?;
     drop(client);
+    crate::audit::record_read(&controller).await?;
     let archive = Body::from_stream(read(&controller, &volume).await?);
     Ok(([(CONTENT_TYPE, "application/gzip")], archive).into_response())
 }
@@ -75,6 +77,7 @@ pub(crate) struct NewVolume {
 /// body. The next job of the type that needs a volume at the path gets it.
 pub(crate) async fn import(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     Query(new): Query<NewVolume>,
     archive: Body,
@@ -88,7 +91,7 @@ pub(crate) async fn import(
     }
     let client = controller.client().await?;
     let app = user_app(&client, &app).await?;
-    let release = store::releases::find_in(&client, &app, &new.release).await?;
+    let release = crate::releases::find_for(&client, &caller, &app, &new.release).await?;
     if release.app_id.as_ref() != Some(&app) {
         return Err(Error::field("release", "must be a release of this app"));
     }
@@ -98,6 +101,7 @@ pub(crate) async fn import(
         Some(id) => find_host(&controller, id).await?,
         None => choose_host(&controller, &others, &new.job_type).await?,
     };
+    crate::audit::note("volume", format!("{}:{}", new.job_type, new.path));
     let id = VolumeId::random();
     let volume = Volume {
         id: Some(id.clone()),

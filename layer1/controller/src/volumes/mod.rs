@@ -11,6 +11,7 @@ use kit_http::Json;
 use kit_ids::VolumeId;
 use serde_json::Value;
 
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
@@ -20,8 +21,10 @@ pub(crate) use removal::{remove, restore};
 pub(crate) use returning::request as request_returning;
 
 /// `GET /volumes`
-pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<Volume>>> {
-    store::volumes::list(&controller.client().await?).await.map(Json)
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Volume>>> {
+    let client = controller.client().await?;
+    let apps = caller.visible(&client).await?.ids();
+    store::volumes::list(&client, apps.as_deref()).await.map(Json)
 }
 
 /// `GET /apps/A/volumes`
@@ -66,6 +69,7 @@ pub(crate) async fn put(controller: Controller, Json(body): Json<Value>) -> Resu
 /// `PUT /apps/A/volumes/:id/decommission`: no new job gets the volume.
 pub(crate) async fn decommission(
     controller: Controller,
+    caller: Caller,
     Path((app, _)): Path<(String, String)>,
     Json(body): Json<Value>,
 ) -> Result<Json<Volume>> {
@@ -74,7 +78,11 @@ pub(crate) async fn decommission(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
-    crate::protection::data::check_volume_unused(change.tx(), &id).await?;
+    // This protects only system apps, whose volumes are hidden from everybody else.
+    if caller.is_cluster_admin() {
+        crate::protection::data::check_volume_unused(change.tx(), &id).await?;
+    }
+    crate::audit::note("volume", &id);
     store::volumes::decommission(&change, &app, &id).await?;
     let stored = store::volumes::find_of(change.tx(), app.as_str(), &id).await?;
     change.announce(Some(&app), EventType::Volume, &id, Op::Other, &stored)?;

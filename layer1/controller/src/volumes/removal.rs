@@ -24,6 +24,7 @@ pub(crate) async fn remove(
     let app = store::apps::find_id(change.tx(), &app).await?;
     crate::protection::data::check_volume_removal(change.tx(), &app, &name.job_type, &name.path)
         .await?;
+    crate::audit::note("volume", format!("{}:{}", name.job_type, name.path));
     let removed = store::volumes::remove(&change, &app, &name).await?;
     announce(change, &app, removed).await
 }
@@ -37,6 +38,7 @@ pub(crate) async fn restore(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
+    crate::audit::note("volume", format!("{}:{}", name.job_type, name.path));
     let restored = store::volumes::restore(&change, &app, &name).await?;
     if restored.is_empty() {
         let Name { job_type, path } = name;

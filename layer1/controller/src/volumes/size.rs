@@ -53,6 +53,8 @@ pub(crate) async fn resize(
         return Err(Error::invalid(format!("{failure}: {reason}")));
     }
     volumes.retain(|volume| volume.size > 0);
+    crate::audit::note("volume", format!("{job_type}:{path}"));
+    crate::audit::note("size", size);
     let owner = controller.clone();
     // What a host has done is recorded even if the client disconnects.
     let work = async move {

@@ -52,7 +52,7 @@ impl Config {
         let config = crate::Config::from_env(get)?;
         Ok(Self {
             listen: config.listen,
-            key: config.keys.first().unwrap_or_default().to_owned(),
+            key: config.own_key().to_owned(),
             database: config.database,
             discoverd: config.discoverd,
             lease: LEASE,

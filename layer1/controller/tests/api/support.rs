@@ -120,6 +120,7 @@ pub(crate) fn config(database: &TestDatabase) -> Config {
     Config {
         listen: "127.0.0.1:0".parse().expect("an address"),
         keys: Keys::parse("key,other"),
+        component_keys: Keys::parse(""),
         database: database.settings().clone(),
         default_route_domain: None,
         ca_cert: "-----BEGIN CERTIFICATE-----\n".to_owned(),

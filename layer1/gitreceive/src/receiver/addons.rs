@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{Client, Resource, ResourceReq};
+use controller_api::{Action, AuthorizeRequest, Denial, Resource, ResourceReq};
 use kit_http::ClientError;
 use slug::Addon;
 
+use super::access::Access;
 use super::app_json::printable;
 use super::{Order, ReceiveError, Target};
 use crate::outage;
@@ -57,7 +58,7 @@ struct Wanted {
 
 /// Adds the variables of the add-ons to the order.
 pub(super) async fn create(
-    controller: &Client,
+    access: &Access,
     addons: &[Addon],
     target: &Target,
     order: &mut Order,
@@ -85,16 +86,27 @@ pub(super) async fn create(
                 "-----> Add-on {addon}: setting {variable} to a {provider} database"
             ))
             .await;
-        let resource = find_or_create(controller, &wanted, target, &env, &found, terminal).await;
+        let resource = find_or_create(access, &wanted, target, &env, &found, terminal).await;
         let resource = resource.map_err(|error| {
-            let refusal = error.api().filter(|_| !error.is_retryable());
-            let reason = refusal.map_or_else(|| outage::explain(&error), |it| it.message.clone());
+            let reason = reason(&error, &target.app.name, provider);
             ReceiveError::Addon { addon, reason }
         })?;
         found.push((wanted, resource));
     }
     order.defaults.extend(variables(&found, &env));
     Ok(())
+}
+
+fn reason(error: &ClientError, app: &str, provider: &str) -> String {
+    let refusal = error.api().filter(|_| !error.is_retryable());
+    match Denial::from_error(error) {
+        Some(Denial::Forbidden(message)) if refusal.is_some_and(|it| it.reason().is_none()) => {
+            format!(
+                "{message}. An admin of the app must make the first push, or run `flynn -a {app} resource add {provider}`"
+            )
+        }
+        _ => refusal.map_or_else(|| outage::explain(error), |it| it.message.clone()),
+    }
 }
 
 /// The add-ons that need a resource, and a note for each one that is ignored.
@@ -132,7 +144,7 @@ fn select(addons: &[Addon], env: &Vars) -> (Vec<Wanted>, Vec<String>) {
 
 /// Prefers a resource that a failed push left, or the app's default one of this provider.
 async fn find_or_create(
-    controller: &Client,
+    access: &Access,
     wanted: &Wanted,
     target: &Target,
     env: &Vars,
@@ -140,17 +152,20 @@ async fn find_or_create(
     terminal: &mut Terminal,
 ) -> Result<Resource, ClientError> {
     let (Provider(provider, url_variable), app) = (wanted.provider, target.id.as_str());
-    let mut status = controller.provider_status(provider).await?;
+    let Access { controller, platform, .. } = access;
+    let permission = AuthorizeRequest::new(Action::AddResource, Some(app));
+    let mut status = platform.provider_status(provider).await?;
     if !status.started {
+        controller.authorize(&permission).await?;
         terminal
             .print_line(&format!("       Starting {provider} for its first use on this cluster..."))
             .await;
-        status = controller.start_provider(provider).await?;
+        status = platform.start_provider(provider).await?;
     }
     if let Some(notice) = status.description.and_then(|description| description.notice) {
         terminal.print_line(&format!("       {notice}")).await;
     }
-    let provider_id = controller.provider(provider).await?.id;
+    let provider_id = platform.provider(provider).await?.id;
     let is_available = |resource: &Resource| {
         let Some(url) = resource.env.get(url_variable) else { return false };
         let is_default = env.get(url_variable) == Some(url);
@@ -166,6 +181,7 @@ async fn find_or_create(
     if let Some(resource) = attached.min_by_key(|resource| resource.created_at) {
         return Ok(resource);
     }
+    controller.authorize(&permission).await?;
     let request = ResourceReq { apps: vec![app.to_owned()], ..ResourceReq::default() };
     controller.provision_resource(provider, &request).await
 }

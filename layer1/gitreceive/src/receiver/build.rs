@@ -82,7 +82,7 @@ pub(super) async fn run(
             ))
             .await;
     }
-    let mounts = runtimes::mounts(context).await;
+    let mounts = runtimes::mounts(context, slug).await;
     let mut request = request(context, slug, mounts.images)?;
     if !mounts.layers.is_empty() {
         request.env.insert(slug::MOUNTED_LAYERS_VARIABLE.to_owned(), mounts.layers.join(","));
@@ -91,7 +91,7 @@ pub(super) async fn run(
     let app = context.target.id.as_str();
     let connection = tokio::select! {
         () = &mut shutdown => Err(BuildError::Cancelled),
-        started = context.controller.run_job_attached(app, &request) => {
+        started = context.platform.run_job_attached(app, &request) => {
             started.map_err(BuildError::Start)
         }
     };
@@ -271,7 +271,7 @@ async fn send_source(
 async fn stop(context: &StageContext<'_>, slug: &ArtifactId) {
     let app = context.target.id.as_str();
     loop {
-        match context.controller.jobs(app).await {
+        match context.platform.jobs(app).await {
             Ok(jobs) => {
                 let ours = jobs
                     .iter()
@@ -280,7 +280,7 @@ async fn stop(context: &StageContext<'_>, slug: &ArtifactId) {
                     Some(job) if job.state.is_some_and(|state| !state.is_active()) => return,
                     Some(job) => {
                         let id = job.uuid.as_ref().map_or("", |uuid| uuid.as_str());
-                        if context.controller.kill_job(app, id).await.is_ok() {
+                        if context.platform.kill_job(app, id).await.is_ok() {
                             return;
                         }
                     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use controller_api::DEFAULT_TEAM;
+
 use super::StageContext;
 use super::build::BuildError;
 use crate::source::Source;
@@ -21,19 +23,22 @@ pub(super) async fn variables(
     let (env, app) = (context.env(), &context.target.app.name);
     let own = |name: &str| env.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let (shared_key, shared_hosts) = context.settings.ssh();
-    let is_shared = context
-        .target
-        .app
-        .names()
-        .filter_map(|name| context.settings.shares_ssh_key_with(name))
-        .max();
+    // Any team can create an app under a free name, so the list names the team too.
+    let listed = |name: &str| match context.target.app.team_name() {
+        DEFAULT_TEAM => name.to_owned(),
+        team => format!("{team}/{name}"),
+    };
+    let names = context.target.app.names();
+    let is_shared =
+        names.filter_map(|name| context.settings.shares_ssh_key_with(&listed(name))).max();
     let key = own(KEY).or(shared_key.filter(|_| is_shared == Some(true)));
     if key.is_none() && shared_key.is_some() && is_shared.is_none() {
         terminal.print_line("WARNING: this build does not get the cluster's SSH_CLIENT_KEY. If it fetches private repositories, run").await;
         terminal.print_line(&format!("  flynn -a {app} env set {KEY}=\"$(cat KEY)\"")).await;
         terminal
             .print_line(&format!(
-                "or share the key: flynn -a gitreceive env set SSH_CLIENT_KEY_APPS={app},OTHER_APP"
+                "or share the key: flynn -a gitreceive env set SSH_CLIENT_KEY_APPS={},OTHER_APP",
+                listed(app)
             ))
             .await;
     }

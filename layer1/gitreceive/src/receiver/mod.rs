@@ -1,6 +1,7 @@
 //! From a source to a running release: a build job, then the steps of `rollout`.
 //! The hook and `flynn-receiver` do this.
 
+mod access;
 mod addons;
 mod app_json;
 mod attached;
@@ -23,7 +24,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::SystemTime;
 
-use controller_api::{App, Client, Release};
+use controller_api::{App, Client, Release, Requester};
 use kit_http::ClientError;
 use kit_ids::{AppId, ArtifactId, ReleaseId};
 use slug::AppJson;
@@ -34,6 +35,7 @@ use crate::settings::{Settings, SettingsError};
 use crate::source::Source;
 use crate::terminal::Terminal;
 use crate::updates::Update;
+use access::Access;
 use attached::JobError;
 use build::BuildError;
 use image_files::ImageFiles;
@@ -120,6 +122,8 @@ pub(crate) enum ReceiveError {
     Deploy(String),
     #[error("{}", reasons::join("Initial web job failed to start", .0))]
     FirstJob(String),
+    #[error("the push was stopped: {0}. A deployment that has already started continues")]
+    Denied(String),
     #[error("cancelled")]
     Cancelled,
 }
@@ -142,7 +146,10 @@ impl Target {
 /// What a stage works with.
 struct StageContext<'a> {
     settings: &'a Settings,
+    /// With the credential of the person who pushes. Everything that the repository influences goes through it.
     controller: Client,
+    /// With gitreceive's own credential, for build jobs and artifacts.
+    platform: Client,
     order: Order,
     target: Target,
     stack: Stack,
@@ -155,6 +162,7 @@ struct StageContext<'a> {
 /// The repository that belongs to the source, stored before its release is deployed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Push<'a> {
+    pub(crate) requester: &'a Requester,
     pub(crate) repositories: &'a Repositories,
     pub(crate) staged: &'a Repository,
     pub(crate) updates: &'a [Update],
@@ -174,7 +182,8 @@ impl Push<'_> {
     }
 }
 
-/// Builds and deploys. When this process is asked to end, the build job is stopped first.
+/// Builds and deploys. When this process is asked to end, or the person who pushes loses access, the build job is
+/// stopped first.
 pub(crate) async fn receive(
     settings: &Settings,
     order: Order,
@@ -182,9 +191,28 @@ pub(crate) async fn receive(
     push: Option<Push<'_>>,
     terminal: &mut Terminal,
 ) -> Result<(), ReceiveError> {
-    let controller = settings.controller()?;
-    let mut shutdown = std::pin::pin!(shutdown());
-    let preparing = prepare(settings, controller, order, &source, terminal);
+    let access = Access::new(settings.controller()?, push.map(|push| push.requester), &order.app);
+    match stages(settings, &access, order, source, push, terminal).await {
+        Ok(()) => Ok(()),
+        Err(error) => Err(access.explain(error).await),
+    }
+}
+
+async fn stages(
+    settings: &Settings,
+    access: &Access,
+    order: Order,
+    source: Source,
+    push: Option<Push<'_>>,
+    terminal: &mut Terminal,
+) -> Result<(), ReceiveError> {
+    let mut shutdown = std::pin::pin!(async {
+        tokio::select! {
+            () = shutdown() => {}
+            () = access.lost() => {}
+        }
+    });
+    let preparing = prepare(settings, access, order, &source, terminal);
     let context = unless(shutdown.as_mut(), preparing).await?;
     let slug = ArtifactId::random();
     let built = build::run(&context, &slug, source, terminal, shutdown.as_mut()).await;
@@ -218,11 +246,12 @@ async fn unless<T>(
 
 async fn prepare<'a>(
     settings: &'a Settings,
-    controller: Client,
+    access: &Access,
     mut order: Order,
     source: &Source,
     terminal: &mut Terminal,
 ) -> Result<StageContext<'a>, ReceiveError> {
+    let (controller, platform) = (access.controller.clone(), access.platform.clone());
     let target = target(&controller, &order.app).await?;
     let release = target.release.as_ref();
     let stack = Stack::of(release)?;
@@ -230,7 +259,7 @@ async fn prepare<'a>(
     let is_possible = settings.dockerfile_image().is_ok();
     let app_json = app_json::read(source, &order.env_on(release))?;
     let process_settings = process_settings::Settings::new(&app_json)?;
-    addons::create(&controller, &app_json.addons, &target, &mut order, terminal).await?;
+    addons::create(access, &app_json.addons, &target, &mut order, terminal).await?;
     let lines = app_json::apply(&app_json, &mut order, release, &target.app.name);
     let mut env = order.env_on(release);
     if app_json.stack.as_deref() == Some("container") {
@@ -244,7 +273,7 @@ async fn prepare<'a>(
     for (image, id) in method.images(stack, settings) {
         let missing = |reason| ReceiveError::Image { image, reason };
         let id = id.map_err(missing)?;
-        let found = controller.artifact(&id).await;
+        let found = platform.artifact(&id).await;
         found.map_err(|error| missing(kit_diagnostics::with_causes(&error)))?;
     }
     terminal.print_line(&format!("-----> Building {}...", target.app.name)).await;
@@ -257,6 +286,7 @@ async fn prepare<'a>(
     Ok(StageContext {
         settings,
         controller,
+        platform,
         order,
         target,
         stack,

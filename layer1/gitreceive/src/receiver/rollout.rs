@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use controller_api::{
-    AppUpdate, Artifact, DeployRefusal as _, DeploymentStatus, ProcessCounts, Release, Strategy,
-    free_service_name, service_name, taken_service,
+    AppUpdate, Artifact, Client, DeployRefusal as _, DeploymentStatus, ProcessCounts, Release,
+    Strategy, free_service_name, service_name, taken_service,
 };
 use kit_http::ClientError;
 use kit_ids::{ArtifactId, ReleaseId};
@@ -37,7 +37,7 @@ pub(super) async fn run(
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), ReceiveError> {
     let deadline = Instant::now() + TIMEOUT;
-    let artifact = context.controller.artifact(slug).await.map_err(ReceiveError::Slug)?;
+    let artifact = context.platform.artifact(slug).await.map_err(ReceiveError::Slug)?;
     terminal.print_line("-----> Creating release...").await;
     let mut to_store = push;
     let mut commanded = None;
@@ -51,7 +51,7 @@ pub(super) async fn run(
             commanded = Some(made.release.env.clone());
         }
         let deploying = async {
-            set_strategy(context, made.strategy).await?;
+            set_strategy(&context.controller, context, made.strategy).await?;
             // Nothing long may come between the two: see `record`.
             if let Some(push) = to_store.take() {
                 push.store(slug).await?;
@@ -107,13 +107,15 @@ async fn restore_strategy(
     made: &CreatedRelease,
 ) -> Result<(), ReceiveError> {
     let Some(previous) = made.strategy.and(context.target.app.strategy) else { return Ok(()) };
-    let deployments = context.controller.deployments(context.target.id.as_str()).await;
+    // The person who pushed may have lost access.
+    let controller = &context.platform;
+    let deployments = controller.deployments(context.target.id.as_str()).await;
     let deployments = deployments.map_err(|error| ReceiveError::Deploy(outage::explain(&error)))?;
     let continues = deployments.iter().any(|deployment| {
         deployment.new_release.as_ref() == Some(&made.id)
             && deployment.status != Some(DeploymentStatus::Failed)
     });
-    if continues { Ok(()) } else { set_strategy(context, Some(previous)).await }
+    if continues { Ok(()) } else { set_strategy(controller, context, Some(previous)).await }
 }
 
 const NO_WEB: &str = "-----> WARN: there is no web process, so the app will not serve HTTP requests. If it has a server, add \
@@ -209,12 +211,13 @@ async fn apply_settings(
 }
 
 async fn set_strategy(
+    controller: &Client,
     context: &StageContext<'_>,
     strategy: Option<Strategy>,
 ) -> Result<(), ReceiveError> {
     if strategy.is_some() {
         let update = AppUpdate { strategy, ..AppUpdate::default() };
-        let updated = context.controller.update_app(context.target.id.as_str(), &update).await;
+        let updated = controller.update_app(context.target.id.as_str(), &update).await;
         updated.map_err(ReceiveError::Strategy)?;
     }
     Ok(())

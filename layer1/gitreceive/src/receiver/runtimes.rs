@@ -11,7 +11,7 @@ use kit_ids::ArtifactId;
 
 use super::method::Method;
 use super::release::is_of_slug;
-use super::{ReceiveError, StageContext};
+use super::{ReceiveError, StageContext, token};
 use crate::blobs::{Blobs, Version};
 
 /// Where the builder stores layers and manifests.
@@ -26,29 +26,32 @@ pub(super) struct Mounts {
 }
 
 /// Errors are only logged: without mounts, a build merely takes longer.
-pub(super) async fn mounts(context: &StageContext<'_>) -> Mounts {
-    find_mounts(context).await.unwrap_or_else(|error| {
+pub(super) async fn mounts(context: &StageContext<'_>, build: &ArtifactId) -> Mounts {
+    find_mounts(context, build).await.unwrap_or_else(|error| {
         tracing::info!(error = with_causes(&error), "cannot mount the previous build's runtimes");
         Mounts::default()
     })
 }
 
-async fn find_mounts(context: &StageContext<'_>) -> Result<Mounts, ReceiveError> {
+async fn find_mounts(
+    context: &StageContext<'_>,
+    build: &ArtifactId,
+) -> Result<Mounts, ReceiveError> {
     let release = context.target.release.as_ref().filter(|release| is_of_slug(release));
     let slug = release.and_then(|release| release.artifacts.last());
     let Some(slug) = slug.filter(|_| context.method == Method::Buildpack) else {
         return Ok(Mounts::default());
     };
-    let slug = context.controller.artifact(slug).await.map_err(ReceiveError::Slug)?;
+    let slug = context.platform.artifact(slug).await.map_err(ReceiveError::Slug)?;
     // Earlier builders let build code name any layer, which could add a file such as /etc/ld.so.preload.
     if !slug.meta.contains_key(slug::META_RUNTIMES_VERIFIED) {
         return Ok(Mounts::default());
     }
     let blobs = context.settings.blobs()?;
-    let mut tools = Vec::new();
+    let (store, mut tools) = (context.settings.anonymous_blobstore()?, Vec::new());
     for layer in tools_of(&slug) {
-        // No slug references these, so they may have been deleted.
-        if blobs.has(&format!("{LAYERS}{}.squashfs", layer.id)).await.map_err(ReceiveError::Slug)? {
+        // No slug references these, so they may have been deleted, and the controller has not checked their owner.
+        if token::is_own(context, &store, build, &layer).await? {
             tools.push(layer);
         }
     }
@@ -98,6 +101,7 @@ async fn create(
     }
     let text = stream::iter([Ok(Bytes::from(text))]);
     blobs.put(&path, text, &Version::Missing).await?;
-    let known: Artifact = context.controller.http().post_json("/artifacts", &image).await?;
+    let artifacts = format!("/artifacts?app={}", context.target.id);
+    let known: Artifact = context.platform.http().post_json(&artifacts, &image).await?;
     Ok(known.id)
 }

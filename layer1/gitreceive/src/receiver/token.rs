@@ -15,7 +15,7 @@ pub(super) async fn check_layers(
     context: &StageContext<'_>,
     id: &ArtifactId,
 ) -> Result<(), ReceiveError> {
-    let slug = context.controller.artifact(id).await.map_err(ReceiveError::Slug)?;
+    let slug = context.platform.artifact(id).await.map_err(ReceiveError::Slug)?;
     // The registry checks the images that it creates.
     if !slug.layer_url_template.contains(LAYERS) {
         return Ok(());
@@ -25,22 +25,34 @@ pub(super) async fn check_layers(
     let layers = manifest.rootfs.into_iter().flat_map(|rootfs| rootfs.layers);
     let layers: Vec<Layer> = layers.chain(runtimes::tools_of(&slug)).collect();
     let store = context.settings.anonymous_blobstore()?;
-    let token = format!("Bearer {}", build::token(context, id)?);
     for layer in layers {
-        let name = layer.id.to_string();
-        let hashes = serde_json::to_value(&layer.hashes).map_err(ReceiveError::Manifest)?;
-        if hashes != serde_json::json!({ "sha512_256": name }) {
-            return Err(ReceiveError::ForeignLayer(name));
-        }
-        let request = Request::new(Method::HEAD, &format!("{LAYERS}{name}.squashfs"));
-        let request = request.header(AUTHORIZATION, &token).map_err(ReceiveError::Slug)?;
-        match store.send(request).await {
-            Ok(_) => {}
-            Err(error) if error.is_not_found() => return Err(ReceiveError::ForeignLayer(name)),
-            Err(error) => return Err(ReceiveError::Slug(error)),
+        if !is_own(context, &store, id, &layer).await? {
+            return Err(ReceiveError::ForeignLayer(layer.id.to_string()));
         }
     }
     Ok(())
+}
+
+/// Whether the layer exists, and the token of the build `id` can read it.
+pub(super) async fn is_own(
+    context: &StageContext<'_>,
+    store: &kit_http::Client,
+    id: &ArtifactId,
+    layer: &Layer,
+) -> Result<bool, ReceiveError> {
+    let name = layer.id.to_string();
+    let hashes = serde_json::to_value(&layer.hashes).map_err(ReceiveError::Manifest)?;
+    if hashes != serde_json::json!({ "sha512_256": name }) {
+        return Ok(false);
+    }
+    let token = format!("Bearer {}", build::token(context, id)?);
+    let request = Request::new(Method::HEAD, &format!("{LAYERS}{name}.squashfs"));
+    let request = request.header(AUTHORIZATION, &token).map_err(ReceiveError::Slug)?;
+    match store.send(request).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(ReceiveError::Slug(error)),
+    }
 }
 
 /// Ends the token in the blob store and the registry. If that fails, it stays valid until it expires.

@@ -20,6 +20,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{broadcast, watch};
 
+use crate::access;
+
 pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 pub(crate) const NAME: &str = "demo";
 pub(crate) const BUILDER: &str = "0f0e0d0c-2222-4222-8333-00000000000b";
@@ -47,6 +49,9 @@ pub(crate) struct Inner {
     pub(crate) formations: BTreeMap<String, u32>,
     pub(crate) builds: Vec<Build>,
     pub(crate) plan: Plan,
+    pub(crate) accounts: access::Accounts,
+    /// The app's team.
+    pub(crate) team: &'static str,
     /// Requests for release commands.
     pub(crate) commands: Vec<Value>,
     /// The resources that were created, all of one provider.
@@ -134,6 +139,7 @@ impl Controller {
 
     pub(crate) fn router(&self) -> Router {
         Router::new()
+            .route("/apps", get(Json(json!([]))))
             .route("/apps/{app}", get(app))
             .route("/apps/{app}/release", get(current_release))
             .route("/apps/{app}/releases", get(releases))
@@ -152,6 +158,7 @@ impl Controller {
             .route("/providers/redis", get(Json(json!({"id": RUNNER}))))
             .route("/providers/redis/status", get(Json(json!({"started": true}))))
             .route("/providers/redis/resources", post(create_resource))
+            .layer(axum::middleware::from_fn_with_state(self.clone(), access::guard))
             .with_state(self.clone())
     }
 
@@ -184,7 +191,8 @@ async fn app(State(controller): World, Path(app): Path<String>) -> Response {
         return not_found();
     }
     let release = controller.state().releases.last().map(|release| release["id"].clone());
-    Json(json!({"id": APP, "name": NAME, "meta": {}, "release": release, "deploy_timeout": 30}))
+    let team = controller.state().team;
+    Json(json!({"id": APP, "name": NAME, "team": team, "release": release, "deploy_timeout": 30}))
         .into_response()
 }
 

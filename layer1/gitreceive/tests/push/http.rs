@@ -7,6 +7,8 @@ use kit_http::{Client, Request};
 
 use crate::world::{KEY, World};
 
+const LOG_IN: &str = "Authentication required\nRun `flynn login`, or use a token as the password\n";
+
 struct Answer {
     status: u16,
     kind: String,
@@ -36,9 +38,9 @@ async fn checks_come_in_their_order_with_their_texts() {
     let (nobody, wrong, known) = (anonymous(&world), keyed(&world, "wrong"), keyed(&world, KEY));
     let refs = "/demo.git/info/refs?service=git-receive-pack";
     for (client, method, path, status, body) in [
-        (&nobody, Method::GET, refs, 401, "Authentication required\n"),
-        (&wrong, Method::GET, refs, 401, "Authentication required\n"),
-        (&nobody, Method::GET, "/what", 401, "Authentication required\n"),
+        (&nobody, Method::GET, refs, 401, LOG_IN),
+        (&wrong, Method::GET, refs, 401, LOG_IN),
+        (&nobody, Method::GET, "/what", 401, LOG_IN),
         (&known, Method::GET, "/what", 403, "Forbidden\n"),
         (&known, Method::POST, "/demo.git/info/refs", 403, "Forbidden\n"),
         (&known, Method::GET, "/De.mo/info/refs?service=git-receive-pack", 403, "Forbidden\n"),

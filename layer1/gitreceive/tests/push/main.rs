@@ -1,6 +1,7 @@
 //! Pushes with the real git against a real server, controller and blob store played by fakes.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod access;
 mod app_json;
 mod blobs;
 mod contents;

@@ -12,6 +12,8 @@ use axum::{Json, Router};
 use kit_http::ApiError;
 use serde_json::{Value, json};
 
+use crate::access;
+
 pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 /// The name of [`APP`].
 pub(crate) const NAME: &str = "demo";
@@ -34,6 +36,7 @@ pub(crate) struct Inner {
     /// A service that another app has.
     pub(crate) taken_service: &'static str,
     pub(crate) is_app_deleted: bool,
+    pub(crate) accounts: access::Accounts,
 }
 
 impl Controller {
@@ -43,6 +46,7 @@ impl Controller {
 
     pub(crate) fn router(&self) -> Router {
         Router::new()
+            .route("/apps", get(Json(json!([]))))
             .route("/apps/{app}", get(app))
             .route("/apps/{app}/release", get(current_release))
             .route("/apps/{app}/releases", get(releases))
@@ -55,6 +59,7 @@ impl Controller {
             .route("/events", get(events))
             .route("/artifacts", post(create_artifact))
             .route("/releases", post(create_release))
+            .layer(axum::middleware::from_fn_with_state(self.clone(), access::guard))
             .with_state(self.clone())
     }
 }

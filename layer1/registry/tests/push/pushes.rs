@@ -170,7 +170,7 @@ async fn other_repositories_and_builds_do_not_deploy() {
     assert_eq!((state.artifacts.len(), state.orders.len()), (2, 0));
     let elsewhere = world.request(put("/v2/router/manifests/abc")).await;
     assert!(
-        elsewhere.error().starts_with("403 DENIED: a build token is valid only"),
+        elsewhere.error().starts_with("404 NAME_UNKNOWN: app \"router\" not found"),
         "{elsewhere:?}"
     );
     world.files.end_builds();

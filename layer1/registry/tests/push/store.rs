@@ -66,6 +66,10 @@ impl Files {
         self.lock().have_builds_ended = true;
     }
 
+    pub(crate) fn put(&self, name: &str, bytes: Vec<u8>) {
+        self.lock().files.insert(name.to_owned(), ("text/plain".to_owned(), bytes.into()));
+    }
+
     pub(crate) fn remove(&self, name: &str) {
         self.lock().files.remove(name);
     }

@@ -104,6 +104,10 @@ pub struct Route {
     /// normal form: that one is served, this one is not. Set by the controller.
     #[serde(default, skip_serializing_if = "is_false")]
     pub shadowed: bool,
+    /// The service was not chosen by a cluster admin, so routers refuse it if it is one of the platform's. Set by the
+    /// controller.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub restricted: bool,
 }
 
 impl Route {
@@ -143,6 +147,7 @@ impl Route {
             maintenance: None,
             managed_certificate: None,
             shadowed: false,
+            restricted: false,
         }
     }
 
@@ -268,6 +273,19 @@ impl Route {
             settings.users.clear();
         }
         route
+    }
+
+    /// The route without its private key, password digests and maintenance page, as the users of its app see it.
+    pub fn without_secrets(mut self) -> Self {
+        self.tls_key = PrivateKeyPem::default();
+        if let Some(certificate) = &mut self.certificate {
+            certificate.key = PrivateKeyPem::default();
+        }
+        for user in self.settings.iter_mut().flat_map(|settings| &mut settings.users) {
+            user.salt.clear();
+            user.digest.clear();
+        }
+        self.without_page()
     }
 
     /// `<type>/<uuid>`, the id that clients show; None before the route is stored.

@@ -58,6 +58,15 @@ impl TableBuilder {
                 unserved.insert(id);
                 continue;
             }
+            // The controller refuses such a route, but the platform may have taken the name since.
+            if route.restricted && host_api::is_platform_service(&route.service) {
+                let service = &route.service;
+                problems.push(format!(
+                    "route {id} is not served: {service} is a service of the platform"
+                ));
+                unserved.insert(id);
+                continue;
+            }
             let certificate = self.certificate(route, &mut pairs);
             let certificate = certificate.unwrap_or_else(|problem| {
                 problems.push(format!(

@@ -59,6 +59,27 @@ async fn requests_reach_the_backend_of_their_route() {
 }
 
 #[tokio::test]
+async fn a_restricted_route_does_not_reach_a_service_of_the_platform() {
+    let (router, backend) = (Router::start().await, Backend::named("up").await);
+    for service in ["blobstore", "shop-web"] {
+        router.sources.set_addrs(service, &[backend.addr]);
+    }
+    let restricted = |route| Route { restricted: true, ..route };
+    let routes = [
+        http_route(1, "admin.x", "blobstore"),
+        restricted(http_route(2, "refused.x", "blobstore")),
+        restricted(http_route(3, "shop.x", "shop-web")),
+    ];
+    router.serve(&routes).await;
+    router.backends(2).await;
+    for (host, status) in [("admin.x", 200), ("refused.x", 404), ("shop.x", 200)] {
+        assert_eq!(get_host(router.http(), host, "/").await.status, status, "{host}");
+    }
+    let problems = router.detail().await["problems"].to_string();
+    assert!(problems.contains("blobstore is a service of the platform"), "{problems}");
+}
+
+#[tokio::test]
 async fn the_routers_own_answers_are_exact() {
     let router = Router::start().await;
     router.serve(&[http_route(1, "empty", "nobody")]).await;

@@ -6,16 +6,13 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
-use host_api::{ActiveJob, HostClient, JobStatus, META_PREDECESSOR, Space};
+use host_api::{ActiveJob, DEFAULT_TEAM, HostClient, JobStatus, META_PREDECESSOR, Space};
 use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 
 use super::{certificates, ip_in, short_timeout_client};
 use crate::doctor::report::{HostResponse, JobReport, JobState, Machine, NoResponse};
 
-/// The app whose jobs carry the cluster's key.
-const CONTROLLER: &str = "controller";
-const KEY: &str = "AUTH_KEY";
 /// The app whose jobs carry the public ports and the cluster certificate.
 const ROUTER: &str = "router";
 
@@ -26,7 +23,7 @@ pub(super) type HostResult = Result<RespondingHost, NoResponse>;
 pub(super) struct RespondingHost {
     pub(super) id: String,
     pub(super) response: HostResponse,
-    /// The cluster's key, if a job of the controller is on this host.
+    /// The key for the controller, if a job of the controller is on this host.
     pub(super) controller_key: Option<String>,
 }
 
@@ -58,7 +55,7 @@ pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
     let (machine, now) = machine.unzip();
     let now = now.unwrap_or_else(Utc::now);
     let jobs: Vec<ActiveJob> = jobs.map(|jobs| jobs.into_values().collect()).unwrap_or_default();
-    let controller_key = jobs.iter().find_map(key);
+    let controller_key = ::bootstrap::controller_key(&jobs);
     let router =
         jobs.iter().find(|it| it.job.meta(META_APP_NAME) == Some(ROUTER) && !it.status.has_ended());
     let setting = |name: &str| router?.job.config.env.get(name);
@@ -105,15 +102,9 @@ async fn machine(client: &HostClient) -> Option<(Machine, DateTime<Utc>)> {
         memory: pair(health.memory),
         clock: (ahead, trip.unsigned_abs() / 2),
         members: health.members.into_iter().collect(),
+        isolates_teams: health.isolates_teams,
     };
     Some((machine, health.now.0))
-}
-
-fn key(active: &ActiveJob) -> Option<String> {
-    let of_controller = active.job.meta(META_APP_NAME) == Some(CONTROLLER);
-    let keys = active.job.config.env.get(KEY).filter(|_| of_controller)?;
-    // During a key change there are several valid keys.
-    keys.split(',').map(str::to_owned).find(|key| !key.is_empty())
 }
 
 fn job_report(active: &ActiveJob, now: DateTime<Utc>) -> JobReport {
@@ -128,10 +119,12 @@ fn job_report(active: &ActiveJob, now: DateTime<Utc>) -> JobReport {
     let ran = until - active.started_at.0;
     let never_ran = active.started_at.is_zero();
     let ran_for = if never_ran { Duration::ZERO } else { ran.to_std().unwrap_or_default() };
+    let team = active.job.team().unwrap_or(DEFAULT_TEAM);
     JobReport {
         id: active.job.id.to_string(),
         app: meta(META_APP_NAME),
         process: meta(META_TYPE),
+        team: (active.job.partition != "system").then(|| team.to_owned()),
         state,
         resurrect: active.job.resurrect,
         kept: active.job.resurrect || active.job.meta(META_FORMATION) == Some("true"),

@@ -180,6 +180,8 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
     report.platform.app_databases = databases;
     report.platform.backups = backups;
     apply_renames(report, &apps);
+    report.platform.teams =
+        apps.iter().map(|app| (app.name.clone(), app.team_name().to_owned())).collect();
     let services = RouteServices::new(formations.as_deref().unwrap_or_default(), &apps);
     let names: BTreeMap<_, _> =
         apps.into_iter().filter_map(|app| Some((app.id?.to_string(), app.name))).collect();

@@ -13,6 +13,7 @@ mod machines;
 mod network;
 mod platform;
 mod routes;
+mod teams;
 #[cfg(test)]
 mod tests;
 
@@ -23,10 +24,11 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 10] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 11] = [
         hosts::findings,
         machines::findings,
         network::findings,
+        teams::findings,
         discovery::findings,
         platform::findings,
         databases::findings,

@@ -1,4 +1,4 @@
-//! Runs the table of docs/guide/heroku.md from top to bottom, as a user with a new home directory.
+//! Runs the table of docs/guide/heroku.md from top to bottom, as an invited team admin with a new home directory.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Command, Stdio};
@@ -7,6 +7,8 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{DOMAIN, Platform, binaries, on_shared_platform, until};
 
 const PAGE: &str = include_str!("../../../../docs/guide/heroku.md");
+
+const PASSWORD: &str = "sourdough-and-rye";
 
 const REPOSITORY: &str = "echo bread >index.html && git init -qb main && git add . && \
     git -c user.name=Person -c user.email=person@example.test commit -qm first";
@@ -66,15 +68,21 @@ fn every_command_for_heroku_users_works() {
     let lines: Vec<&str> = rows.map(|row| row.split('`').nth(3).unwrap()).collect();
     assert!(EFFECTS.iter().all(|(line, _)| lines.contains(line)), "the table has changed");
     on_shared_platform(async |platform| {
-        let mut printed = platform.bootstrap_output.split_whitespace();
-        let pin = printed.find(|word| *word == "-p").and_then(|_| printed.next());
-        let cluster = format!("{} default {DOMAIN} {}", pin.context("no pin")?, platform.key()?);
+        // A second team would change what the platform's other tests see.
+        let invite = ["user", "invite", "baker@example.test", "--team=default", "--role=admin"];
+        let invited = platform.flynn(&invite)?;
+        let link = invited.split_whitespace().find(|word| word.contains("/invite#"));
+        let link = link.with_context(|| format!("no link in {invited}"))?;
         run(&platform, REPOSITORY)?;
+        run(&platform, &format!("(echo {PASSWORD} | flynn login --password-stdin '{link}')"))?;
         for line in lines {
             let output = if line.starts_with("flynn log -f") {
                 follow(&platform, line)?
+            } else if line == "flynn login DOMAIN" {
+                let options = "--email baker@example.test --password-stdin";
+                run(&platform, &format!("(echo {PASSWORD} | flynn login {DOMAIN} {options})"))?
             } else {
-                run(&platform, &line.replace("PIN default DOMAIN KEY", &cluster))?
+                run(&platform, line)?
             };
             for (_, effect) in EFFECTS.iter().filter(|(checked, _)| *checked == line) {
                 let mut check = shell(&platform, effect)?;

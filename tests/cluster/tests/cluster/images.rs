@@ -1,28 +1,39 @@
 //! Images pushed through the registry API, as docker does, are deployed with their configuration.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, on_shared_platform, until};
 use http::header::{CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{Method, StatusCode};
-use kit_http::{Client, Request, Response};
+use kit_http::{Client, ClientError, Request, Response};
 use kit_oci::{Descriptor, Digest, Manifest, OCI_CONFIG, OCI_LAYER, OCI_MANIFEST};
 use serde_json::json;
 
 const APP: &str = "shipped";
 
-/// A registry client with the cluster key.
-struct Docker {
+/// A registry client for one app.
+pub(crate) struct Docker {
     registry: Client,
+    app: &'static str,
 }
 
 impl Docker {
-    fn new(platform: &Platform) -> anyhow::Result<Self> {
-        let registry = Client::builder(&format!("http://images.{DOMAIN}")).key(platform.key()?);
-        Ok(Self { registry: registry.build()? })
+    pub(crate) fn new(password: &str, app: &'static str) -> anyhow::Result<Self> {
+        let registry = Client::builder(&format!("http://images.{DOMAIN}")).key(password);
+        Ok(Self { registry: registry.build()?, app })
+    }
+
+    pub(crate) async fn pull(&self, blob: &Digest) -> Result<Vec<u8>, ClientError> {
+        let get = Request::get(&format!("/v2/{}/blobs/{blob}", self.app));
+        Ok(self.registry.send(get).await?.bytes().await?.into())
     }
 
     /// Pushes layers (plain archives) that run `/bin/test-apps MODE`.
-    async fn push(&self, tag: &str, layers: &[Vec<u8>], mode: &str) -> anyhow::Result<Response> {
+    pub(crate) async fn push(
+        &self,
+        tag: &str,
+        layers: &[Vec<u8>],
+        mode: &str,
+    ) -> anyhow::Result<Response> {
         let tars: Vec<_> = layers.iter().map(|layer| Digest::sha256(layer)).collect();
         let config = json!({
             "architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": tars},
@@ -36,7 +47,7 @@ impl Docker {
         }
         let parts = layers.iter().map(|layer| Descriptor::from_bytes(OCI_LAYER, layer)).collect();
         let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &config), parts);
-        let path = format!("/v2/{APP}/manifests/{tag}");
+        let path = format!("/v2/{}/manifests/{tag}", self.app);
         let put = Request::new(Method::PUT, &path).json(&manifest)?;
         let put = put.header(CONTENT_TYPE, OCI_MANIFEST)?.timeout(cluster_tests::TIMEOUT);
         // This client waits for the deployment however long it takes.
@@ -45,11 +56,11 @@ impl Docker {
 
     async fn blob(&self, bytes: &[u8]) -> anyhow::Result<()> {
         let digest = Digest::sha256(bytes);
-        let known = Request::new(Method::HEAD, &format!("/v2/{APP}/blobs/{digest}"));
+        let known = Request::new(Method::HEAD, &format!("/v2/{}/blobs/{digest}", self.app));
         if self.registry.send(known).await.is_ok() {
             return Ok(());
         }
-        let begin = Request::new(Method::POST, &format!("/v2/{APP}/blobs/uploads/"));
+        let begin = Request::new(Method::POST, &format!("/v2/{}/blobs/uploads/", self.app));
         let begun = self.registry.send(begin).await?;
         let location = begun.headers().get(LOCATION).context("no place for the blob")?.to_str()?;
         let put = Request::new(Method::PUT, &format!("{location}?digest={digest}"));
@@ -59,7 +70,7 @@ impl Docker {
 }
 
 /// An archive of files that can be executed.
-fn archive(files: &[(&str, &[u8])]) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn archive(files: &[(&str, &[u8])]) -> anyhow::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for (name, bytes) in files {
         let mut header = tar::Header::new_gnu();
@@ -78,7 +89,7 @@ fn archive(files: &[(&str, &[u8])]) -> anyhow::Result<Vec<u8>> {
 fn image_push_deploys() {
     on_shared_platform(async |platform| {
         platform.flynn(&["create", "--remote", "", APP])?;
-        let docker = Docker::new(&platform)?;
+        let docker = Docker::new(&platform.key()?, APP)?;
         let program = std::fs::read(cluster_tests::binaries()?.join("test-apps"))?;
         let files: [(&str, &[u8]); 3] =
             [("/bin/test-apps", &program), ("data/old", b"old"), ("data/kept", b"kept")];

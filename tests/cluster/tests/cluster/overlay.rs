@@ -19,6 +19,7 @@ fn jobs_connect_across_hosts() {
         let subnets = subnets(&mut several)?;
         let connection = EchoConnection::start(&mut several)?;
         check_partition_rules(&mut several)?;
+        crate::team_networks::check_across_hosts(&mut several)?;
         for number in [0, 1] {
             restarts_keep_connections(&mut several.nodes[number], &connection)?;
         }

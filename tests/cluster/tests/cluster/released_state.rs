@@ -17,12 +17,12 @@ fn data(name: &str) -> PathBuf {
 
 #[test]
 fn a_platform_of_97236ce_starts_and_is_updated() {
-    start_and_update("97236ce/platform.tar.xz");
+    start_and_update("97236ce/platform.tar.xz", false);
 }
 
 #[test]
 fn a_platform_of_0d0a3d3_starts_and_is_updated() {
-    start_and_update("0d0a3d3/platform.tar.xz");
+    start_and_update("0d0a3d3/platform.tar.xz", true);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
             ensure!(platform.bootstrap_output.contains(warning), "{}", platform.bootstrap_output);
         }
         check_fixture_apps(platform).await?;
-        push_site(platform).await
+        push_site(platform).await.map(drop)
     });
 }
 
@@ -51,7 +51,7 @@ fn an_export_of_0d0a3d3_is_imported() {
     });
 }
 
-fn start_and_update(archive: &str) {
+fn start_and_update(archive: &str, rotates_key: bool) {
     on_released_platform(&data(archive), async |platform| {
         let apps = || platform.flynn(&["apps"]);
         let listed = until("the controller responds", async || apps().is_ok()).await;
@@ -68,17 +68,22 @@ fn start_and_update(archive: &str) {
         for (app, connections) in [("controller", "-1"), ("blobstore", "-1"), ("shop", "100")] {
             ensure!(platform.sql(app, limit)? == connections, "the connection limit of {app}");
         }
-        push_site(&platform).await
+        let site = push_site(&platform).await?;
+        if rotates_key {
+            crate::cluster_key::rotate_disable_and_restore(&platform, &site).await?;
+        }
+        Ok(())
     });
 }
 
-async fn push_site(platform: &Platform) -> anyhow::Result<()> {
+async fn push_site(platform: &Platform) -> anyhow::Result<Example> {
     configure_git(platform)?;
     let site = Example::clone_app(platform, "site")?;
     std::fs::write(site.dir().join("index.html"), "after the update")?;
     site.git(platform, &["commit", "-q", "-a", "-m", "next"])?;
     site.git(platform, &["push", "flynn", "master"])?;
-    site.until_page(platform, "after the update").await
+    site.until_page(platform, "after the update").await?;
+    Ok(site)
 }
 
 async fn until_page(platform: &Platform, name: &str, text: &str) -> anyhow::Result<()> {

@@ -8,6 +8,8 @@ use cluster_tests::{DOMAIN, Load, Node, Platform, on_platform, until};
 use kit_ids::JobId;
 use serde_json::json;
 
+use crate::cluster_key::component_keys;
+
 /// What the controller of a later version leaves behind when it migrates the schema and then fails.
 const NEXT_MIGRATION: &str = "ALTER TABLE apps ADD COLUMN next_version text NOT NULL DEFAULT ''; \
     CREATE TABLE schema_history AS TABLE refinery_schema_history; \
@@ -56,7 +58,8 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
         for image in ["core", "component", "postgres", "gitreceive", "registry"] {
             import_with(&platform, image, "etc/next-version")?;
         }
-        let output = update(&platform, &[])?;
+        let old_keys = component_keys(&platform).await?;
+        let output = update(&platform, &["--rotate-component-keys"])?;
         ensure!(output.contains("postgres keeps its release"), "{output}");
         kill_update_while_database_is_stopped(&platform).await?;
         std::fs::remove_file(&record)?;
@@ -66,6 +69,7 @@ fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
             jobs.keys().filter(|id| old_jobs.contains_key(id)).count() == 1
         })
         .await?;
+        ensure!(component_keys(&platform).await?.iter().all(|key| !old_keys.contains(key)));
         let counted = load.stop()?;
         ensure!(counted.failed.is_empty() && counted.succeeded > 0, "{counted:?}");
         ensure!(platform.sql("hello", "TABLE kept")? == "42");

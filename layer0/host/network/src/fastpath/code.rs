@@ -9,6 +9,7 @@ use kit_bpf::{AssembleError, Assembler, Helper, Instruction, Label, Map, Registe
 use super::tables::class;
 use crate::job::Partition;
 use crate::policy::{FastPackets, Policy};
+use crate::ruleset::label;
 
 /// Offsets in the kernel's `struct __sk_buff`: the protocol, whether there is a VLAN tag, and the
 /// index of the link on which the packet arrived.
@@ -41,8 +42,9 @@ const ROUTE_NEXT_MAC: i16 = ROUTE + 58;
 const KEY: i16 = -112;
 const NEW_TOS: i16 = -119;
 const NEW_VERSION: i16 = -120;
-/// The number of the sender's app.
-const OWN_APP: i16 = -124;
+/// The number of the sender's group. For a packet from the tunnel: not 0 if its sender or its
+/// receiver is not of the default team.
+const OWN_GROUP: i16 = -124;
 
 /// Offsets from the beginning of a packet.
 const TOS_AT: i32 = 15;
@@ -51,7 +53,7 @@ const CHECKSUM_AT: i32 = 24;
 /// Offsets in a value of the map of jobs.
 const JOB_LINK: i16 = 0;
 const JOB_CLASS: i16 = 4;
-const JOB_APP: i16 = 8;
+const JOB_GROUP: i16 = 8;
 /// Offsets in the value of the map of tunnels.
 const NETWORK: i16 = 0;
 const NETWORK_MASK: i16 = 4;
@@ -92,15 +94,15 @@ pub(super) fn from_job(
     code.load(Width::Word, R2, CONTEXT, LINK);
     code.if_not_same(R1, R2, slow_path);
     code.load(Width::Word, OWN_CLASS, R0, JOB_CLASS);
-    code.load(Width::Word, R1, R0, JOB_APP);
-    code.store(Width::Word, R10, OWN_APP, R1);
+    code.load(Width::Word, R1, R0, JOB_GROUP);
+    code.store(Width::Word, R10, OWN_GROUP, R1);
     is_jobs_mac(&mut code, slow_path);
 
     find(&mut code, jobs, DESTINATION);
     code.if_equal(R0, 0, elsewhere);
     code.load(Width::Word, TO_LINK, R0, JOB_LINK);
     code.load(Width::Word, OTHER_CLASS, R0, JOB_CLASS);
-    code.load(Width::Word, R1, R0, JOB_APP);
+    code.load(Width::Word, R1, R0, JOB_GROUP);
     let kinds = Kinds::new(&mut code, deliver, slow_path);
     for from in Partition::ALL {
         let next = code.label();
@@ -143,16 +145,26 @@ pub(super) fn from_tunnel(
     is_elsewhere(&mut code, SOURCE, slow_path);
     code.load(Width::Byte, R1, R10, TOS);
     code.and(R1, 0xfc);
+    code.set(R2, 0);
     for partition in Partition::ALL {
         code.if_equal(R1, number(partition), labelled);
+    }
+    code.set(R2, 1);
+    for mark in label::OF_TEAMS {
+        code.if_equal(R1, i32::from(mark) << 2, labelled);
     }
     code.jump(slow_path);
 
     code.place(labelled);
+    code.store(Width::Word, R10, OWN_GROUP, R2);
     find(&mut code, jobs, DESTINATION);
     code.if_equal(R0, 0, slow_path);
     code.load(Width::Word, TO_LINK, R0, JOB_LINK);
     code.load(Width::Word, OWN_CLASS, R0, JOB_CLASS);
+    code.load(Width::Word, R1, R0, JOB_GROUP);
+    code.load(Width::Word, R2, R10, OWN_GROUP);
+    code.or_register(R1, R2);
+    code.store(Width::Word, R10, OWN_GROUP, R1);
     let received = |of| policy.fast_from_other_hosts(of);
     by_partition(&mut code, received, ports, deliver, slow_path);
 
@@ -166,7 +178,7 @@ pub(super) fn from_tunnel(
 
 /// The code that each kind of packets leads to.
 struct Kinds {
-    same_app: Label,
+    same_group: Label,
     from_databases: Label,
     to_databases: Label,
     deliver: Label,
@@ -175,30 +187,29 @@ struct Kinds {
 
 impl Kinds {
     fn new(code: &mut Assembler, deliver: Label, slow_path: Label) -> Self {
-        let [same_app, from_databases, to_databases] = [(); 3].map(|()| code.label());
-        Self { same_app, from_databases, to_databases, deliver, slow_path }
+        let [same_group, from_databases, to_databases] = [(); 3].map(|()| code.label());
+        Self { same_group, from_databases, to_databases, deliver, slow_path }
     }
 
     fn of(&self, packets: FastPackets) -> Label {
         match packets {
             FastPackets::All => self.deliver,
-            FastPackets::SameApp => self.same_app,
+            FastPackets::SameGroup => self.same_group,
             FastPackets::FromDatabases => self.from_databases,
             FastPackets::ToDatabases => self.to_databases,
-            FastPackets::None => self.slow_path,
+            FastPackets::DefaultTeam | FastPackets::None => self.slow_path,
         }
     }
 
-    /// Places the code. R1 holds the number of the receiver's app.
+    /// Places the code. R1 holds the number of the receiver's group.
     fn place(self, code: &mut Assembler, policy: Policy, ports: &BTreeSet<u16>) {
-        // The kernel refuses programs with code that nothing leads to.
+        code.place(self.same_group);
         if policy.isolate_apps {
-            code.place(self.same_app);
             code.if_equal(R1, 0, self.slow_path);
-            code.load(Width::Word, R2, R10, OWN_APP);
-            code.if_same(R1, R2, self.deliver);
-            code.jump(self.slow_path);
         }
+        code.load(Width::Word, R2, R10, OWN_GROUP);
+        code.if_same(R1, R2, self.deliver);
+        code.jump(self.slow_path);
         code.place(self.from_databases);
         is_tcp_port(code, SOURCE_PORT, ports, self.deliver, self.slow_path);
         code.place(self.to_databases);
@@ -217,13 +228,17 @@ fn by_partition(
 ) {
     for of in Partition::ALL {
         let port = match packets(of) {
-            FastPackets::All => {
-                code.if_equal(OWN_CLASS, number(of), deliver);
+            FastPackets::DefaultTeam => {
+                let next = code.label();
+                code.if_not_equal(OWN_CLASS, number(of), next);
+                code.load(Width::Word, R1, R10, OWN_GROUP);
+                code.if_equal(R1, 0, deliver);
+                code.place(next);
                 continue;
             }
             FastPackets::FromDatabases => SOURCE_PORT,
             FastPackets::ToDatabases => DESTINATION_PORT,
-            FastPackets::SameApp | FastPackets::None => continue,
+            FastPackets::All | FastPackets::SameGroup | FastPackets::None => continue,
         };
         let next = code.label();
         code.if_not_equal(OWN_CLASS, number(of), next);
@@ -332,7 +347,10 @@ fn through_tunnel(
     let sent = |of| match policy.fast_from_other_hosts(of) {
         FastPackets::ToDatabases => FastPackets::FromDatabases,
         FastPackets::FromDatabases => FastPackets::ToDatabases,
-        same @ (FastPackets::All | FastPackets::SameApp | FastPackets::None) => same,
+        same @ (FastPackets::All
+        | FastPackets::SameGroup
+        | FastPackets::DefaultTeam
+        | FastPackets::None) => same,
     };
     by_partition(code, sent, ports, go, otherwise);
     code.place(go);

@@ -26,7 +26,6 @@ use crate::config::Config;
 use crate::link::{self, LinkError};
 use crate::names::VethPrefix;
 use crate::overlay::Overlay;
-use crate::policy::app_number;
 use crate::subnet::Subnet;
 
 use tables::{Tables, Tunnel};
@@ -107,8 +106,7 @@ impl FastPath {
                 links.extend(link::find_index(&handle, &name).await?.map(|index| (lease, index)));
             }
             for (lease, index) in &links {
-                let app = app_number(lease.app.as_ref());
-                self.warn_if_failed(tables.put(lease.ip, *index, lease.partition, app));
+                self.warn_if_failed(tables.put(lease.ip, *index, lease.partition, lease.group));
             }
             for (lease, index) in links {
                 // A job whose link has no program must not be in the map.

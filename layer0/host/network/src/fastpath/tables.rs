@@ -18,7 +18,7 @@ const MAX_JOBS: u32 = 1 << 16;
 /// Both programs with their maps.
 #[derive(Debug)]
 pub(super) struct Tables {
-    /// Maps a job's address to `{u32 link, u32 mark, u32 app}`.
+    /// Maps a job's address to `{u32 link, u32 mark, u32 group}`.
     jobs: Map,
     /// Maps 0 to the [`Tunnel`], if there is one.
     tunnel: Map,
@@ -70,9 +70,9 @@ impl Tables {
         ip: Ipv4Addr,
         link: u32,
         of: Partition,
-        app: u32,
+        group: u32,
     ) -> Result<(), BpfError> {
-        let value = [link, class(of), app].map(u32::to_ne_bytes).concat();
+        let value = [link, class(of), group].map(u32::to_ne_bytes).concat();
         self.jobs.set(&ip.octets(), &value)
     }
 

@@ -11,6 +11,9 @@ const ELSEWHERE: u32 = 7;
 const REDIRECTED: u32 = 7;
 const SLOW_PATH: u32 = u32::MAX;
 
+/// Enough to cover every pair of places with every mark.
+const CASES: u32 = 20_000;
+
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
@@ -24,11 +27,18 @@ enum Place {
     Internet,
 }
 
-/// Of each partition there is one job of this app. A second user job belongs to another one.
-const APP: u32 = 7;
-const OTHER_APP: u32 = 8;
+/// The group of a job: 6 belongs to another app of the default team, 7 to 9 to a second team, and 10 to a third.
+fn group(ip: [u8; 4], isolate_apps: bool) -> u32 {
+    match (ip[3], isolate_apps) {
+        (7..=9, _) => 3,
+        (10, _) => 4,
+        (6, true) => 2,
+        (_, true) => 1,
+        (_, false) => 0,
+    }
+}
 
-const PLACES: [(Place, [u8; 4]); 7] = [
+const PLACES: [(Place, [u8; 4]); 11] = [
     (Place::Job(Partition::User), [10, 77, 0, 2]),
     (Place::Job(Partition::Background), [10, 77, 0, 3]),
     (Place::Job(Partition::System), [10, 77, 0, 4]),
@@ -36,6 +46,10 @@ const PLACES: [(Place, [u8; 4]); 7] = [
     (Place::OtherHost, [10, 77, 9, 2]),
     (Place::Internet, [192, 0, 2, 1]),
     (Place::Job(Partition::User), [10, 77, 0, 6]),
+    (Place::Job(Partition::User), [10, 77, 0, 7]),
+    (Place::Job(Partition::User), [10, 77, 0, 8]),
+    (Place::Job(Partition::Background), [10, 77, 0, 9]),
+    (Place::Job(Partition::User), [10, 77, 0, 10]),
 ];
 
 #[derive(Clone, Debug)]
@@ -83,8 +97,8 @@ impl Packet {
         let (Place::Job(from), Place::Job(to)) = (self.from.0, self.to.0) else { return false };
         let own_mac = [&[0xfe, 0][..], &self.from.1].concat();
         let pair = match (from, to) {
-            (User, User) if isolate_apps => self.from.1 == self.to.1,
-            (User, User) | (System, System) => true,
+            (User, User) => group(self.from.1, isolate_apps) == group(self.to.1, isolate_apps),
+            (System, System) => true,
             (System, _) => self.is_database(self.ports.0),
             (_, System) => self.is_database(self.ports.1),
             _ => false,
@@ -94,9 +108,10 @@ impl Packet {
 
     /// The same for a packet that arrived through the tunnel.
     fn tunnel_may_use_fast_path(&self, isolate_apps: bool) -> bool {
-        let labelled = [9, 17, 25].contains(&(self.tos >> 2));
+        let of_team = [33, 41, 49].contains(&(self.tos >> 2));
+        let labelled = of_team || [9, 17, 25].contains(&(self.tos >> 2));
         let gets = match self.to.0 {
-            Place::Job(Partition::User) => !isolate_apps,
+            Place::Job(Partition::User) => !of_team && group(self.to.1, isolate_apps) == 0,
             Place::Job(Partition::System) => self.is_database(self.ports.1),
             Place::Job(Partition::Background)
             | Place::Unknown
@@ -111,7 +126,8 @@ fn packets() -> impl Strategy<Value = Packet> {
     let place = || proptest::sample::select(PLACES.to_vec());
     let port = || prop_oneof![Just(5432_u16), Just(6379), Just(8080), Just(40_000), any::<u16>()];
     let protocol = prop_oneof![4 => Just(TCP), 1 => Just(UDP), 1 => Just(1)];
-    let tos = prop_oneof![Just(9_u8 << 2), Just(17 << 2 | 1), Just(25 << 2), any::<u8>()];
+    let marks = vec![9_u8 << 2, 17 << 2 | 1, 25 << 2, 33 << 2, 41 << 2 | 2, 49 << 2];
+    let tos = prop_oneof![3 => proptest::sample::select(marks), 1 => any::<u8>()];
     let fragment = prop_oneof![6 => Just(0_u16), 2 => Just(0x4000), 1 => any::<u16>()];
     let ethertype = prop_oneof![9 => Just(0x0800_u16), 1 => Just(0x86dd), 1 => Just(0x0806)];
     let shape = (fragment, proptest::bool::weighted(0.1), ethertype, any::<Option<[u8; 6]>>());
@@ -131,8 +147,7 @@ fn tables(isolate_apps: bool) -> Tables {
     let tables = Tables::load(&config).unwrap();
     for (place, ip) in PLACES {
         if let Place::Job(partition) = place {
-            let app = if ip == PLACES[6].1 { OTHER_APP } else { APP };
-            tables.put(ip.into(), LOOPBACK, partition, app).unwrap();
+            tables.put(ip.into(), LOOPBACK, partition, group(ip, isolate_apps)).unwrap();
         }
     }
     tables
@@ -150,7 +165,7 @@ fn packets_of_jobs_take_the_fast_path_only_if_the_whole_flow_may() {
         // There is no route through this link, so packets to other hosts take the slow path.
         tables.set_tunnel(tunnel_over(LOOPBACK)).unwrap();
     }
-    proptest!(|(packet in packets(), isolate_apps: bool)| {
+    proptest!(ProptestConfig::with_cases(CASES), |(packet in packets(), isolate_apps: bool)| {
         let tables = &tables[usize::from(isolate_apps)];
         let (answer, left) = tables.from_job.run(&packet.frame()).unwrap();
         let is_fast = packet.job_may_use_fast_path(isolate_apps);
@@ -166,7 +181,7 @@ fn packets_from_the_tunnel_take_the_fast_path_only_if_the_whole_flow_may() {
     for tables in &tables {
         tables.set_tunnel(tunnel_over(LOOPBACK)).unwrap();
     }
-    proptest!(|(packet in packets(), isolate_apps: bool)| {
+    proptest!(ProptestConfig::with_cases(CASES), |(packet in packets(), isolate_apps: bool)| {
         let tables = &tables[usize::from(isolate_apps)];
         let (answer, _) = tables.from_tunnel.run(&packet.frame()).unwrap();
         let is_fast = packet.tunnel_may_use_fast_path(isolate_apps);
@@ -194,13 +209,13 @@ fn between(from: usize, to: usize) -> Packet {
 fn removed_jobs_are_not_reachable_by_the_fast_path() {
     let (tables, packet) = (tables(false), between(0, 0));
     assert_eq!(tables.from_job.run(&packet.frame()).unwrap().0, REDIRECTED);
-    tables.put(packet.from.1.into(), ELSEWHERE, Partition::User, APP).unwrap();
+    tables.put(packet.from.1.into(), ELSEWHERE, Partition::User, 0).unwrap();
     assert_eq!(
         tables.from_job.run(&packet.frame()).unwrap().0,
         SLOW_PATH,
         "from the link of another job"
     );
-    tables.put(packet.from.1.into(), LOOPBACK, Partition::User, APP).unwrap();
+    tables.put(packet.from.1.into(), LOOPBACK, Partition::User, 0).unwrap();
     tables.remove(packet.from.1.into()).unwrap();
     assert_eq!(tables.from_job.run(&packet.frame()).unwrap().0, SLOW_PATH);
 }

@@ -115,7 +115,7 @@ pub(crate) fn entries(there: Ipv4Addr, subnet: Ipv4Addr) {
 }
 
 /// Returns what differs from the expectation, tried from a namespace or from this host itself.
-fn check(
+pub(crate) fn check(
     name: &str,
     from: Option<&Path>,
     to: Ipv4Addr,
@@ -294,7 +294,8 @@ fn isolated_apps_reach_their_jobs_on_other_hosts() {
             format!("00000000-0000-4000-8000-00000000000{n}").parse().unwrap()
         };
         let mut wrong = Vec::new();
-        network.set_remote_apps([(second.user.ip, app(1))]).await.unwrap();
+        let owner = host_api::JobOwner { team: None, app: Some(app(1)) };
+        network.set_remote_owners([(second.user.ip, owner)]).await.unwrap();
         for (name, of, expected) in [("own", 1, true), ("other", 2, false)] {
             let request = JobRequest::new(job(name), Partition::User).of_app(app(of));
             let net = network.attach_job(request).await.unwrap();

@@ -24,7 +24,7 @@ fn bridged() -> u64 {
 }
 
 /// Whether connections take the fast path: with all packets, or with none.
-fn uses_fast_path(from: &Path, to: Ipv4Addr, port: u16) -> bool {
+pub(crate) fn uses_fast_path(from: &Path, to: Ipv4Addr, port: u16) -> bool {
     let before = bridged();
     inside(from, move || {
         for _ in 0..COUNT {

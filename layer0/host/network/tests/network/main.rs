@@ -8,4 +8,5 @@ mod fastpath;
 mod life_cycle;
 mod reachability;
 mod sources;
+mod teams;
 mod world;

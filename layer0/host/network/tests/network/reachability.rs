@@ -333,10 +333,11 @@ fn isolated_apps_reach_their_own_jobs_only() {
             let system = From(Some(database.netns.clone()), None);
             wrong.extend(check("system", &system, one.ip, &[8080], true));
             // The addresses of other hosts' jobs come from their hosts.
-            let elsewhere = |app| [("10.77.9.2".parse().unwrap(), app)];
-            network.set_remote_apps(elsewhere(app(1))).await.unwrap();
-            network.set_remote_apps(elsewhere(app(2))).await.unwrap();
-            network.set_remote_apps([]).await.unwrap();
+            let owner = |app| host_api::JobOwner { team: None, app: Some(app) };
+            let elsewhere = |app| [("10.77.9.2".parse().unwrap(), owner(app))];
+            network.set_remote_owners(elsewhere(app(1))).await.unwrap();
+            network.set_remote_owners(elsewhere(app(2))).await.unwrap();
+            network.set_remote_owners([]).await.unwrap();
             for name in ["one", "two", "stranger", "database"] {
                 network.detach_job(&job(name)).await.unwrap();
             }

@@ -33,7 +33,11 @@ pub(super) async fn restore(
     let work = |dir: PathBuf| async move {
         let (dump, owner) = dump_at(context, &dir, request).await?;
         let target = Target { tasks: &context.tasks, connection: &context.config.connection };
-        warnings(target.load(&into, &owner, File::open(dump)?).await?)
+        let dump = File::open(dump)?;
+        warnings(match request.untrusted {
+            true => target.load_untrusted(&into, dump).await?,
+            false => target.load(&into, &owner, dump).await?,
+        })
     };
     context.in_workspace(work).await
 }

@@ -3,24 +3,31 @@
 //! Apps and providers are identified by ID or name. Retryable errors are retried for ten seconds,
 //! as in the original client.
 
+mod accounts;
 mod apps;
+mod audit;
+mod authorize;
+mod cluster_key;
 mod databases;
 mod deployments;
 mod exec;
 mod jobs;
 mod path;
 mod processes;
+mod quotas;
 mod raw;
 mod resources;
 mod routes;
 mod scaling;
 mod streams;
+mod transfer;
 mod volumes;
 
 use std::time::Duration;
 
 use kit_http::{ClientError, Ignored, Request, StatusBody};
 
+pub use authorize::Denial;
 pub use deployments::DeployRefusal;
 pub use streams::{EventStream, EventsFrom, FormationStream};
 

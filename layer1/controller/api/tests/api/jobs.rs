@@ -112,3 +112,31 @@ fn what_cannot_run_says_why() {
     let error = builder.formation_job(J.parse().unwrap(), "web", Vec::new()).unwrap_err();
     assert!(matches!(error, BuildJobError::NoLayers { .. }));
 }
+
+#[test]
+fn platform_metadata_and_the_team_come_from_the_app_record_only() {
+    let meta = r#"{"flynn-controller.team":"other","flynn-controller.name":"web.1","own":"kept",
+        "flynn-controller.formation":"true","flynn-controller.type":"slugbuilder",
+        "flynn-host.predecessor":"host1-a","flynn-host.memory":"auto","gitreceive.job":"host1-b"}"#;
+    let (release, images) = (release(), images());
+    for (team, want) in [("", None), ("default", None), ("shop", Some("shop"))] {
+        let app = App { team: team.to_owned(), ..app(meta) };
+        let builder = JobBuilder::new(&app, &release, &images).unwrap();
+        let one_off = |partition| {
+            let request = NewJob { meta: app.meta.clone(), partition, ..NewJob::default() };
+            builder.one_off_job(J.parse().unwrap(), &request, false).unwrap()
+        };
+        let formation = builder.formation_job(J.parse().unwrap(), "plain", Vec::new()).unwrap();
+        assert_eq!(formation.meta("flynn-controller.type"), Some("plain"));
+        let build = ["flynn-controller.type", "flynn-host.memory", "gitreceive.job", "own"];
+        for (job, kept) in [
+            (formation, &["flynn-controller.formation", "own"][..]),
+            (one_off(None), &["own"]),
+            (one_off(Some(controller_api::Partition::Background)), &build),
+        ] {
+            assert_eq!(job.team(), want);
+            let same = app.meta.iter().filter(|(key, value)| job.meta(key) == Some(value.as_str()));
+            assert_eq!(same.map(|(key, _)| key.as_str()).collect::<Vec<_>>(), kept);
+        }
+    }
+}

@@ -3,6 +3,7 @@
 mod discovery;
 mod hosts;
 mod platform;
+mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -151,6 +152,7 @@ fn healthy_host(n: u8, all: &BTreeSet<Ipv4Addr>) -> HostReport {
         memory: (4 * GIB, 8 * GIB),
         clock: (3, 5),
         members: all.iter().copied().filter(|other| *other != ip(n)).collect(),
+        isolates_teams: true,
     };
     let response = HostResponse {
         version: "1".to_owned(),

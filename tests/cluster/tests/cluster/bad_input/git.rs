@@ -15,7 +15,8 @@ use super::harm::Snapshot;
 use super::wire::{Case, Want, send};
 
 const APP: &str = "badgit";
-const ANONYMOUS: Want = Want::Text(401, "Authentication required\n");
+const ANONYMOUS: Want =
+    Want::Text(401, "Authentication required\nRun `flynn login`, or use a token as the password\n");
 const FORBIDDEN: Want = Want::Text(403, "Forbidden\n");
 const UNKNOWN: Want = Want::Text(404, "unknown app\n");
 const DUMB: Want = Want::Text(404, "Not Found\n");

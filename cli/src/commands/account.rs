@@ -1,0 +1,148 @@
+//! What the commands for users, teams, access and tokens share.
+
+pub(super) mod credentials;
+pub(super) mod link;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use controller_api::{ClientError, Grant, GrantUpdate, REASON_UNVERIFIED_USER, Role, Timestamp};
+
+use super::info::needs_update;
+use crate::connection::{Controller, is_missing};
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+const APP_ROLES: [&str; 3] = ["viewer", "deployer", "admin"];
+const ALL_ROLES: [&str; 4] = ["viewer", "deployer", "admin", "cluster-admin"];
+
+/// Parses a role on a team or an app.
+pub(super) fn app_role() -> impl TypedValueParser<Value = Role> {
+    PossibleValuesParser::new(APP_ROLES).try_map(|name| name.parse::<Role>())
+}
+
+pub(super) fn any_role() -> impl TypedValueParser<Value = Role> {
+    PossibleValuesParser::new(ALL_ROLES).try_map(|name| name.parse::<Role>())
+}
+
+/// Parses a lifetime such as `90d` into seconds.
+pub(super) fn parse_lifetime(text: &str) -> Result<u64, String> {
+    let units = [('m', 60), ('h', 3600), ('d', 86_400), ('y', 365 * 86_400)];
+    let seconds = units.into_iter().find_map(|(unit, seconds): (char, u64)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        (count > 0).then(|| u64::from(count) * seconds)
+    });
+    seconds.ok_or_else(|| "expected minutes, hours, days or years: 30m, 12h, 90d or 1y".to_owned())
+}
+
+/// `team shop`, `app shop` or `cluster`.
+pub(super) fn scope(team: Option<&str>, app: Option<&str>) -> String {
+    match (team, app) {
+        (_, Some(app)) => format!("app {app}"),
+        (Some(team), None) => format!("team {team}"),
+        (None, None) => "cluster".to_owned(),
+    }
+}
+
+/// `deployer on team shop`.
+pub(super) fn role_on(role: Role, team: Option<&str>, app: Option<&str>) -> String {
+    if role == Role::ClusterAdmin {
+        return role.to_string();
+    }
+    format!("{role} on {}", scope(team, app))
+}
+
+pub(super) fn describe_grant(grant: &Grant) -> String {
+    role_on(grant.role, grant.team.as_deref(), grant.app.as_deref())
+}
+
+pub(super) fn time(at: Timestamp) -> String {
+    at.0.format("%Y-%m-%d %H:%M UTC").to_string()
+}
+
+/// The app that `-a` names as the scope of a new token or invitation. A git remote or FLYNN_APP never sets a scope.
+pub(super) fn scope_app(team: Option<&str>, context: &Context<'_>) -> Result<Option<String>> {
+    match (team, context.names_app) {
+        (Some(_), true) => Err(Error::msg("--team and --app cannot be combined")),
+        (None, true) => Ok(Some(context.target()?.app?)),
+        (_, false) => Ok(None),
+    }
+}
+
+/// Refuses `-a` where it would suggest that the command affects only one app.
+pub(super) fn refuse_app(command: &str, context: &Context<'_>) -> Result<()> {
+    if !context.names_app {
+        return Ok(());
+    }
+    Err(Error::msg(format!("this form of flynn {command} does not take -a or --app"))
+        .hint("`flynn access` manages the access to one app"))
+}
+
+/// Gives a user a role with `request`, and asks for a confirmation if the controller requires one.
+pub(super) async fn grant(
+    role: Role,
+    yes: bool,
+    request: impl AsyncFn(&GrantUpdate) -> Result<Grant, ClientError>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let mut result = request(&GrantUpdate { role, confirm: yes }).await;
+    if let Some(error) = result.as_ref().err().and_then(ClientError::api)
+        && error.reason() == Some(REASON_UNVERIFIED_USER)
+    {
+        context.stderr(format!("warning: {}", error.message))?;
+        if !context.confirm("Does the account belong to the person you mean?")? {
+            return Err(Error::msg("cancelled: nothing was changed"));
+        }
+        result = request(&GrantUpdate { role, confirm: true }).await;
+    }
+    let grant = result.map_err(|error| match error.missing_kind() {
+        Some("user") => Error::from(error).hint("invite new users with `flynn user invite`"),
+        _ => error.into(),
+    })?;
+    context.stderr(format!("{} is now {}.", grant.user, describe_grant(&grant)))
+}
+
+/// Prints the controller's errors as sentences, and recognizes a cluster that has no accounts yet.
+pub(super) async fn explain<T>(
+    result: Result<T>,
+    controller: &Controller,
+    command: &str,
+) -> Result<T> {
+    match result {
+        Err(error @ Error::Controller(ClientError::NotFound { .. })) => {
+            let is_old = controller.whoami().await.is_err_and(|error| is_missing(&error));
+            Err(if is_old { needs_update(command) } else { error })
+        }
+        Err(error @ Error::Controller(_)) if !error.is_unauthorized() => Err(error.plain()),
+        other => other,
+    }
+}
+
+/// The one item whose ID or name is `wanted`. `list` is the command that lists them.
+pub(super) fn select<T>(
+    mut items: Vec<T>,
+    id_and_name: fn(&T) -> (&str, &str),
+    (kind, wanted): (&str, &str),
+    list: &str,
+) -> Result<T> {
+    items.retain(|item| <[&str; 2]>::from(id_and_name(item)).contains(&wanted));
+    if items.len() > 1 {
+        let ids: Vec<&str> = items.iter().map(|item| id_and_name(item).0).collect();
+        return Err(Error::msg(format!("{} {kind}s match {wanted:?}", ids.len()))
+            .hint(format!("use one of the IDs that `{list}` shows: {}", ids.join(", "))));
+    }
+    let missing = || Error::msg(format!("{kind} {wanted:?} not found"));
+    items.pop().ok_or_else(|| missing().hint(format!("`{list}` lists the {kind}s")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetimes_are_parsed() {
+        assert_eq!(parse_lifetime("90d"), Ok(7_776_000));
+        assert_eq!(parse_lifetime("30m"), Ok(1800));
+        for text in ["", "d", "90", "0d", "-1d", "1.5h", "1w", "99999999999y"] {
+            assert!(parse_lifetime(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! `flynn login`: gets a session with a password or an invitation, and stores it as the cluster's key in the config
+//! file. Older clients and git's credential helper therefore use it too.
+
+mod entry;
+
+use controller_api::{InvitationAcceptance, Login};
+
+use self::entry::Entry;
+use super::account::credentials::Credentials;
+use super::account::link::Link;
+use super::account::role_on;
+use super::cluster::add::configure_git;
+use crate::connection::{Controller, connect};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::rc::{Cluster, TOKEN_PREFIX};
+
+/// The name of the git remote that `flynn create` adds too.
+const REMOTE: &str = "flynn";
+
+/// Log in to a cluster, or accept an invitation
+///
+/// Adds the cluster to ~/.flynnrc and configures git for it.
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn login [--email <email>] [--password-stdin] [--totp <code>] \
+[-p <tlspin>] [<domain>]\n\
+    flynn login [--password-stdin] [--totp <code>] <link>\n\
+    flynn login --token-stdin [-p <tlspin>] [<domain>]")]
+pub(crate) struct Args {
+    /// Your email address, instead of prompting
+    #[arg(long, value_name = "email")]
+    email: Option<String>,
+    #[command(flatten)]
+    credentials: Credentials,
+    /// Read a token of flynn token create from stdin, and use it instead of a password
+    #[arg(long, conflicts_with_all = ["email", "password_stdin", "totp"])]
+    token_stdin: bool,
+    #[command(flatten)]
+    options: entry::Options,
+    /// Cluster domain or invitation link (default: the selected cluster)
+    #[arg(value_name = "domain|link")]
+    place: Option<String>,
+}
+
+/// How the user is identified.
+enum Method {
+    Password { email: String },
+    Invitation(Link),
+    Token,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let link = args.place.as_deref().map(Link::parse).transpose()?.flatten();
+    if link.is_some() && (args.token_stdin || args.email.is_some()) {
+        return Err(Error::msg(
+            "an invitation link cannot be combined with --email or --token-stdin",
+        ));
+    }
+    let place = link.as_ref().map(|link| link.controller_url.as_str()).or(args.place.as_deref());
+    let mut entry = Entry::find(place, &args.options, context)?;
+    let method = match link {
+        Some(link) => Method::Invitation(link),
+        None => choose_method(&args, &entry.cluster, context)?,
+    };
+    if let Method::Invitation(Link { pin: Some(pin), .. }) = &method {
+        entry.offer_pin(pin);
+    }
+    let anonymous = Cluster { key: String::new(), ..entry.cluster.clone() };
+    let key = authenticate(&method, &args.credentials, &anonymous, context).await;
+    let (key, name) = key.map_err(|error| explain(error, &anonymous))?;
+
+    // The invitation is used up, so the session is stored before anything else can fail.
+    let (cluster, previous) = entry.save(key, context)?;
+    if previous.has_token() && previous.key != cluster.key {
+        // The previous session may have expired, or be a token that others use too.
+        drop(connect(&previous)?.logout().await);
+    }
+    context.stderr(format!("Logged in to cluster {:?} as {name}.", cluster.name))?;
+    if context.environment.token.is_some() {
+        context.stderr("warning: FLYNN_TOKEN is set, and is used instead of this login")?;
+    }
+    if context.rc()?.choose(None)?.name != cluster.name {
+        context.stderr(format!("To use it by default: flynn cluster default {}", cluster.name))?;
+    }
+    if args.options.no_git || cluster.git_url.is_empty() {
+        return Ok(());
+    }
+    let configured = configure_git(&cluster, context).await;
+    configured.map_err(|error| error.hint("git is not configured: run `flynn login` again"))?;
+    if matches!(method, Method::Invitation(_)) {
+        add_remote(&cluster, context).await?;
+    }
+    Ok(())
+}
+
+fn choose_method(args: &Args, cluster: &Cluster, context: &mut Context<'_>) -> Result<Method> {
+    if args.token_stdin {
+        return Ok(Method::Token);
+    }
+    let email = match &args.email {
+        Some(email) => email.clone(),
+        None => context.prompt("email address or invitation link", "--email")?,
+    };
+    match Link::parse(&email)? {
+        Some(link) if link.controller_url == cluster.controller_url => Ok(Method::Invitation(link)),
+        Some(link) => Err(Error::msg(format!(
+            "the invitation is for {}, not for {}",
+            link.controller_url, cluster.controller_url
+        ))
+        .hint("run `flynn login 'LINK'`")),
+        None => Ok(Method::Password { email }),
+    }
+}
+
+/// Returns the key to store, and the name of its holder.
+async fn authenticate(
+    method: &Method,
+    credentials: &Credentials,
+    cluster: &Cluster,
+    context: &mut Context<'_>,
+) -> Result<(String, String)> {
+    let controller = connect(cluster)?;
+    let issued = match method {
+        Method::Token => {
+            let key = context.read_line("token")?.trim().to_owned();
+            let cluster = Cluster { key, ..cluster.clone() };
+            if !cluster.has_token() {
+                return Err(Error::msg(format!(
+                    "invalid token: expected the prefix {TOKEN_PREFIX}"
+                ))
+                .hint("for the cluster key, use `flynn cluster add`"));
+            }
+            let caller = connect(&cluster)?.whoami().await?;
+            return Ok((cluster.key, caller.name));
+        }
+        Method::Password { email } => {
+            let password = credentials.password("password", context)?;
+            let login = Login { email: email.clone(), password, totp: None, name: session_name() };
+            let request = async |totp| controller.login(&Login { totp, ..login.clone() }).await;
+            credentials.with_totp(request, context).await?
+        }
+        Method::Invitation(link) => {
+            let password = invitation_password(&controller, link, credentials, context).await?;
+            let (code, name) = (link.code.clone(), session_name());
+            let body = InvitationAcceptance { code, password, totp: None, name };
+            let request = async |totp| {
+                controller.accept_invitation(&InvitationAcceptance { totp, ..body.clone() }).await
+            };
+            credentials.with_totp(request, context).await?
+        }
+    };
+    Ok((issued.secret, issued.token.user.unwrap_or_default()))
+}
+
+/// Describes the invitation, then reads a new password or that of the existing account.
+async fn invitation_password(
+    controller: &Controller,
+    link: &Link,
+    credentials: &Credentials,
+    context: &mut Context<'_>,
+) -> Result<String> {
+    let details = controller.inspect_invitation(&link.code).await?;
+    let (invitation, url) = (&details.invitation, &link.controller_url);
+    let (email, inviter) = (&invitation.email, &invitation.invited_by);
+    context.stderr(match invitation.role {
+        Some(role) => {
+            let role = role_on(role, invitation.team.as_deref(), invitation.app.as_deref());
+            format!("Invitation to {url} for {email} as {role}, from {inviter}.")
+        }
+        None => format!("Password reset at {url} for {email}, from {inviter}."),
+    })?;
+    if details.sets_password {
+        return credentials.new_password(context);
+    }
+    credentials.password("password of your existing account", context)
+}
+
+/// The name by which `flynn token` lists the session.
+fn session_name() -> Option<String> {
+    let system = rustix::system::uname();
+    Some(system.nodename().to_string_lossy().into_owned()).filter(|name| !name.is_empty())
+}
+
+fn explain(error: Error, cluster: &Cluster) -> Error {
+    let Error::Controller(cause) = &error else { return error };
+    // Older controllers refuse every request without the cluster key, and give no reason.
+    if cause.api().is_none() && (error.is_unauthorized() || cause.is_not_found()) {
+        return Error::msg("this cluster's version does not support accounts")
+            .hint("update it with `flynn-host update`, or use `flynn cluster add` with its key");
+    }
+    if cause.is_connect() && cluster.tls_pin.is_empty() {
+        return error.hint(
+            "for a cluster with a self-signed certificate, use an invitation link or --tls-pin",
+        );
+    }
+    error.plain()
+}
+
+/// Lets a new user push at once, if the app is unambiguous.
+async fn add_remote(cluster: &Cluster, context: &mut Context<'_>) -> Result<()> {
+    let git = context.environment.git();
+    if git.remote_url(REMOTE).is_some() {
+        return Ok(());
+    }
+    match connect(cluster)?.apps().await?.as_slice() {
+        [] => Ok(()),
+        [app] if git.in_repository() => {
+            git.set_remote(REMOTE, &format!("{}/{}.git", cluster.git_url, app.name))?;
+            context.stderr(format!("Added the git remote {REMOTE} for the app {}.", app.name))
+        }
+        _ => context.stderr("To push to an app, run in its repository: flynn -a APP remote add"),
+    }
+}

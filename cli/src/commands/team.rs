@@ -1,0 +1,155 @@
+//! `flynn team`: teams, their members, and the team of an app.
+
+use controller_api::{Role, Team};
+use kit_terminal::Table;
+
+use super::account;
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::error::Result;
+
+/// Manage teams and their members
+#[derive(Debug, clap::Parser)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(override_usage = "flynn team [--json]\n\
+    flynn team create <team>\n\
+    flynn team show [--json] <team>\n\
+    flynn team delete <team>\n\
+    flynn team add [-y] <team> <email> --role <role>\n\
+    flynn team remove <team> <email>\n\
+    flynn team move [-a <app>] <team>")]
+pub(crate) struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Create a team
+    Create {
+        /// Name of the team
+        team: String,
+    },
+    /// Show a team's apps and members
+    Show {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        /// Name of the team
+        team: String,
+    },
+    /// Delete a team that has no apps and no members
+    Delete {
+        /// Name of the team
+        team: String,
+    },
+    /// Add an existing user to a team, or change a member's role
+    Add {
+        /// Skip the confirmation for an account that no cluster admin invited
+        #[arg(short, long)]
+        yes: bool,
+        /// Name of the team
+        team: String,
+        /// Email address of the user
+        email: String,
+        /// The role on all apps of the team
+        #[arg(long, value_name = "role", value_parser = account::app_role())]
+        role: Role,
+    },
+    /// Remove a member from a team
+    Remove {
+        /// Name of the team
+        team: String,
+        /// Email address of the user
+        email: String,
+    },
+    /// Move the app to another team
+    Move {
+        /// Name of the new team
+        team: String,
+    },
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if !matches!(args.action, Some(Action::Move { .. })) {
+        account::refuse_app("team", context)?;
+    }
+    let controller = context.controller()?;
+    account::explain(dispatch(args, &controller, context).await, &controller, "team").await
+}
+
+async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    match args.action {
+        None if args.json => context.json(&controller.teams().await?),
+        None => context.print(&listing(&controller.teams().await?)),
+        Some(Action::Show { json: true, team }) => context.json(&controller.team(&team).await?),
+        Some(Action::Show { team, .. }) => context.print(&details(&controller.team(&team).await?)),
+        Some(Action::Create { team }) => {
+            context.stderr(format!("Created team {}.", controller.create_team(&team).await?.name))
+        }
+        Some(Action::Delete { team }) => {
+            controller.delete_team(&team).await?;
+            context.stderr(format!("Deleted team {team}."))
+        }
+        Some(Action::Add { yes, team, email, role }) => {
+            let request =
+                async |update: &_| controller.set_team_member(&team, &email, update).await;
+            account::grant(role, yes, request, context).await
+        }
+        Some(Action::Remove { team, email }) => {
+            controller.remove_team_member(&team, &email).await?;
+            context.stderr(format!("Removed {email} from team {team}."))?;
+            warn_of_app_grants(&team, &email, controller, context).await
+        }
+        Some(Action::Move { team }) => {
+            let moved = controller.move_app(&context.target()?.app?, &team).await?;
+            let (app, old) = (&moved.app.name, &moved.old_team);
+            context.stderr(format!("Moved {app} from team {old} to team {team}."))?;
+            moved.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
+        }
+    }
+}
+
+/// A former member keeps the roles on single apps of the team.
+async fn warn_of_app_grants(
+    team: &str,
+    email: &str,
+    controller: &Controller,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    // The user or the team may no longer be visible.
+    let (Ok(user), Ok(team)) = (controller.user(email).await, controller.team(team).await) else {
+        return Ok(());
+    };
+    let apps = user.grants.iter().filter_map(|grant| grant.app.as_ref());
+    apps.filter(|app| team.apps.contains(app)).try_for_each(|app| {
+        context.stderr(format!(
+            "warning: {email} still has a role on {app}. To remove it: flynn -a {app} access remove {email}"
+        ))
+    })
+}
+
+fn listing(teams: &[Team]) -> String {
+    let mut table = Table::with_header(&["NAME", "YOUR ROLE", "APPS", "MEMBERS"]);
+    for Team { name, role, apps, members, .. } in teams {
+        table.row([
+            name.clone(),
+            role.to_string(),
+            apps.len().to_string(),
+            members.len().to_string(),
+        ]);
+    }
+    table.render()
+}
+
+fn details(team: &Team) -> String {
+    let apps = if team.apps.is_empty() { "none".to_owned() } else { team.apps.join(", ") };
+    let mut members = Table::with_header(&["MEMBER", "ROLE"]);
+    for member in &team.members {
+        members.row([member.user.as_str(), member.role.as_str()]);
+    }
+    format!("=== {}\nApps: {apps}\n\n{}", team.name, members.render())
+}

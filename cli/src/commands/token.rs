@@ -1,0 +1,121 @@
+//! `flynn token`: tokens for scripts and CI, and login sessions.
+
+use chrono::Utc;
+use controller_api::{NewToken, Role, Token};
+use kit_terminal::Table;
+
+use super::account::{self, role_on, time};
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::rc::TOKEN_PREFIX;
+use crate::render::ago;
+
+/// Manage tokens for scripts and CI, and login sessions
+#[derive(Debug, clap::Parser)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(override_usage = "flynn token [--json]\n\
+    flynn token create <name> [--team <team> | --app <app>] [--role <role>] [--expires <lifetime>]\n\
+    flynn token revoke <name>|<id>")]
+pub(crate) struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Create a token and print it, which happens only once
+    ///
+    /// --team or --app limits it to that team or app. It never has more rights than you have. To use it, set FLYNN_TOKEN.
+    Create {
+        /// Name of the token, for lists and the audit log
+        name: String,
+        /// Limit the token to the apps of this team
+        #[arg(long, value_name = "team")]
+        team: Option<String>,
+        /// The token's highest role; required with --team, --app or the cluster key
+        #[arg(long, value_name = "role", value_parser = account::any_role())]
+        role: Option<Role>,
+        /// How long the token is valid, for example 12h or 1y (default: 90d)
+        #[arg(long, value_name = "lifetime", value_parser = account::parse_lifetime)]
+        expires: Option<u64>,
+    },
+    /// Revoke a token or a session
+    Revoke {
+        /// Name of the token, or the ID that flynn token shows
+        token: String,
+    },
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if !matches!(args.action, Some(Action::Create { .. })) {
+        account::refuse_app("token", context)?;
+    }
+    let controller = context.controller()?;
+    let result = match args.action {
+        None => list(args.json, &controller, context).await,
+        Some(Action::Create { name, team, role, expires }) => {
+            let app = account::scope_app(team.as_deref(), context)?;
+            let new = NewToken { name, team, app, role, expires_in: expires };
+            create(&new, &controller, context).await
+        }
+        Some(Action::Revoke { token }) => revoke(&token, &controller, context).await,
+    };
+    account::explain(result, &controller, "token").await
+}
+
+async fn create(new: &NewToken, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    let issued = controller.create_token(new).await?;
+    let token = &issued.token;
+    let until =
+        token.expires_at.map(|at| format!(", valid until {}", time(at))).unwrap_or_default();
+    let (name, rights) = (&token.name, rights(token));
+    context.stderr(format!("Created token {name} ({rights}){until}. It is shown only once."))?;
+    context.stdout(&issued.secret)
+}
+
+fn rights(token: &Token) -> String {
+    let limit = |role| role_on(role, token.team.as_deref(), token.app.as_deref());
+    token.role.map_or_else(|| "all roles of its owner".to_owned(), limit)
+}
+
+async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    let tokens = controller.tokens().await?;
+    if json {
+        return context.json(&tokens);
+    }
+    let mut table = Table::with_header(&["ID", "NAME", "OWNER", "RIGHTS", "EXPIRES", "LAST USED"]);
+    let never = || "never".to_owned();
+    for token in tokens {
+        let rights = if token.session { "login session".to_owned() } else { rights(&token) };
+        table.row([
+            token.id,
+            token.name,
+            token.user.unwrap_or_else(|| "-".to_owned()),
+            rights,
+            token.expires_at.map_or_else(never, time),
+            token.last_used_at.map_or_else(never, |at| ago(Some(at.0), Utc::now())),
+        ]);
+    }
+    context.print(&table.render())
+}
+
+async fn revoke(wanted: &str, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    // The error for an unknown name would repeat the secret.
+    if wanted.starts_with(TOKEN_PREFIX) && wanted.len() > 40 {
+        return Err(Error::msg("expected the token's name or ID, not its secret")
+            .hint("`flynn whoami --json` shows both if FLYNN_TOKEN is set to the secret"));
+    }
+    let token = account::select(
+        controller.tokens().await?,
+        |token| (&token.id, &token.name),
+        ("token", wanted),
+        "flynn token",
+    )?;
+    controller.delete_token(&token.id).await?;
+    let owner = token.user.map(|user| format!(" of {user}")).unwrap_or_default();
+    context.stderr(format!("Revoked token {}{owner}.", token.name))
+}

@@ -1,0 +1,137 @@
+//! `flynn user`: users, invitations, and the user's own password and second factor.
+
+mod invitations;
+mod own;
+
+use controller_api::Role;
+use kit_terminal::Table;
+
+use super::account::credentials::Credentials;
+use super::account::{self, describe_grant};
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+/// Manage users and invitations, and your own password and second factor
+#[derive(Debug, clap::Parser)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(override_usage = "flynn user [--json]\n\
+    flynn user invite <email> [--team <team> | --app <app>] --role <role> [--expires <lifetime>]\n\
+    flynn user invitations [--json]\n\
+    flynn user uninvite <email>|<id>\n\
+    flynn user remove [-y] <email>\n\
+    flynn user reset <email>\n\
+    flynn user promote [-y] <email>\n\
+    flynn user demote <email>\n\
+    flynn user password [--password-stdin] [--totp <code>]\n\
+    flynn user totp enable|disable [--password-stdin] [--totp <code>]")]
+pub(crate) struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Print a single-use link that gives a new or existing user a role
+    ///
+    /// The role is on the team of --team, on the app of --app, or cluster-admin with neither.
+    Invite(invitations::Invite),
+    /// List pending invitations and password resets
+    Invitations {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Revoke a pending invitation or password reset
+    Uninvite {
+        /// Email address, or the ID that flynn user invitations shows
+        invitation: String,
+    },
+    /// Delete a user with all roles, sessions and tokens
+    Remove {
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+        /// Email address of the user
+        email: String,
+    },
+    /// Print a single-use link for a user who has lost the password or the second factor
+    Reset {
+        /// Email address of the user
+        email: String,
+    },
+    /// Make a user a cluster admin
+    Promote {
+        /// Skip the confirmation for an account that no cluster admin invited
+        #[arg(short, long)]
+        yes: bool,
+        /// Email address of the user
+        email: String,
+    },
+    /// Remove a user's role cluster-admin
+    Demote {
+        /// Email address of the user
+        email: String,
+    },
+    /// Change your password and end your other sessions
+    Password(Credentials),
+    /// Manage your second factor, the one-time codes of an authenticator app
+    #[command(subcommand)]
+    Totp(own::Totp),
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if !matches!(args.action, Some(Action::Invite(_))) {
+        account::refuse_app("user", context)?;
+    }
+    let controller = context.controller()?;
+    account::explain(dispatch(args, &controller, context).await, &controller, "user").await
+}
+
+async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    let Some(action) = args.action else { return list(args.json, controller, context).await };
+    match action {
+        Action::Invite(args) => invitations::invite(args, controller, context).await,
+        Action::Invitations { json } => invitations::list(json, controller, context).await,
+        Action::Uninvite { invitation } => {
+            invitations::revoke(&invitation, controller, context).await
+        }
+        Action::Reset { email } => invitations::reset(&email, controller, context).await,
+        Action::Remove { yes, email } => {
+            let question = format!("Delete {email} with all roles, sessions and tokens?");
+            if !yes && !context.confirm(&question)? {
+                return Err(Error::msg("cancelled: nothing was deleted"));
+            }
+            controller.delete_user(&email).await?;
+            context.stderr(format!("Deleted {email}."))
+        }
+        Action::Promote { yes, email } => {
+            let request = async |update: &_| controller.add_cluster_admin(&email, update).await;
+            account::grant(Role::ClusterAdmin, yes, request, context).await
+        }
+        Action::Demote { email } => {
+            controller.remove_cluster_admin(&email).await?;
+            context.stderr(format!("{email} is no longer a cluster admin."))
+        }
+        Action::Password(credentials) => own::password(&credentials, controller, context).await,
+        Action::Totp(action) => own::totp(action, controller, context).await,
+    }
+}
+
+async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    let users = controller.users().await?;
+    if json {
+        return context.json(&users);
+    }
+    let mut table = Table::with_header(&["EMAIL", "TOTP", "INVITED BY", "ROLES"]);
+    for user in &users {
+        let totp = user.totp.map_or("-", |is_on| if is_on { "on" } else { "off" });
+        let roles = user.grants.iter().map(describe_grant).collect::<Vec<_>>().join(", ");
+        let roles = if roles.is_empty() { "none" } else { &roles };
+        table.row([user.email.as_str(), totp, user.invited_by.as_str(), roles]);
+    }
+    context.print(&table.render())
+}

@@ -1,0 +1,46 @@
+//! `flynn whoami`: the identity and roles of the current credential.
+
+use controller_api::Role;
+use kit_terminal::Table;
+
+use super::account::{describe_grant, explain, role_on, time};
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+/// Show who you are logged in as, and your roles
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn whoami [--json]")]
+pub(crate) struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let controller = context.controller()?;
+    let caller = controller.whoami().await.map_err(Error::from);
+    let caller = explain(caller, &controller, "whoami").await?;
+    if args.json {
+        return context.json(&caller);
+    }
+    let token = caller.token.as_ref();
+    let limit = token.and_then(|it| Some(role_on(it.role?, it.team.as_deref(), it.app.as_deref())));
+    let (roles, limit) = match &caller.user {
+        Some(user) if user.grants.is_empty() => ("none".to_owned(), limit),
+        Some(user) => {
+            (user.grants.iter().map(describe_grant).collect::<Vec<_>>().join(", "), limit)
+        }
+        None => (limit.unwrap_or_else(|| Role::ClusterAdmin.to_string()), None),
+    };
+    let mut table = Table::new();
+    for (label, value) in [
+        ("Roles:", Some(roles)),
+        ("Limited to:", limit),
+        ("Expires:", token.and_then(|token| token.expires_at).map(time)),
+    ] {
+        if let Some(value) = value {
+            table.row([label.to_owned(), value]);
+        }
+    }
+    context.print(&format!("{}\n{}", caller.name, table.render()))
+}

@@ -1,0 +1,117 @@
+//! Existing commands for users who are not cluster admins.
+
+use kit_artifact::LayerDigest;
+use serde_json::json;
+
+use crate::accounts::{check_error, user_with_key};
+use crate::answers::{A, D, F, Q, R, R2};
+use crate::controller::Controller;
+use crate::invocation::TestUser;
+
+async fn app_of(role: &str) -> (Controller, TestUser) {
+    let controller = Controller::start().await;
+    controller
+        .answer("GET /apps/demo", &json!({"id": A, "name": "demo", "team": "shop"}).to_string())
+        .answer("GET /apps/demo/role", &json!({"role": role}).to_string());
+    let user = user_with_key(&controller, "flynn_token");
+    (controller, user)
+}
+
+#[tokio::test]
+async fn hidden_values_are_not_printed_as_empty() {
+    let (controller, user) = app_of("viewer").await;
+    let env = json!({"FLYNN_POSTGRES": "", "PGUSER": ""});
+    let release = json!({"id": R, "app_id": A, "env": env}).to_string();
+    let info = json!({"usage": {"bytes": 1}, "variables": ["DATABASE_URL"]});
+    controller
+        .answer("GET /apps/demo/release", &release)
+        .answer(&format!("GET /apps/{A}/role"), r#"{"role":"viewer"}"#)
+        .answer("GET /apps/demo/resources", &json!([{"id": Q, "env": env}]).to_string())
+        .answer(&format!("GET /apps/demo/resources/{Q}/info"), &info.to_string());
+    let hidden =
+        "the values of the variables of demo are hidden: reading them requires the role deployer";
+    let warning = format!("2| warning: {hidden}");
+    TestUser::check(
+        &user.flynn("-a demo env").await,
+        0,
+        &["1| FLYNN_POSTGRES", "1| PGUSER", &warning],
+    );
+    assert!(user.flynn("-a demo env --json").await.out.contains("\"PGUSER\": null"));
+    let output = user.flynn("-a demo release show --json --reveal").await;
+    assert!(
+        output.out.contains("\"********\"") && output.err.contains("role deployer"),
+        "{output:?}"
+    );
+    for words in ["env get PGUSER", "pg psql", "redis dump -f x"] {
+        check_error(&user.flynn(&format!("-a demo {words}")).await, hidden);
+    }
+    for words in ["export -f x", "export --oci x", "deploy --image x", "docker push x"] {
+        let output = user.flynn(&format!("-a demo {words}")).await;
+        check_error(&output, "requires the role deployer on demo; your role is viewer");
+    }
+    let output = user.flynn("-a demo pg info").await;
+    assert!(output.status == 0 && output.out.contains(Q), "{output:?}");
+
+    let (controller, user) = app_of("deployer").await;
+    controller.answer("GET /apps/demo/release", &release);
+    TestUser::check(&user.flynn("-a demo env").await, 0, &["1| FLYNN_POSTGRES=", "1| PGUSER="]);
+    // These would deploy a release before the controller refuses the removal.
+    for words in ["resource remove -y postgres", "volume remove -y web:/data"] {
+        check_error(&user.flynn(&format!("-a demo {words}")).await, "requires the role admin");
+    }
+    assert_eq!(controller.changes(), [""; 0]);
+}
+
+#[tokio::test]
+async fn export_and_import_use_only_endpoints_below_the_app() {
+    let (controller, user) = app_of("admin").await;
+    let mut digest = LayerDigest::new();
+    digest.update(b"the slug");
+    let layer = digest.finish();
+    let artifact = json!({
+        "id": F, "meta": {"blobstore": "true"}, "manifest": {"rootfs": [{"layers": [layer]}]},
+        "layer_url_template": "http://blobstore.discoverd/slugs/layers/{id}.squashfs",
+    });
+    let route = |domain: &str| json!({"type": "http", "service": "demo-web", "domain": domain});
+    let (mut private, mut secure) = (route("private.test"), route("secure.test"));
+    private["settings"] = json!({"users": [{"name": "me", "salt": "", "digest": ""}]});
+    secure["certificate"] = json!({"cert": "PEM"});
+    let download = format!("GET /apps/demo/artifacts/{F}/layers/{}", layer.id);
+    let deployed = json!({"id": D, "status": "complete", "finished_at": "2026-11-21T04:27:14Z"});
+    controller
+        .answer("GET /apps/demo/release", &json!({"id": R, "artifacts": [D, F]}).to_string())
+        .answer("GET /apps/demo/routes", &json!([private, secure]).to_string())
+        .answer(&format!("GET /artifacts/{D}"), &json!({"id": D}).to_string())
+        .answer(&format!("GET /artifacts/{D}"), &json!({"id": D}).to_string())
+        .answer_status(&format!("GET /artifacts/{D}"), 404, "")
+        .answer(&format!("GET /artifacts/{F}"), &artifact.to_string())
+        .answer("GET /apps/demo/run-image", "{}")
+        .answer(&download, "the")
+        .answer(&download, "the slug")
+        .answer("POST /apps", &json!({"id": Q, "name": "copy"}).to_string())
+        .answer("GET /apps/copy/run-image", &json!({"artifact": A}).to_string())
+        .answer("POST /apps/copy/artifacts", &json!({"id": Q}).to_string())
+        .answer("POST /releases", &json!({"id": R2}).to_string())
+        .answer("POST /apps/copy/deploy", &deployed.to_string())
+        .answer("POST /apps/copy/routes", &route("secure.test").to_string());
+    let export = "-a demo export --no-volumes -f e.tar";
+    check_error(&user.flynn(export).await, "cannot download layer");
+    let output = user.flynn(export).await;
+    assert_eq!(output.status, 0, "{output:?}");
+    for lost in ["passwords of route private.test", "TLS key of route secure.test"] {
+        assert!(output.err.contains(lost), "{output:?}");
+    }
+    let output = user.flynn("import -r -f e.tar -n copy").await;
+    assert!(output.status == 0 && output.err.contains("private.test was not added"), "{output:?}");
+
+    let changes = controller.changes();
+    let [app, upload, release, _deployment, route] = changes.as_slice() else {
+        panic!("{changes:?}")
+    };
+    assert!(!app.contains("team"), "the exported app's team is not imported: {app}");
+    assert!(upload.starts_with("POST /apps/copy/artifacts {") && upload.ends_with("}\nthe slug"));
+    assert!(release.contains(&json!([A, Q]).to_string()), "{release}");
+    assert!(route.contains("secure.test") && !route.contains("PEM"), "{route}");
+    let asked = controller.asked().join("\n");
+    assert!(!asked.contains("/apps/blobstore") && !asked.contains("/apps/gitreceive"), "{asked}");
+}

@@ -1,0 +1,10 @@
+//! Authorization decisions. The controller loads a caller's [`Rights`], computes the role on an object, and passes it
+//! to [`require`].
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod rights;
+mod role;
+
+pub use rights::{AppRef, Grant, Rights, Scope};
+pub use role::{Denied, Role, UnknownRole, require};

@@ -1,0 +1,165 @@
+//! Requests for users, teams, grants, invitations and tokens. A user is identified by email address or ID.
+
+use http::Method;
+use kit_http::{ClientError, Ignored, Request};
+
+use super::{Client, path};
+use crate::{
+    AppAccess, AppMove, Grant, GrantUpdate, Invitation, InvitationAcceptance, InvitationCode,
+    InvitationDetails, IssuedInvitation, IssuedToken, Login, MovedApp, NewInvitation, NewTeam,
+    NewToken, PasswordChange, PasswordProof, Team, Token, TotpCode, TotpEnrollment, User, Whoami,
+};
+
+type Result<T> = std::result::Result<T, ClientError>;
+
+impl Client {
+    /// Creates a session. Needs no credential.
+    pub async fn login(&self, login: &Login) -> Result<IssuedToken> {
+        self.http.post_json("/login", login).await
+    }
+
+    /// Ends the session that this client uses.
+    pub async fn logout(&self) -> Result<()> {
+        self.post_empty("/logout").await
+    }
+
+    pub async fn whoami(&self) -> Result<Whoami> {
+        self.http.get_json("/whoami").await
+    }
+
+    /// Changes the caller's password and ends their other sessions.
+    pub async fn change_password(&self, change: &PasswordChange) -> Result<()> {
+        self.http.put_json::<_, Ignored>("/account/password", change).await.map(drop)
+    }
+
+    pub async fn enroll_totp(&self, proof: &PasswordProof) -> Result<TotpEnrollment> {
+        self.http.post_json("/account/totp", proof).await
+    }
+
+    pub async fn confirm_totp(&self, code: &str) -> Result<()> {
+        let body = TotpCode { totp: code.to_owned() };
+        self.http.post_json::<_, Ignored>("/account/totp/confirm", &body).await.map(drop)
+    }
+
+    pub async fn disable_totp(&self, proof: &PasswordProof) -> Result<()> {
+        self.http.post_json::<_, Ignored>("/account/totp/disable", proof).await.map(drop)
+    }
+
+    pub async fn users(&self) -> Result<Vec<User>> {
+        self.http.get_json("/users").await
+    }
+
+    pub async fn user(&self, user: &str) -> Result<User> {
+        self.http.get_json(&path(&["users", user])).await
+    }
+
+    /// Removes a user with their grants, tokens and invitations.
+    pub async fn delete_user(&self, user: &str) -> Result<()> {
+        self.http.delete(&path(&["users", user])).await
+    }
+
+    /// Creates a link that sets the user's password, disables TOTP and revokes all their tokens.
+    pub async fn reset_user(&self, user: &str) -> Result<IssuedInvitation> {
+        self.http.call(Request::new(Method::POST, &path(&["users", user, "reset"]))).await
+    }
+
+    pub async fn invitations(&self) -> Result<Vec<Invitation>> {
+        self.http.get_json("/invitations").await
+    }
+
+    pub async fn create_invitation(&self, invitation: &NewInvitation) -> Result<IssuedInvitation> {
+        self.http.post_json("/invitations", invitation).await
+    }
+
+    pub async fn delete_invitation(&self, id: &str) -> Result<()> {
+        self.http.delete(&path(&["invitations", id])).await
+    }
+
+    /// Describes the invitation with this code. Needs no credential.
+    pub async fn inspect_invitation(&self, code: &str) -> Result<InvitationDetails> {
+        self.http.post_json("/invite/inspect", &InvitationCode { code: code.to_owned() }).await
+    }
+
+    /// Accepts an invitation and creates a session. Needs no credential.
+    pub async fn accept_invitation(&self, body: &InvitationAcceptance) -> Result<IssuedToken> {
+        self.http.post_json("/invite/accept", body).await
+    }
+
+    pub async fn teams(&self) -> Result<Vec<Team>> {
+        self.http.get_json("/teams").await
+    }
+
+    pub async fn team(&self, team: &str) -> Result<Team> {
+        self.http.get_json(&path(&["teams", team])).await
+    }
+
+    pub async fn create_team(&self, name: &str) -> Result<Team> {
+        self.http.post_json("/teams", &NewTeam { name: name.to_owned() }).await
+    }
+
+    /// Deletes a team that has no apps and no members.
+    pub async fn delete_team(&self, team: &str) -> Result<()> {
+        self.http.delete(&path(&["teams", team])).await
+    }
+
+    pub async fn set_team_member(
+        &self,
+        team: &str,
+        user: &str,
+        update: &GrantUpdate,
+    ) -> Result<Grant> {
+        self.http.put_json(&path(&["teams", team, "members", user]), update).await
+    }
+
+    pub async fn remove_team_member(&self, team: &str, user: &str) -> Result<()> {
+        self.http.delete(&path(&["teams", team, "members", user])).await
+    }
+
+    pub async fn app_access(&self, app: &str) -> Result<AppAccess> {
+        self.http.get_json(&path(&["apps", app, "access"])).await
+    }
+
+    pub async fn set_app_access(
+        &self,
+        app: &str,
+        user: &str,
+        update: &GrantUpdate,
+    ) -> Result<Grant> {
+        self.http.put_json(&path(&["apps", app, "access", user]), update).await
+    }
+
+    pub async fn remove_app_access(&self, app: &str, user: &str) -> Result<()> {
+        self.http.delete(&path(&["apps", app, "access", user])).await
+    }
+
+    pub async fn cluster_admins(&self) -> Result<Vec<Grant>> {
+        self.http.get_json("/cluster-admins").await
+    }
+
+    /// The role in `update` must be `cluster-admin`.
+    pub async fn add_cluster_admin(&self, user: &str, update: &GrantUpdate) -> Result<Grant> {
+        self.http.put_json(&path(&["cluster-admins", user]), update).await
+    }
+
+    pub async fn remove_cluster_admin(&self, user: &str) -> Result<()> {
+        self.http.delete(&path(&["cluster-admins", user])).await
+    }
+
+    /// Moves an app to another team.
+    pub async fn move_app(&self, app: &str, team: &str) -> Result<MovedApp> {
+        self.http.put_json(&path(&["apps", app, "team"]), &AppMove { team: team.to_owned() }).await
+    }
+
+    /// The tokens and sessions that the caller may revoke.
+    pub async fn tokens(&self) -> Result<Vec<Token>> {
+        self.http.get_json("/tokens").await
+    }
+
+    pub async fn create_token(&self, token: &NewToken) -> Result<IssuedToken> {
+        self.http.post_json("/tokens", token).await
+    }
+
+    pub async fn delete_token(&self, id: &str) -> Result<()> {
+        self.http.delete(&path(&["tokens", id])).await
+    }
+}

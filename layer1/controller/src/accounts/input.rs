@@ -1,0 +1,116 @@
+//! Validates the bodies of account requests.
+
+use chrono::{DateTime, TimeDelta, Utc};
+use controller_api::MIN_PASSWORD_LENGTH;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::error::{Error, Result};
+
+const MAX_EMAIL: usize = 254;
+const MAX_PASSWORD_LENGTH: usize = 256;
+const MAX_NAME: usize = 100;
+const MAX_TEAM_NAME: usize = 63;
+
+/// Reads a body into its type, with an error that names the field at fault.
+pub(super) fn parse<T: DeserializeOwned>(body: Value) -> Result<T> {
+    if !body.is_object() {
+        return Err(kit_http::ApiError::syntax().into());
+    }
+    serde_json::from_value(body)
+        .map_err(|error| Error::invalid(format!("invalid request: {error}")))
+}
+
+/// The start of a name, in quotes, for an error message.
+pub(super) fn quoted(name: &str) -> String {
+    format!("{:?}", name.chars().take(MAX_NAME).collect::<String>())
+}
+
+/// The address in lower case. Only ASCII is accepted, so that no address can imitate another with similar letters.
+pub(super) fn email(text: &str) -> Result<String> {
+    let consists_of = |part: &str, symbols: &str| {
+        !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c))
+    };
+    let is_valid = text.split_once('@').is_some_and(|(name, domain)| {
+        consists_of(name, "._%+-'=") && domain.split('.').all(|label| consists_of(label, "-"))
+    });
+    if !is_valid || text.len() > MAX_EMAIL {
+        return Err(Error::field("email", "must be an address in ASCII, such as dev@example.com"));
+    }
+    Ok(text.to_ascii_lowercase())
+}
+
+pub(super) fn new_password(field: &str, password: &str) -> Result<()> {
+    if (MIN_PASSWORD_LENGTH..=MAX_PASSWORD_LENGTH).contains(&password.chars().count()) {
+        return Ok(());
+    }
+    let what = format!("must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} characters");
+    Err(Error::field(field, what))
+}
+
+/// The name of a token or session, which listings and the audit log show.
+pub(super) fn token_name(name: &str) -> Result<&str> {
+    let is_allowed = |c: char| c.is_alphanumeric() || " ._-:/".contains(c);
+    if name.trim().is_empty() || name.chars().count() > MAX_NAME || !name.chars().all(is_allowed) {
+        let what = format!("must have 1 to {MAX_NAME} letters, digits, spaces or any of ._-:/");
+        return Err(Error::field("name", what));
+    }
+    Ok(name)
+}
+
+pub(super) fn team_name(name: &str) -> Result<()> {
+    let is_word = |word: &str| {
+        !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
+    };
+    if name.len() <= MAX_TEAM_NAME && name.split('-').all(is_word) {
+        return Ok(());
+    }
+    let what = format!(
+        "must have 1 to {MAX_TEAM_NAME} lowercase letters and digits, with single dashes between them"
+    );
+    Err(Error::field("name", what))
+}
+
+/// The end of a lifetime in seconds that begins now.
+pub(super) fn expiry(seconds: u64, max: TimeDelta) -> Result<DateTime<Utc>> {
+    let lifetime = i64::try_from(seconds).ok().and_then(TimeDelta::try_seconds);
+    match lifetime.filter(|lifetime| seconds > 0 && *lifetime <= max) {
+        Some(lifetime) => Ok(Utc::now() + lifetime),
+        None => {
+            let what = format!("must be between 1 second and {} days", max.num_days());
+            Err(Error::field("expires_in", what))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_names_are_validated() {
+        assert_eq!(email("Dev+ci@Example.com").unwrap(), "dev+ci@example.com");
+        let long = format!("{}@example.com", "a".repeat(MAX_EMAIL));
+        for text in ["", "dev", "@a", "a@", "a@b@c", "a b@c", "a@b.", "a\0@b", "d\u{435}v@a", &long]
+        {
+            assert!(email(text).is_err(), "{text:?}");
+        }
+        assert!(token_name("ci: shop/main").is_ok());
+        for name in ["", " ", "a\nb", "\u{1b}[2J", "ci) admin@example.com (token x"] {
+            assert!(token_name(name).is_err(), "{name:?}");
+        }
+        assert!(team_name("shop-2").is_ok());
+        for name in ["", "-a", "a--b", "Shop", "a/b", &"a".repeat(MAX_TEAM_NAME + 1)] {
+            assert!(team_name(name).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn lifetimes_are_bounded() {
+        let day = TimeDelta::days(1);
+        assert!(expiry(86_400, day).unwrap() > Utc::now());
+        for seconds in [0, 86_401, u64::MAX / 2, u64::MAX] {
+            assert!(expiry(seconds, day).is_err(), "{seconds}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The hash chain of the audit log. It reveals changed and missing entries. Somebody who can write to the database can
+//! compute a new chain, which only a checkpoint stored elsewhere reveals.
+
+use std::fmt;
+use std::str::FromStr;
+
+use controller_api::AuditVerification;
+use kit_pg::GenericClient;
+use sha2::{Digest as _, Sha256};
+
+use crate::error::Result;
+use crate::store;
+use crate::store::audit::Stored;
+
+/// Entries that one query reads.
+const BATCH: i64 = 2000;
+
+/// A position in the chain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) id: i64,
+    pub(crate) hash: String,
+}
+
+impl fmt::Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.id, self.hash)
+    }
+}
+
+impl FromStr for Link {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (id, hash) = text.split_once(':').ok_or(())?;
+        Ok(Self { id: id.parse().map_err(drop)?, hash: hash.to_owned() })
+    }
+}
+
+/// The hash of an entry. Its input is a stored format: each field is preceded by its length in bytes and a colon.
+pub(crate) fn hash(previous: &str, stored: &Stored) -> String {
+    let (id, time) = (stored.id.to_string(), stored.created_at.timestamp_micros().to_string());
+    let entry = &stored.entry;
+    let fields: [&str; 11] = [
+        previous,
+        &id,
+        &time,
+        &entry.actor,
+        &entry.address,
+        &entry.action,
+        &entry.request,
+        entry.app_id.as_ref().map_or("", |id| id.as_str()),
+        &entry.app,
+        &entry.outcome,
+        &entry.detail,
+    ];
+    let mut hasher = Sha256::new();
+    for field in fields {
+        hasher.update(format!("{}:{field}", field.len()));
+    }
+    hex::encode(hasher.finalize())
+}
+
+/// Verifies all entries. `db` must be a snapshot.
+pub(super) async fn verify(
+    db: &impl GenericClient,
+    checkpoint: Option<&Link>,
+) -> Result<AuditVerification> {
+    let (base, head) = store::audit::ends(db).await?;
+    let mut last = base.clone();
+    let problem = match checkpoint {
+        Some(link) if link.id < base.id => Some(format!(
+            "entry {} of the checkpoint was deleted: the log now begins at entry {}",
+            link.id,
+            base.id + 1
+        )),
+        Some(link) if link.id > head.id => Some(format!(
+            "entry {} of the checkpoint is missing: the log ends at entry {}",
+            link.id, head.id
+        )),
+        Some(_) | None => first_problem(db, &mut last, checkpoint).await?,
+    };
+    let problem = problem.or_else(|| {
+        let text =
+            format!("the log should end at entry {}, but ends at entry {}", head.id, last.id);
+        (last != head).then_some(text)
+    });
+    Ok(AuditVerification { entries: last.id - base.id, checkpoint: head.to_string(), problem })
+}
+
+/// Advances `last` over the valid entries.
+async fn first_problem(
+    db: &impl GenericClient,
+    last: &mut Link,
+    checkpoint: Option<&Link>,
+) -> Result<Option<String>> {
+    // The first query also finds entries that were inserted before the beginning.
+    let mut batch = store::audit::after(db, i64::MIN, BATCH).await?.into_iter();
+    loop {
+        if checkpoint.is_some_and(|link| link.id == last.id && link != last) {
+            let text = format!("the log up to entry {} differs from the checkpoint", last.id);
+            return Ok(Some(text));
+        }
+        if batch.len() == 0 {
+            batch = store::audit::after(db, last.id, BATCH).await?.into_iter();
+        }
+        let Some(stored) = batch.next() else { return Ok(None) };
+        if stored.id > last.id + 1 {
+            return Ok(Some(format!("entry {} is missing", last.id + 1)));
+        }
+        if stored.id <= last.id || hash(&last.hash, &stored) != stored.hash {
+            return Ok(Some(format!("entry {} was modified", stored.id)));
+        }
+        *last = Link { id: stored.id, hash: stored.hash };
+    }
+}

@@ -1,0 +1,54 @@
+//! The route table: every endpoint with its access rule, handler and schemas. The router and the OpenAPI document are
+//! built from it, and the authorization test and the API reference from that document.
+
+pub(super) mod row;
+pub(super) mod schema;
+
+mod accounts;
+mod apps;
+mod audit;
+mod authorize;
+mod cluster;
+mod cluster_key;
+mod databases;
+mod jobs;
+mod quotas;
+mod releases;
+mod resources;
+mod routes;
+mod scaling;
+mod teams;
+mod users;
+mod volumes;
+
+use self::row::Row;
+use self::schema::Schema;
+
+/// A section of the API.
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    pub(super) rows: Vec<Row>,
+    pub(super) schemas: Vec<Schema>,
+}
+
+/// All topics, in the order of the API reference.
+pub(super) fn topics() -> Vec<Topic> {
+    vec![
+        apps::topic(),
+        releases::topic(),
+        scaling::topic(),
+        jobs::topic(),
+        routes::topic(),
+        resources::topic(),
+        databases::topic(),
+        volumes::topic(),
+        accounts::topic(),
+        users::topic(),
+        teams::topic(),
+        quotas::topic(),
+        authorize::topic(),
+        audit::topic(),
+        cluster_key::topic(),
+        cluster::topic(),
+    ]
+}

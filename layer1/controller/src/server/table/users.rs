@@ -1,0 +1,126 @@
+//! Users and invitations.
+
+use controller_api::Role::Admin;
+
+use super::Topic;
+use super::row::{Row, delete, get, post};
+use super::schema::{Schema, object};
+use crate::accounts::{acceptance, invitations, users};
+use crate::auth::Rule::{Authenticated, ClusterAdmin, Public};
+
+pub(super) fn topic() -> Topic {
+    Topic { name: "Users and invitations", rows: rows(), schemas: schemas() }
+}
+
+fn rows() -> Vec<Row> {
+    vec![
+        get("/users", Authenticated, users::list, "List users").filtered().returns("[User]"),
+        get("/users/{user}", Authenticated, users::get, "Get a user")
+            .note("A user is identified by email address or ID.")
+            .returns("User"),
+        delete("/users/{user}", ClusterAdmin, users::delete, "Remove a user").returns("{any}"),
+        post("/users/{user}/reset", ClusterAdmin, invitations::create_reset, "Create a reset link")
+            .note("Using it sets the password, disables TOTP and revokes all of the user's tokens.")
+            .returns("IssuedInvitation"),
+        get("/invitations", Authenticated, invitations::list, "List pending invitations")
+            .filtered()
+            .returns("[Invitation]"),
+        post("/invitations", Authenticated, invitations::create, "Invite a user")
+            .checks(Admin, "the team or app")
+            .note("Replaces the caller's earlier invitation of this address to the same scope.")
+            .takes("NewInvitation")
+            .returns("IssuedInvitation"),
+        delete("/invitations/{id}", Authenticated, invitations::delete, "Revoke an invitation")
+            .checks(Admin, "the team or app")
+            .returns("{any}"),
+        get("/invite", Public, acceptance::page, "Explain how to use an invitation link")
+            .downloads("text/plain"),
+        post("/invite/inspect", Public, acceptance::inspect, "Inspect an invitation")
+            .takes("InvitationCode")
+            .returns("InvitationDetails"),
+        post("/invite/accept", Public, acceptance::accept, "Accept an invitation")
+            .note("Also uses a reset link. Returns a session.")
+            .takes("InvitationAcceptance")
+            .returns("IssuedToken"),
+    ]
+}
+
+fn schemas() -> Vec<Schema> {
+    let code = ("code!", "string", "The fragment of the link, up to any `&`.");
+    vec![
+        object(
+            "User",
+            "A person's account.",
+            &[
+                ("id!", "uuid", ""),
+                ("email!", "string", ""),
+                (
+                    "verified!",
+                    "boolean",
+                    "Whether a cluster admin issued the link that set the password.",
+                ),
+                ("invited_by!", "string", "Who issued that link."),
+                ("totp", "boolean", "Only for the user and cluster admins."),
+                ("grants!", "[Grant]", "Those that the caller may see."),
+                ("created_at!", "time", ""),
+            ],
+        ),
+        object(
+            "Invitation",
+            "A pending invitation or password reset.",
+            &[
+                ("id!", "uuid", ""),
+                ("email!", "string", ""),
+                ("team", "string", ""),
+                ("app", "string", "The app's name."),
+                ("role", "Role", "Absent for a password reset."),
+                ("invited_by!", "string", ""),
+                ("created_at!", "time", ""),
+                ("expires_at!", "time", ""),
+            ],
+        ),
+        object(
+            "NewInvitation",
+            "A request for an invitation. Without `team` and `app`, the role must be `cluster-admin`.",
+            &[
+                ("email!", "string", ""),
+                ("team", "string?", ""),
+                ("app", "string?", "An app's name or ID."),
+                ("role!", "Role", ""),
+                ("expires_in", "count?", "The lifetime in seconds."),
+            ],
+        ),
+        object(
+            "IssuedInvitation",
+            "A new invitation or password reset.",
+            &[
+                ("invitation!", "Invitation", ""),
+                ("code!", "string", "It cannot be retrieved again."),
+                ("url", "string", "The link, if the cluster has a domain."),
+            ],
+        ),
+        object("InvitationCode", "The secret of a link.", &[code]),
+        object(
+            "InvitationDetails",
+            "What accepting a link does.",
+            &[
+                ("invitation!", "Invitation", ""),
+                (
+                    "sets_password!",
+                    "boolean",
+                    "If false, it requires the existing account's password.",
+                ),
+            ],
+        ),
+        object(
+            "InvitationAcceptance",
+            "A link's secret, with a new password or an existing account's credentials.",
+            &[
+                code,
+                ("password!", "string", ""),
+                ("totp", "string?", "A one-time code, if the existing account has TOTP enabled."),
+                ("name", "string?", "The session's name."),
+            ],
+        ),
+    ]
+}

@@ -1,0 +1,51 @@
+//! Queries of teams.
+
+use controller_api::Timestamp;
+use kit_ids::AppId;
+
+use super::change::Change;
+use super::{Db, all, execute, exists, first, rows, scalar};
+use crate::error::Result;
+
+/// The names and creation times of all teams.
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<(String, Timestamp)>> {
+    let query = "SELECT name, created_at FROM teams ORDER BY name";
+    all(db, query, &[], |row| Ok((rows::text(row, "name")?, rows::time(row, "created_at")?))).await
+}
+
+pub(crate) async fn is_present(db: &impl Db, name: &str) -> Result<bool> {
+    Ok(!name.contains('\0') && exists(db, "SELECT 1 FROM teams WHERE name = $1", &[&name]).await?)
+}
+
+pub(crate) async fn count(db: &impl Db) -> Result<i64> {
+    scalar(db, "SELECT count(*) FROM teams", &[]).await
+}
+
+/// Returns the creation time, or `None` if the team exists.
+pub(crate) async fn insert(change: &Change<'_>, name: &str) -> Result<Option<Timestamp>> {
+    let query = "INSERT INTO teams (name) VALUES ($1) ON CONFLICT DO NOTHING RETURNING created_at";
+    first(change.tx(), query, &[&name], |row| rows::time(row, "created_at")).await
+}
+
+/// Counts the team's apps. No app is added to it until the change ends.
+pub(crate) async fn lock_and_count_apps(change: &Change<'_>, name: &str) -> Result<i64> {
+    execute(change.tx(), "SELECT 1 FROM teams WHERE name = $1 FOR UPDATE", &[&name]).await?;
+    let query = "SELECT count(*) FROM apps WHERE team = $1 AND deleted_at IS NULL";
+    scalar(change.tx(), query, &[&name]).await
+}
+
+pub(crate) async fn delete(change: &Change<'_>, name: &str) -> Result<()> {
+    execute(change.tx(), "DELETE FROM teams WHERE name = $1", &[&name]).await
+}
+
+pub(crate) async fn move_app(change: &Change<'_>, app: &AppId, team: &str) -> Result<()> {
+    let query = "UPDATE apps SET team = $2, updated_at = now() WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { app.as_str(), team }).await
+}
+
+/// Whether the app has jobs that stay in their team's network after a move.
+pub(crate) async fn has_running_jobs(db: &impl Db, app: &AppId) -> Result<bool> {
+    let query =
+        "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND state IN ('starting', 'up') LIMIT 1";
+    exists(db, query, &[&app.as_str()]).await
+}

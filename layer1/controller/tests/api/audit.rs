@@ -1,0 +1,108 @@
+//! The audit log: what is recorded, who may read it, and what verification detects.
+
+use controller_api::AuditFilter;
+
+use crate::support::{DEADLINE, Server};
+use crate::users::On;
+
+async fn lines(api: &controller_api::Client, app: Option<&str>) -> Vec<String> {
+    let filter = AuditFilter { app: app.map(str::to_owned), ..AuditFilter::default() };
+    let entries = api.audit_entries(&filter).await.unwrap().into_iter().rev();
+    entries.map(|e| format!("{}|{}|{}|{}", e.actor, e.request, e.app, e.outcome)).collect()
+}
+
+#[tokio::test]
+async fn changes_and_refusals_are_recorded_without_secrets() {
+    let server = Server::start().await;
+    let id = server.team_app("shop", "shop").await;
+    server.team_app("blog", "blog").await;
+    let admin = server.user("admin", "admin", On::Team("shop")).await;
+    let deployer = server.user("dev", "deployer", On::App("shop")).await;
+    let release = format!(r#"{{"app_id":"{id}","env":{{"PASSWORD":"planted-secret"}}}}"#);
+    assert_eq!(deployer.post("/releases", &release).await.status, 200);
+    assert_eq!(deployer.delete("/apps/shop").await.status, 403);
+    assert_eq!(deployer.delete("/apps/blog").await.status, 404);
+    assert_eq!(deployer.post("/releases", "{").await.status, 400);
+    assert_eq!(deployer.get("/apps/shop").await.status, 200);
+
+    let of_shop = [
+        "cluster key|POST /apps|shop|succeeded",
+        "dev@example.com|POST /releases|shop|succeeded",
+        "dev@example.com|DELETE /apps/shop|shop|refused",
+    ];
+    assert_eq!(lines(&admin.api(), None).await, of_shop);
+    assert_eq!(lines(&server.api(), Some("shop")).await, of_shop);
+    assert_eq!(lines(&server.api(), None).await.len(), 4);
+    assert!(!server.get("/audit").await.body.contains("planted-secret"));
+    assert_eq!(server.get("/audit?actor=dev@example.com&count=1").await.json()[0]["id"], 4);
+    assert_eq!(deployer.get("/audit").await.status, 403);
+    assert_eq!(deployer.get("/audit?app=shop").await.status, 403);
+    let hidden = admin.get("/audit?app=blog").await.line();
+    assert_eq!(hidden.replace("blog", "none"), admin.get("/audit?app=none").await.line());
+
+    // A change whose entry cannot be written does not happen.
+    server.sql("ALTER TABLE audit_entries ADD CONSTRAINT broken CHECK (id < 0) NOT VALID").await;
+    assert_ne!(admin.post("/apps", r#"{"name":"unrecorded"}"#).await.status, 200);
+    assert_eq!(server.get("/apps/unrecorded").await.status, 404);
+    server.sql("ALTER TABLE audit_entries DROP CONSTRAINT broken").await;
+
+    for _ in 0..110 {
+        assert_eq!(deployer.delete("/apps/shop").await.status, 403);
+    }
+    let recorded = server.get("/audit?actor=dev@example.com&count=1000").await.json();
+    assert_eq!(recorded.as_array().unwrap().len(), 101, "one change and 100 refusals");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn verification_detects_tampering_and_survives_retention() {
+    let server = Server::start().await;
+    let api = server.api();
+    let bodies: Vec<_> = (1..=8).map(|n| format!(r#"{{"name":"app{n}"}}"#)).collect();
+    futures_util::future::join_all(bodies.iter().map(|body| server.post("/apps", body))).await;
+    let intact = api.verify_audit_log(None).await.unwrap();
+    assert_eq!((intact.entries, &intact.problem), (8, &None));
+
+    server
+        .sql("CREATE TABLE entries AS TABLE audit_entries; CREATE TABLE chain AS TABLE audit_chain")
+        .await;
+    let rewound = "DELETE FROM audit_entries WHERE id = 8; \
+         UPDATE audit_chain SET head_id = 7, head_hash = (SELECT hash FROM audit_entries WHERE id = 7)";
+    for (tampering, problem) in [
+        ("UPDATE audit_entries SET actor = 'other' WHERE id = 3", "entry 3 was modified"),
+        ("UPDATE audit_entries SET created_at = now() WHERE id = 5", "entry 5 was modified"),
+        ("DELETE FROM audit_entries WHERE id = 4", "entry 4 is missing"),
+        ("DELETE FROM audit_entries WHERE id = 1", "entry 1 is missing"),
+        ("DELETE FROM audit_entries WHERE id = 8", "should end at entry 8"),
+        (rewound, "entry 8 of the checkpoint is missing"),
+    ] {
+        server.sql(tampering).await;
+        let found = api.verify_audit_log(Some(&intact.checkpoint)).await.unwrap().problem;
+        assert!(
+            found.as_ref().is_some_and(|text| text.contains(problem)),
+            "{tampering}: {found:?}"
+        );
+        let restore = "TRUNCATE audit_entries, audit_chain; \
+             INSERT INTO audit_entries TABLE entries; INSERT INTO audit_chain TABLE chain";
+        server.sql(restore).await;
+    }
+    let forged = api.verify_audit_log(Some("8:00")).await.unwrap().problem.unwrap();
+    assert!(forged.contains("differs from the checkpoint"), "{forged}");
+
+    // A controller applies retention when it starts.
+    server
+        .sql("UPDATE audit_entries SET created_at = now() - interval '401 days' WHERE id <= 3")
+        .await;
+    let tasks = kit_tasks::Tasks::root("second");
+    controller::start(crate::support::config(&server.database), &tasks).await.unwrap();
+    let pruned = async {
+        while lines(&api, None).await.len() > 5 {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, pruned).await.unwrap();
+    let after = api.verify_audit_log(Some(&intact.checkpoint)).await.unwrap();
+    assert_eq!((after.entries, after.problem), (5, None));
+    tasks.shutdown(DEADLINE).await;
+    server.stop().await;
+}

@@ -1,0 +1,280 @@
+//! The requests of the authorization test: at least one for each endpoint. The roles are stated here independently of
+//! the route table. Placeholders such as `$release` are defined in `world`.
+
+use super::case::Needs::{
+    Admin, Anybody, ClusterAdmin, Deployer, Nothing, Password, TeamAdmin, TeamDeployer, TeamViewer,
+    Viewer,
+};
+use super::case::{Case, case};
+
+const JSON: &str = "application/json";
+
+pub(super) fn all() -> Vec<Case> {
+    let topics = [apps, releases, processes, routes, resources, volumes, accounts, teams, cluster];
+    topics.into_iter().flat_map(|topic: fn() -> Vec<Case>| topic()).collect()
+}
+
+fn apps() -> Vec<Case> {
+    vec![
+        case("GET /events", Viewer).accept(JSON),
+        case("GET /events?app_id=$app", Viewer).accept(JSON),
+        case("GET /events?object_id=$release", Viewer).accept(JSON).filter(),
+        case("GET /events/$event", Viewer),
+        case("GET /apps", Viewer),
+        case("POST /apps", TeamAdmin).body(r#"{"name": "new", "team": "$team"}"#),
+        case("GET /apps/$app", Viewer),
+        case("GET /apps/$app_id", Viewer),
+        case("POST /apps/$app", Deployer).body(r#"{"strategy": "one-by-one"}"#),
+        case("DELETE /apps/$app", Admin),
+        case("GET /apps/$app/info", Viewer),
+        case("GET /apps/$app/role", Viewer),
+        case("POST /apps/$app/meta", Deployer).body(r#"{"meta": {"a": "b"}}"#),
+        case("POST /apps/$app/rename", Admin).body(r#"{"name": "renamed"}"#),
+    ]
+}
+
+fn releases() -> Vec<Case> {
+    let release = r#"{"app_id": "$app_id", "artifacts": ["$artifact"], "env": {"KEY": "SECRET-shopapp-set"}}"#;
+    let artifact = r#"{"type": "file", "uri": "http://blobstore.discoverd/new"}"#;
+    vec![
+        case("GET /releases", Viewer),
+        case("POST /releases", Deployer).body(release),
+        case("GET /releases/$release", Viewer),
+        case("GET /apps/$app/releases", Viewer),
+        case("GET /apps/$app/releases/$release", Viewer),
+        case("DELETE /apps/$app/releases/$old_release", Deployer),
+        case("GET /apps/$app/release", Viewer),
+        case("PUT /apps/$app/release", Deployer).body(r#"{"id": "$old_release"}"#),
+        case("POST /apps/$app/gc", Deployer),
+        case("POST /apps/$app/deploy", Deployer)
+            .body(r#"{"id": "$old_release", "base": "$release"}"#),
+        // An app cannot be promoted to itself.
+        case("POST /apps/$app/promote", Deployer)
+            .body(r#"{"from": "$app", "release": "$release"}"#)
+            .status(400),
+        case("POST /apps/$app/promote", TeamDeployer).body(r#"{"from": "siblingapp"}"#),
+        case("GET /apps/$app/deployments", Viewer),
+        case("GET /deployments/$deployment", Viewer),
+        case("GET /artifacts", Viewer),
+        case("POST /artifacts?app=$app", ClusterAdmin).body(artifact).for_builds(),
+        case("GET /artifacts/$artifact", Viewer),
+        // There is no blob store.
+        case("GET /apps/$app/artifacts/$artifact/layers/$layer", Deployer).status(503),
+        case("POST /apps/$app/artifacts", Deployer).body("not an archive").status(400),
+        case("GET /apps/$app/run-image", Deployer),
+        case("GET /apps/$app/database-tools/$app", Deployer).status(404),
+    ]
+}
+
+fn processes() -> Vec<Case> {
+    let job = r#"{"uuid": "$job", "app": "$app_id", "release": "$release", "state": "down"}"#;
+    vec![
+        case("GET /formations?active=true", Viewer),
+        case("GET /formations?since=2020-01-01T00:00:00Z", ClusterAdmin).stream_until("0001-01-01"),
+        case("GET /apps/$app/formations", Viewer),
+        case("GET /apps/$app/formations/$release", Viewer),
+        case("GET /apps/$app/formations/$release?expand=true", Viewer),
+        case("PUT /apps/$app/formations/$release", Deployer).body(r#"{"processes": {"web": 2}}"#),
+        case("DELETE /apps/$app/formations/$release", Deployer),
+        case("PUT /apps/$app/scale/$release", Deployer)
+            .body(r#"{"state": "pending", "new_processes": {"web": 2}}"#),
+        case("POST /apps/$app/restart", Deployer).body(r#"{"target": "$job"}"#),
+        case("GET /apps/$app/processes", Viewer),
+        case("PUT /apps/$app/processes/web/check", Deployer).body(r#"{"path": "/up"}"#),
+        case("DELETE /apps/$app/processes/web/check", Deployer),
+        case("PUT /apps/$app/processes/web/stop-timeout", Deployer)
+            .body(r#"{"stop_timeout": 5000000000}"#),
+        case("DELETE /apps/$app/processes/web/stop-timeout", Deployer),
+        case("GET /active-jobs", Viewer),
+        case("GET /apps/$app/jobs", Viewer),
+        case("POST /apps/$app/jobs", Deployer).body(
+            r#"{"release": "$release", "release_env": true, "env": {"A": "SECRET-shopapp"}}"#,
+        ),
+        case("GET /apps/$app/jobs/$job", Viewer),
+        case("PUT /apps/$app/jobs/$job", ClusterAdmin).body(job),
+        case("DELETE /apps/$app/jobs/$job", Deployer),
+        case("POST /apps/$app/jobs/$job/exec", Deployer)
+            .body(r#"{"env": {"A": "SECRET-shopapp"}}"#)
+            .upgrade(),
+        case("POST /apps/$app/jobs/$job/copy", Deployer)
+            .body(r#"{"direction": "download", "path": "/data"}"#)
+            .upgrade(),
+        case("GET /apps/$app/log?job_id=$job", Viewer),
+        case("GET /apps/$app/log", Viewer).stream_until("eof"),
+        case("POST /scheduler-turns", ClusterAdmin),
+    ]
+}
+
+fn routes() -> Vec<Case> {
+    vec![
+        case("GET /routes", Viewer),
+        case("GET /apps/$app/routes", Viewer),
+        case("POST /apps/$app/routes", Admin).body(
+            r#"{"type": "http", "domain": "new.example.org", "service": "$service",
+                "certificate": {"routes": ["$route"]}}"#,
+        ),
+        case("GET /apps/$app/routes/http/$route", Viewer),
+        case("PUT /apps/$app/routes/http/$route", Admin)
+            .body(r#"{"type": "http", "domain": "$domain", "service": "$service"}"#),
+        case("DELETE /apps/$app/routes/http/$route", Admin),
+        case("GET /apps/$app/routers?wait=0", Viewer),
+        case("GET /apps/$app/maintenance", Viewer),
+        case("PUT /apps/$app/maintenance?wait=0", Deployer).body(r#"{"enabled": true}"#),
+    ]
+}
+
+fn resources() -> Vec<Case> {
+    let restore = r#"{"database": "$database", "at": "2020-01-01T00:00:00Z", "into": {"PGDATABASE": "$database"}}"#;
+    vec![
+        case("GET /providers", Anybody),
+        case("POST /providers", ClusterAdmin)
+            .body(r#"{"name": "new", "url": "http://user:SECRET-provider@new.discoverd/"}"#),
+        case("GET /providers/postgres", Anybody),
+        case("GET /providers/postgres/status", Anybody),
+        case("GET /providers/broken/status", Anybody).status(503),
+        case("POST /providers/postgres/start", Admin),
+        case("GET /resources", Viewer),
+        case("GET /providers/postgres/resources", Viewer),
+        case("POST /providers/postgres/resources", Admin).body(r#"{"apps": ["$app"]}"#),
+        case("POST /providers/postgres/resources", Admin)
+            .body(r#"{"apps": ["$app"], "config": {"restore": "/databases/u:$removed"}}"#),
+        case("GET /providers/postgres/removed-resources", Viewer),
+        case("GET /providers/postgres/resources/$resource", Viewer),
+        case(
+            "PUT /providers/postgres/resources/0e000000-0000-4000-8000-000000000000",
+            ClusterAdmin,
+        )
+        .body(r#"{"external_id": "new", "apps": ["$app"]}"#),
+        case("DELETE /providers/postgres/resources/$resource?app=$app", Admin),
+        // The resource is already attached.
+        case("PUT /providers/postgres/resources/$resource/apps/$app", Admin).status(409),
+        case("DELETE /providers/postgres/resources/$resource/apps/$app", Admin),
+        case("GET /providers/postgres/resources/$resource/usage", Viewer),
+        case("POST /providers/postgres/resources/$resource/credentials", Admin),
+        case("GET /providers/postgres/resources/$resource/dump", Deployer),
+        case("PUT /providers/postgres/resources/$resource/dump", Admin).body("a dump"),
+        case("POST /providers/postgres/resources/$resource/copy", Admin)
+            .body(r#"{"from": "$source"}"#),
+        case("GET /apps/$app/resources", Viewer),
+        case("GET /apps/$app/resources/$resource/info", Viewer),
+        case("POST /apps/$app/resources/$resource/reset", Admin),
+        case("POST /apps/$app/resources/$resource/tunnel", Deployer).upgrade(),
+        case("GET /databases/postgres", ClusterAdmin),
+        case("POST /databases/postgres/failover", ClusterAdmin).body("{}"),
+        // The fake server has no status, and there is no backup service.
+        case("POST /databases/postgres/alone", ClusterAdmin).body("{}").status(409),
+        case("GET /databases/postgres/backups", Viewer).status(503),
+        case("POST /databases/postgres/restores", Admin).body(restore).status(503),
+        case("GET /databases/postgres/restores/$database", Admin).status(503),
+    ]
+}
+
+fn volumes() -> Vec<Case> {
+    let volume = r#"{"id": "$volume", "host_id": "host0", "type": "data", "state": "created",
+        "app": "$app_id", "release": "$release"}"#;
+    vec![
+        case("GET /volumes", Viewer),
+        case("PUT /volumes/$volume", ClusterAdmin).body(volume),
+        case("GET /apps/$app/volumes", Viewer),
+        case("GET /apps/$app/volumes/persistent", Viewer),
+        case("GET /apps/$app/volumes/$volume", Viewer),
+        case("GET /apps/$app/volumes/$volume/files", Deployer),
+        case("POST /apps/$app/volumes?release=$release&type=web&path=/new&host=host0", Admin)
+            .body("files"),
+        case("DELETE /apps/$app/volumes?type=web&path=/data", Admin),
+        case("POST /apps/$app/volumes/restore?type=web&path=/removed", Admin),
+        case("POST /apps/$app/volumes/resize?type=web&path=/data", Admin)
+            .body(r#"{"size": 2147483648}"#),
+        case("PUT /apps/$app/volumes/$volume/decommission", Admin).body(r#"{"id": "$volume"}"#),
+    ]
+}
+
+fn accounts() -> Vec<Case> {
+    let password = r#"{"password": "SECRET-password"}"#;
+    vec![
+        case("POST /login", Nothing)
+            .body(r#"{"email": "person@example.com", "password": "SECRET-password"}"#),
+        case("POST /logout", Password),
+        case("GET /whoami", Anybody).for_builds(),
+        case("PUT /account/password", Password)
+            .body(r#"{"password": "SECRET-password", "new_password": "SECRET-password-2"}"#),
+        case("POST /account/totp", Password).body(password),
+        // The account has no second factor.
+        case("POST /account/totp/confirm", Password).body(r#"{"totp": "123456"}"#).status(409),
+        case("POST /account/totp/disable", Password).body(password),
+        case("GET /tokens", Viewer),
+        case("POST /tokens", Deployer)
+            .body(r#"{"name": "new", "app": "$app", "role": "deployer"}"#)
+            .unlimited(),
+        case("POST /tokens", TeamViewer)
+            .body(r#"{"name": "new", "team": "$team", "role": "viewer"}"#)
+            .unlimited(),
+        case("POST /tokens", Anybody).body(r#"{"name": "new"}"#).unlimited(),
+        case("DELETE /tokens/$token", Admin),
+        case("GET /users", Viewer),
+        case("GET /users/$user", Admin),
+        case("DELETE /users/$user", ClusterAdmin),
+        case("POST /users/$user/reset", ClusterAdmin),
+        case("GET /invitations", Viewer),
+        case("POST /invitations", Admin)
+            .body(r#"{"email": "new@example.com", "app": "$app", "role": "admin"}"#)
+            .unlimited(),
+        case("POST /invitations", TeamAdmin)
+            .body(r#"{"email": "new@example.com", "team": "$team", "role": "viewer"}"#)
+            .unlimited(),
+        case("POST /invitations", ClusterAdmin)
+            .body(r#"{"email": "new@example.com", "role": "cluster-admin"}"#)
+            .unlimited(),
+        case("DELETE /invitations/$invitation", Admin),
+        case("GET /invite", Nothing),
+        case("POST /invite/inspect", Nothing).body(r#"{"code": "$app-code"}"#),
+        case("POST /invite/accept", Nothing)
+            .body(r#"{"code": "$app-code", "password": "SECRET-password"}"#),
+    ]
+}
+
+fn teams() -> Vec<Case> {
+    let role = r#"{"role": "deployer"}"#;
+    vec![
+        case("GET /teams", Viewer),
+        case("POST /teams", ClusterAdmin).body(r#"{"name": "new"}"#),
+        case("GET /teams/$team", TeamViewer),
+        case("DELETE /teams/empty", ClusterAdmin),
+        case("PUT /teams/$team/members/$member", TeamAdmin).body(role).unlimited(),
+        case("DELETE /teams/$team/members/$member", TeamAdmin),
+        case("GET /teams/$team/quota", TeamViewer),
+        case("PUT /teams/$team/quota", ClusterAdmin).body(r#"{"apps": 5}"#),
+        case("GET /apps/$app/access", Admin),
+        case("PUT /apps/$app/access/$user", Admin).body(role).unlimited(),
+        case("DELETE /apps/$app/access/$user", Admin),
+        case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "spare"}"#),
+        case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "$team"}"#).status(400),
+        case("GET /cluster-admins", ClusterAdmin),
+        case("PUT /cluster-admins/$user", ClusterAdmin).body(r#"{"role": "cluster-admin"}"#),
+        case("DELETE /cluster-admins/person@example.com", ClusterAdmin),
+    ]
+}
+
+fn cluster() -> Vec<Case> {
+    vec![
+        case("POST /authorize", Anybody).body(r#"{"action": "login"}"#),
+        case("POST /authorize", Deployer).body(r#"{"action": "pull", "app": "$app"}"#),
+        case("POST /authorize", Deployer).body(r#"{"action": "push", "app": "$app"}"#),
+        case("POST /authorize", Admin).body(r#"{"action": "add-resource", "app": "$app"}"#),
+        case("POST /authorize", ClusterAdmin).body(r#"{"action": "legacy-push"}"#),
+        case("GET /audit?app=$app", Admin),
+        case("GET /audit?count=1000", Admin),
+        case("GET /audit/verify", ClusterAdmin),
+        // No backup was made.
+        case("GET /backup", ClusterAdmin).accept(JSON).status(404),
+        case("GET /ca-cert", Nothing),
+        case("GET /ping", Nothing),
+        case("GET /.well-known/status", Anybody),
+        case("GET /openapi.json", Anybody),
+        case("GET /cluster-key", ClusterAdmin),
+        case("POST /cluster-key/rotate", ClusterAdmin).body(r#"{"grace_seconds": 60}"#),
+        case("POST /cluster-key/disable", ClusterAdmin),
+        // The key is not disabled.
+        case("POST /cluster-key/enable", ClusterAdmin).status(409),
+    ]
+}

@@ -1,0 +1,56 @@
+//! Hosts and jobs for which the isolation of teams does not hold.
+
+use std::collections::BTreeMap;
+
+use host_api::DEFAULT_TEAM;
+
+use crate::doctor::finding::Finding;
+use crate::doctor::report::{ClusterReport, HostReport, HostResponse, JobReport, JobState};
+
+pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
+    let has_teams = report.platform.teams.values().any(|team| team != DEFAULT_TEAM);
+    let hosts = report.responding();
+    let mut all: Vec<_> = hosts.filter_map(|(host, it)| old_daemon(host, it, has_teams)).collect();
+    all.extend(wrong_team(report));
+    all
+}
+
+fn active(response: &HostResponse) -> impl Iterator<Item = (&JobReport, &str)> {
+    let jobs = response.jobs.iter().filter(|job| job.state == JobState::Active);
+    jobs.filter_map(|job| Some((job, job.team.as_deref()?)))
+}
+
+/// Such a daemon gets no job of a team, but keeps those that it had before a rollback.
+fn old_daemon(host: &HostReport, response: &HostResponse, has_teams: bool) -> Option<Finding> {
+    if response.machine.as_ref()?.isolates_teams {
+        return None;
+    }
+    let found = if active(response).any(|(_, team)| team != DEFAULT_TEAM) {
+        Finding::critical("team-jobs-exposed", "runs jobs of teams, but cannot isolate them")
+            .why("they and all jobs of the team default can connect to each other")
+    } else if has_teams {
+        Finding::warning("host-without-teams", "runs a version that cannot isolate teams").why(
+            "it gets no jobs of teams other than default, and those cannot reach its databases",
+        )
+    } else {
+        return None;
+    };
+    Some(found.on(host.name()).next_on(host.name(), "flynn-host update --file PACKAGE"))
+}
+
+/// Jobs that started before their app was moved, or that an older scheduler started.
+fn wrong_team(report: &ClusterReport) -> Vec<Finding> {
+    let jobs = report.responding().flat_map(|(_, response)| active(response));
+    let wrong = jobs.filter_map(|(job, team)| {
+        let own = report.platform.teams.get(&job.app).filter(|own| *own != team)?;
+        Some((&job.app, (&job.id, team, own)))
+    });
+    let finding = |(app, (job, team, own))| {
+        let seen = format!("app {app} belongs to team {own}, but has jobs in team {team}");
+        Finding::warning("job-wrong-team", seen)
+            .why("they can connect to the jobs of the wrong team, and not to those of their own")
+            .next(format!("flynn -a {app} restart"))
+            .or_if("for a one-off job", format!("flynn -a {app} kill {job}"))
+    };
+    wrong.collect::<BTreeMap<_, _>>().into_iter().map(finding).collect()
+}

@@ -1,0 +1,26 @@
+//! The rules for the isolation of teams.
+
+use super::{ClusterReport, JobReport, check, job, machine};
+
+/// The app `shop` belongs to `retail`, and has two jobs in `team` on host2.
+fn shop_runs_in(report: &mut ClusterReport, team: &str) {
+    report.platform.teams.insert("shop".to_owned(), "retail".to_owned());
+    let job = JobReport { team: Some(team.to_owned()), ..job("host2", "shop", "web") };
+    report.hosts[1].response.as_mut().unwrap().jobs.extend([job.clone(), job]);
+}
+
+#[test]
+fn old_daemons_and_jobs_in_the_wrong_team() {
+    check(3, |report| shop_runs_in(report, "retail"), "");
+    check(3, |report| machine(report, 1).isolates_teams = false, "");
+    let moved = |report: &mut ClusterReport| shop_runs_in(report, "default");
+    check(3, moved, "warning job-wrong-team flynn -a shop restart");
+    let rolled_back = |report: &mut ClusterReport| {
+        shop_runs_in(report, "retail");
+        (1..3).for_each(|at| machine(report, at).isolates_teams = false);
+    };
+    let expected = "
+        critical host2 team-jobs-exposed on host2: flynn-host update --file PACKAGE
+        warning host3 host-without-teams on host3: flynn-host update --file PACKAGE";
+    check(3, rolled_back, expected);
+}
