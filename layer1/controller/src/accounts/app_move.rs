@@ -12,7 +12,7 @@ use crate::auth::Caller;
 use crate::error::Result;
 use crate::state::Controller;
 use crate::store::change::Op;
-use crate::{audit, store};
+use crate::{audit, moving, quotas, store};
 
 /// `PUT /apps/A/team`
 pub(crate) async fn put(
@@ -38,9 +38,9 @@ pub(crate) async fn put(
         return Ok(Json(MovedApp { app: old, old_team, warnings: Vec::new() }));
     }
     audit::note("old_team", &old_team);
-    crate::moving::check(&controller, &change, &caller, &old, &team).await?;
+    moving::check(&controller, &change, &caller, &old, &team).await?;
     store::teams::move_app(&change, &id, &team).await?;
-    //WAIT quotas::check_moved_app(&change, &id).await?;
+    quotas::check_moved_app(&change, &id).await?;
     let app = store::apps::find(change.tx(), id.as_str()).await?;
     let warnings = warnings(change.tx(), &app, &old_team).await?;
     change.announce(Some(&id), EventType::App, &id, Op::Update, &app)?;

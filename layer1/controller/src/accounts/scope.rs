@@ -97,7 +97,7 @@ async fn filter(
     }
     let teams = store::teams::list(db).await?.into_iter().map(|(name, _)| name);
     let teams = teams.filter(|name| caller.rights.role_on_team(name) >= Some(team_role)).collect();
-    let mut apps = store::apps::list(db).await?;
+    let mut apps = store::apps::list(db, &caller.rights.grants).await?;
     apps.retain(|app| caller.can(app, Role::Admin));
     let ids = apps.iter().filter_map(|app| app.id.as_ref()).map(ToString::to_string).collect();
     Ok((Filter { all: false, teams, apps: ids, user: own_user(caller).map(str::to_owned) }, apps))

@@ -46,7 +46,7 @@ async fn visible(
     let names = teams.iter().map(|team| team.name.clone()).collect();
     let grants =
         store::grants::list(&client, &Filter { teams: names, ..Filter::default() }).await?;
-    let mut apps = store::apps::list(&client).await?;
+    let mut apps = store::apps::list(&client, &caller.rights.grants).await?;
     apps.retain(|app| !app.is_system());
     apps.sort_by(|a, b| a.name.cmp(&b.name));
     for team in &mut teams {

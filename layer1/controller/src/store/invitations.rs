@@ -7,13 +7,13 @@ use kit_pg::Row;
 
 use super::change::Change;
 use super::grants::{self, Filter, columns};
-use super::{Db, all, execute, first, rows, scalar};
-use crate::error::{Error, Result};
+use super::{Db, all, execute, first, one, rows, scalar};
+use crate::error::Result;
 
 const SELECT: &str = "SELECT invitations.id::text AS id, email, invitations.team, apps.name AS app, \
      app_id::text AS app_id, role, inviter_id::text AS inviter_id, invited_by, invitations.created_at, \
      expires_at FROM invitations LEFT JOIN apps ON apps.id = app_id \
-     WHERE apps.deleted_at IS NULL AND expires_at > now()";
+     WHERE apps.deleted_at IS NULL";
 
 pub(crate) struct NewInvitation<'a> {
     pub(crate) email: &'a str,
@@ -41,15 +41,15 @@ pub(crate) async fn list(
 ) -> Result<Vec<Invitation>> {
     let condition = Filter::condition("invitations", "inviter_id");
     let query = format!(
-        "{SELECT} AND {condition} AND ($5::text IS NULL OR invitations.id = $5::text::uuid) \
-         ORDER BY invitations.created_at DESC"
+        "{SELECT} AND expires_at > now() AND {condition} \
+         AND ($5::text IS NULL OR invitations.id = $5::text::uuid) ORDER BY invitations.created_at DESC"
     );
     let values = params! { filter.all, filter.teams, filter.apps, filter.user, only };
     all(db, &query, values, from_row).await
 }
 
 pub(crate) async fn with_digest(db: &impl Db, digest: &[u8]) -> Result<Option<Pending>> {
-    first(db, &format!("{SELECT} AND digest = $1"), &[&digest], |row| {
+    first(db, &format!("{SELECT} AND expires_at > now() AND digest = $1"), &[&digest], |row| {
         let (invitation, scope) = (from_row(row)?, grants::scope(row)?);
         Ok(Pending { invitation, scope, inviter_id: row.try_get("inviter_id")? })
     })
@@ -75,7 +75,7 @@ pub(crate) async fn replace(
         new.email, team, app, role, new.inviter_id, new.invited_by, new.expires_at, digest
     };
     execute(change.tx(), query, values).await?;
-    Ok(with_digest(change.tx(), digest).await?.ok_or(Error::NotFound)?.invitation)
+    one(change.tx(), &format!("{SELECT} AND digest = $1"), &[&digest], from_row).await
 }
 
 pub(crate) async fn count(db: &impl Db, inviter: Option<&str>) -> Result<i64> {
