@@ -35,10 +35,12 @@ pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> R
 
 async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()> {
     stop_all(controller, id).await?;
-    let deleted_routes = routes::delete_all_of(controller, id).await?;
+    let mut deleted_routes = routes::delete_all_of(controller, id).await?;
     let deleted_resources = resources::delete_all_of(controller, id).await?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
+    // A route that was added meanwhile would outlive the app, and publish a later app with the same name.
+    deleted_routes.extend(routes::delete_all_in(&mut change, id).await?);
     let deleted_releases = delete_releases(&mut change, app, id).await?;
     let deletion = AppDeletion {
         app: Some(id.clone()),

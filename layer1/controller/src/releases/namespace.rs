@@ -110,12 +110,7 @@ fn of_process(app: &str, process: &str, register: bool) -> Option<String> {
 }
 
 /// Whether the app's jobs may become able to register in a service. Two apps can share one that neither of them uses.
-pub(crate) async fn is_free(
-    change: &Change<'_>,
-    app: &App,
-    service: &str,
-    is_used: bool,
-) -> Result<bool> {
+async fn is_free(change: &Change<'_>, app: &App, service: &str, is_used: bool) -> Result<bool> {
     let (db, id) = (change.tx(), store::apps::id(app)?);
     if !contains(app, service) {
         return Ok(false);

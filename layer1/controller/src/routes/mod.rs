@@ -223,15 +223,21 @@ async fn keep_service(change: &Change<'_>, app: &AppId, route: &mut Route) -> Re
 pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Result<Vec<Route>> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    store::routes::lock(&change).await?;
-    store::maintenance::delete(&change, app).await?;
+    let found = delete_all_in(&mut change, app).await?;
+    change.commit().await?;
+    Ok(found)
+}
+
+/// Like [`delete_all_of`], in the caller's transaction.
+pub(crate) async fn delete_all_in(change: &mut Change<'_>, app: &AppId) -> Result<Vec<Route>> {
+    store::routes::lock(change).await?;
+    store::maintenance::delete(change, app).await?;
     let found = store::routes::of_app(change.tx(), app).await?;
-    store::routes::delete_all_of(&change, app).await?;
+    store::routes::delete_all_of(change, app).await?;
     for route in &found {
         let id = rows::text_of(route.id.as_ref()).unwrap_or_default();
         change.announce(Some(app), EventType::RouteDeletion, id, Op::Other, route)?;
     }
-    change.commit().await?;
     Ok(found)
 }
 

@@ -10,7 +10,7 @@ use router_api::{RouteRefusal, TCP_PORTS};
 use super::domains::{self, ClusterDomain};
 use crate::auth::Caller;
 use crate::error::{Error, Result, optional};
-use crate::releases::namespace;
+use crate::releases::services;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -113,7 +113,7 @@ async fn claim_service(
     store::services::lock_names(change).await?;
     let is_own = !host_api::is_platform_service(service)
         && (store::sharing::owns_service(db, &id, service).await?
-            || namespace::is_free(change, app, service, true).await?
+            || services::is_available_to(db, app, service).await?
                 && store::services::other_owner(change, &id, service).await?.is_none());
     if is_own {
         return Ok(());

@@ -14,7 +14,7 @@ use kit_ids::ResourceId;
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::timeout;
 
 use crate::engines::add_provider;
@@ -241,10 +241,11 @@ async fn only_the_former_owner_restores_a_resource_and_other_options_are_for_clu
 #[tokio::test]
 async fn only_cluster_admins_add_providers_and_see_their_urls() {
     let fixture = Fixture::start().await;
-    let Fixture { server, red, tasks, .. } = &fixture;
-    let broken =
-        Router::new().route("/db/description", get(async || http::StatusCode::BAD_GATEWAY));
-    let url = format!("http://user:secret@{}/db", serve(tasks, broken).await);
+    let Fixture { server, red, .. } = &fixture;
+    // It refuses connections, and that error contains the URL.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let url = format!("http://user:secret@{}/db?key=secret", socket.local_addr().unwrap());
     assert_eq!(
         red.post("/providers", &json!({"name": "x", "url": url}).to_string()).await.status,
         403

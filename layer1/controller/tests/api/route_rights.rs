@@ -1,9 +1,13 @@
 //! The routes that an app's admins may add, and what they see of them.
 
+use std::sync::Arc;
+
 use controller_api::BasicUser;
 use serde_json::{Value, json};
+use tokio::sync::Barrier;
 
-use crate::support::{Answer, Server};
+use crate::engines::add_provider;
+use crate::support::{Answer, DEADLINE, Server, serve};
 use crate::users::{On, User};
 
 /// The apps `shop` and `docs` of team `red`, and `bank` of team `blue`, with an admin of each team.
@@ -264,5 +268,36 @@ async fn tcp_ports_are_limited_in_range_and_number() {
     server.grant(&blue.email, "admin", On::Team("red")).await;
     assert_eq!(blue.put("/apps/bank/team", r#"{"team":"red"}"#).await.status, 403);
     add_with_key(&server, "shop", &tcp("shop", 2222)).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_route_that_is_added_during_a_deletion_does_not_outlive_its_app() {
+    let ((server, red, _), tasks) = (start().await, kit_tasks::Tasks::root("provider"));
+    let (barrier, demo) = (Arc::new(Barrier::new(2)), server.team_app("red", "demo").await);
+    let held = barrier.clone();
+    let remove = async move || {
+        held.wait().await;
+        held.wait().await;
+    };
+    let provider = axum::Router::new().route("/db", axum::routing::delete(remove));
+    add_provider(
+        &server,
+        "slow",
+        &format!("http://{}/db", serve(&tasks, provider).await),
+        &["one"],
+    )
+    .await;
+    let add_late = async {
+        barrier.wait().await;
+        let added = add(&red, "demo", "late.example").await;
+        barrier.wait().await;
+        added
+    };
+    let both = async { tokio::join!(red.delete("/apps/demo"), add_late) };
+    let (deleted, added) = tokio::time::timeout(DEADLINE, both).await.unwrap();
+    assert_eq!((deleted.status, added.status), (200, 200), "{deleted:?} {added:?}");
+    assert!(!server.get("/routes").await.body.contains(&demo));
+    tasks.shutdown(DEADLINE).await;
     server.stop().await;
 }
