@@ -41,7 +41,7 @@ pub(crate) fn client(
     }
 }
 
-pub(super) fn client_for(config: &Config) -> Result<kit_http::Client> {
+pub(crate) fn client_for(config: &Config) -> Result<kit_http::Client> {
     let client = client(config.own_key(), config.discoverd.as_ref());
     client.map_err(|error| Error::internal(&error))
 }
