@@ -21,9 +21,9 @@ const OF_USER_AND_SCOPE: &str = "user_id = $1::text::uuid AND grants.team IS NOT
 pub(crate) struct Filter {
     pub(crate) all: bool,
     pub(crate) teams: Vec<String>,
-    /// App IDs.
+    /// The IDs of the apps.
     pub(crate) apps: Vec<String>,
-    /// A user ID.
+    /// The ID of the user.
     pub(crate) user: Option<String>,
 }
 

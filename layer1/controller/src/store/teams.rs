@@ -1,4 +1,4 @@
-//! Queries of teams.
+//! Queries of teams and of their apps.
 
 use controller_api::Timestamp;
 use kit_ids::AppId;

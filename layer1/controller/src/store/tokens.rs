@@ -17,7 +17,7 @@ const SELECT: &str = "SELECT tokens.id::text AS id, tokens.name, email, is_sessi
 
 pub(crate) struct NewToken<'a> {
     pub(crate) name: &'a str,
-    /// The owner's ID.
+    /// The ID of the owner.
     pub(crate) user: Option<&'a str>,
     pub(crate) is_session: bool,
     pub(crate) scope: &'a Scope,

@@ -40,7 +40,7 @@ fn rows() -> Vec<Row> {
             .note("The caller must hold the token's role. A token that has a role cannot create tokens.")
             .takes("NewToken")
             .returns("IssuedToken"),
-        delete("/tokens/{id}", Authenticated, tokens::delete, "Revoke a token")
+        delete("/tokens/{id}", Authenticated, tokens::delete, "Revoke a token").checks(controller_api::Role::Admin, "its team or app, or being its owner")
             .note("Callers can revoke what they can list. Tokens that it created are revoked too.")
             .returns("{any}"),
     ]

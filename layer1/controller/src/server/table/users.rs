@@ -1,4 +1,4 @@
-//! Users and invitations.
+//! The endpoints of users and invitations.
 
 use controller_api::Role::Admin;
 
@@ -16,6 +16,7 @@ fn rows() -> Vec<Row> {
     vec![
         get("/users", Authenticated, users::list, "List users").filtered().returns("[User]"),
         get("/users/{user}", Authenticated, users::get, "Get a user")
+            .checks(Admin, "one of the user's apps, or a shared team")
             .note("A user is identified by email address or ID.")
             .returns("User"),
         delete("/users/{user}", ClusterAdmin, users::delete, "Remove a user").returns("{any}"),

@@ -130,7 +130,7 @@ async fn expired_rows_and_those_of_deleted_apps_are_deleted() {
 
     let next = Tasks::root("next");
     controller::start(config(&server.database), &next).await.unwrap();
-    // Both sessions stay.
+    // The tokens that stay include both sessions.
     for (table, left) in [("grants", 1), ("invitations", 1), ("tokens", 3), ("login_attempts", 0)] {
         until(table, async || count(&server, table).await == left).await;
     }
