@@ -25,7 +25,8 @@ pub(super) fn accepted(stored: &StoredKeys, configured: &Keys, now: DateTime<Utc
 }
 
 /// Ends all keys after `grace` at the latest. `former` are the digests of the keys in earlier releases of the
-/// controller, which end at once. Expired keys that no release contains are forgotten.
+/// controller, which end at once. Expired keys that no release contains are forgotten, except for the newest, by which
+/// [`merge`] recognizes the others.
 pub(super) fn retire(
     stored: &mut StoredKeys,
     configured: &Keys,
@@ -43,18 +44,18 @@ pub(super) fn retire(
         let key = StoredKey { created_at: None, expires_at: Some(ended) };
         stored.entry(name.clone()).or_insert(key);
     }
+    let last = newest(stored);
     stored.retain(|name, key| {
         let expires_at = key.expires_at.map_or(end, |at| at.min(end));
         key.expires_at = Some(expires_at);
         let is_in_release = configured.contains(name) || former.contains(name);
-        now < expires_at || key.created_at.is_none() || is_in_release
+        now < expires_at || key.created_at.is_none() || key.created_at == last || is_in_release
     });
 }
 
 /// Adds what another copy knows. No key is accepted for longer than either copy says.
 pub(super) fn merge(stored: &mut StoredKeys, other: StoredKeys) {
     // A copy lacks a generated key that is older than its newest one only if that key has expired.
-    let newest = |keys: &StoredKeys| keys.values().filter_map(|key| key.created_at).max();
     let is_forgotten = |name: &String, key: &StoredKey, keys: &StoredKeys| {
         key.created_at.is_some() && key.created_at < newest(keys) && !keys.contains_key(name)
     };
@@ -64,6 +65,10 @@ pub(super) fn merge(stored: &mut StoredKeys, other: StoredKeys) {
         let entry = stored.entry(name).or_insert(key);
         entry.expires_at = entry.expires_at.into_iter().chain(key.expires_at).min();
     }
+}
+
+fn newest(keys: &StoredKeys) -> Option<DateTime<Utc>> {
+    keys.values().filter_map(|key| key.created_at).max()
 }
 
 #[cfg(test)]
@@ -99,11 +104,15 @@ mod tests {
         let outdated = stored.clone();
         rotate(&mut stored, 4, 0, "c");
         assert_eq!(working(&stored, "root,former", -5), ["c"], "on a controller with a slow clock");
-        assert_eq!(stored.len(), 3, "a and b are forgotten");
+        assert_eq!(stored.len(), 4, "a is forgotten");
 
-        for (mut one, other) in [(outdated.clone(), stored.clone()), (stored, outdated)] {
+        for (mut one, other) in [(outdated.clone(), stored.clone()), (stored.clone(), outdated)] {
             merge(&mut one, other);
             assert_eq!(working(&one, "root", 1), ["c"]);
         }
+        let mut disabled = stored.clone();
+        retire(&mut disabled, &Keys::parse("root"), &BTreeSet::new(), (at(5), TimeDelta::zero()));
+        merge(&mut stored, disabled);
+        assert!(working(&stored, "root", 5).is_empty());
     }
 }

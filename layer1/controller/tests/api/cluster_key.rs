@@ -65,7 +65,7 @@ async fn release(server: &Server, name: &str, env: &Value) -> Answer {
     post(server, "/apps", &json!({"name": name, "meta": {"flynn-system-app": "true"}})).await;
     let app = api(&server.running, COMPONENT).app(name).await.unwrap().id;
     let id = post(server, "/releases", &json!({"app_id": app, "env": env})).await.field("id");
-    let request = Request::new(Method::PUT, format!("/apps/{name}/release"));
+    let request = Request::new(Method::PUT, &format!("/apps/{name}/release"));
     send(&client(&server.running, COMPONENT), request.body(json!({"id": id}).to_string())).await
 }
 
@@ -84,7 +84,7 @@ async fn discoverd(tasks: &Tasks) -> discoverd_api::Client {
         Ok(Json(meta.insert(next).clone()))
     };
     let router = Router::new()
-        .route("/services/controller", put(async || "{}"))
+        .route("/services/controller", put(async || StatusCode::OK))
         .route("/services/controller/meta", get(read).put(write));
     let servers = discoverd_api::Servers::parse(&serve(tasks, router).await.to_string());
     discoverd_api::Client::new(&servers).unwrap()

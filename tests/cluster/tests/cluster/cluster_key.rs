@@ -95,7 +95,7 @@ async fn statuses(key: &str) -> anyhow::Result<Vec<u16>> {
 fn log_in_from_host(platform: &Platform) -> anyhow::Result<()> {
     let printed = on_host(platform, &["restore-access", "--admin", "admin@example.com"])?;
     let link = printed.split('\'').nth(1).with_context(|| format!("no link in {printed}"))?;
-    let mut login = platform.flynn_command(&["login", "--password-stdin", link])?;
+    let mut login = platform.flynn_command(&["login", "--force", "--password-stdin", link])?;
     let mut login = login.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     login.stdin.take().context("no stdin")?.write_all(b"a long enough password\n")?;
     let done = login.wait_with_output()?;
