@@ -6,10 +6,14 @@ use controller_api::{
 
 use crate::artifacts::layers::BLOBSTORE;
 
+/// Metadata of releases: a copy of the health checks in `app.json`.
+const META_APP_JSON_SETTINGS: &str = "app.json.settings";
+
 /// Variables keep their names.
 pub(crate) fn release(release: &mut Release) {
     release.env.values_mut().for_each(String::clear);
     release.meta.remove(META_RELEASE_COMMAND);
+    release.meta.remove(META_APP_JSON_SETTINGS);
     for process in release.processes.values_mut() {
         process.env.values_mut().for_each(String::clear);
         for command in [&mut process.args, &mut process.cmd, &mut process.entrypoint] {

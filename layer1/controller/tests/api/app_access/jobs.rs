@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use axum::extract::{Path, Request};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use controller_api::{CopyDirection, NewCopy, NewExec, NewJob};
 use host_api::UPGRADE_PROTOCOL;
@@ -32,14 +32,13 @@ struct Host {
 impl Host {
     fn router(&self, tasks: &Tasks) -> Router {
         let (jobs, added, stopped) = (self.jobs.clone(), self.jobs.clone(), self.events.clone());
-        let job = get(async move |Path(id): Path<String>| {
-            Json(json!({"job": jobs.lock().unwrap()[&id]}))
-        })
-        .put(async move |Path(id): Path<String>, Json(job): Json<Value>| {
+        let find =
+            async move |Path(id): Path<String>| Json(json!({"job": jobs.lock().unwrap()[&id]}));
+        let add = async move |Path(id): Path<String>, Json(job): Json<Value>| {
             added.lock().unwrap().insert(id, job);
             "{}"
-        })
-        .delete(async move || stopped.send_modify(|events| events.push("stop")));
+        };
+        let stop = async move || stopped.send_modify(|events| events.push("stop"));
         let (tasks, events) = (tasks.clone(), self.events.clone());
         let connect = async move |mut request: Request| {
             let (response, upgrading) = accept_upgrade(&mut request, UPGRADE_PROTOCOL);
@@ -54,7 +53,8 @@ impl Host {
             response
         };
         Router::new()
-            .route("/host/jobs/{id}", job)
+            .route("/host/jobs/{id}", get(find).delete(stop))
+            .route("/host/team-jobs/{id}", put(add))
             .route("/host/jobs/{id}/exec", post(connect.clone()))
             .route("/attach", post(connect))
             .route("/storage/volumes/{id}/files", get(async || "files"))

@@ -115,8 +115,8 @@ async fn fill(server: &Server, id: String) -> TestApp {
     let check = json!({"type": "http", "path": format!("/up?key={SECRET}"), "command": [SECRET]});
     let process = json!({"args": ["serve", SECRET], "env": {"OWN": SECRET}, "ports": [{"service": {"check": check}}]});
     let release = json!({
-        "app_id": id, "artifacts": [artifact], "env": {"KEY": SECRET}, "meta": {"git.release_command": SECRET},
-        "processes": {"web": process},
+        "app_id": id, "artifacts": [artifact], "env": {"KEY": SECRET}, "processes": {"web": process},
+        "meta": {"git.release_command": SECRET, "app.json.settings": SECRET},
     });
     let release = server.post("/releases", &release.to_string()).await.field("id");
     let [job, volume] = [(); 2].map(|()| kit_ids::VolumeId::random().to_string());
