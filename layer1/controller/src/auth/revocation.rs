@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use access::Role;
 use axum::body::{Body, HttpBody as _};
-use chrono::Utc;
+use chrono::{DateTime, Utc};
 use futures_util::{StreamExt as _, stream};
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName};
 use kit_http::ErrorCode;
@@ -93,18 +93,20 @@ impl Caller {
                 return std::future::pending().await;
             }
             let mut changes = caller.watch.changes.clone();
-            let mut pause = RECHECK;
+            let (mut pause, mut expiry) = (RECHECK, caller.expires_at());
             loop {
-                let expiry = caller.token().and_then(|token| token.expires_at);
                 let left = expiry.map(|at| (at - Utc::now()).to_std().unwrap_or(RETRY));
                 let wait = left.unwrap_or(pause).min(pause);
                 // The controller owns the sender, so the channel stays open.
                 drop(tokio::time::timeout(wait, changes.changed()).await);
                 // A task of its own: a client that stops reading must not keep a database connection.
-                let check = caller.clone().is_still_allowed(controller.clone());
+                let check = caller.clone().recheck(controller.clone());
                 pause = match controller.finish("recheck", check).await {
-                    Ok(true) => RECHECK,
-                    Ok(false) => return,
+                    Ok(Some(now)) => {
+                        expiry = now.expires_at();
+                        RECHECK
+                    }
+                    Ok(None) => return,
                     Err(_unavailable) => RETRY,
                 };
             }
@@ -143,22 +145,27 @@ impl Caller {
         matches!(self.identity, Identity::Token(_) | Identity::ClusterKey)
     }
 
+    fn expires_at(&self) -> Option<DateTime<Utc>> {
+        self.token()?.expires_at
+    }
+
+    /// The caller's current state, or None if access is lost.
     /// A request for specific apps depends on the roles on these apps; any other request depends on all grants.
-    async fn is_still_allowed(self, controller: Controller) -> Result<bool> {
+    async fn recheck(self, controller: Controller) -> Result<Option<Self>> {
         let now = match super::authenticate(&controller, &self.watch.headers).await {
-            Err(Error::Api(error)) if error.code == ErrorCode::Unauthorized => return Ok(false),
+            Err(Error::Api(error)) if error.code == ErrorCode::Unauthorized => return Ok(None),
             now => now?,
         };
         let apps = self.watch.apps.lock().clone();
         if apps.is_empty() || self.is_cluster_admin() {
-            return Ok(now.rights.includes(&self.rights));
+            return Ok(now.rights.includes(&self.rights).then_some(now));
         }
         let client = controller.client().await?;
         for (app, role) in apps {
             if now.role_on_app_id(&client, &app).await? < Some(role) {
-                return Ok(false);
+                return Ok(None);
             }
         }
-        Ok(true)
+        Ok(Some(now))
     }
 }

@@ -66,7 +66,7 @@ async fn a_delayed_body_cannot_reach_the_next_app_of_that_name() {
     let mut socket = tokio::net::TcpStream::connect(server.running.addr()).await.unwrap();
     let head = format!(
         "POST /apps/contested/meta HTTP/1.1\r\nHost: controller\r\nAuthorization: Bearer {}\r\n\
-         Expect: 100-continue\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+         Content-Type: application/json\r\nExpect: 100-continue\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         user.token,
         body.len()
     );
@@ -74,7 +74,7 @@ async fn a_delayed_body_cannot_reach_the_next_app_of_that_name() {
     // The server asks for the body after it has authorized the request.
     let mut interim = [0; b"HTTP/1.1 100 Continue\r\n\r\n".len()];
     socket.read_exact(&mut interim).await.unwrap();
-    assert!(interim.starts_with(b"HTTP/1.1 100"));
+    assert_eq!(String::from_utf8_lossy(&interim), "HTTP/1.1 100 Continue\r\n\r\n");
 
     server.sql("UPDATE apps SET deleted_at = now()").await;
     server.team_app("blog", "contested").await;
