@@ -140,7 +140,7 @@ fn live(
                     return Some((sse::Event::json(event.as_ref()), open));
                 }
                 Ok(None) => {}
-                Err(error) => return Some((sse::Event::error(error.message().to_owned()), None)),
+                Err(error) => return Some((sse::Event::error(error.message()), None)),
             }
         }
     })

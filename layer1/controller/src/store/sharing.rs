@@ -12,7 +12,7 @@ const ROUTES: &str = "routes LEFT JOIN apps ON parent_ref = 'controller/apps/' |
 /// The HTTP routes that routers serve.
 const SERVED: &str = "routes.deleted_at IS NULL AND type = 'http' AND NOT shadowed";
 
-/// An HTTP route.
+/// The parts of an HTTP route that decide who owns its domain.
 #[derive(Debug)]
 pub(crate) struct Site {
     /// In its normal form.
