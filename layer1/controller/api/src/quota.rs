@@ -1,4 +1,4 @@
-//! Quotas of teams.
+//! A team's quota and its usage.
 
 use serde::{Deserialize, Serialize};
 

@@ -38,7 +38,7 @@ impl<S: Sync> FromRequestParts<S> for ClientAddress {
 
 /// The router discards `X-Forwarded-For` unless its peer is a trusted proxy, and then appends the peer. The last
 /// element is therefore the router's, and the one before it, if any, a trusted proxy's. Clients can choose the rest.
-fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+pub(crate) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
     let lines = headers.get_all("x-forwarded-for").iter().rev();
     let elements = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     elements.take(2).map_while(|text| str::from_utf8(text).ok()?.trim().parse().ok()).last()

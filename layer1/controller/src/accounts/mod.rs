@@ -26,6 +26,7 @@ use kit_http::{ApiError, Json};
 use kit_pg::Client;
 use serde_json::Value;
 
+pub(crate) use self::attempts::forwarded_for;
 use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::store;

@@ -21,7 +21,7 @@ use crate::state::Controller;
 use crate::store;
 use crate::store::audit::NewEntry;
 
-/// Characters of the path, the address and the actor that are kept.
+/// Characters of the path and the actor that are kept.
 const MAX_TEXT: usize = 300;
 /// Bytes of one note's value that are kept.
 const MAX_NOTE: usize = 2000;
@@ -120,14 +120,12 @@ impl Recorder {
         route: &str,
         action: &'static str,
     ) -> Self {
-        // The router appends the address that it saw to those that the client claims.
-        let forwarded = parts.headers.get_all("x-forwarded-for").iter().next_back();
-        let address = forwarded.and_then(|list| list.to_str().ok()?.rsplit(',').next());
+        let address = crate::accounts::forwarded_for(&parts.headers);
         let actor = (!matches!(caller.identity, Identity::Anonymous)).then(|| caller.name());
         Self(Arc::new(Inner {
             controller: controller.clone(),
             is_change: !parts.method.is_safe() && !is_routine(&parts.method, route, caller),
-            address: bounded(address.unwrap_or_default().trim()),
+            address: address.map(|address| address.to_string()).unwrap_or_default(),
             action,
             request: bounded(&format!("{} {}", parts.method, parts.uri.path())),
             state: Mutex::new(State { actor, ..State::default() }),

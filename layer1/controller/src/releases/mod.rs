@@ -46,6 +46,10 @@ pub(crate) async fn create(
     if let Some(only) = release.artifact.as_ref().filter(|_| release.artifacts.is_empty()) {
         release.artifacts = vec![only.clone()];
     }
+    // Only `artifacts` is checked, but the response and the event repeat this field.
+    if !caller.is_cluster_admin() && release.artifact.is_some() {
+        release.artifact = release.artifacts.first().cloned();
+    }
     volumes::size::check_capacity(&controller, &app, &release).await?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;

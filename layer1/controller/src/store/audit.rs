@@ -34,7 +34,7 @@ pub(crate) struct NewEntry {
     /// Looked up if it is empty.
     pub(crate) app: String,
     pub(crate) outcome: String,
-    /// A JSON object.
+    /// The text of a JSON object.
     pub(crate) detail: String,
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn append(tx: &Transaction<'_>, mut entry: NewEntry) -> Result<
     Ok(tx.execute(&tx.prepare_cached(insert).await?, values).await.map(drop)?)
 }
 
-/// The newest first.
+/// The selected entries, newest first.
 pub(crate) async fn list(db: &impl Db, selection: &Selection) -> Result<Vec<AuditEntry>> {
     let query = format!(
         "SELECT {COLUMNS} FROM audit_entries WHERE id < $1 \

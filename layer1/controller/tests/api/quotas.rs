@@ -1,4 +1,4 @@
-//! Quotas of teams.
+//! Enforcement of the quotas of teams.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -16,7 +16,8 @@ use crate::hosts::discoverd_with;
 use crate::support::{Answer, DEADLINE, Server, serve};
 use crate::users::On;
 
-const QUOTA: &str = "/teams/shop/quota";
+/// The default team, because the fake host cannot isolate others.
+const QUOTA: &str = "/teams/default/quota";
 const GB: u64 = 1 << 30;
 
 fn is_exceeded(answer: &Answer) -> bool {
@@ -30,7 +31,7 @@ fn successes(answers: &[Answer]) -> usize {
 }
 
 async fn used_gb(server: &Server) -> u64 {
-    server.api().quota("shop").await.unwrap().usage.memory / GB
+    server.api().quota("default").await.unwrap().usage.memory / GB
 }
 
 async fn set_memory(server: &Server, gb: u64) {
@@ -53,10 +54,10 @@ async fn with_limit(server: &Server, release: &str, name: &str, gb: u64) -> Stri
 #[tokio::test]
 async fn apps_and_databases_are_limited_under_concurrent_requests() {
     let server = Server::start().await;
-    server.team_app("shop", "first").await;
-    let admin = server.user("admin", "admin", On::Team("shop")).await;
+    server.team_app("default", "first").await;
+    let admin = server.user("admin", "admin", On::Team("default")).await;
     let stranger = server.user("stranger", "admin", On::Team("blog")).await;
-    let want = json!({"team": "shop", "limits": {"apps": null, "memory": null, "databases": null},
+    let want = json!({"team": "default", "limits": {"apps": null, "memory": null, "databases": null},
         "usage": {"apps": 1, "memory": 0, "databases": 0}});
     assert_eq!(admin.get(QUOTA).await.json(), want);
     assert_eq!(admin.put(QUOTA, "{}").await.status, 403);
@@ -68,12 +69,13 @@ async fn apps_and_databases_are_limited_under_concurrent_requests() {
     }
 
     assert_eq!(server.put(QUOTA, r#"{"apps":3,"databases":2}"#).await.json()["limits"]["apps"], 3);
-    let bodies: Vec<_> = (0..8).map(|n| format!(r#"{{"name":"app{n}","team":"shop"}}"#)).collect();
+    let bodies: Vec<_> =
+        (0..8).map(|n| format!(r#"{{"name":"app{n}","team":"default"}}"#)).collect();
     let answers = join_all(bodies.iter().map(|body| admin.post("/apps", body))).await;
     assert_eq!(successes(&answers), 2);
     let message = answers.iter().find(|answer| is_exceeded(answer)).unwrap().field("message");
     assert!(
-        message.contains(r#"app quota of team "shop": it needs 4, and the limit is 3"#),
+        message.contains(r#"app quota of team "default": it needs 4, and the limit is 3"#),
         "{message}"
     );
 
@@ -98,9 +100,9 @@ async fn apps_and_databases_are_limited_under_concurrent_requests() {
     server.team_app("blog", "empty").await;
     server.put("/teams/blog/quota", r#"{"databases":1}"#).await;
     assert!(is_exceeded(&server.put("/apps/first/team", r#"{"team":"blog"}"#).await));
-    assert!(is_exceeded(&server.put("/apps/empty/team", r#"{"team":"shop"}"#).await));
+    assert!(is_exceeded(&server.put("/apps/empty/team", r#"{"team":"default"}"#).await));
     server.put(QUOTA, r#"{"databases":0}"#).await;
-    assert_eq!(server.put("/apps/empty/team", r#"{"team":"shop"}"#).await.status, 200);
+    assert_eq!(server.put("/apps/empty/team", r#"{"team":"default"}"#).await.status, 200);
     assert_eq!(
         admin.get(QUOTA).await.json()["usage"],
         json!({"apps": 4, "memory": 0, "databases": 2})
@@ -114,7 +116,7 @@ async fn memory_of_formations_is_limited_and_a_deployment_counts_once() {
     let server = Server::start().await;
     let mut apps = Vec::new();
     for n in 0..6 {
-        let app = server.team_app("shop", &format!("app{n}")).await;
+        let app = server.team_app("default", &format!("app{n}")).await;
         let release = release(&server, &app, &["web"]).await;
         server.put(&format!("/apps/{app}/release"), &json!({"id": release}).to_string()).await;
         apps.push((app, release));
@@ -168,7 +170,7 @@ async fn one_off_jobs_count_until_they_exit() {
     let address = discoverd_with(&tasks, Router::new().route("/host/jobs/{id}", put(add))).await;
     let discoverd = discoverd_api::Client::new(&discoverd_api::Servers::parse(&address)).unwrap();
     let server = Server::start_with(|config| config.discoverd = Some(discoverd)).await;
-    let app = server.team_app("shop", "demo").await;
+    let app = server.team_app("default", "demo").await;
     let release = release(&server, &app, &["web"]).await;
     set_memory(&server, 3).await;
     scale(&server, &app, &release, 1).await;

@@ -50,7 +50,7 @@ pub(crate) struct Inner {
     pub(crate) builds: Vec<Build>,
     pub(crate) plan: Plan,
     pub(crate) accounts: access::Accounts,
-    /// The app's team.
+    /// The team that owns the app.
     pub(crate) team: &'static str,
     /// Requests for release commands.
     pub(crate) commands: Vec<Value>,

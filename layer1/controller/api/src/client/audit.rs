@@ -1,4 +1,4 @@
-//! The audit log.
+//! Reads and verifies the audit log.
 
 use kit_http::{ClientError, Request};
 

@@ -1,4 +1,4 @@
-//! Quotas of teams.
+//! Reads and sets a team's quota.
 
 use kit_http::ClientError;
 

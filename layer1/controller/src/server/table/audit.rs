@@ -1,4 +1,4 @@
-//! The audit log.
+//! Endpoints that read and verify the audit log.
 
 use controller_api::Role::Admin;
 

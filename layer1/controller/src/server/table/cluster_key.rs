@@ -1,4 +1,4 @@
-//! The cluster key.
+//! Endpoints that rotate, disable and enable the cluster key.
 
 use super::Topic;
 use super::row::{Row, get, post};

@@ -1,4 +1,4 @@
-//! Quotas of teams.
+//! Endpoints that read and set a team's quota.
 
 use controller_api::Role;
 
