@@ -43,6 +43,8 @@ pub(crate) async fn create(
     let mut client = controller.client().await?;
     app.team = team::choose(&client, &caller, &app.team).await?;
     check::fields::new_app(&caller, &app)?;
+    // This field is neither checked nor stored, but the response and the event repeat it.
+    app.release.take_if(|_| !caller.is_cluster_admin());
     fill_in(&mut app, &client).await?;
     audit::note("team", app.team_name());
     let mut change = Change::begin(&mut client).await?;

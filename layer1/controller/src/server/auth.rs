@@ -84,6 +84,8 @@ fn without_slash(request: &Request) -> Response {
         .into_response()
 }
 
+/// Admits every origin. That is safe only while browsers attach no credential by themselves, so the controller must never
+/// accept cookies or send `WWW-Authenticate`.
 fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
     let fixed = [
         ("access-control-allow-credentials", "true"),

@@ -141,7 +141,7 @@ fn content(alternatives: &[Content]) -> Map<String, Value> {
 }
 
 /// The errors that any operation can return: status, name and description.
-const ERRORS: [(&str, &str, &str); 8] = [
+const ERRORS: [(&str, &str, &str); 9] = [
     ("400", "Invalid", "The request is invalid."),
     ("401", "Unauthorized", "The credential is missing, wrong, expired or revoked."),
     ("403", "Forbidden", "The role is too weak. The message names the required one."),
@@ -154,6 +154,7 @@ const ERRORS: [(&str, &str, &str); 8] = [
     ("409", "Conflict", "The request conflicts with the current state."),
     ("412", "PreconditionFailed", "A condition of the request is not met."),
     ("429", "TooManyRequests", "There are too many requests. Try again later."),
+    ("500", "Failed", "A provider has failed, or an unexpected error occurred."),
     ("503", "Unavailable", "The database or another component is unavailable. Try again."),
 ];
 

@@ -26,7 +26,7 @@ fn rows() -> Vec<Row> {
             .returns("Job")
             .upgrades(),
         get("/apps/{app}/jobs/{id}", App(Viewer), jobs::get, "Get a job")
-            .note("Takes an ID, or a name such as `web.1`.")
+            .note("Takes an ID, a name such as `web.1`, or a process type for its first job.")
             .returns("Job"),
         put("/apps/{app}/jobs/{id}", ClusterAdmin, jobs::put, "Record a job's state")
             .note("For the scheduler.")

@@ -18,6 +18,7 @@ mod resources;
 mod routes;
 mod scaling;
 mod teams;
+mod transfer;
 mod users;
 mod volumes;
 
@@ -42,6 +43,7 @@ pub(super) fn topics() -> Vec<Topic> {
         resources::topic(),
         databases::topic(),
         volumes::topic(),
+        transfer::topic(),
         accounts::topic(),
         users::topic(),
         teams::topic(),

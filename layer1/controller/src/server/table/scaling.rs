@@ -55,7 +55,7 @@ fn rows() -> Vec<Row> {
             .returns("[ProcessSettings]"),
         put(CHECK, App(Deployer), settings::put_check, "Set a health check")
             .note(DEPLOYS)
-            .takes("HealthCheck")
+            .takes("NewHealthCheck")
             .returns("Deployment?"),
         delete(CHECK, App(Deployer), settings::delete_check, "Remove a health check")
             .note(DEPLOYS)
@@ -143,6 +143,19 @@ fn schemas() -> Vec<Schema> {
                 ("type!", "string", ""),
                 ("check!", "HealthCheck?", ""),
                 ("stop_timeout!", "integer", "Nanoseconds."),
+            ],
+        ),
+        object(
+            "NewHealthCheck",
+            "The settings of a health check that a request can set.",
+            &[
+                ("type", "string", ""),
+                ("path", "string", ""),
+                ("host", "string", ""),
+                ("status", "count", ""),
+                ("match", "string", ""),
+                ("interval", "integer", "Nanoseconds."),
+                ("threshold", "count", ""),
             ],
         ),
         object(

@@ -16,7 +16,7 @@ fn rows() -> Vec<Row> {
     vec![
         get("/users", Authenticated, users::list, "List users").filtered().returns("[User]"),
         get("/users/{user}", Authenticated, users::get, "Get a user")
-            .checks(Admin, "one of the user's apps, or a shared team")
+            .checks(Admin, "one of the user's apps, or viewer on one of their teams")
             .note("A user is identified by email address or ID.")
             .returns("User"),
         delete("/users/{user}", ClusterAdmin, users::delete, "Remove a user").returns("{any}"),

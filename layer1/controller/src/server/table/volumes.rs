@@ -29,6 +29,7 @@ fn rows() -> Vec<Row> {
         get("/apps/{app}/volumes", App(Viewer), volumes::list_of_app, "List an app's volumes")
             .returns("[Volume]"),
         get("/apps/{app}/volumes/persistent", App(Viewer), files::list, "List the volumes in use")
+            .note("Those that an export includes, least recently used first.")
             .returns("[Volume]"),
         get("/apps/{app}/volumes/{id}", App(Viewer), volumes::get, "Get a volume")
             .returns("Volume"),

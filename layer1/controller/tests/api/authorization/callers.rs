@@ -86,7 +86,11 @@ impl<'a> Callers<'a> {
         }
         let person = log_in(world).await;
         Self {
-            anonymous: outsider("anonymous", String::new()),
+            // Its requests contain the code of an invitation to `shopapp`.
+            anonymous: Caller {
+                hidden: vec![sibling, foreign, system],
+                ..outsider("anonymous", String::new())
+            },
             build: outsider("build", bearer(&build_token(own))),
             invalid,
             stranger: Caller {

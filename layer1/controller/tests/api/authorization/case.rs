@@ -56,6 +56,7 @@ pub(super) struct Case {
     pub(super) is_for_builds: bool,
     pub(super) is_unlimited: bool,
     pub(super) is_filter: bool,
+    pub(super) is_private: bool,
 }
 
 pub(super) fn case(line: &str, needs: Needs) -> Case {
@@ -68,6 +69,7 @@ pub(super) fn case(line: &str, needs: Needs) -> Case {
         is_for_builds: false,
         is_unlimited: false,
         is_filter: false,
+        is_private: false,
     }
 }
 
@@ -108,6 +110,11 @@ impl Case {
     /// Its objects only select from a list, so a missing one is not an error.
     pub(super) fn filter(self) -> Self {
         Self { is_filter: true, ..self }
+    }
+
+    /// Its object is hidden from weaker roles.
+    pub(super) fn private(self) -> Self {
+        Self { is_private: true, ..self }
     }
 
     pub(super) fn line(&self) -> &str {

@@ -131,7 +131,7 @@ fn resources() -> Vec<Case> {
             .body(r#"{"name": "new", "url": "http://user:SECRET-provider@new.discoverd/"}"#),
         case("GET /providers/postgres", Anybody),
         case("GET /providers/postgres/status", Anybody),
-        case("GET /providers/broken/status", Anybody).status(503),
+        case("GET /providers/broken/status", Anybody).status(500),
         case("POST /providers/postgres/start", Admin),
         case("GET /resources", Viewer),
         case("GET /providers/postgres/resources", Viewer),
@@ -185,7 +185,8 @@ fn volumes() -> Vec<Case> {
         case("POST /apps/$app/volumes/restore?type=web&path=/removed", Admin),
         case("POST /apps/$app/volumes/resize?type=web&path=/data", Admin)
             .body(r#"{"size": 2147483648}"#),
-        case("PUT /apps/$app/volumes/$volume/decommission", Admin).body(r#"{"id": "$volume"}"#),
+        // The ID in the path is ignored.
+        case("PUT /apps/$app/volumes/any/decommission", Admin).body(r#"{"id": "$volume"}"#),
     ]
 }
 
@@ -201,7 +202,7 @@ fn accounts() -> Vec<Case> {
         case("POST /account/totp", Password).body(password),
         // The account has no second factor.
         case("POST /account/totp/confirm", Password).body(r#"{"totp": "123456"}"#).status(409),
-        case("POST /account/totp/disable", Password).body(password),
+        case("POST /account/totp/disable", Password).body(password).status(409),
         case("GET /tokens", Viewer),
         case("POST /tokens", Deployer)
             .body(r#"{"name": "new", "app": "$app", "role": "deployer"}"#)
@@ -210,9 +211,9 @@ fn accounts() -> Vec<Case> {
             .body(r#"{"name": "new", "team": "$team", "role": "viewer"}"#)
             .unlimited(),
         case("POST /tokens", Anybody).body(r#"{"name": "new"}"#).unlimited(),
-        case("DELETE /tokens/$token", Admin),
+        case("DELETE /tokens/$token", Admin).private(),
         case("GET /users", Viewer),
-        case("GET /users/$user", Admin),
+        case("GET /users/$user", Admin).private(),
         case("DELETE /users/$user", ClusterAdmin),
         case("POST /users/$user/reset", ClusterAdmin),
         case("GET /invitations", Viewer),
@@ -225,7 +226,7 @@ fn accounts() -> Vec<Case> {
         case("POST /invitations", ClusterAdmin)
             .body(r#"{"email": "new@example.com", "role": "cluster-admin"}"#)
             .unlimited(),
-        case("DELETE /invitations/$invitation", Admin),
+        case("DELETE /invitations/$invitation", Admin).private(),
         case("GET /invite", Nothing),
         case("POST /invite/inspect", Nothing).body(r#"{"code": "$app-code"}"#),
         case("POST /invite/accept", Nothing)
@@ -248,7 +249,7 @@ fn teams() -> Vec<Case> {
         case("PUT /apps/$app/access/$user", Admin).body(role).unlimited(),
         case("DELETE /apps/$app/access/$user", Admin),
         case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "spare"}"#),
-        case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "$team"}"#).status(400),
+        case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "$team"}"#),
         case("GET /cluster-admins", ClusterAdmin),
         case("PUT /cluster-admins/$user", ClusterAdmin).body(r#"{"role": "cluster-admin"}"#),
         case("DELETE /cluster-admins/person@example.com", ClusterAdmin),

@@ -1,6 +1,6 @@
 //! Sends the requests of a case as each caller, and collects what is wrong with the responses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::Role;
 use serde_json::{Value, json};
@@ -17,6 +17,8 @@ pub(super) struct Checks<'a> {
     pub(super) callers: &'a Callers<'a>,
     pub(super) snapshot: Snapshot,
     pub(super) findings: BTreeSet<String>,
+    /// The response for an unknown path, by credential.
+    pub(super) unknown_path: BTreeMap<&'a str, String>,
 }
 
 impl<'a> Checks<'a> {
@@ -54,10 +56,13 @@ impl<'a> Checks<'a> {
         let build = Some(build).filter(|_| !case.is_for_builds);
         for caller in invalid.iter().chain([anonymous]).chain(build) {
             let reply = self.world.send(&caller.authorization, &request, &case.headers, None).await;
-            let unknown = self.world.send(&caller.authorization, "GET /unknown", &[], None).await;
+            if !self.unknown_path.contains_key(caller.name.as_str()) {
+                let unknown = self.world.send(&caller.authorization, "GET /unknown", &[], None);
+                self.unknown_path.insert(&caller.name, show(&unknown.await));
+            }
             let shown = show(&reply);
             if reply.answer.status != 401
-                || shown != show(&unknown)
+                || shown != self.unknown_path[caller.name.as_str()]
                 || !shown.contains("flynn login")
             {
                 self.report(case, &format!("{} got {shown}", caller.name));
@@ -82,6 +87,7 @@ impl<'a> Checks<'a> {
             let names_role = answer.body.contains(&format!("role {}", case.needs.role()));
             let is_refused = match case.needs.is_on_team() && !caller.is_in_team {
                 true => [400, 403, 404].contains(&answer.status),
+                false if case.is_private => answer.status == 404,
                 false => answer.status == 403 && (names_role || case.is_unlimited),
             };
             if !is_refused {
@@ -147,6 +153,7 @@ impl<'a> Checks<'a> {
     ) {
         let World { own, missing, sibling, foreign, system, .. } = self.world;
         let hidden = if caller.is_in_team { vec![foreign, system] } else { vec![sibling] };
+        let mut rows = self.rows(case).await;
         for position in positions.clone() {
             let with = |objects: &Objects| {
                 fill(template, |at, name| if at == position { &objects[name] } else { &own[name] })
@@ -155,16 +162,17 @@ impl<'a> Checks<'a> {
             let succeeds = case.is_change() && reference.answer.status < 400;
             if succeeds {
                 self.restore(case).await;
+                rows = self.rows(case).await;
             }
             for objects in hidden.iter().filter(|objects| with(objects) != with(own)) {
-                let (request, before) = (with(objects), self.rows(case).await);
+                let request = with(objects);
                 let reply = self.send(case, caller, &request).await;
                 let (got, want) = (normalize(&reply, objects), normalize(&reference, missing));
                 if reply.answer.status != reference.answer.status || (!succeeds && got != want) {
                     let name = &caller.name;
                     self.report(case, &format!("{name} got {got} for {request}; missing: {want}"));
                 }
-                let [mut before, mut after] = [before, self.rows(case).await];
+                let [mut before, mut after] = [rows.clone(), self.rows(case).await];
                 let is_changed = before != after;
                 if succeeds {
                     for rows in [&mut before, &mut after] {
@@ -174,6 +182,7 @@ impl<'a> Checks<'a> {
                 self.compare_rows(case, &request, &before, &after);
                 if is_changed {
                     self.restore(case).await;
+                    rows = self.rows(case).await;
                 }
             }
         }
@@ -191,6 +200,9 @@ impl<'a> Checks<'a> {
         if let Err(error) = checked {
             self.report(case, &format!("{} differs from the schema: {error}", answer.status));
         }
+        if answer.status >= 500 && answer.status != case.status {
+            self.report(case, &format!("{} got {} for {request}", caller.name, answer.line()));
+        }
         for leak in self.leaks(caller, request, &show(&reply)) {
             self.report(case, &leak);
         }
@@ -199,7 +211,14 @@ impl<'a> Checks<'a> {
 
     /// What the caller must not see in a response to this request.
     pub(super) fn leaks(&self, caller: &Caller<'_>, request: &str, response: &str) -> Vec<String> {
-        let mut forbidden = vec![PASSWORD_HASH.to_owned(), PASSWORD.to_owned()];
+        // The logs record a promotion with the name and the build of its source.
+        let mut response = response.to_owned();
+        if request.is_empty() || request.starts_with("GET /audit") {
+            response = response
+                .replace("Promote siblingapp", "")
+                .replace(&self.world.sibling["artifact"], "");
+        }
+        let mut forbidden = Vec::from([PASSWORD_HASH, PASSWORD, "set-cookie:"].map(str::to_owned));
         let tokens = self.callers.members.iter().map(|it| it.authorization.replace("Bearer ", ""));
         forbidden.extend(tokens);
         if caller.role < Some(Role::ClusterAdmin) {

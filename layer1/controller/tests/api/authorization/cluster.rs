@@ -18,9 +18,9 @@ use tokio::net::TcpListener;
 use super::world::APPS;
 
 pub(super) struct Cluster {
-    /// Serves all APIs.
+    /// The address that serves all APIs.
     pub(super) api: SocketAddr,
-    /// Closes every connection.
+    /// An address that closes every connection.
     pub(super) database: SocketAddr,
 }
 
@@ -77,6 +77,7 @@ fn host() -> Router {
     };
     Router::new()
         .route("/host/jobs/{id}", get(job).put(async |_: Bytes| "{}").delete(async || ()))
+        .route("/host/team-jobs/{id}", put(async |_: Bytes| "{}"))
         .route("/host/jobs/{id}/exec", post(exec))
         .route("/storage/volumes/{id}/files", get(async || "files").put(async |_: Bytes| "{}"))
         .route("/storage/volumes/{id}/size", put(async |_: Bytes| "{}"))

@@ -28,6 +28,9 @@ def before_call(context, case, kwargs):
     # These requests would get endless streams.
     if case.path in ("/events", "/backup"):
         case.headers["Accept"] = "application/json"
+    # There are no routers to wait for.
+    if case.path.endswith(("/routers", "/maintenance")) and str(case.query.get("wait", 1)).isdigit():
+        case.query["wait"] = 0
     if dirty and (dirty != case.operation.label or case.method == "DELETE"):
         requests.post(os.environ["RESTORE_URL"])
         dirty = None
@@ -96,6 +99,10 @@ fn with_fixtures(world: &World, cases: &[Case]) -> Value {
             definition["parameters"][position]["schema"] =
                 json!({"type": "string", "enum": [value]});
         }
+        // Schemathesis can send only one kind of binary body.
+        if definition.get("requestBody").is_some() && operation.request_schema().is_null() {
+            definition["requestBody"]["content"] = json!({"application/octet-stream": {}});
+        }
         let body = case.template.split_once('\n').map_or("", |(_, body)| body);
         if let Ok(body) = serde_json::from_str::<Value>(body)
             && !operation.request_schema().is_null()
@@ -133,8 +140,8 @@ async fn fuzz(
     };
     let restorer = serve(&world.tasks, Router::new().route("/", post(restore))).await;
     let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    // Schemathesis prints the seed.
     let seed = setting("SEED", &rand::random::<u32>().to_string());
-    println!("SEED={seed}");
     let mut command = std::process::Command::new(program);
     command
         .current_dir(directory.path())

@@ -12,7 +12,7 @@ mod reference;
 mod snapshot;
 mod world;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::Role;
 use futures_util::future::join_all;
@@ -32,14 +32,21 @@ async fn every_endpoint_admits_only_its_roles_and_leaks_nothing() {
     let (callers, cases) = (Callers::create(&world).await, cases::all());
     let snapshot = Snapshot::take(&world.server).await;
     let findings = uncovered(&world, &cases);
-    let mut checks = Checks { world: &world, callers: &callers, snapshot, findings };
+    let mut checks = Checks {
+        world: &world,
+        callers: &callers,
+        snapshot,
+        findings,
+        unknown_path: BTreeMap::new(),
+    };
 
     let names = ["app-viewer", "team-viewer", "team-admin", "token-deployer"];
     let mut watchers = Vec::from(names.map(|name| callers.member(name)));
     watchers.push(&callers.stranger);
     let mut streams = Vec::new();
     for caller in &watchers {
-        let response = world.open(&caller.authorization, "GET /events?past=true", &[]).await;
+        let headers = [("accept", "text/event-stream")];
+        let response = world.open(&caller.authorization, "GET /events?past=true", &headers).await;
         streams.push(world::read(response, Some(END)));
     }
     let requests = async {
@@ -56,9 +63,10 @@ async fn every_endpoint_admits_only_its_roles_and_leaks_nothing() {
         search_events(&mut checks, caller, &stream).await;
     }
     search_audit_log(&mut checks).await;
-    other_methods_look_like_unknown_paths(&world).await;
     let findings = Vec::from_iter(checks.findings);
     assert!(findings.is_empty(), "{} findings:\n{}", findings.len(), findings.join("\n"));
+    other_methods_look_like_unknown_paths(&world).await;
+    browsers_have_no_credential_to_attach(&world).await;
     world.stop().await;
 }
 
@@ -80,16 +88,17 @@ fn uncovered(world: &World, cases: &[Case]) -> BTreeSet<String> {
 /// Searches the events that the caller has received, and the stored ones.
 async fn search_events(checks: &mut Checks<'_>, caller: &Caller<'_>, stream: &str) {
     let name = &caller.name;
-    assert!(
-        stream.contains(END),
-        "the events of {name} ended early: {:?}",
-        stream.lines().rfind(|it| !it.is_empty())
-    );
+    if !stream.contains(END) {
+        let last = stream.trim_end().lines().last().unwrap_or_default();
+        checks.findings.insert(format!("events: the stream of {name} ended after {last:.300}"));
+    }
     let headers = [("accept", "application/json")];
     let stored = checks.world.send(&caller.authorization, "GET /events", &headers, None).await;
     for text in [stream, &stored.answer.body] {
         // The search can only find what the fixture has planted.
-        assert!(caller.role == Some(Role::Viewer) || text.contains("SECRET-"), "{name}");
+        if caller.role != Some(Role::Viewer) && !text.contains("SECRET-") {
+            checks.findings.insert(format!("events: {name} saw none of its own secrets"));
+        }
         let leaks = checks.leaks(caller, "", text);
         checks.findings.extend(leaks.iter().map(|leak| format!("events: {leak}")));
     }
@@ -114,4 +123,13 @@ async fn other_methods_look_like_unknown_paths(world: &World) {
         let reply = world.send("", &format!("PATCH {path}"), &[], None).await;
         assert_eq!((reply.answer.status, &reply.headers), (401, &unknown.headers), "{path}");
     }
+}
+
+/// Any origin may call the API, including the apps of the same domain.
+async fn browsers_have_no_credential_to_attach(world: &World) {
+    let cookie = format!("token={0}; session={0}", world.root.token);
+    let headers = [("origin", "https://bankapp.example.com"), ("cookie", cookie.as_str())];
+    let reply = world.send("", "GET /apps", &headers, None).await;
+    assert_eq!(reply.answer.status, 401);
+    assert!(!reply.headers.contains("www-authenticate"), "{}", reply.headers);
 }

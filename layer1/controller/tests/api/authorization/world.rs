@@ -109,7 +109,7 @@ impl World {
         // Long IDs can be found in texts.
         server.sql("SELECT setval('events_id_seq', 7654000)").await;
         for (name, addr) in [("postgres", cluster.api), ("broken", cluster.database)] {
-            let url = format!("http://user:{PROVIDER_PASSWORD}@{addr}/db");
+            let url = format!("http://user:{PROVIDER_PASSWORD}@{addr}/db?key={PROVIDER_PASSWORD}");
             server.post("/providers", &json!({"name": name, "url": url}).to_string()).await.json();
         }
         kit_tls::install_provider();
@@ -237,7 +237,7 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
     });
     let artifact = json!({
         "id": "$artifact", "type": "flynn", "uri": "http://blobstore.discoverd/$app.json", "manifest": manifest,
-        "layer_url_template": "http://blobstore.discoverd/layers/{id}.squashfs",
+        "layer_url_template": "http://blobstore.discoverd/slugs/layers/{id}.squashfs",
     });
     call("POST /artifacts", artifact).await;
     let service = json!({"name": "$service", "create": true, "check": {"type": "tcp"}});

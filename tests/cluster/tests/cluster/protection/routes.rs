@@ -23,6 +23,19 @@ const CREATES: Effect = Safe("it only adds an object");
 const DATABASE: Effect =
     Safe("the database servers refuse it unless it loses nothing, or the loss is accepted");
 
+/// The beginnings of paths that concern only people and their credentials.
+const ACCOUNTS: [&str; 9] = [
+    "account/",
+    "authorize",
+    "cluster-admins/",
+    "invit",
+    "login",
+    "logout",
+    "teams",
+    "tokens",
+    "users/",
+];
+
 pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps", CREATES),
     ("POST", "/apps/{app}", Destructive(|app| updates(app, ""))),
@@ -94,6 +107,13 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps/{app}/volumes/resize", Safe("it refuses every system app")),
     ("POST", "/apps/{app}/volumes/restore", Safe("it only undoes a removal")),
     ("PUT", "/apps/{app}/volumes/{id}/decommission", Destructive(decommissions)),
+    ("PUT", "/apps/{app}/access/{user}", Safe("only cluster admins have a role on system apps")),
+    ("DELETE", "/apps/{app}/access/{user}", Safe("it only removes a grant")),
+    ("PUT", "/apps/{app}/team", Safe("it refuses every system app")),
+    ("POST", "/apps/{app}/artifacts", CREATES),
+    ("POST", "/cluster-key/rotate", Safe("components have their own key")),
+    ("POST", "/cluster-key/disable", Safe("components have their own key")),
+    ("POST", "/cluster-key/enable", Safe("components have their own key")),
     ("POST", "/artifacts", CREATES),
     ("POST", "/releases", CREATES),
     ("POST", "/scheduler-turns", Safe("the leading scheduler takes the next token")),
@@ -241,25 +261,15 @@ fn resources(app: &SystemApp, suffixes: &[&str]) -> Requests {
 
 #[test]
 fn every_route_that_changes_something_is_in_the_table() {
-    let source = include_str!("../../../../../layer1/controller/src/server/mod.rs");
-    let mut served = BTreeSet::new();
-    for call in source.split(".route(").skip(1) {
-        let path = call.split('"').nth(1).unwrap();
-        let mut depth = 1;
-        let end = call.find(|symbol| {
-            depth += i32::from(symbol == '(') - i32::from(symbol == ')');
-            depth == 0
-        });
-        for before in
-            call[..end.unwrap()].split_inclusive('(').filter_map(|part| part.strip_suffix('('))
-        {
-            let function =
-                before.rsplit(|symbol: char| !symbol.is_alphanumeric() && symbol != '_').next();
-            if let Some(method @ ("post" | "put" | "patch" | "delete" | "any")) = function {
-                served.insert(format!("{} {path}", method.to_uppercase()));
-            }
-        }
-    }
+    let reference = include_str!("../../../../../docs/reference/api.md");
+    let endpoints =
+        reference.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let changes = endpoints.filter(|endpoint| {
+        endpoint.split_once(" /").is_some_and(|(method, path)| {
+            method != "GET" && !ACCOUNTS.iter().any(|prefix| path.starts_with(prefix))
+        })
+    });
+    let served: BTreeSet<_> = changes.map(str::to_owned).collect();
     let mut listed = BTreeSet::new();
     for (method, path, effect) in ROUTES {
         assert!(
