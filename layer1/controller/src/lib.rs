@@ -40,6 +40,7 @@ mod routes;
 mod server;
 mod state;
 mod store;
+mod transfer;
 mod volumes;
 pub mod worker;
 

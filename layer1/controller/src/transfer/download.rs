@@ -28,8 +28,9 @@ pub(crate) async fn layer(
     let id: ArtifactId = id.parse().map_err(|_| Error::NotFound)?;
     let artifact = {
         let client = controller.client().await?;
-        let app = store::apps::find_id(&client, &app).await?;
-        if !store::artifacts::is_owned_by(&client, &id, &app).await? {
+        let app = store::apps::find(&client, &app).await?;
+        crate::audit::set_app(&app);
+        if !store::artifacts::is_owned_by(&client, &id, &store::apps::id(&app)?).await? {
             return Err(Error::NotFound);
         }
         store::artifacts::find(&client, &id).await?

@@ -189,12 +189,13 @@ impl Upload {
             .body_stream(ReceiverStream::new(pieces))
             .timeout(ARTIFACT_UPLOAD_TIMEOUT);
         let put = async {
-            blobs.send(request).await.map(drop).map_err(|error| match error {
-                ClientError::Status { status: StatusCode::BAD_REQUEST, .. } => Error::invalid(
-                    format!("digest mismatch: the uploaded bytes are not those of layer {id}"),
-                ),
-                error => not_stored(&format!("layer {id}"), &error),
-            })
+            match blobs.send(request).await {
+                Ok(_) => Ok(()),
+                Err(ClientError::Status { status: StatusCode::BAD_REQUEST, .. }) => {
+                    Err(Error::invalid(format!("digest mismatch in the upload of layer {id}")))
+                }
+                Err(error) => Err(not_stored(&format!("layer {id}"), &error)),
+            }
         };
         tokio::try_join!(feed, put).map(drop)
     }
