@@ -141,10 +141,13 @@ async fn a_rotation_replaces_only_a_stored_cluster_key() {
         .answer("POST /cluster-key/rotate", r#"{"key":"next","grace_ends_at":null}"#);
     let rows = [
         "1| FINGERPRINT   CREATED        EXPIRES",
-        "1| ad370ed99b18  (in AUTH_KEY)  never    (this client)",
+        "1| ad370ed99b18  (in AUTH_KEY)  never  (this client)",
     ];
     let listed = user.flynn("cluster key").await.out;
-    assert_eq!(listed.lines().map(|line| format!("1| {}", line.trim_end())).collect::<Vec<_>>(), rows);
+    assert_eq!(
+        listed.lines().map(|line| format!("1| {}", line.trim_end())).collect::<Vec<_>>(),
+        rows
+    );
     assert_eq!(user.flynn("cluster key rotate --grace soon").await.status, 1);
     let ended = "2| The former cluster key no longer works.";
     let lines = ["1| next", "2| Saved the new key for cluster \"default\".", ended];
