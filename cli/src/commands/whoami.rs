@@ -26,15 +26,16 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let token = caller.token.as_ref();
     let limit = token.and_then(|it| Some(role_on(it.role?, it.team.as_deref(), it.app.as_deref())));
     let (roles, limit) = match &caller.user {
-        Some(user) if user.grants.is_empty() => ("none".to_owned(), limit),
+        // A limited token does not see its owner's roles outside its scope.
+        Some(user) if user.grants.is_empty() => (limit.is_none().then(|| "none".to_owned()), limit),
         Some(user) => {
-            (user.grants.iter().map(describe_grant).collect::<Vec<_>>().join(", "), limit)
+            (Some(user.grants.iter().map(describe_grant).collect::<Vec<_>>().join(", ")), limit)
         }
-        None => (limit.unwrap_or_else(|| Role::ClusterAdmin.to_string()), None),
+        None => (limit.or_else(|| Some(Role::ClusterAdmin.to_string())), None),
     };
     let mut table = Table::new();
     for (label, value) in [
-        ("Roles:", Some(roles)),
+        ("Roles:", roles),
         ("Limited to:", limit),
         ("Expires:", token.and_then(|token| token.expires_at).map(time)),
     ] {

@@ -15,6 +15,7 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::render::ago;
+use crate::role;
 
 /// How long the list waits for the size of a resource.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +38,8 @@ pub(super) async fn run(json: bool, context: &mut Context<'_>) -> Result<()> {
     let has_variables = json || resources.len() > 1;
     let release = if has_variables { deploy::current(&controller, &app).await? } else { None };
     let env = release.unwrap_or_default().env;
+    let has_variables =
+        has_variables && !role::hides_values(&controller, &app, env.values()).await?;
     let usages = join_all(resources.iter().map(|resource| usage(&controller, resource))).await;
     let (mut names, mut entries) = (BTreeMap::new(), Vec::new());
     for (resource, usage) in resources.iter().zip(usages) {
