@@ -117,10 +117,9 @@ impl Caller {
     }
 
     pub(crate) fn role_on(&self, app: &App) -> Option<Role> {
-        if self.is_cluster_admin() {
-            return Some(Role::ClusterAdmin);
-        }
-        let id = app.id.as_ref()?;
+        let Some(id) = &app.id else {
+            return self.is_cluster_admin().then_some(Role::ClusterAdmin);
+        };
         self.rights.role_on_app(AppRef { id, team: app.team_name(), is_system: app.is_system() })
     }
 
