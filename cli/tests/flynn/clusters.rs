@@ -137,6 +137,7 @@ async fn a_rotation_replaces_only_a_stored_cluster_key() {
     // The fingerprint of the user's key "kk".
     let key = r#"{"fingerprint":"ad370ed99b18","created_at":null,"expires_at":null}"#;
     controller
+        .accept_any_key()
         .answer("GET /cluster-key", &format!(r#"{{"enabled":true,"keys":[{key}]}}"#))
         .answer("POST /cluster-key/rotate", r#"{"key":"next","grace_ends_at":null}"#);
     let rows = [
