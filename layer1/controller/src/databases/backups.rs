@@ -23,7 +23,7 @@ pub(crate) async fn get(
     caller: Caller,
     Path(service): Path<String>,
 ) -> Result<Json<DatabaseBackups>> {
-    let url = url(&service, "backups")?;
+    let url = url(&caller, &service, "backups")?;
     if caller.is_cluster_admin() {
         return forward(&caller, controller.http().get_json(&url).await);
     }
@@ -52,7 +52,7 @@ pub(crate) async fn begin_restore(
     Path(service): Path<String>,
     Json(mut request): Json<DatabaseRestoreRequest>,
 ) -> Result<Json<DatabaseRestore>> {
-    let url = url(&service, "restores")?;
+    let url = url(&caller, &service, "restores")?;
     if !caller.is_cluster_admin() {
         check_restore(&controller.client().await?, &caller, &service, &mut request).await?;
     }
@@ -68,7 +68,7 @@ pub(crate) async fn get_restore(
     caller: Caller,
     Path((service, id)): Path<(String, String)>,
 ) -> Result<Json<DatabaseRestore>> {
-    let url = url(&service, &format!("restores/{}", encode_component(&id)))?;
+    let url = url(&caller, &service, &format!("restores/{}", encode_component(&id)))?;
     if !caller.is_cluster_admin() {
         find_own(&controller.client().await?, &caller, &service, &id).await?;
     }
@@ -113,11 +113,16 @@ async fn find_own(
     Ok(owned)
 }
 
-fn url(service: &str, path: &str) -> Result<String> {
+fn url(caller: &Caller, service: &str, path: &str) -> Result<String> {
     if !service.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         return Err(Error::NotFound);
     }
-    Ok(format!("http://{service}-backup.discoverd/{path}"))
+    let backup = format!("{service}-backup");
+    // Any app can register under a name that is not reserved, and redirect the controller to a host's API.
+    if !caller.is_cluster_admin() && !host_api::is_platform_service(&backup) {
+        return Err(Error::invalid(format!("{service} has no continuous backups")));
+    }
+    Ok(format!("http://{backup}.discoverd/{path}"))
 }
 
 fn forward<T>(caller: &Caller, response: Result<T, ClientError>) -> Result<Json<T>> {

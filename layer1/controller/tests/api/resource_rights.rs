@@ -274,6 +274,10 @@ async fn a_point_in_time_restore_needs_both_databases() {
     let backups = red.get("/databases/postgres/backups").await;
     assert_eq!(backups.json()["wal_bytes"], 5, "{backups:?}");
     assert!(!backups.body.contains("db9") && !backups.body.contains("bucket"), "{backups:?}");
+    for path in ["/databases/mariadb/backups", "/databases/mariadb/restores/db2"] {
+        let refused = red.get(path).await;
+        assert!(refused.body.contains("mariadb has no continuous backups"), "{refused:?}");
+    }
     for path in ["/backup", "/databases/postgres"] {
         assert_eq!(red.get(path).await.status, 403, "{path}");
     }
