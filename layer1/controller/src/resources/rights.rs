@@ -97,15 +97,16 @@ pub(crate) fn clear_values(resource: &mut Resource) {
     resource.env.values_mut().for_each(String::clear);
 }
 
-/// Refuses to attach a resource to an app outside its owner's team.
+/// Refuses to attach a resource to an app outside its owner's team, even if the owner was deleted.
 pub(super) async fn check_link(
     db: &impl GenericClient,
     caller: &Caller,
     owned: &Owned,
     app: &App,
 ) -> Result<()> {
-    let owner = live_app(db, owned.owner.as_ref()).await?;
-    check_one_team(caller, owner.iter().chain([app]))
+    let Some(owner) = &owned.owner else { return Ok(()) };
+    let owner = store::apps::find_any(db, owner.as_str()).await?;
+    check_one_team(caller, [&owner, app].into_iter())
 }
 
 fn check_one_team<'a>(caller: &Caller, mut apps: impl Iterator<Item = &'a App>) -> Result<()> {

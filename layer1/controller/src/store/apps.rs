@@ -171,7 +171,7 @@ pub(crate) async fn is_name_taken(db: &impl Db, name: &str) -> Result<bool> {
 }
 
 /// An app by id, even if it was deleted.
-pub(super) async fn find_any(db: &impl Db, id: &str) -> Result<App> {
+pub(crate) async fn find_any(db: &impl Db, id: &str) -> Result<App> {
     let query = format!("SELECT {COLUMNS} FROM apps WHERE id = $1::text::uuid");
     from_row(&db.query_one(&query, &[&id]).await?)
 }

@@ -8,8 +8,7 @@ use super::change::Change;
 use super::{Db, execute, first, one, rows};
 use crate::error::Result;
 
-const IS_COUNTED: &str =
-    "apps.deleted_at IS NULL AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'";
+const NOT_SYSTEM: &str = "apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'";
 const JOB_IS_ACTIVE: &str = "jobs.state IN ('pending', 'starting', 'up', 'stopping')";
 
 pub(crate) async fn limits(db: &impl Db, team: &str) -> Result<QuotaLimits> {
@@ -26,7 +25,8 @@ pub(crate) async fn lock(db: &impl Db, team: &str) -> Result<QuotaLimits> {
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Option<(String, QuotaLimits)>> {
     let query = format!(
         "SELECT teams.* FROM apps JOIN teams ON teams.name = apps.team \
-         WHERE apps.id = $1::text::uuid AND {IS_COUNTED} AND num_nonnulls(max_apps, max_memory, max_databases) > 0"
+         WHERE apps.id = $1::text::uuid AND apps.deleted_at IS NULL AND {NOT_SYSTEM} \
+           AND num_nonnulls(max_apps, max_memory, max_databases) > 0"
     );
     let read = |row: &Row| Ok((rows::text(row, "name")?, limits_from_row(row)?));
     first(db, &query, &[&app.as_str()], read).await
@@ -44,11 +44,12 @@ pub(crate) async fn set(change: &Change<'_>, team: &str, limits: &QuotaLimits) -
 ///
 /// The two formations of a running deployment are replaced by its desired counts, with the limits of whichever
 /// release needs more: it ends with one of the two. A one-off job counts while it is active, and for a minute before
-/// the scheduler has reported it.
+/// the scheduler has reported it. A detached resource outlives its app, and keeps counting.
 pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Result<QuotaUsage> {
     let query = format!(
-        "WITH owned AS (SELECT id AS app_id FROM apps \
-           WHERE team = $1 AND {IS_COUNTED} AND ($2::text IS NULL OR id = $2::text::uuid)), \
+        "WITH owners AS (SELECT id AS app_id, deleted_at IS NULL AS is_live FROM apps \
+           WHERE team = $1 AND {NOT_SYSTEM} AND ($2::text IS NULL OR id = $2::text::uuid)), \
+         owned AS (SELECT app_id FROM owners WHERE is_live), \
          running AS (SELECT * FROM deployments JOIN owned USING (app_id) WHERE finished_at IS NULL), \
          wanted AS ( \
            SELECT app_id, release_id AS slot, release_id, processes FROM formations JOIN owned USING (app_id) \
@@ -66,7 +67,7 @@ pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Resu
              WHERE coalesce({JOB_IS_ACTIVE}, job_reservations.created_at > now() - interval '1 minute')) \
          SELECT (SELECT count(*) FROM owned) AS apps, \
            (SELECT least(coalesce(sum(memory), 0), {max})::bigint FROM used) AS memory, \
-           (SELECT count(*) FROM resources JOIN owned ON owned.app_id = owner_id WHERE deleted_at IS NULL) AS databases",
+           (SELECT count(*) FROM resources JOIN owners ON owners.app_id = owner_id WHERE deleted_at IS NULL) AS databases",
         max = i64::MAX
     );
     let defaults = controller_api::with_defaults(controller_api::Resources::default());

@@ -107,6 +107,18 @@ async fn apps_and_databases_are_limited_under_concurrent_requests() {
         admin.get(QUOTA).await.json()["usage"],
         json!({"apps": 4, "memory": 0, "databases": 2})
     );
+
+    // A detached resource outlives its app, and stays in the quota of that app's team.
+    let id = admin.get("/resources").await.json()[0]["id"].as_str().unwrap().to_owned();
+    let link = |app: &str| format!("/providers/pg/resources/{id}/apps/{app}");
+    assert_eq!(admin.delete(&link("first")).await.status, 200);
+    assert_eq!(admin.delete("/apps/first").await.status, 200);
+    assert_eq!(admin.get(QUOTA).await.json()["usage"]["databases"], 1);
+    server.team_app("blog", "other").await;
+    server.grant(&admin.email, "admin", On::Team("blog")).await;
+    assert_eq!(admin.put(&link("other"), "").await.status, 403);
+    assert_eq!(admin.put(&link("empty"), "").await.status, 200);
+    assert_eq!(admin.get(QUOTA).await.json()["usage"]["databases"], 1);
     tasks.shutdown(DEADLINE).await;
     server.stop().await;
 }
