@@ -31,8 +31,9 @@ pub(super) async fn check(
     if caller.is_cluster_admin() {
         return Ok(());
     }
-    // Read after the lock was taken, because the app may have moved to another team.
-    let app = &caller.app(change.tx(), app.as_str(), Role::Admin).await?;
+    // The app is locked before service names, as for a new release. It may have moved to another team meanwhile.
+    let app = &store::apps::lock(change, app).await?;
+    caller.require(app, Role::Admin)?;
     if stored.is_none_or(|stored| stored.service != route.service) {
         claim_service(change, caller, app, &route.service).await?;
     }

@@ -91,6 +91,33 @@ async fn a_route_points_only_to_a_service_of_its_app() {
 }
 
 #[tokio::test]
+async fn a_new_route_does_not_deadlock_with_a_new_release() {
+    let (server, red, _) = start().await;
+    // A release that is being created locks its app, and then the service names.
+    let pool = server.database.pool();
+    let mut client = pool.client().await.unwrap();
+    let release = client.transaction().await.unwrap();
+    release.batch_execute("SELECT 1 FROM apps WHERE name = 'shop' FOR UPDATE").await.unwrap();
+    let lock_names = async {
+        let watcher = pool.client().await.unwrap();
+        let waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' \
+             AND datname = current_database() AND query ~ 'apps|services'";
+        while watcher.query(waits, &[]).await.unwrap().is_empty() {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+        let lock = "SELECT pg_try_advisory_xact_lock(hashtextextended('service names', 0))";
+        let is_free: bool = release.query_one(lock, &[]).await.unwrap().get(0);
+        release.commit().await.unwrap();
+        is_free
+    };
+    let both = async { tokio::join!(add(&red, "shop", "shop.example"), lock_names) };
+    let (added, is_free) = tokio::time::timeout(DEADLINE, both).await.expect("the route waits");
+    assert!(is_free, "the route holds the service names while it waits for the app");
+    assert_eq!(added.status, 200, "{added:?}");
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_domain_belongs_to_one_team() {
     let (server, red, blue) = start().await;
     assert_eq!(add(&red, "shop", "bücher.example").await.status, 200);
