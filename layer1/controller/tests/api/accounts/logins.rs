@@ -41,6 +41,8 @@ async fn sessions_begin_with_a_password_and_end() {
     assert_response(&wrong, 401, "wrong email address or password");
     assert_eq!(login(&server, HOME, "nobody@example.com", PASSWORD).await.line(), wrong.line());
     assert_response(&login(&server, HOME, "a\0@b", PASSWORD).await, 400, "email must be");
+    let huge = login(&server, HOME, DEV, &"x".repeat(64 << 10)).await;
+    assert_response(&huge, 400, "request_body_too_big");
 
     let ci = server.limited_token(&first, "viewer", On::Cluster).await;
     let change = |old, new| json!({ "password": old, "new_password": new }).to_string();
