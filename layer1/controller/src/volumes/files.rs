@@ -148,6 +148,7 @@ async fn user_app(db: &impl GenericClient, name: &str) -> Result<AppId> {
             "the volumes of system apps cannot be exported or imported: use `flynn cluster backup`",
         ));
     }
+    crate::audit::set_app(&app);
     app.id.ok_or(Error::NotFound)
 }
 

@@ -97,6 +97,10 @@ async fn an_import_gets_only_the_layers_that_it_uploads() {
     let download =
         |app: &str, layer: &Layer| format!("/apps/{app}/artifacts/{id}/layers/{}", layer.id);
     assert_eq!(owner.get(&download("shop", &base)).await.line(), "200 the base");
+    // The app's audit log also has the downloads of cluster admins.
+    assert_eq!(server.get(&download("shop", &secret)).await.line(), "200 secret");
+    let entry = server.get("/audit?app=shop&count=1").await.json()[0].clone();
+    assert_eq!(entry["request"], format!("GET {}", download("shop", &secret)));
 
     // The stranger knows the artifact's ID and the digests.
     assert_eq!(stranger.get(&download("blog", &secret)).await.status, 404);
