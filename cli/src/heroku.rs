@@ -113,6 +113,9 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
         "buildpacks:set" | "buildpacks:add" => "env set BUILDPACK_URL=...".into(),
         "container:push" | "container:release" => "deploy --image IMAGE".into(),
         "logs" => log(arguments),
+        "drains" => "drain".into(),
+        "drains:add" => "drain add URL".into(),
+        "drains:remove" => "drain remove DRAIN".into(),
         "ps:scale" | "dyno:scale" if arguments.positional.is_empty() => "scale".into(),
         "ps:scale" | "dyno:scale" => format!("scale {}", arguments.each(count, "TYPE=COUNT")),
         "ps:type" | "ps:resize" | "dyno:type" | "dyno:resize" | "resize" => {

@@ -2,7 +2,9 @@
 
 pub(super) mod add;
 mod backup;
+mod egress;
 mod key;
+mod log_sink;
 
 use kit_terminal::Table;
 
@@ -18,6 +20,9 @@ use crate::rc::Cluster;
     flynn cluster remove <cluster-name>\n\
     flynn cluster default [--json | <cluster-name>]\n\
     flynn cluster key [--json | rotate [--grace <duration>] | disable | enable]\n\
+    flynn cluster log-sink [--json | remove <id>]\n\
+    flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url> [<prefix>]\n\
+    flynn cluster egress [--json | allow <network> | remove <network>]\n\
     flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
     flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list [--json]]")]
 #[command(args_conflicts_with_subcommands = true)]
@@ -45,6 +50,10 @@ enum Action {
     Backup(backup::Args),
     /// Show, rotate, disable or enable the cluster key
     Key(key::Args),
+    /// List, add or remove syslog servers that get the log lines of all apps
+    LogSink(log_sink::Args),
+    /// List, allow or remove private networks that drains, alerts and metrics may be sent to
+    Egress(egress::Args),
     /// Show or set the default cluster
     Default {
         /// Name of the cluster
@@ -61,6 +70,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Add(args)) => add::run(args, context).await,
         Some(Action::Backup(args)) => backup::run(args, context).await,
         Some(Action::Key(args)) => key::run(args, context).await,
+        Some(Action::LogSink(args)) => log_sink::run(args, context).await,
+        Some(Action::Egress(args)) => egress::run(args, context).await,
         Some(Action::Remove { name }) => remove(&name, context),
         Some(Action::Default { name: None, json }) => show_default(json, context),
         Some(Action::Default { name: Some(name), .. }) => set_default(&name, context),

@@ -16,6 +16,7 @@ mod deploy;
 mod deploy_command;
 mod deployment;
 mod docker;
+mod drain;
 mod env;
 mod exec;
 mod export;
@@ -134,6 +135,7 @@ commands! {
     Restart restart "restart" "replace jobs without downtime" true;
     Kill kill "kill" "kill jobs" true;
     Log log "log" "get app log" true;
+    Drain drain "drain" "send logs to another service" true;
     Run run "run" "run a job" true;
     Exec exec "exec" "run a command inside a running job" true;
     Cp cp "cp" "copy files from or to a job" true;

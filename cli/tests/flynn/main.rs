@@ -11,6 +11,7 @@ mod clusters;
 mod completion;
 mod controller;
 mod databases;
+mod drains;
 mod engines;
 mod exec;
 mod exports;

@@ -24,7 +24,7 @@ use crate::resolver::SettingsResolver;
 use crate::runner;
 use crate::scratch::Scratch;
 use crate::settings::Settings;
-use crate::sinks::Sinks;
+use crate::sinks::{Drains, Sinks};
 use crate::store::{Store, StoreError};
 use crate::supervisor::Launcher;
 use crate::uid_ranges::UidRanges;
@@ -175,6 +175,8 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
     let volumes = volumes.map_err(|error: VolumeError| StartError::Volumes(Box::new(error)))?;
     let logs = Arc::new(open_logs(&config).map_err(folder("logs"))?);
     let sinks = Sinks::open(config.id.clone(), store.clone(), logs.clone(), &tasks)?;
+    let (id, clock) = (config.id.clone(), deps.clock.clone());
+    let drains = Drains::open(id, store.clone(), logs.clone(), clock, &tasks)?;
     let jobs = Jobs::open(store.clone(), config.id.clone(), config.capacity(), deps.clock.clone())?;
     let settings = Settings::open(store.clone())?;
     let resolver = Arc::new(SettingsResolver::new(settings.watch()));
@@ -188,6 +190,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
             .map_err(folder("scratch disks"))?,
         logs,
         sinks,
+        drains,
         mounts: LayerMounts::new(layers.clone()),
         fetcher,
         images: Images::open(data.join("images.json")),
@@ -198,6 +201,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
         peers: watch::Sender::new(Vec::new()),
         making: Arc::new(Semaphore::new(config.max_job_concurrency.max(1))),
         held: parking_lot::Mutex::default(),
+        exited: crate::usage::ExitedJobs::default(),
         shutting_down: std::sync::atomic::AtomicBool::new(false),
         clock: deps.clock,
         jobs,

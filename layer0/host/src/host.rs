@@ -23,7 +23,7 @@ use crate::logs::{Logs, Origin};
 use crate::network_driver::NetworkDriver;
 use crate::scratch::Scratch;
 use crate::settings::Settings;
-use crate::sinks::Sinks;
+use crate::sinks::{Drains, Sinks};
 use crate::store::Store;
 use crate::supervisor::Launcher;
 use crate::uid_ranges::UidRanges;
@@ -44,6 +44,7 @@ pub(crate) struct Host {
     pub(crate) scratch: Scratch,
     pub(crate) logs: Arc<Logs>,
     pub(crate) sinks: Sinks,
+    pub(crate) drains: Arc<Drains>,
     pub(crate) layers: LayerStore,
     pub(crate) mounts: LayerMounts,
     pub(crate) fetcher: Fetcher,
@@ -58,6 +59,7 @@ pub(crate) struct Host {
     pub(crate) making: Arc<Semaphore>,
     /// Mounted layers by the job that uses them.
     pub(crate) held: Mutex<BTreeMap<JobId, Vec<Mounted>>>,
+    pub(crate) exited: crate::usage::ExitedJobs,
     /// Set when the host shuts down: from then on no job is added or restarted.
     pub(crate) shutting_down: AtomicBool,
     pub(crate) tasks: Tasks,

@@ -30,6 +30,7 @@ mod sinks;
 mod store;
 mod supervisor;
 mod uid_ranges;
+mod usage;
 mod volumes;
 
 pub use config::{Config, DEFAULT_PARTITIONS, PartitionsError, parse_partitions};

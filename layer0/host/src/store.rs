@@ -28,6 +28,9 @@ pub(crate) const VOLUMES: Table = TableDefinition::new("volumes");
 pub(crate) const RANGES: Table = TableDefinition::new("uid-ranges");
 /// Sinks put over HTTP.
 pub(crate) const SINKS: Table = TableDefinition::new("sinks");
+/// The set of drains, and their cursors by ID. Older daemons ignore both tables.
+pub(crate) const DRAINS: Table = TableDefinition::new("drains");
+pub(crate) const DRAIN_CURSORS: Table = TableDefinition::new("drain-cursors");
 /// The host's settings: network, discoverd, tags.
 pub(crate) const SETTINGS: Table = TableDefinition::new("settings");
 
@@ -103,7 +106,7 @@ impl Store {
         let store = Self { inner: Arc::new(inner) };
         store.with(|open| {
             let writing = open.begin_write().map_err(database)?;
-            for table in [JOBS, OLD_JOBS, VOLUMES, RANGES, SINKS, SETTINGS] {
+            for table in [JOBS, OLD_JOBS, VOLUMES, RANGES, SINKS, DRAINS, DRAIN_CURSORS, SETTINGS] {
                 drop(writing.open_table(table).map_err(database)?);
             }
             writing.commit().map_err(database)
@@ -155,16 +158,11 @@ impl Store {
         key: &str,
         value: &T,
     ) -> Result<(), StoreError> {
-        self.write(vec![Change {
-            table,
-            key: key.to_owned(),
-            value: Some(serde_json::to_vec(value)?),
-        }])
-        .await
+        self.write(vec![Change::put(table, key, value)?]).await
     }
 
     pub(crate) async fn delete(&self, table: Table, key: &str) -> Result<(), StoreError> {
-        self.write(vec![Change { table, key: key.to_owned(), value: None }]).await
+        self.write(vec![Change::delete(table, key)]).await
     }
 
     /// Moves a value from one table to another in one transaction.
@@ -174,15 +172,11 @@ impl Store {
         key: &str,
         value: &T,
     ) -> Result<(), StoreError> {
-        let value = Some(serde_json::to_vec(value)?);
-        self.write(vec![
-            Change { table: from, key: key.to_owned(), value: None },
-            Change { table: to, key: key.to_owned(), value },
-        ])
-        .await
+        self.write(vec![Change::delete(from, key), Change::put(to, key, value)?]).await
     }
 
-    async fn write(&self, changes: Vec<Change>) -> Result<(), StoreError> {
+    /// Makes all changes in one transaction.
+    pub(crate) async fn write(&self, changes: Vec<Change>) -> Result<(), StoreError> {
         let store = self.clone();
         let write = move || store.with(|open| commit(open, &changes));
         let written = tokio::task::spawn_blocking(write).await;
@@ -220,10 +214,20 @@ impl Store {
     }
 }
 
-struct Change {
+pub(crate) struct Change {
     table: Table,
     key: String,
     value: Option<Vec<u8>>,
+}
+
+impl Change {
+    pub(crate) fn put<T: Serialize>(table: Table, key: &str, value: &T) -> Result<Self, StoreError> {
+        Ok(Self { table, key: key.to_owned(), value: Some(serde_json::to_vec(value)?) })
+    }
+
+    pub(crate) fn delete(table: Table, key: &str) -> Self {
+        Self { table, key: key.to_owned(), value: None }
+    }
 }
 
 /// One transaction; redb syncs the file before a commit returns.

@@ -4,6 +4,7 @@
 //! by which the aggregator drops duplicates. So all controllers send all lines without coordination, and each new
 //! connection starts with the recent events, which restores them after a restart of the aggregator.
 
+pub(crate) mod drains;
 mod text;
 
 use std::io;

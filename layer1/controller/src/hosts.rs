@@ -74,6 +74,16 @@ impl Hosts {
         Ok(hosts.iter().filter_map(|host| host.meta.get("id").cloned()).collect())
     }
 
+    /// The hosts' external addresses. `None` if no discoverd is configured.
+    pub(crate) async fn addresses(&self) -> Result<Option<Vec<std::net::IpAddr>>> {
+        if self.discoverd.is_none() {
+            return Ok(None);
+        }
+        let hosts = self.instances().await?;
+        let addrs = hosts.iter().filter_map(|host| host.addr.parse::<std::net::SocketAddr>().ok());
+        Ok(Some(addrs.map(|addr| addr.ip()).collect()))
+    }
+
     async fn instances(&self) -> Result<Vec<discoverd_api::Instance>> {
         let unavailable = || {
             let text = "cannot list the hosts: discoverd is unavailable";
@@ -86,7 +96,8 @@ impl Hosts {
         })
     }
 
-    async fn all(&self) -> Result<Vec<(Host, bool)>> {
+    /// All registered hosts, and whether each is shutting down.
+    pub(crate) async fn all(&self) -> Result<Vec<(Host, bool)>> {
         let instances = self.instances().await?;
         let host = |instance: &discoverd_api::Instance| {
             let id = instance.meta.get("id")?.parse().ok()?;

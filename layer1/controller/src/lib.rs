@@ -23,6 +23,8 @@ mod cluster_key;
 mod config;
 mod databases;
 mod deployments;
+mod drains;
+mod egress;
 mod error;
 mod events;
 mod formations;

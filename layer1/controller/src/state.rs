@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use crate::auth::AccessChanges;
 use crate::cluster_key::KeyCache;
 use crate::config::Config;
+use crate::drains::Distribution;
 use crate::error::{Error, Result};
 use crate::hosts::{Hosts, http_client};
 use crate::hub::Hub;
@@ -44,6 +45,7 @@ struct Inner {
     hub: Hub,
     access_changes: AccessChanges,
     key_cache: KeyCache,
+    drains: Distribution,
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
@@ -76,6 +78,7 @@ impl Controller {
             hub,
             access_changes,
             key_cache: KeyCache::default(),
+            drains: Distribution::default(),
             http,
             tasks,
             is_ready,
@@ -104,6 +107,10 @@ impl Controller {
 
     pub(crate) fn key_cache(&self) -> &KeyCache {
         &self.0.key_cache
+    }
+
+    pub(crate) fn drains(&self) -> &Distribution {
+        &self.0.drains
     }
 
     pub(crate) fn access_changes(&self) -> &AccessChanges {

@@ -1,4 +1,4 @@
-//! The router's own HTTP API: status, applied routes and events.
+//! The router's own HTTP API: status, applied routes, request counters and events.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use axum::routing::get;
 use futures_util::{Stream, StreamExt as _, stream};
 use kit_http::{Json, Query, Status, sse};
 use parking_lot::Mutex;
-use router_api::{Event, EventKind, Route};
+use router_api::{Event, EventKind, Route, RouterCounters};
 use serde::Deserialize;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::core::StatusReport;
+use crate::counters::Counters;
 use crate::events::EventHub;
 use crate::tcp::TcpRoutes;
 use crate::worker::Worker;
@@ -27,6 +28,7 @@ pub(crate) struct Api {
     pub(crate) status_report: Arc<Mutex<StatusReport>>,
     pub(crate) tcp: TcpRoutes,
     pub(crate) workers: Vec<Arc<Worker>>,
+    pub(crate) counters: Arc<Counters>,
 }
 
 impl Api {
@@ -37,7 +39,7 @@ impl Api {
             async move { status }
         });
         let all = status.route("/routes", get(applied_routes)).route("/events", get(events));
-        kit_http::finish(all.with_state(self))
+        kit_http::finish(all.route("/counters", get(counters)).with_state(self))
     }
 
     /// A running router is healthy. Interrupted sources and invalid routes are reported as details.
@@ -68,6 +70,18 @@ async fn applied_routes(
     let applied = api.status_report.lock().applied.clone();
     let of_app = applied.iter().filter(|route| route.parent_ref == wanted.parent_ref);
     Json(of_app.map(|route| route.without_certificate()).collect())
+}
+
+#[derive(Debug, Deserialize)]
+struct CounterQuery {
+    app: Option<String>,
+}
+
+async fn counters(
+    State(api): State<Api>,
+    Query(wanted): Query<CounterQuery>,
+) -> Json<RouterCounters> {
+    Json(api.counters.read(wanted.app.as_deref()))
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,144 +1,91 @@
-//! Router messages in the apps' logs: why the router answered in place of the app, and an access log for
-//! routes that ask for one. They are sent to the cluster's log aggregators as syslog lines with the process
-//! type `router`, like the hosts' lines. Requests never wait for them: lines that cannot be sent are dropped.
+//! The router's lines in the apps' logs: requests, and why the router responded in place of an app. They are sent in
+//! batches to the router's host, whose files feed searches, drains and log aggregators. Requests never wait for that:
+//! lines that do not fit into the queue are dropped, and a line reports their number.
 
-use std::collections::BTreeMap;
+mod aggregators;
+mod queue;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use chrono::Utc;
-use kit_backoff::Backoff;
-use kit_syslog::{FrameCodec, Message, Priority, Stream, StructuredData};
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
-use tokio::sync::mpsc;
-use tokio_util::codec::Encoder as _;
+use ::http::Method;
+use host_api::{PlatformLine, PlatformSource};
+use kit_http::{Client, Ignored, Request};
+use kit_ids::AppId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
-use crate::source::{BackendSource, Instances};
+use self::aggregators::Aggregators;
+use self::queue::Queue;
+use crate::source::BackendSource;
 
-/// The service of the log aggregators in discoverd; its addresses accept syslog.
-const AGGREGATORS: &str = "logaggregator";
-
-/// Capacity of the queue of unsent lines.
-const QUEUE: usize = 4096;
-
-/// Time limit for connecting to an aggregator and for sending one line, and the pause after one was exceeded.
-const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long lines are collected for a batch.
+const INTERVAL: Duration = Duration::from_millis(100);
+const HOST_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Accepts lines from requests. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct AppLog {
-    queue: mpsc::Sender<Message>,
-    origin: Arc<LogSource>,
-}
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AppLog(Arc<Inner>);
 
-#[derive(Debug)]
-struct LogSource {
-    /// Hosts number their lines; the router has a sequence of its own.
-    hostname: String,
-    proc_id: String,
-    seq: AtomicU64,
+#[derive(Debug, Default)]
+struct Inner {
+    /// Locked only to add a line or to swap the queue.
+    queue: Mutex<Queue>,
+    is_filled: Notify,
 }
 
 impl AppLog {
-    /// A log, and the queue that [`send`] empties. `job` is the id of the router's job.
-    pub(crate) fn new(job: &str) -> (Self, mpsc::Receiver<Message>) {
-        let (queue, lines) = mpsc::channel(QUEUE);
-        let host = job.split_once('-').map_or(job, |(host, _)| host);
-        let origin = LogSource {
-            hostname: format!("router@{host}"),
-            proc_id: format!("router.{job}"),
-            seq: AtomicU64::new(0),
-        };
-        (Self { queue, origin: Arc::new(origin) }, lines)
+    /// Adds a line to the log of the app with this ID. Routes without an app have no log.
+    pub(crate) fn write(&self, app: &str, source: PlatformSource, text: String) {
+        let Ok(app) = app.parse::<AppId>() else { return };
+        let mut queue = self.0.queue.lock();
+        let was_empty = queue.is_empty();
+        queue.push(PlatformLine { app, source, text });
+        drop(queue);
+        if was_empty {
+            self.0.is_filled.notify_one();
+        }
     }
 
-    /// Adds a line to the log of the app with this id.
-    pub(crate) fn write(&self, app: &str, stream: Stream, text: String) {
-        let seq = self.origin.seq.fetch_add(1, Ordering::Relaxed) + 1;
-        let line = Message {
-            priority: Priority::FLYNN,
-            timestamp: Utc::now().fixed_offset(),
-            hostname: self.origin.hostname.clone(),
-            app_name: app.to_owned(),
-            proc_id: self.origin.proc_id.clone(),
-            msg_id: stream.msg_id().to_owned(),
-            structured_data: Some(StructuredData::flynn(seq)),
-            msg: text.into(),
-        };
-        // The queue is full: the aggregators are slower than the requests.
-        drop(self.queue.try_send(line));
-    }
-}
-
-/// Sends lines to every known aggregator until the router stops.
-pub(crate) async fn send(source: Arc<dyn BackendSource>, mut lines: mpsc::Receiver<Message>) {
-    let (found, mut aggregators) = mpsc::channel(1);
-    let follow = follow(source, found);
-    let send = async {
-        let mut connections: BTreeMap<String, Aggregator> = BTreeMap::new();
+    /// Sends lines until it is dropped. `job` is the ID of the router's job.
+    pub(crate) async fn send(self, host: Option<Client>, source: Arc<dyn BackendSource>, job: String) {
+        let mut aggregators = Aggregators::new(source, &job);
         loop {
-            tokio::select! {
-                Some(Instances { backends, .. }) = aggregators.recv() => {
-                    let mut known = std::mem::take(&mut connections);
-                    for addr in backends.into_iter().map(|backend| backend.addr) {
-                        connections.insert(addr.clone(), known.remove(&addr).unwrap_or_default());
-                    }
-                }
-                Some(line) = lines.recv() => {
-                    let mut frame = BytesMut::new();
-                    if FrameCodec::stream().encode(line.encode(), &mut frame).is_ok() {
-                        for (addr, connection) in &mut connections {
-                            connection.send(addr, &frame).await;
-                        }
-                    }
-                }
-                else => return,
+            self.0.is_filled.notified().await;
+            sleep(INTERVAL).await;
+            let batch = std::mem::take(&mut *self.0.queue.lock());
+            let lines = batch.lines();
+            let is_sent = match send_to_host(host.as_ref(), &lines).await {
+                Some(is_sent) => is_sent,
+                None => aggregators.send(&lines).await,
+            };
+            if !is_sent {
+                self.0.queue.lock().count_as_dropped(batch);
+                self.0.is_filled.notify_one();
+                sleep(RETRY_PAUSE).await;
             }
         }
-    };
-    tokio::select! {
-        () = follow => {}
-        () = send => {}
     }
 }
 
-async fn follow(source: Arc<dyn BackendSource>, found: mpsc::Sender<Instances>) {
-    let mut pause = Backoff::new(SEND_TIMEOUT, Duration::from_secs(30), rand::random());
+/// Whether the host confirmed the lines; `None` if it has no such endpoint. Only a request that certainly did not
+/// arrive is repeated, so that no line is written twice.
+async fn send_to_host(host: Option<&Client>, lines: &[PlatformLine]) -> Option<bool> {
+    let host = host?;
     loop {
-        drop(source.follow(AGGREGATORS.to_owned(), found.clone()).await);
-        tokio::time::sleep(pause.next_delay()).await;
-    }
-}
-
-#[derive(Debug, Default)]
-struct Aggregator {
-    stream: Option<TcpStream>,
-    not_before: Option<tokio::time::Instant>,
-}
-
-impl Aggregator {
-    async fn send(&mut self, addr: &str, frame: &[u8]) {
-        if self.not_before.is_some_and(|time| time > tokio::time::Instant::now()) {
-            return;
-        }
-        let sent = tokio::time::timeout(SEND_TIMEOUT, self.try_send(addr, frame)).await;
-        if !matches!(sent, Ok(Ok(()))) {
-            tracing::debug!(addr, "cannot send a line to the log aggregator");
-            // Half a frame may have been written.
-            self.stream = None;
-            self.not_before = Some(tokio::time::Instant::now() + RETRY_PAUSE);
-        }
-    }
-
-    async fn try_send(&mut self, addr: &str, frame: &[u8]) -> std::io::Result<()> {
-        let stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => TcpStream::connect(addr).await?,
+        let Ok(request) = Request::new(Method::POST, "/host/logs").json(lines) else {
+            return Some(false);
         };
-        self.stream.insert(stream).write_all(frame).await
+        match host.call::<Ignored>(request.timeout(HOST_TIMEOUT)).await {
+            Ok(_) => return Some(true),
+            Err(error) if error.is_connect() => sleep(RETRY_PAUSE).await,
+            Err(error) if error.is_not_found() => return None,
+            Err(error) => {
+                tracing::debug!(%error, "cannot send log lines to the host");
+                return Some(false);
+            }
+        }
     }
 }

@@ -183,8 +183,9 @@ impl Core {
         let reported = self.wanted.values().filter(|route| route.drain_backends);
         let reported: BTreeSet<&str> = reported.map(|route| route.service.as_str()).collect();
         self.services.route_to(self.wanted.values().map(|route| route.service.as_str()), &reported);
-        let built =
-            self.table_builder.build(self.wanted.values(), |name| self.services.service(name));
+        let (routes, counters) = (self.wanted.values(), &self.shared.counters);
+        let built = self.table_builder.build(routes, |name| self.services.service(name), counters);
+        counters.retain(|id| self.wanted.contains_key(id));
         self.shared.tables.publish(&Arc::new(built.table));
         self.services.leave_unrouted();
         self.tcp.listen_on(&built.tcp_ports);

@@ -18,6 +18,7 @@ mod client_network;
 mod config;
 mod connection;
 mod core;
+mod counters;
 mod disk;
 mod events;
 mod http;

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::admission::Admission;
 use crate::api::Api;
-use crate::app_log::{self, AppLog};
+use crate::app_log::AppLog;
 use crate::certificates::{certified_key, server_config};
 use crate::config::{Config, ConfigError};
 use crate::connection::Listener;
@@ -22,6 +22,7 @@ use crate::core::{
     BackendSettings, Core, EVENT_QUEUE, Outputs, StatusReport, follow_routes, save, save_page,
     touch_backends,
 };
+use crate::counters::{Counters, report_at_shutdown};
 use crate::disk::Disk;
 use crate::events::EventHub;
 use crate::http::Pages;
@@ -42,7 +43,7 @@ pub struct Deps {
     pub clock: Arc<dyn Clock>,
     /// The id of the router's job, for lines in the logs of apps.
     pub job: String,
-    /// The API of the router's host, which lists who may call the router's API.
+    /// The API of the router's host, which lists who may call the router's API and stores log lines.
     pub host: Option<kit_http::Client>,
 }
 
@@ -164,8 +165,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
         tracing::warn!(%error, "starting alongside another router without the current routes");
     }
     let mut saved = disk.load();
-    let (app_log, lines) = AppLog::new(&deps.job);
-    let shared = shared(&config, &deps, saved.page.take(), app_log);
+    let shared = shared(&config, &deps, saved.page.take());
     let sockets = Sockets::bind(&config, &shared)?;
     let api_socket = listen::listener(config.api)?;
     let (hub, status_report) =
@@ -185,10 +185,18 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     };
     let core = Core::new(outputs, settings, saved);
     let (mut addrs, http_addr) = (sockets.addrs.clone(), sockets.plain);
-    let workers = sockets.spawn_workers(&shared, config.workers, &node)?;
+    let (working, workers_ended) = mpsc::channel(1);
+    let workers = sockets.spawn_workers(&shared, config.workers, &working, &node)?;
+    let counters = shared.counters.clone();
+    if let Some(registration) = &deps.registration {
+        let aggregators = logaggregator_api::Client::new(registration.client.clone());
+        let report = report_at_shutdown(counters.clone(), aggregators, workers_ended, node.clone());
+        node.spawn("last-counters", report);
+    }
     node.spawn("core", core.run(events, node.clone()));
     node.spawn_until_stop("routes", follow_routes(deps.routes.clone(), event_sender));
-    node.spawn_until_stop("app-log", app_log::send(deps.backends.clone(), lines));
+    let (host, job) = (deps.host.clone(), deps.job.clone());
+    node.spawn_until_stop("app-log", shared.app_log.clone().send(host, deps.backends.clone(), job));
     let saver = save(disk.clone(), "routes", routes_state, |d, r| d.save_routes(r), node.clone());
     node.spawn("save-routes", saver);
     let saver =
@@ -198,7 +206,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     if let Some(url) = config.error_page_url.clone() {
         node.spawn_until_stop("error-page", save_page(url, disk, shared));
     }
-    let api = Api { hub, status_report, tcp, workers }.router(&config.version);
+    let api = Api { hub, status_report, tcp, workers, counters }.router(&config.version);
     let api = callers::guard(api, deps.host.clone());
     let api = kit_http::serve(&node, tokio::net::TcpListener::from_std(api_socket)?, api)?;
     addrs.push(api.addr());
@@ -216,7 +224,7 @@ fn open(config: &Config) -> Result<Disk, StartError> {
     })
 }
 
-fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>, app_log: AppLog) -> Arc<Shared> {
+fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>) -> Arc<Shared> {
     let pages = Pages::default();
     // The saved page is used only while one is configured.
     if let Some(page) = page.filter(|_| config.error_page_url.is_some()) {
@@ -227,7 +235,8 @@ fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>, app_log: AppLog) 
         pages,
         limits: config.limits,
         admission: Admission::new(config.limits),
-        app_log,
+        app_log: AppLog::default(),
+        counters: Arc::new(Counters::new(config.workers)),
         proxy_protocol: config.proxy_protocol,
         trusted_proxies: config.trusted_proxies.clone(),
         https_port: OnceLock::new(),
@@ -321,24 +330,26 @@ impl Sockets {
         Ok(addr)
     }
 
-    /// Starts a thread for each worker, and a task that stops it with the router.
+    /// Starts a thread for each worker, and a task that stops it with the router. Each holds a clone of `working`
+    /// until its thread has ended.
     fn spawn_workers(
         self,
         shared: &Arc<Shared>,
         count: usize,
+        working: &mpsc::Sender<()>,
         tasks: &Tasks,
     ) -> Result<Vec<Arc<Worker>>, StartError> {
         let mut workers = Vec::with_capacity(count);
         for (index, listeners) in self.per_worker.into_iter().enumerate() {
             let worker = Worker::new(index, shared, rand::random());
             let handle = worker::spawn(worker.clone(), listeners)?;
-            let node = tasks.clone();
+            let (node, working) = (tasks.clone(), working.clone());
             tasks.spawn(&format!("worker-{index}"), async move {
                 node.stopping().await;
                 handle.stop.cancel();
                 // The thread has ended, or this task is aborted, which ends the thread.
                 drop(handle.ended.await);
-                drop(handle.abort);
+                drop((handle.abort, working));
             });
             workers.push(worker);
         }

@@ -9,6 +9,7 @@ use router_api::HttpSettings;
 use routes::{PathPrefix, Redirect, Table};
 use rustls::sign::CertifiedKey;
 
+use crate::counters::RouteCounter;
 use crate::service::Service;
 
 /// The properties of a route that requests need.
@@ -26,6 +27,8 @@ pub(crate) struct Target {
     pub(crate) app: String,
     /// Whether requests are logged in the app's log.
     pub(crate) log_requests: bool,
+    /// Whether the app has router lines. Then `log_requests` is false.
+    pub(crate) router_log: bool,
     /// The route's own certificate, if it has a valid one.
     pub(crate) certificate: Option<Arc<CertifiedKey>>,
     /// None if they change nothing.
@@ -35,6 +38,7 @@ pub(crate) struct Target {
     /// The route's path, if it is removed from requests.
     pub(crate) strip: Option<PathPrefix>,
     pub(crate) maintenance: Option<MaintenancePage>,
+    pub(crate) counter: Arc<RouteCounter>,
 }
 
 /// What visitors see while an app is in maintenance mode.

@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use crate::admission::Admission;
 use crate::app_log::AppLog;
 use crate::connection::{self, ConnectionState, Listener};
+use crate::counters::Counters;
 use crate::http::Pages;
 use crate::limits::Limits;
 use crate::listen::tune_client;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) admission: Arc<Admission>,
     pub(crate) app_log: AppLog,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) proxy_protocol: bool,
     pub(crate) trusted_proxies: Vec<Network>,
     /// The default HTTPS port, known once it is listened on.

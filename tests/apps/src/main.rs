@@ -20,6 +20,7 @@ fn main() -> ExitCode {
         "page" => network::http(|_| "x".repeat(1024)),
         "large" => network::large(),
         "slow" => network::slow(),
+        "print-bodies" => network::print_bodies(),
         "echoer" => network::echo(),
         "dial" => network::dial(&rest),
         "printer" => process::print_for_ever("I like to print"),

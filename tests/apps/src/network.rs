@@ -89,6 +89,10 @@ pub(crate) struct Request {
 impl Request {
     /// None at the end of the connection.
     pub(crate) fn read(reader: &mut BufReader<TcpStream>) -> Option<Self> {
+        Self::read_into(reader, &mut std::io::sink())
+    }
+
+    fn read_into(reader: &mut BufReader<TcpStream>, body: &mut impl std::io::Write) -> Option<Self> {
         let mut first = String::new();
         if reader.read_line(&mut first).ok()? == 0 {
             return None;
@@ -108,7 +112,7 @@ impl Request {
                 _ => {}
             }
         }
-        std::io::copy(&mut reader.take(length), &mut std::io::sink()).ok()?;
+        std::io::copy(&mut reader.take(length), body).ok()?;
         Some(Self { path, websocket })
     }
 }
@@ -180,5 +184,20 @@ fn repeat(round: impl Fn() -> std::io::Result<()>) -> ExitCode {
     let started = Instant::now();
     let rounds = (0..LOAD_ROUNDS).take_while(|_| started.elapsed() < LOAD_TIME);
     println!("{} rounds succeeded", rounds.filter(|_| round().is_ok()).count());
+    ExitCode::SUCCESS
+}
+
+/// Prints the body of every request, as a receiver of a log drain would store it.
+pub(crate) fn print_bodies() -> ExitCode {
+    let Ok(listener) = TcpListener::bind(("0.0.0.0", port())) else { return ExitCode::from(1) };
+    for stream in listener.incoming().flatten() {
+        std::thread::spawn(move || -> Option<()> {
+            let mut reader = BufReader::new(stream.try_clone().ok()?);
+            loop {
+                Request::read_into(&mut reader, &mut std::io::stdout())?;
+                reply(&stream, "200 OK", "")?;
+            }
+        });
+    }
     ExitCode::SUCCESS
 }

@@ -16,8 +16,9 @@ use serde::Deserialize;
 use self::tree::Tree;
 
 /// Crates without input, output, clock and randomness.
-const PURE: [&str; 8] = [
+const PURE: [&str; 9] = [
     "access",
+    "alerting",
     "host-job",
     "discoverd-registry",
     "netplan",

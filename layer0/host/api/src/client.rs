@@ -126,6 +126,11 @@ impl HostClient {
         self.http.get_json("/host/health").await
     }
 
+    /// The resource usage of the machine and its jobs. Older daemons respond with status 404.
+    pub async fn usage(&self) -> Result<crate::HostUsage, ClientError> {
+        self.http.get_json("/host/usage").await
+    }
+
     /// What in the machine's firewalls and routes conflicts with a job network (by default the
     /// host's current one) and with the TCP ports that clients must reach.
     pub async fn network_conflicts(
@@ -219,6 +224,21 @@ impl HostClient {
 
     pub async fn remove_sink(&self, id: &str) -> Result<(), ClientError> {
         self.http.delete(&format!("/sinks/{id}")).await
+    }
+
+    /// The status of the drains that had lines on this host. Older daemons respond with 404.
+    pub async fn drains(&self) -> Result<Vec<crate::DrainStatus>, ClientError> {
+        self.http.get_json("/host/drains").await
+    }
+
+    /// Replaces all drains of the host. Older daemons respond with 404.
+    pub async fn set_drains(&self, set: &crate::DrainSet) -> Result<(), ClientError> {
+        self.http.put_json::<_, Ignored>("/host/drains", set).await.map(drop)
+    }
+
+    /// Writes lines of the platform to the logs of apps. Older daemons respond with 404.
+    pub async fn append_logs(&self, lines: &[crate::PlatformLine]) -> Result<(), ClientError> {
+        self.http.post_json::<_, Ignored>("/host/logs", &lines).await.map(drop)
     }
 
     /// A layer's squashfs file, if the host has it; the body is still to be read.

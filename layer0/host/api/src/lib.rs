@@ -13,18 +13,23 @@ mod client;
 mod config;
 mod conflict;
 mod credential;
+mod drain;
 mod exec;
 pub mod frame;
 mod health;
 mod job;
+mod log_search;
 mod omit;
 mod package;
+mod platform_line;
+mod prefix;
 mod services;
 mod sink;
 mod status;
 mod tags;
 mod teams;
 mod timestamp;
+mod usage;
 mod volume;
 mod volume_files;
 
@@ -42,12 +47,16 @@ pub use credential::{
     Credential, CredentialChange, CredentialKey, CredentialOrder, CredentialStatus,
     HOST_API_VARIABLE, OwnHost,
 };
+pub use drain::{Drain, DrainFormat, DrainSet, DrainStatus, SinkFraming, SinkOptions};
 pub use exec::{DOWNLOAD_COMMAND, ExecRequest, UPLOAD_COMMAND};
 pub use health::{HostHealth, Space};
 pub use job::{
     Job, META_PREDECESSOR, META_RESTARTS, Mountspec, Profile, Resource, ResourceKind, Resources,
 };
+pub use log_search::{LogFilter, LogLine, LogPage, LogPosition, LogQuery, LogRange};
 pub use package::{PackageState, PackageStatus};
+pub use platform_line::{PlatformLine, PlatformSource};
+pub use prefix::{InvalidTemplate, PrefixTemplate};
 pub use services::is_platform_service;
 pub use sink::{Sink, SinkInfo};
 pub use status::{
@@ -57,6 +66,7 @@ pub use status::{
 pub use tags::parse_tags;
 pub use teams::{DEFAULT_TEAM, INSTANCE_TEAM, JobOwner, META_TEAM};
 pub use timestamp::Timestamp;
+pub use usage::{HostUsage, JobUsage};
 pub use volume::{
     ProviderSpec, VOLUME_KEPT_FREE, VolumeEvent, VolumeEventKind, VolumeInfo, VolumeResize,
     VolumeResized,

@@ -31,6 +31,7 @@ mod outward;
 mod overlay;
 mod policy;
 mod ruleset;
+mod send_queue;
 mod state_file;
 mod subnet;
 
@@ -46,4 +47,5 @@ pub use nft::NftError;
 pub use outward::outward_address;
 pub use overlay::{Overlay, OverlayBackend};
 pub use ruleset::PortRange;
+pub use send_queue::unacknowledged_bytes;
 pub use subnet::{Subnet, SubnetError};

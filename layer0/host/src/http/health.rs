@@ -30,7 +30,7 @@ pub(super) async fn health(State(host): State<Arc<Host>>) -> Result<Json<HostHea
 }
 
 /// The file system of a directory; zeros when it cannot be read.
-pub(super) fn disk(folder: &Path) -> Space {
+pub(crate) fn disk(folder: &Path) -> Space {
     let found = rustix::fs::statvfs(folder);
     found.map_or(Space::default(), |disk| Space {
         total: disk.f_blocks * disk.f_frsize,

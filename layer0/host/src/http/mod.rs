@@ -4,10 +4,12 @@ mod attach;
 mod callers;
 mod credential;
 mod direct;
+mod drains;
 mod exec;
 pub(crate) mod health;
 mod jobs;
 mod layers;
+mod log_search;
 mod logged;
 mod package;
 mod sinks;
@@ -41,6 +43,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/jobs/{id}/exec", post(exec::exec))
         .route("/host/status", get(status::status))
         .route("/host/health", get(health::health))
+        .route("/host/usage", get(crate::usage::get))
         .route("/host/network", post(status::network))
         .route("/host/network/conflicts", get(status::network_conflicts))
         .route("/host/discoverd", post(status::discoverd))
@@ -60,6 +63,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/images", get(layers::images))
         .route("/host/images/{id}", get(layers::manifest))
         .route("/host/package", get(package::status).put(package::put))
+        .route("/host/logs/search", log_search::route())
         .route("/attach", post(attach::attach))
         .route("/storage/providers", post(volumes::add_provider))
         .route("/storage/providers/{provider}/volumes", post(volumes::create))
@@ -70,6 +74,11 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/storage/volumes/{id}/snapshot", put(volumes::no_snapshot))
         .route("/storage/volumes/{id}/pull_snapshot", post(volumes::no_snapshot))
         .route("/storage/volumes/{id}/send", get(volumes::no_snapshot))
+        .route(
+            "/host/drains",
+            get(drains::statuses).put(drains::replace).layer(axum::Extension(drains::SET_LIMIT)),
+        )
+        .route("/host/logs", post(drains::append_lines))
         .route("/sinks", get(sinks::list))
         .route("/sinks/{id}", put(sinks::put).delete(sinks::remove))
         .layer(from_fn_with_state(host.clone(), callers::check));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::record::Position;
+use super::scan::Record;
 use super::tail::{Start, Tail};
 use super::writer::Logs;
 
@@ -104,7 +105,9 @@ impl Source {
         let queue = &mut self.queue;
         while queue.is_empty() {
             let mut take = |line: &[u8]| {
-                let position = Position::parse(line);
+                // The controller sends its lines to the aggregators itself.
+                let record = Record::parse(line).filter(|it| it.msg_id != kit_syslog::EVENT_MSG_ID);
+                let position = record.map(|record| record.mark.position);
                 if let Some(position) = position.filter(|position| Some(*position) > after) {
                     queue.push_back((position, Bytes::copy_from_slice(line)));
                 }
@@ -147,7 +150,7 @@ mod tests {
             }
             let text = String::from_utf8(batch.frames.to_vec()).unwrap();
             let of = |rest: &str| rest.split('z').next().unwrap().to_owned();
-            bodies.extend(text.split("end=\"0\"] ").skip(1).map(of));
+            bodies.extend(text.split("\"] ").skip(1).map(of));
         }
     }
 

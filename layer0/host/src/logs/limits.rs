@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use kit_units::Bytes;
 
+use super::writer::ROUTER_SUFFIX;
+
 /// Logs get at most this part of their disk, and one file this part of that.
 const PART_OF_DISK: u64 = 10;
 const PART_OF_TOTAL: u64 = 8;
@@ -51,8 +53,8 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<LogFile>> {
     Ok(fs::read_dir(dir)?.flatten().filter_map(file).collect())
 }
 
-/// The files to remove so that the others have at most `bound` bytes: first stale ones, then the oldest of the app
-/// that has most. So an app that writes much does not push out the logs of the others.
+/// The files to remove so that the others have at most `bound` bytes: first stale ones, then the router's, then
+/// the oldest of the app that has most. So an app that writes much does not push out the logs of the others.
 pub(super) fn to_remove(mut files: Vec<LogFile>, bound: u64, now: SystemTime) -> Vec<LogFile> {
     files.sort_by_key(|file| (file.written, file.is_current()));
     let mut sizes = BTreeMap::<String, u64>::new();
@@ -63,7 +65,10 @@ pub(super) fn to_remove(mut files: Vec<LogFile>, bound: u64, now: SystemTime) ->
     let mut chosen = Vec::new();
     while sizes.values().sum::<u64>() > bound {
         let most = sizes.values().max();
-        let next = files.iter().position(|file| is_stale(file) || sizes.get(file.app()) == most);
+        let next = files
+            .iter()
+            .position(|file| is_stale(file) || file.app().ends_with(ROUTER_SUFFIX))
+            .or_else(|| files.iter().position(|file| sizes.get(file.app()) == most));
         let Some(file) = next.map(|at| files.remove(at)) else { break };
         sizes.entry(file.app().to_owned()).and_modify(|size| *size -= file.size);
         chosen.push(file);

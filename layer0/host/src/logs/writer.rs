@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use chrono::{DateTime, SubsecRound as _, Utc};
+use host_api::PlatformLine;
 use host_api::frame::Stream;
 use kit_ids::AppId;
 use kit_units::Bytes;
@@ -16,11 +17,14 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::limits;
-use super::record::{self, Origin, Position};
+use super::record::{self, Entry, Origin, Position};
+use super::scan::{Mark, Record};
 use super::tail::{Start, Tail};
 
 /// File name of jobs that belong to no app.
 const NO_APP: &str = "no-app";
+/// Follows the app's ID in the names of the files with the router's lines.
+pub(super) const ROUTER_SUFFIX: &str = "_router";
 /// So many bytes at the end of a file contain its last complete message.
 const LAST_MESSAGE_SIZE: u64 = 2 * record::MAX_LINE as u64;
 /// Length of an app's id.
@@ -46,6 +50,8 @@ struct Inner {
     open: BTreeMap<String, AppLog>,
     /// Apps that have files, by file stem, with the newest line that this daemon wrote.
     heads: BTreeMap<String, Option<Position>>,
+    /// The last line of each app, also of an earlier daemon's.
+    last: BTreeMap<String, Mark>,
     /// The size of all files when space on the disk became short, as long as it is.
     frozen_at: Option<u64>,
     /// Whether a line was written since the limit was checked.
@@ -63,12 +69,13 @@ impl Logs {
     pub(crate) fn open(dir: PathBuf, file_bound: Bytes, total_bound: Bytes) -> io::Result<Self> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let heads: BTreeMap<_, _> = apps_in(&dir)?.into_iter().map(|stem| (stem, None)).collect();
-        let mut newest = None;
+        let mut last = BTreeMap::new();
         for stem in heads.keys() {
-            newest = newest.max(last_position(&dir, stem)?);
+            last.extend(last_mark(&dir, stem)?.map(|mark| (stem.clone(), mark)));
         }
-        let inner =
-            Mutex::new(Inner { open: BTreeMap::new(), heads, frozen_at: None, has_grown: true });
+        let newest = last.values().map(|mark| mark.position).max();
+        let open = BTreeMap::new();
+        let inner = Mutex::new(Inner { open, heads, last, frozen_at: None, has_grown: true });
         let (file_bound, total_bound) = (file_bound.0, total_bound.0);
         let (removed, newest) = (AtomicU64::new(0), watch::Sender::new(newest));
         Ok(Self { dir, file_bound, total_bound, inner, removed, newest })
@@ -86,15 +93,32 @@ impl Logs {
         stream: Stream,
         (end, body): (u64, Vec<u8>),
     ) -> io::Result<()> {
+        self.append_entry(Entry::from_job(origin, stream, end, body), now)
+    }
+
+    /// Appends a line of one of the platform's components to an app's log.
+    pub(crate) fn append_platform(
+        &self,
+        host: &str,
+        line: &PlatformLine,
+        now: DateTime<Utc>,
+    ) -> io::Result<()> {
+        self.append_entry(Entry::from_platform(host, line), now)
+    }
+
+    fn append_entry(&self, entry: Entry<'_>, now: DateTime<Utc>) -> io::Result<()> {
         let mut inner = self.inner.lock();
         let position = next_position(*self.newest.borrow(), now);
-        let name = file_stem(origin.app.as_ref());
-        let framed = record::encode(origin, position, (stream, end, body));
+        let (name, has_app) = (file_stem(entry.app), entry.app.is_some());
+        let name = if entry.is_router { router_stem(&name) } else { name };
+        let number = inner.last.get(&name).map_or(0, |last| last.number) + 1;
+        let framed = record::encode(entry, Mark { position, number });
         let log = inner.open.entry(name.clone()).or_insert_with(AppLog::new);
         self.write(&name, log, &framed, now)?;
         log.written.send_replace(position.seq);
         inner.has_grown = true;
-        if origin.app.is_some() {
+        if has_app {
+            inner.last.insert(name.clone(), Mark { position, number });
             inner.heads.insert(name, Some(position));
         }
         self.newest.send_replace(Some(position));
@@ -145,6 +169,16 @@ impl Logs {
         let inner = self.inner.lock();
         let heads = inner.heads.iter().map(|(stem, head)| (stem.clone(), *head)).collect();
         (*self.newest.borrow(), heads)
+    }
+
+    /// The last line of each app, by file stem: an app's ID, or its [`router_stem`].
+    pub(crate) fn last_marks(&self) -> BTreeMap<String, Mark> {
+        self.inner.lock().last.clone()
+    }
+
+    /// The last line of one app.
+    pub(crate) fn last_mark(&self, app: &str) -> Option<Mark> {
+        self.inner.lock().last.get(app).copied()
     }
 
     /// Changes whenever a line of the app was written.
@@ -224,6 +258,16 @@ pub(super) fn file_stem(app: Option<&AppId>) -> String {
     app.map_or_else(|| NO_APP.to_owned(), ToString::to_string)
 }
 
+/// The router's lines about an app have their own files, so that requests cannot displace the app's output.
+pub(crate) fn router_stem(app: &str) -> String {
+    format!("{app}{ROUTER_SUFFIX}")
+}
+
+/// The ID of the app whose lines are in the files with this stem.
+pub(crate) fn app_of_stem(stem: &str) -> &str {
+    stem.strip_suffix(ROUTER_SUFFIX).unwrap_or(stem)
+}
+
 /// Numbers increase and times never decrease, because receivers store both.
 fn next_position(newest: Option<Position>, now: DateTime<Utc>) -> Position {
     let now = now.trunc_subsecs(6);
@@ -238,17 +282,18 @@ fn apps_in(dir: &Path) -> io::Result<BTreeSet<String>> {
     let names =
         fs::read_dir(dir)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let app = |name: String| {
-        let stem = name.strip_suffix(".log")?.get(..APP_ID)?;
-        stem.parse::<AppId>().ok().map(|app| app.to_string())
+        let (app, rest) = name.strip_suffix(".log")?.split_at_checked(APP_ID)?;
+        let app = app.parse::<AppId>().ok()?.to_string();
+        Some(if rest.starts_with(ROUTER_SUFFIX) { router_stem(&app) } else { app })
     };
     Ok(names.filter_map(app).collect())
 }
 
-/// Position of an app's last complete message.
-fn last_position(dir: &Path, stem: &str) -> io::Result<Option<Position>> {
+/// The place of an app's last complete message.
+fn last_mark(dir: &Path, stem: &str) -> io::Result<Option<Mark>> {
     let mut tail = Tail::open(dir, stem, Start::Recent(LAST_MESSAGE_SIZE))?;
     let mut last = None;
-    while tail.read(&mut |line| last = last.max(Position::parse(line)))? {}
+    while tail.read(&mut |line| last = Record::parse(line).map(|record| record.mark).or(last))? {}
     Ok(last)
 }
 

@@ -433,6 +433,7 @@ async fn event_of(host: &Host, job: &JobId, exit: Option<ExitRecord>) -> Event {
         None => Event::Failed { reason: "host: the job's supervisor was lost".to_owned() },
         Some(exit) => match exit.state {
             State::Exited => {
+                crate::usage::record_exit(host, job, exit.oom_kills).await;
                 let terms = terms(host, job).await;
                 let reason = terms.and_then(|terms| ending::reason(&exit, terms));
                 Event::Exited { status: exit.exit_status(), reason }

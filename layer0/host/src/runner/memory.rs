@@ -26,6 +26,12 @@ pub(super) fn size_build(job: &mut Job, capacity: Bytes) {
     }
 }
 
+/// A job's cgroups, which need not exist. `None` on a machine without cgroups.
+pub(crate) fn cgroup_of(host: &Host, job: &Job) -> Option<JobCgroup> {
+    let (prefix, partition) = (&host.config.cgroup_prefix, partition_of(job).ok()?);
+    CGROUPS.as_ref()?.job(prefix, partition.as_str(), job.id.as_str()).ok()
+}
+
 /// Watches one job's cgroup for thrashing.
 #[derive(Debug)]
 pub(super) struct MemoryWatch {
@@ -38,10 +44,9 @@ pub(super) struct MemoryWatch {
 impl MemoryWatch {
     /// `None` on a machine without cgroups.
     pub(super) fn new(host: &Host, job: &Job) -> Option<Self> {
-        let (prefix, partition) = (&host.config.cgroup_prefix, partition_of(job).ok()?);
         let process_type = job.meta("flynn-controller.type").filter(|name| !name.is_empty());
         Some(Self {
-            cgroup: CGROUPS.as_ref()?.job(prefix, partition.as_str(), job.id.as_str()).ok()?,
+            cgroup: cgroup_of(host, job)?,
             detector: StarvationDetector::new(host.limits(job).memory),
             process_type: process_type.map(str::to_owned),
             next: Instant::now(),

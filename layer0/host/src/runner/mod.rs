@@ -32,6 +32,7 @@ pub(crate) use adopt::adopt_all;
 use cleanup::CleanUpError;
 use follow::End;
 pub(crate) use follow::wire_stream;
+pub(crate) use memory::cgroup_of;
 pub(crate) use prepare::{describe_running, watched};
 use pump::LogStart;
 pub(crate) use stop::{StopError, shut_down, stop, stop_all};

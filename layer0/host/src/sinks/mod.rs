@@ -1,9 +1,10 @@
 //! Sinks: where the host sends its jobs' log lines. Sinks that were added over HTTP are stored;
 //! those of the cluster's log aggregators follow discoverd. Each has a task of its own, so that a
-//! slow receiver delays no other.
+//! slow receiver delays no other. Receivers outside the platform are [`Drains`].
 
 mod aggregator;
 mod aggregators;
+mod drains;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,17 +21,18 @@ use crate::store::{SINKS, Store, StoreError};
 
 use aggregator::Aggregator;
 pub(crate) use aggregators::follow_aggregators;
+pub(crate) use drains::{Drains, check as check_syslog_drain};
 
 /// How long the event about a job's end waits until its last lines are sent. Slower receivers get
 /// them later.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of sinks: each has a connection and reads all log files.
+/// Maximum number of aggregators: each has a connection and reads all log files.
 const MAX_SINKS: usize = 64;
 
 /// Why a sink is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SinkError {
-    #[error("must be logaggregator: this host sends lines to log aggregators only")]
+    #[error("must be logaggregator or syslog")]
     Kind,
     #[error("needs an address: {{\"addr\":\"IP:PORT\"}}")]
     Config,

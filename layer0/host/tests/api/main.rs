@@ -4,7 +4,9 @@
 
 mod captures;
 mod credential;
+mod drains;
 mod jobs;
+mod log_search;
 mod members;
 mod mock_host;
 mod registration;

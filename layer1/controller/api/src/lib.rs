@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod alert;
 mod app;
 mod app_info;
 mod artifact;
@@ -18,6 +19,7 @@ mod client;
 mod cluster_key;
 mod database;
 mod deployment;
+mod drain;
 mod event;
 mod exec;
 mod formation;
@@ -44,6 +46,7 @@ pub use accounts::{
     REASON_TOTP_REQUIRED, REASON_UNVERIFIED_USER, Team, Token, TotpCode, TotpEnrollment, User,
     Whoami,
 };
+pub use alert::{Alert, AlertChannel, AlertChannelType, AlertMessage, AlertStatus, NewAlertChannel};
 pub use app::{
     App, AppDeletion, AppDeletionEvent, AppGarbageCollection, AppGarbageCollectionEvent,
     AppRelease, AppUpdate, DEFAULT_TEAM, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED,
@@ -64,6 +67,7 @@ pub use database::{
     DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
 };
 pub use deployment::{Deployment, DeploymentEvent, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS};
+pub use drain::{DRAIN_FORMATS, Drain, EgressNetwork, NewDrain, Sink};
 pub use event::{Event, EventFilter, EventType};
 pub use exec::{CopyDirection, NewCopy, NewExec};
 pub use formation::{

@@ -56,6 +56,10 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     tracing::info!("ready");
     let activity = crate::activity::keep_sending(controller.clone());
     controller.tasks().spawn_until_stop("activity", activity);
+    let forwarding = crate::activity::drains::keep_forwarding(controller.clone());
+    controller.tasks().spawn_until_stop("activity for drains", forwarding);
+    let drains = crate::drains::keep_distributing(controller.clone());
+    controller.tasks().spawn_until_stop("drains", drains);
     let deletions = retention::keep_deleting(controller.clone());
     controller.tasks().spawn_until_stop("retention", deletions);
 }

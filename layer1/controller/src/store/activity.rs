@@ -1,10 +1,12 @@
 //! Reads the events that appear in apps' logs, with the release that each refers to.
 
+use std::collections::BTreeMap;
+
 use controller_api::{EventType, Restart, Timestamp};
 use kit_ids::AppId;
 use kit_pg::Row;
 
-use super::{Db, all, rows};
+use super::{Db, all, execute, first, rows};
 use crate::error::Result;
 
 /// An event about a deployment, the current release, a formation or a job.
@@ -59,4 +61,23 @@ fn from_row(row: &Row) -> Result<Activity> {
         is_rollback: row.try_get("is_rollback")?,
         restart: rows::maybe_json(row, "restart")?,
     })
+}
+
+/// When the first drain of each app was created. The key `None` is for drains of all apps.
+pub(crate) async fn drained_since(db: &impl Db) -> Result<BTreeMap<Option<AppId>, Timestamp>> {
+    let query = "SELECT app_id::text AS app_id, min(created_at) AS since FROM drains GROUP BY 1";
+    let read = |row: &Row| Ok((rows::maybe(row, "app_id")?, rows::time(row, "since")?));
+    Ok(all(db, query, &[], read).await?.into_iter().collect())
+}
+
+/// Locks the ID of the last event that was forwarded to drains. `None` if another controller has the lock.
+pub(crate) async fn lock_forwarded(tx: &impl Db) -> Result<Option<i64>> {
+    // A controller that is paused or partitioned loses the lock.
+    execute(tx, "SET LOCAL idle_in_transaction_session_timeout = '60s'", &[]).await?;
+    let query = "SELECT event_id FROM forwarded_activity FOR UPDATE SKIP LOCKED";
+    first(tx, query, &[], |row| Ok(row.try_get("event_id")?)).await
+}
+
+pub(crate) async fn set_forwarded(tx: &impl Db, event: i64) -> Result<()> {
+    execute(tx, "UPDATE forwarded_activity SET event_id = $1", &[&event]).await
 }

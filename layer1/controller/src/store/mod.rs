@@ -21,6 +21,8 @@ pub(crate) mod change;
 pub(crate) mod cluster_keys;
 pub(crate) mod deployments;
 pub(crate) mod desired;
+pub(crate) mod drains;
+pub(crate) mod egress;
 pub(crate) mod events;
 pub(crate) mod formations;
 pub(crate) mod grants;
@@ -80,6 +82,8 @@ pub(crate) const MIGRATIONS: Migrations = &[
     ("V17__resource_owners", include_str!("../../migrations/V17__resource_owners.sql")),
     ("V18__quotas", include_str!("../../migrations/V18__quotas.sql")),
     ("V19__cluster_keys", include_str!("../../migrations/V19__cluster_keys.sql")),
+    ("V20__drains", include_str!("../../migrations/V20__drains.sql")),
+    ("V25__forwarded_activity", include_str!("../../migrations/V25__forwarded_activity.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

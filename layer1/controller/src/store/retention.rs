@@ -65,6 +65,13 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF tokens SKIP LOCKED)",
     ),
     (
+        "drains of deleted apps",
+        Age::EventWait,
+        "DELETE FROM drains WHERE id IN ( \
+           SELECT drains.id FROM apps JOIN drains ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF drains SKIP LOCKED)",
+    ),
+    (
         "invitations of deleted apps",
         Age::EventWait,
         "DELETE FROM invitations WHERE id IN ( \

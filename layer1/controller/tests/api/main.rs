@@ -17,6 +17,7 @@ mod chains;
 mod cluster_key;
 mod databases;
 mod deploys;
+mod drains;
 mod engines;
 mod event_rights;
 mod examples;

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod certificate;
+mod counters;
 mod domain;
 mod event;
 mod maintenance;
@@ -16,6 +17,10 @@ mod settings;
 mod time;
 
 pub use certificate::{Certificate, CertificateId, CertificateProblem, PrivateKeyPem};
+pub use counters::{
+    LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, RequestCounts, RouteCounters, RouterCounters,
+    STATUS_CLASSES,
+};
 pub use domain::{DomainName, DomainProblem};
 pub use event::{Backend, Event, EventKind, UnknownEventKind};
 pub use maintenance::Maintenance;

@@ -84,6 +84,9 @@ pub struct Route {
     /// HTTP: whether requests are logged in the app's log. An update without this member keeps the old value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_requests: Option<bool>,
+    /// HTTP: whether the route's app has router lines, which replace those of `log_requests`. Set by the controller.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub router_log: bool,
     /// HTTP: redirects, limits and access. An update without this member keeps the old value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<HttpSettings>,
@@ -141,6 +144,7 @@ impl Route {
             disable_keep_alives: false,
             upgrades: None,
             log_requests: None,
+            router_log: false,
             settings: None,
             redirect_to: None,
             strip_prefix: None,

@@ -11,6 +11,7 @@ use routes::{Domain, Matcher, PathPrefix, Reason, Redirect, Rule, Table};
 use rustls::sign::CertifiedKey;
 
 use crate::certificates::certified_key;
+use crate::counters::{Counters, RouteCounter};
 use crate::service::Service;
 use crate::table::{Challenge, MaintenancePage, RouteTable, Target};
 
@@ -39,6 +40,7 @@ impl TableBuilder {
         &mut self,
         routes: impl Iterator<Item = &'a Arc<Route>>,
         service: impl Fn(&str) -> Option<Arc<Service>>,
+        counters: &Counters,
     ) -> BuiltTable {
         let mut routes: Vec<&Route> = routes.map(Arc::as_ref).collect();
         // Of two routes with the same match the last one wins. That is the oldest one whose domain is stored
@@ -75,7 +77,10 @@ impl TableBuilder {
                 None
             });
             match rule(route, &id, &service) {
-                Ok((rule, service)) => rules.push((rule, target(route, service, certificate))),
+                Ok((rule, service)) => {
+                    let counter = counters.for_route(&id, route);
+                    rules.push((rule, target(route, service, certificate, counter)));
+                }
                 Err(reason) => {
                     problems.push(routes::Problem { id: id.clone(), reason }.to_string());
                     unserved.insert(id);
@@ -136,6 +141,7 @@ fn target(
     route: &Route,
     service: Arc<Service>,
     certificate: Option<Arc<CertifiedKey>>,
+    counter: Arc<RouteCounter>,
 ) -> Arc<Target> {
     let Route { leader, sticky, disable_keep_alives, .. } = *route;
     let app = route.parent_ref.rsplit('/').next().unwrap_or_default().to_owned();
@@ -156,13 +162,15 @@ fn target(
         disable_keep_alives,
         upgrades,
         app,
-        log_requests,
+        log_requests: log_requests && !route.router_log,
+        router_log: route.router_log,
         certificate,
         settings: route.settings.clone().filter(|settings| !settings.is_default()),
         challenge: challenge(route),
         redirect,
         strip,
         maintenance,
+        counter,
     })
 }
 

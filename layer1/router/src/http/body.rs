@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 
 use super::request::allowed_trailers;
 use super::request_log::AccessLogEntry;
+use super::router_line::RouterLine;
 use crate::admission::RequestPermits;
 use crate::connection::BusyGuard;
 use crate::pool::Sender;
@@ -27,6 +28,7 @@ pub(crate) struct ReplyBody {
     _permits: Option<Arc<RequestPermits>>,
     /// Written when the response has ended.
     _log_entry: Option<AccessLogEntry>,
+    _router_line: Option<Box<RouterLine>>,
 }
 
 #[derive(Debug)]
@@ -45,7 +47,7 @@ impl ReplyBody {
     }
 
     fn of(source: Source) -> Self {
-        Self { source, progress: None, _busy: None, _permits: None, _log_entry: None }
+        Self { source, progress: None, _busy: None, _permits: None, _log_entry: None, _router_line: None }
     }
 
     /// Marks the client's connection as busy until the body has ended.
@@ -66,6 +68,11 @@ impl ReplyBody {
     /// Writes the entry when the body has ended.
     pub(super) fn with_log_entry(self, log_entry: Option<AccessLogEntry>) -> Self {
         Self { _log_entry: log_entry, ..self }
+    }
+
+    /// Writes the line when the body has ended.
+    pub(super) fn with_router_line(self, line: Box<RouterLine>) -> Self {
+        Self { _router_line: Some(line), ..self }
     }
 
     /// Removes the text of the router's own response.

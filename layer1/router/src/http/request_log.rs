@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use ::http::header::ACCEPT;
 use ::http::{HeaderValue, Method, Request, StatusCode, Uri};
+use host_api::PlatformSource;
 use kit_clock::Mono;
-use kit_syslog::Stream;
 
 use super::gateway_error::GatewayError;
 use crate::table::Target;
 use crate::worker::Worker;
 
 /// Longer paths are truncated to this length.
-const MAX_PATH: usize = 1000;
+pub(super) const MAX_PATH: usize = 1000;
 
 /// A request as log lines and error pages name it. Its parts are shared with the request, not copied.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestInfo {
-    method: Method,
-    uri: Uri,
+    pub(super) method: Method,
+    pub(super) uri: Uri,
     id: HeaderValue,
     accept: Option<HeaderValue>,
 }
@@ -82,7 +82,7 @@ impl Drop for AccessLogEntry {
         let service = &target.service.name;
         let (status, id) = (status.as_u16(), info.id.to_str().unwrap_or_default());
         let line = format!("{status} {info} duration={took}ms service={service} request_id={id}");
-        worker.shared.app_log.write(&target.app, Stream::Stdout, line);
+        worker.shared.app_log.write(&target.app, PlatformSource::Router, line);
     }
 }
 
@@ -107,5 +107,5 @@ pub(super) fn log_failure(
     let why = failure.of(&target.service);
     let id = info.id.to_str().unwrap_or_default();
     let line = format!("503 {info}: {why}; request_id={id}{others}");
-    worker.shared.app_log.write(&target.app, Stream::Stderr, line);
+    worker.shared.app_log.write(&target.app, PlatformSource::RouterError, line);
 }

@@ -10,7 +10,7 @@ use crate::support::*;
 const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 
 /// An aggregator that records all lines.
-async fn aggregator() -> (Backend, Arc<Mutex<String>>) {
+pub(crate) async fn aggregator() -> (Backend, Arc<Mutex<String>>) {
     let text = Arc::new(Mutex::new(String::new()));
     let kept = text.clone();
     let backend = Backend::script(move |mut connection| {

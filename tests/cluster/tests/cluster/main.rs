@@ -12,6 +12,7 @@ mod database_backups;
 mod deploys;
 mod dockerfile;
 mod doctor;
+mod drains;
 mod engines;
 mod examples;
 mod exec;

@@ -4,12 +4,14 @@
 //! as in the original client.
 
 mod accounts;
+mod alerts;
 mod apps;
 mod audit;
 mod authorize;
 mod cluster_key;
 mod databases;
 mod deployments;
+mod drains;
 mod exec;
 mod jobs;
 mod path;

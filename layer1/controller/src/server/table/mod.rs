@@ -11,6 +11,7 @@ mod authorize;
 mod cluster;
 mod cluster_key;
 mod databases;
+mod drains;
 mod jobs;
 mod quotas;
 mod releases;
@@ -43,6 +44,7 @@ pub(super) fn topics() -> Vec<Topic> {
         resources::topic(),
         databases::topic(),
         volumes::topic(),
+        drains::topic(),
         transfer::topic(),
         accounts::topic(),
         users::topic(),

@@ -10,7 +10,7 @@ use super::case::{Case, case};
 const JSON: &str = "application/json";
 
 pub(super) fn all() -> Vec<Case> {
-    let topics = [apps, releases, processes, routes, resources, volumes, accounts, teams, cluster];
+    let topics = [apps, releases, processes, routes, resources, volumes, drains, accounts, teams, cluster];
     topics.into_iter().flat_map(|topic: fn() -> Vec<Case>| topic()).collect()
 }
 
@@ -253,6 +253,28 @@ fn teams() -> Vec<Case> {
         case("GET /cluster-admins", ClusterAdmin),
         case("PUT /cluster-admins/$user", ClusterAdmin).body(r#"{"role": "cluster-admin"}"#),
         case("DELETE /cluster-admins/person@example.com", ClusterAdmin),
+    ]
+}
+
+fn drains() -> Vec<Case> {
+    let drain = r#"{"url": "https://198.51.100.7/SECRET-new", "headers": {"key": "SECRET-new"}}"#;
+    let sink = r#"{"kind": "syslog", "config": {"url": "syslog://198.51.100.7", "template": "SECRET-new"}}"#;
+    let existing = super::world::SINK;
+    vec![
+        case("GET /apps/$app/drains", Admin),
+        case("POST /apps/$app/drains", Admin).body(drain),
+        case("DELETE /apps/$app/drains/$drain", Admin),
+        case("GET /drains", ClusterAdmin),
+        case("POST /drains", ClusterAdmin).body(drain),
+        case(&format!("DELETE /drains/{existing}"), ClusterAdmin),
+        case("GET /sinks", ClusterAdmin),
+        case("GET /sinks?since=2020-01-01T00:00:00Z", ClusterAdmin).stream_until(r#""id":"""#),
+        case("POST /sinks", ClusterAdmin).body(sink),
+        case(&format!("GET /sinks/{existing}"), ClusterAdmin),
+        case(&format!("DELETE /sinks/{existing}"), ClusterAdmin),
+        case("GET /egress/networks", ClusterAdmin),
+        case("POST /egress/networks", ClusterAdmin).body(r#"{"network": "10.2.0.0/16"}"#),
+        case("DELETE /egress/networks?network=10.1.0.1", ClusterAdmin),
     ]
 }
 

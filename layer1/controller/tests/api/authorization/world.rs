@@ -22,6 +22,7 @@ const PROVIDER_PASSWORD: &str = "SECRET-provider";
 /// The digest of a route's password.
 const DIGEST: &str = "d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e";
 pub(super) const PASSWORD_HASH: &str = "$argon2id$";
+pub(super) const SINK: &str = "51515151-0000-4000-8000-000000000001";
 
 /// The names and IDs of an app's objects, by the placeholder that stands for them in requests.
 pub(super) type Objects = BTreeMap<&'static str, String>;
@@ -70,7 +71,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("event", "987654321".to_owned()),
     ]);
     let with_ids =
-        "artifact release old_release deployment volume route resource source token invitation";
+        "artifact release old_release deployment volume route resource source token invitation drain";
     objects.extend(with_ids.split(' ').map(|name| (name, uuid())));
     objects
 }
@@ -112,6 +113,10 @@ impl World {
             let url = format!("http://user:{PROVIDER_PASSWORD}@{addr}/db?key={PROVIDER_PASSWORD}");
             server.post("/providers", &json!({"name": name, "url": url}).to_string()).await.json();
         }
+        let config = json!({"url": "syslog://198.51.100.8", "template": PROVIDER_PASSWORD});
+        let sink = json!({"id": SINK, "kind": "syslog", "config": config});
+        server.post("/sinks", &sink.to_string()).await.field("id");
+        server.post("/egress/networks", r#"{"network": "10.1.0.1"}"#).await.field("network");
         kit_tls::install_provider();
         let now = kit_clock::Wall::from_epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap());
         let validity = kit_tls::Validity::starting(now, Duration::from_secs(3600));
@@ -286,6 +291,11 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
         call("DELETE /apps/$app/volumes?type=web&path=/removed", Value::Null).await;
         call(&format!("DELETE /providers/postgres/resources/{removed}"), Value::Null).await;
     }
+    let drain = format!(
+        "INSERT INTO drains (id, app_id, format, url) \
+         VALUES ('$drain', '$app_id', 'json', 'https://198.51.100.8/{PROVIDER_PASSWORD}')"
+    );
+    server.sql(&fill_with(&drain, objects)).await;
     let client = server.database.pool().client().await.unwrap();
     let event = "SELECT max(id)::text FROM events WHERE object_type = 'release'";
     objects.insert("event", client.query_one(event, &[]).await.unwrap().get(0));

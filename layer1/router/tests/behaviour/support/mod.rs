@@ -117,11 +117,19 @@ impl Router {
     }
 
     pub(crate) async fn start_with(change: impl FnOnce(&mut Config)) -> Self {
+        Self::start_on(None, change).await
+    }
+
+    /// A router with a client of its host's API.
+    pub(crate) async fn start_on(
+        host: Option<kit_http::Client>,
+        change: impl FnOnce(&mut Config),
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path().to_owned());
         change(&mut config);
         let (sources, tasks) = (Arc::new(Sources::default()), Tasks::root("test"));
-        let deps = Deps::new(sources.clone(), sources.clone());
+        let deps = Deps { host, ..Deps::new(sources.clone(), sources.clone()) };
         let running = router::start(config, deps, &tasks).await.unwrap();
         Self { sources, running, tasks, _dir: dir }
     }

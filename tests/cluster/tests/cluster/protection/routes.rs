@@ -20,6 +20,7 @@ pub(super) enum Effect {
 use Effect::{Destructive, Safe};
 
 const CREATES: Effect = Safe("it only adds an object");
+const EXPORT: Effect = Safe("the platform does not depend on what it sends out");
 const DATABASE: Effect =
     Safe("the database servers refuse it unless it loses nothing, or the loss is accepted");
 
@@ -151,6 +152,14 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/databases/{service}/failover", DATABASE),
     ("POST", "/databases/{service}/alone", DATABASE),
     ("POST", "/databases/{service}/restores", CREATES),
+    ("POST", "/apps/{app}/drains", CREATES),
+    ("DELETE", "/apps/{app}/drains/{id}", EXPORT),
+    ("POST", "/drains", CREATES),
+    ("DELETE", "/drains/{id}", EXPORT),
+    ("POST", "/sinks", CREATES),
+    ("DELETE", "/sinks/{id}", EXPORT),
+    ("POST", "/egress/networks", CREATES),
+    ("DELETE", "/egress/networks", EXPORT),
 ];
 
 pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {

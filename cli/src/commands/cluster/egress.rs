@@ -1,0 +1,52 @@
+//! `flynn cluster egress`: the private networks that drains, alerts and metrics may be sent to.
+
+use crate::commands::drain::failed;
+use crate::context::Context;
+use crate::error::Result;
+
+#[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(super) struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Allow a private network for all apps
+    ///
+    /// The cluster's hosts, its job network and link-local addresses stay closed.
+    Allow {
+        /// A network such as 10.1.0.0/16, or one address
+        network: String,
+    },
+    /// Remove a network from the list
+    Remove {
+        /// The network, as it is listed
+        network: String,
+    },
+}
+
+pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let controller = context.controller()?;
+    match args.action {
+        None => {
+            let networks = controller.egress_networks().await.map_err(failed)?;
+            if args.json {
+                return context.json(&networks);
+            }
+            networks.iter().try_for_each(|allowed| context.stdout(&allowed.network))
+        }
+        Some(Action::Allow { network }) => {
+            let allowed = controller.allow_egress_network(&network).await.map_err(failed)?;
+            context.stderr(format!("Allowed {}.", allowed.network))
+        }
+        Some(Action::Remove { network }) => {
+            controller.remove_egress_network(&network).await.map_err(failed)?;
+            context.stderr(format!("Removed {network} from the allowed networks."))
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! `flynn drain`: lists, adds and removes the receivers of an app's log lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller_api::{ClientError, DRAIN_FORMATS, Drain, NewDrain};
+use kit_terminal::Table;
+
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::render::ago;
+
+/// Send the app's log lines to a syslog server or a logging service
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn drain [--all-apps] [--json]\n\
+        flynn drain add [--all-apps] [--format <format>] [--header <header>]... [--ca <file>] <url>\n\
+        flynn drain remove [--all-apps] <drain>")]
+pub(crate) struct Args {
+    /// Manage the drains that get the lines of all apps. Requires the role cluster-admin
+    #[arg(long, global = true)]
+    all_apps: bool,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Add a drain. It gets the lines that are written from now on
+    Add(Add),
+    /// Remove a drain
+    Remove {
+        /// Its ID, its token, or its URL as listed
+        drain: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Add {
+    /// What to send [default: syslog for a syslog URL, otherwise logplex]
+    #[arg(long, value_name = "format", value_parser = DRAIN_FORMATS)]
+    format: Option<String>,
+    /// An HTTP header as 'NAME: VALUE', or @FILE with one per line; @- reads stdin
+    #[arg(long = "header", short = 'H', value_name = "header")]
+    headers: Vec<String>,
+    /// Verify the receiver with the CA certificate in this PEM file
+    #[arg(long, value_name = "file")]
+    ca: Option<String>,
+    /// https://, http://, syslog+tls:// or syslog://. With -, stdin has the URL, and headers on
+    /// further lines
+    url: String,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if args.all_apps && context.names_app {
+        return Err(Error::msg("--all-apps cannot be used with -a"));
+    }
+    let (controller, app) = if args.all_apps {
+        (context.controller()?, None)
+    } else {
+        let (controller, app) = context.controller_and_app()?;
+        (controller, Some(app))
+    };
+    let app = app.as_deref();
+    match args.action {
+        None => {
+            let drains = controller.drains(app).await.map_err(failed)?;
+            if args.json { context.json(&drains) } else { list(&drains, context) }
+        }
+        Some(Action::Add(add)) => {
+            let drain = controller.create_drain(app, &read(add, context)?).await.map_err(failed)?;
+            if args.json {
+                return context.json(&drain);
+            }
+            let Drain { id, url, format, .. } = &drain;
+            context.stderr(format!("Added drain {id}, which sends {format} to {url}."))?;
+            warn(std::slice::from_ref(&drain), context)
+        }
+        Some(Action::Remove { drain }) => {
+            let drains = controller.drains(app).await.map_err(failed)?;
+            let id = &select(&drains, &drain)?.id;
+            let removed = controller.delete_drain(app, id).await.map_err(failed)?;
+            if args.json {
+                return context.json(&removed);
+            }
+            context.stderr(format!("Removed drain {id} to {}.", removed.url))
+        }
+    }
+}
+
+/// The error of a request about drains, sinks or allowed networks. A missing endpoint has no kind of object.
+pub(super) fn failed(error: ClientError) -> Error {
+    if error.missing_kind().is_some() {
+        return error.into();
+    }
+    if error.is_not_found() && error.api_code() != Some(kit_http::ErrorCode::ObjectNotFound) {
+        return Error::msg("this cluster does not support log drains").hint("update the cluster");
+    }
+    Error::from(error).plain()
+}
+
+fn read(add: Add, context: &mut Context<'_>) -> Result<NewDrain> {
+    let (mut url, mut lines) = (add.url, Vec::new());
+    if url == "-" {
+        lines = read_lines("-", context)?;
+        url = lines.remove(0);
+    }
+    for header in add.headers {
+        match header.strip_prefix('@') {
+            Some(file) => lines.extend(read_lines(file, context)?),
+            None => lines.push(header),
+        }
+    }
+    let mut headers = BTreeMap::new();
+    for line in &lines {
+        // The line is not repeated, because it may be a secret.
+        let (name, value) = line.split_once(':').ok_or_else(|| {
+            Error::msg("a header has no colon").hint("write it as --header 'NAME: VALUE'")
+        })?;
+        if headers.insert(name.trim().to_ascii_lowercase(), value.trim().to_owned()).is_some() {
+            return Err(Error::msg("two headers have the same name"));
+        }
+    }
+    let ca = add.ca.map(|file| context.read_text(&file)).transpose()?;
+    Ok(NewDrain { url, format: add.format, headers, ca })
+}
+
+/// The lines that are not blank: at least one.
+fn read_lines(file: &str, context: &mut Context<'_>) -> Result<Vec<String>> {
+    let text = context.read_text(file)?;
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let lines: Vec<String> = lines.map(str::to_owned).collect();
+    if lines.is_empty() {
+        return Err(Error::msg(format!("{} is empty", if file == "-" { "stdin" } else { file })));
+    }
+    Ok(lines)
+}
+
+/// The errors do not repeat `name`, which may be a URL with credentials.
+fn select<'a>(drains: &'a [Drain], name: &str) -> Result<&'a Drain> {
+    let is_named = |drain: &&Drain| {
+        let names = [drain.id.as_str(), drain.token.as_str(), drain.url.as_str()];
+        !name.is_empty() && names.contains(&name.trim_end_matches('/'))
+    };
+    let hint = "use an ID that `flynn drain` lists";
+    match drains.iter().filter(is_named).collect::<Vec<_>>()[..] {
+        [drain] => Ok(drain),
+        [] => Err(Error::msg("no drain has this ID, token or listed URL").hint(hint)),
+        _ => Err(Error::msg("several drains are listed with this URL").hint(hint)),
+    }
+}
+
+fn list(drains: &[Drain], context: &mut Context<'_>) -> Result<()> {
+    let header = ["ID", "URL", "FORMAT", "STATE", "SENT", "LAG", "DROPPED", "LAST ERROR"];
+    let (mut table, now) = (Table::with_header(&header), chrono::Utc::now());
+    for drain in drains {
+        let status = &drain.status;
+        let state = match (status.failing, drain.warnings.is_empty(), status.sent_lines) {
+            (true, ..) => "failing",
+            (false, false, _) => "incomplete",
+            (false, true, 0) => "waiting",
+            (false, true, _) => "ok",
+        };
+        let lag = match status.lag_lines {
+            0 => "0".to_owned(),
+            lines => format!("{lines} ({}s)", status.lag_seconds),
+        };
+        let error = status.last_error.as_ref().map(|error| {
+            let at = ago(status.last_error_at.map(|at| at.0), now).to_lowercase();
+            format!("{at}: {}", error.replace(char::is_control, " "))
+        });
+        table.row([
+            drain.id.clone(),
+            drain.url.clone(),
+            drain.format.clone(),
+            state.to_owned(),
+            status.sent_lines.to_string(),
+            lag,
+            status.dropped_lines.to_string(),
+            error.unwrap_or_else(|| "none".to_owned()),
+        ]);
+    }
+    context.print(&table.render())?;
+    warn(drains, context)
+}
+
+fn warn(drains: &[Drain], context: &mut Context<'_>) -> Result<()> {
+    let warnings: BTreeSet<_> = drains.iter().flat_map(|drain| &drain.warnings).collect();
+    warnings.into_iter().try_for_each(|warning| context.stderr(format!("warning: {warning}")))
+}

@@ -1,0 +1,111 @@
+//! Sends batches as HTTP requests, one at a time. A batch is retried unchanged until the receiver accepts or rejects it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use host_api::DrainFormat;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use kit_egress::{Egress, HttpClient};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use super::batch::Batch;
+use super::sender::{Batches, SendError, backoff, linger};
+use super::state::State;
+
+/// The longest `Retry-After` that is honored.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+pub(super) async fn send(
+    state: &State,
+    egress: &Egress,
+    batches: &Batches,
+    content_type: &'static str,
+) -> Result<Infallible, SendError> {
+    let drain = &state.drain;
+    let (url, ca) = (drain.url.parse()?, drain.ca.as_deref());
+    let mut client = HttpClient::new(egress.clone(), url, &drain.headers, ca)?;
+    // A notice about rejected lines is sent without waiting for more lines, but only once: it may be rejected too.
+    let mut is_notice_due = false;
+    loop {
+        if !is_notice_due {
+            state.wait_for_lines().await;
+        }
+        let batch = batches.read().await?;
+        let headers = headers(state, &batch, content_type)?;
+        let is_complete = deliver(state, &mut client, &headers, &batch).await;
+        is_notice_due = !is_complete && !batch.receipt.marks.is_empty();
+        linger(batch.is_full).await;
+    }
+}
+
+/// Returns false if the receiver rejected lines.
+async fn deliver(state: &State, client: &mut HttpClient, headers: &HeaderMap, batch: &Batch) -> bool {
+    let mut backoff = backoff();
+    loop {
+        match client.post_with(headers.clone(), batch.body.clone()).await {
+            Ok(response) => {
+                let is_otlp = state.drain.format == DrainFormat::Otlp;
+                let rejected = if is_otlp { rejected_records(&response) } else { 0 };
+                let rejected = rejected.min(batch.receipt.lines);
+                state.record_sent(&batch.receipt, rejected);
+                state.confirm_all();
+                if rejected > 0 {
+                    state.record_failure(&SendError::PartlyRejected(rejected));
+                }
+                return rejected == 0;
+            }
+            Err(error) => {
+                state.record_failure(&error);
+                if error.status().is_some_and(is_final) {
+                    state.record_rejected(&batch.receipt);
+                    state.confirm_all();
+                    return false;
+                }
+                tokio::time::sleep(backoff.next_delay().max(retry_after(&error))).await;
+            }
+        }
+    }
+}
+
+/// Whether sending the same request again is useless.
+fn is_final(status: StatusCode) -> bool {
+    status.is_client_error()
+        && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
+}
+
+fn retry_after(error: &kit_egress::Error) -> Duration {
+    let kit_egress::Error::Status { retry_after, .. } = error else { return Duration::ZERO };
+    retry_after.unwrap_or_default().min(MAX_RETRY_AFTER)
+}
+
+/// The count in an OTLP partial success. In JSON, a 64-bit number may be a string.
+fn rejected_records(response: &[u8]) -> u64 {
+    let response: Value = serde_json::from_slice(response).unwrap_or_default();
+    let count = &response["partialSuccess"]["rejectedLogRecords"];
+    count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0)
+}
+
+/// All formats have the Logplex headers, so that any receiver can recognize its drain and a retry.
+fn headers(state: &State, batch: &Batch, content_type: &'static str) -> Result<HeaderMap, SendError> {
+    let value = |text: &str| HeaderValue::from_str(text).map_err(|_| SendError::Token);
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert("logplex-msg-count", batch.count.into());
+    headers.insert("logplex-frame-id", value(&frame_id(state, batch))?);
+    if !state.drain.token.is_empty() {
+        headers.insert("logplex-drain-token", value(&state.drain.token)?);
+    }
+    Ok(headers)
+}
+
+/// Derived from the batch, so that a restarted daemon gives the same batch the same ID.
+fn frame_id(state: &State, batch: &Batch) -> String {
+    let mut digest = Sha256::new_with_prefix(format!("{} {} ", state.context.host, state.drain.id));
+    for (_, mark) in &batch.receipt.marks {
+        digest.update(mark.position.seq.to_be_bytes());
+    }
+    digest.update(&batch.body);
+    digest.finalize()[..16].iter().map(|byte| format!("{byte:02X}")).collect()
+}

@@ -1,0 +1,117 @@
+//! What the rules know about the cluster.
+
+use kit_clock::Wall;
+
+/// One entry for each source. `None` means that the source is unavailable, so its alerts stay as they are. A subject
+/// that an available source does not list has no problem.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub processes: Option<Vec<Process>>,
+    pub deployments: Option<Vec<FailedDeployment>>,
+    pub traffic: Option<Vec<Traffic>>,
+    pub certificates: Option<Vec<Certificate>>,
+    pub hosts: Option<Vec<Host>>,
+    /// Each replicated database that has had a failover, by service; `None` if its state is unknown.
+    pub failovers: Option<Vec<(String, Option<Failover>)>>,
+    pub backups: Option<Backups>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct App {
+    pub id: String,
+    pub name: String,
+}
+
+/// A process type with recent exits or waiting jobs.
+#[derive(Clone, Debug, Default)]
+pub struct Process {
+    pub app: App,
+    pub name: String,
+    /// How often one job, such as `web.1` and its replacements, crashed within [`crate::CRASH_WINDOW`]. Releases that
+    /// no longer run and out-of-memory kills do not count.
+    pub crashes: u32,
+    pub last_crash: Option<Exit>,
+    pub last_out_of_memory: Option<Exit>,
+    /// Whether a job is pending or starting.
+    pub is_waiting: bool,
+}
+
+/// An exit that nobody requested.
+#[derive(Clone, Debug)]
+pub struct Exit {
+    pub at: Wall,
+    pub reason: String,
+}
+
+/// An app's last finished deployment, which failed.
+#[derive(Clone, Debug)]
+pub struct FailedDeployment {
+    pub app: App,
+    pub id: String,
+    pub release: i64,
+    pub at: Wall,
+    pub reason: String,
+}
+
+/// An app's requests within [`crate::TRAFFIC_WINDOW`].
+#[derive(Clone, Debug, Default)]
+pub struct Traffic {
+    pub app: App,
+    pub requests: u64,
+    /// Responses with a 5xx status.
+    pub errors: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    /// The app and the ID of its route; `None` for the cluster certificate.
+    pub route: Option<(App, String)>,
+    pub domain: String,
+    pub not_before: Wall,
+    pub not_after: Wall,
+    pub is_automatic: bool,
+    pub renewal_error: Option<String>,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug)]
+pub struct Host {
+    pub id: String,
+    pub responds: bool,
+    pub is_draining: bool,
+    pub disk: Option<Disk>,
+}
+
+/// The file system of a host's data directory, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Disk {
+    pub total: u64,
+    pub free: u64,
+}
+
+/// A database's last failover.
+#[derive(Clone, Debug)]
+pub struct Failover {
+    pub at: Wall,
+    pub reason: String,
+    /// Whether the primary accepts writes and has its sync, if it needs one.
+    pub has_recovered: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Backups {
+    /// When the last cluster backup without errors completed, or else when the cluster was created.
+    pub protected_at: Wall,
+    /// The error of the last finished cluster backup.
+    pub last_error: Option<String>,
+    pub continuous: ContinuousBackup,
+}
+
+/// The continuous backup of PostgreSQL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ContinuousBackup {
+    Disabled,
+    Unavailable,
+    /// With its current errors.
+    Running(Vec<String>),
+}

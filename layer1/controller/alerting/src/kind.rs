@@ -1,0 +1,86 @@
+//! The kinds of alerts.
+
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    CrashLoop,
+    OutOfMemory,
+    DeploymentFailed,
+    ErrorRate,
+    CertificateExpiring,
+    DiskFull,
+    HostLost,
+    Failover,
+    BackupFailed,
+    BackupMissing,
+}
+
+impl Kind {
+    pub const ALL: [Self; 10] = [
+        Self::CrashLoop,
+        Self::OutOfMemory,
+        Self::DeploymentFailed,
+        Self::ErrorRate,
+        Self::CertificateExpiring,
+        Self::DiskFull,
+        Self::HostLost,
+        Self::Failover,
+        Self::BackupFailed,
+        Self::BackupMissing,
+    ];
+
+    /// The name in the database and in webhooks.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::CrashLoop => "crash-loop",
+            Self::OutOfMemory => "out-of-memory",
+            Self::DeploymentFailed => "deployment-failed",
+            Self::ErrorRate => "error-rate",
+            Self::CertificateExpiring => "certificate-expiring",
+            Self::DiskFull => "disk-full",
+            Self::HostLost => "host-lost",
+            Self::Failover => "failover",
+            Self::BackupFailed => "backup-failed",
+            Self::BackupMissing => "backup-missing",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
+    }
+
+    /// Why an alert of this kind is over.
+    pub fn resolution(self) -> &'static str {
+        match self {
+            Self::CrashLoop => "the process has stopped crashing",
+            Self::OutOfMemory => "the process has not run out of memory again",
+            Self::DeploymentFailed => "a later deployment succeeded, or the app was deleted",
+            Self::ErrorRate => "the rate of 5xx responses is low again",
+            Self::CertificateExpiring => "the certificate was replaced or is no longer used",
+            Self::DiskFull => "the disk has free space again, or the host was removed",
+            Self::HostLost => "the host responds again, or was removed",
+            Self::Failover => "the database has recovered, or was removed",
+            Self::BackupFailed | Self::BackupMissing => "backups succeed again, or were disabled",
+        }
+    }
+
+    /// How long a problem must last before the alert fires, and how long it must be over before the alert is
+    /// resolved. Rules that look at a window of time need no delay.
+    pub(crate) fn delays(self) -> (Duration, Duration) {
+        match self {
+            Self::CrashLoop
+            | Self::OutOfMemory
+            | Self::DeploymentFailed
+            | Self::CertificateExpiring
+            | Self::Failover => (Duration::ZERO, Duration::ZERO),
+            Self::ErrorRate => (Duration::ZERO, 5 * MINUTE),
+            Self::HostLost => (MINUTE, MINUTE),
+            Self::DiskFull => (MINUTE, 5 * MINUTE),
+            Self::BackupFailed => (2 * MINUTE, 2 * MINUTE),
+            Self::BackupMissing => (15 * MINUTE, Duration::ZERO),
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Alert rules. [`evaluate`] turns [`Facts`] into [`Readings`], and [`advance`] applies those to the stored states.
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod facts;
+mod kind;
+mod retry;
+mod rules;
+mod state;
+
+pub use facts::{
+    App, Backups, Certificate, ContinuousBackup, Disk, Exit, Facts, FailedDeployment, Failover,
+    Host, Process, Traffic,
+};
+pub use kind::Kind;
+pub use retry::retry_delay;
+pub use rules::{CRASH_WINDOW, MEMORY_WINDOW, TRAFFIC_WINDOW, evaluate};
+pub use state::{Key, Notice, Problem, Readings, State, States, advance};

@@ -1,0 +1,155 @@
+//! Each rule on both sides of its thresholds.
+
+use super::*;
+use crate::{Exit, Notice, States, advance};
+
+const NOW: u64 = 1000 * DAY;
+
+fn ago(seconds: u64) -> Wall {
+    Wall::from_epoch(Duration::from_secs(NOW - seconds))
+}
+
+fn shop() -> App {
+    App { id: "1".to_owned(), name: "shop".to_owned() }
+}
+
+fn show(reading: Reading) -> String {
+    let Bad(problem) = reading else { return format!("{reading:?}") };
+    format!("{} | {} | {}", problem.summary, problem.cause, problem.command)
+}
+
+fn process(crashes: u32, seconds: u64) -> Process {
+    let last_crash = Some(Exit { at: ago(seconds), reason: "exited with\nstatus 1".to_owned() });
+    Process { app: shop(), name: "web".to_owned(), crashes, last_crash, ..Process::default() }
+}
+
+#[test]
+fn processes_alert_until_they_are_stable() {
+    let read = |process| show(crash_loop(&process, ago(0)));
+    assert_eq!(
+        read(process(3, 299)),
+        "shop: process web keeps crashing | 3 crashes in 10 minutes; last: exited with status 1 | \
+         flynn -a shop log -t web -n 100"
+    );
+    assert_eq!([read(process(2, 0)), read(process(9, 300))], ["Marginal", "Good"]);
+    assert_eq!(read(Process { is_waiting: true, ..process(9, 300) }), "Marginal");
+    let hostile = read(Process { name: "a;reboot".to_owned(), ..process(3, 0) });
+    assert!(hostile.ends_with("log -t TYPE -n 100"), "{hostile}");
+    let killed = |seconds| {
+        let last_out_of_memory = process(0, seconds).last_crash;
+        show(out_of_memory(&Process { last_out_of_memory, ..process(0, 0) }, ago(0)))
+    };
+    assert!(killed(1799).ends_with("flynn -a shop limit set web memory=SIZE"));
+    assert_eq!(killed(1800), "Good");
+}
+
+#[test]
+fn error_rates_need_enough_errors() {
+    let read = |errors, requests| show(error_rate(&Traffic { app: shop(), requests, errors }));
+    assert!(read(10, 200).contains("10 of 200 requests (5%) got a 5xx response in 5 minutes"));
+    assert_eq!([read(9, 9), read(10, 201), read(10, 500)], ["Marginal"; 3]);
+    assert_eq!([read(10, 501), read(0, 0)], ["Good"; 2]);
+}
+
+#[test]
+fn certificates_alert_late_in_their_lifetime() {
+    let read = |lifetime: u64, remaining: u64| {
+        let expiring = Certificate {
+            route: Some((shop(), "7".to_owned())),
+            domain: "a.test".to_owned(),
+            not_before: ago(lifetime * DAY),
+            not_after: ago(0),
+            is_automatic: true,
+            renewal_error: Some("no DNS".to_owned()),
+        };
+        show(certificate(&expiring, ago(remaining * DAY)))
+    };
+    assert_eq!([read(90, 22), read(6, 2)], ["Good"; 2]);
+    assert_eq!(
+        read(90, 20),
+        "shop: the certificate of a.test is expiring | it expires in 20 days; its renewal failed: no DNS | \
+         flynn -a shop route update http/7 --auto-certificate"
+    );
+    assert!(read(6, 0).contains("it has expired"));
+}
+
+#[test]
+fn disks_have_two_thresholds() {
+    let read = |free: u64, total: u64| disk_full("h", Disk { total: total << 30, free: free << 30 });
+    for (free, total) in [(1, 20), (3, 100), (19, 1000)] {
+        assert!(matches!(read(free, total), Bad(_)), "{free} of {total}");
+    }
+    assert_eq!([read(2, 20), read(5, 100), read(29, 1000)], [Marginal, Marginal, Marginal]);
+    assert_eq!([read(3, 20), read(6, 100), read(30, 1000)], [Good, Good, Good]);
+}
+
+#[test]
+fn failovers_last_until_the_database_has_recovered() {
+    let read = |seconds, has_recovered| {
+        let last = Failover { at: ago(seconds), reason: "why".to_owned(), has_recovered };
+        show(failover("postgres", &last, ago(0)))
+    };
+    let firing = "database postgres has failed over | why | flynn pg status";
+    assert_eq!([read(599, true), read(600, false)], [firing; 2]);
+    assert_eq!([read(600, true), read(HOUR, false)], ["Good", "Marginal"]);
+}
+
+#[test]
+fn an_unavailable_source_resolves_nothing() {
+    let host = |id: &str, responds, is_draining, disk| Host {
+        id: id.to_owned(),
+        responds,
+        is_draining,
+        disk,
+    };
+    let (id, reason) = ("d".to_owned(), "why".to_owned());
+    let backups = |days, last_error, continuous| {
+        Some(Backups { protected_at: ago(days * DAY), last_error, continuous })
+    };
+    let bad = Facts {
+        processes: Some(vec![process(3, 0)]),
+        deployments: Some(vec![FailedDeployment { app: shop(), id, release: 2, at: ago(0), reason }]),
+        hosts: Some(vec![
+            host("lost", false, false, None),
+            host("drained", false, true, None),
+            host("full", true, false, Some(Disk { total: 100, free: 0 })),
+        ]),
+        backups: backups(3, Some("why".to_owned()), ContinuousBackup::Unavailable),
+        ..Facts::default()
+    };
+    let mut states = States::new();
+    // Two rounds that are further apart than any delay.
+    let mut run = |facts: &Facts, hour: u64| {
+        let mut all = Vec::new();
+        for seconds in [0, 20 * MINUTE] {
+            let now = Wall::from_epoch(Duration::from_secs(NOW + hour * HOUR + seconds));
+            let (next, notices) = advance(&states, &evaluate(facts, ago(0)), now);
+            states = next;
+            let sign = |notice| if notice == Notice::Firing { '+' } else { '-' };
+            let show = |(key, notice): (Key, Notice)| {
+                format!("{}{}/{}", sign(notice), key.kind.as_str(), key.subject)
+            };
+            all.extend(notices.into_iter().map(show));
+        }
+        all.join(" ")
+    };
+    assert_eq!(
+        run(&bad, 0),
+        "+crash-loop/web +deployment-failed/ +disk-full/full +host-lost/lost +backup-failed/cluster \
+         +backup-missing/cluster +backup-missing/postgres"
+    );
+    assert_eq!(run(&bad, 1), "");
+    assert_eq!(run(&Facts::default(), 2), "");
+    let good = Facts {
+        processes: Some(Vec::new()),
+        deployments: Some(Vec::new()),
+        hosts: Some(vec![host("lost", true, false, None), host("full", true, false, None)]),
+        backups: backups(2, None, ContinuousBackup::Running(Vec::new())),
+        ..Facts::default()
+    };
+    assert_eq!(
+        run(&good, 3),
+        "-crash-loop/web -deployment-failed/ -backup-missing/cluster -backup-missing/postgres \
+         -host-lost/lost -backup-failed/cluster"
+    );
+}

@@ -1,0 +1,190 @@
+//! Counts the requests of each HTTP route by status class and latency. The counters start at zero with the process;
+//! log aggregators poll them and keep the totals (docs/adr/0027-metrics-collection.md).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use ::http::StatusCode;
+use kit_ids::RouteId;
+use kit_tasks::Tasks;
+use parking_lot::Mutex;
+use router_api::{
+    LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, RequestCounts, Route, RouteCounters, RouteKind,
+    RouterCounters, STATUS_CLASSES,
+};
+use tokio::sync::mpsc;
+
+/// How often a router that is shutting down reports its counters, since it may be killed before it is done.
+const DRAINING_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a report may delay the router's exit.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The counters of all routes.
+#[derive(Debug)]
+pub(crate) struct Counters {
+    instance: String,
+    workers: usize,
+    routes: Mutex<BTreeMap<RouteId, Entry>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    app: String,
+    service: String,
+    counter: Arc<RouteCounter>,
+}
+
+/// The counters of one route. Each worker has its own, allocated at its first request.
+#[derive(Debug)]
+pub(crate) struct RouteCounter {
+    since: Instant,
+    shards: Box<[OnceLock<Box<Shard>>]>,
+}
+
+/// Aligned so that workers share no cache line.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Shard {
+    by_class: [AtomicU64; STATUS_CLASSES.len()],
+    latency_sum_micros: AtomicU64,
+    by_latency: [AtomicU64; LATENCY_BUCKETS],
+}
+
+impl RouteCounter {
+    fn new(workers: usize) -> Self {
+        Self { since: Instant::now(), shards: (0..workers).map(|_| OnceLock::new()).collect() }
+    }
+
+    /// Counts a request. Statuses from 600 on count as 5xx, as RFC 9110 says.
+    pub(crate) fn record(&self, worker: usize, status: StatusCode, latency: Duration) {
+        let Some(shard) = self.shards.get(worker) else { return };
+        let shard = shard.get_or_init(Box::default);
+        let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
+        let class = usize::from(status.as_u16() / 100).clamp(1, STATUS_CLASSES.len()) - 1;
+        let bucket = LATENCY_BOUNDS_MICROS.iter().take_while(|bound| **bound < micros).count();
+        shard.by_class[class].fetch_add(1, Ordering::Relaxed);
+        shard.by_latency[bucket].fetch_add(1, Ordering::Relaxed);
+        shard.latency_sum_micros.fetch_add(micros, Ordering::Relaxed);
+    }
+
+    fn read(&self) -> RequestCounts {
+        let mut sum = RequestCounts::default();
+        for shard in self.shards.iter().filter_map(OnceLock::get) {
+            let classes = sum.by_class.iter_mut().zip(&shard.by_class);
+            let buckets = sum.by_latency.iter_mut().zip(&shard.by_latency);
+            let latency = (&mut sum.latency_sum_micros, &shard.latency_sum_micros);
+            for (total, count) in classes.chain(buckets).chain([latency]) {
+                *total += count.load(Ordering::Relaxed);
+            }
+        }
+        sum
+    }
+}
+
+impl Counters {
+    pub(crate) fn new(workers: usize) -> Self {
+        let instance = format!("{:016x}", rand::random::<u64>());
+        Self { instance, workers: workers.max(1), routes: Mutex::default() }
+    }
+
+    /// The counter of a route, which is the same in every table. TCP routes get one that is never reported.
+    pub(crate) fn for_route(&self, id: &RouteId, route: &Route) -> Arc<RouteCounter> {
+        if route.kind == RouteKind::Tcp {
+            return Arc::new(RouteCounter::new(0));
+        }
+        let mut routes = self.routes.lock();
+        let counter = match routes.get(id) {
+            Some(known) => known.counter.clone(),
+            None => Arc::new(RouteCounter::new(self.workers)),
+        };
+        let app = route.parent_ref.rsplit('/').next().unwrap_or_default().to_owned();
+        let entry = Entry { app, service: route.service.clone(), counter: counter.clone() };
+        routes.insert(id.clone(), entry);
+        counter
+    }
+
+    /// Drops the counters of deleted routes.
+    pub(crate) fn retain(&self, exists: impl Fn(&RouteId) -> bool) {
+        self.routes.lock().retain(|id, _| exists(id));
+    }
+
+    /// The counters of one app's routes, or of all.
+    pub(crate) fn read(&self, app: Option<&str>) -> RouterCounters {
+        let routes = self.routes.lock();
+        let wanted = routes.iter().filter(|(_, entry)| app.is_none_or(|app| app == entry.app));
+        let routes = wanted.map(|(id, entry)| RouteCounters {
+            route: id.to_string(),
+            app: entry.app.clone(),
+            service: entry.service.clone(),
+            age_seconds: entry.counter.since.elapsed().as_secs(),
+            requests: entry.counter.read(),
+        });
+        RouterCounters { instance: self.instance.clone(), routes: routes.collect() }
+    }
+}
+
+/// Sends the counters to the aggregators when the router shuts down, because nobody polls it any more. The channel
+/// `workers` closes when the last request has ended.
+pub(crate) async fn report_at_shutdown(
+    counters: Arc<Counters>,
+    aggregators: logaggregator_api::Client,
+    mut workers: mpsc::Receiver<()>,
+    tasks: Tasks,
+) {
+    tasks.stopping().await;
+    loop {
+        let is_last = tokio::time::timeout(DRAINING_INTERVAL, workers.recv()).await.is_ok();
+        let current = counters.read(None);
+        match tokio::time::timeout(REPORT_TIMEOUT, aggregators.report_router(&current)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::info!(%error, "cannot report the last request counters"),
+            Err(_) => tracing::info!("timed out reporting the last request counters"),
+        }
+        if is_last {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kit_clock::{Clock, SystemClock};
+
+    use super::*;
+
+    #[test]
+    fn requests_are_counted_by_class_and_bucket_across_workers() {
+        let counter = RouteCounter::new(2);
+        for (worker, status, micros) in
+            [(0, 101, 0), (0, 200, 1_000), (1, 204, 1_001), (1, 503, 30_000_000), (0, 999, 30_000_001)]
+        {
+            let status = StatusCode::from_u16(status).unwrap();
+            counter.record(worker, status, Duration::from_micros(micros));
+        }
+        let counts = counter.read();
+        assert_eq!(counts.by_class, [1, 2, 0, 0, 2]);
+        assert_eq!(counts.by_latency, [2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1]);
+        assert_eq!(counts.latency_sum_micros, 60_002_002);
+    }
+
+    /// Also the microbenchmark of `script/bench metrics`: it does all that counting adds to a request.
+    #[test]
+    fn a_million_requests_are_counted() {
+        const REQUESTS: u32 = 1_000_000;
+        let (counter, clock) = (RouteCounter::new(1), SystemClock::start());
+        let clock: &dyn Clock = &clock;
+        let batch = || {
+            let begun = clock.mono();
+            for _ in 0..REQUESTS / 100 {
+                counter.record(0, StatusCode::OK, clock.mono().since(begun));
+            }
+            clock.mono().since(begun)
+        };
+        // The fastest batch is the one that no other process interrupted.
+        let fastest = (0..100).map(|_| batch()).min().unwrap();
+        println!("counting takes {:?} per request", fastest / (REQUESTS / 100));
+        assert_eq!(counter.read().total(), u64::from(REQUESTS));
+    }
+}
