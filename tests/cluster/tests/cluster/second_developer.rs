@@ -32,7 +32,8 @@ impl Developer<'_> {
         let (program, args) = line.split_once(' ').context("no arguments")?;
         let program = if program == "flynn" { binaries()?.join(program) } else { program.into() };
         let mut command = self.platform.node.host.command("env");
-        command.arg("-C").arg(self.home.join("work")).arg(program).args(args.split(' '));
+        command.arg("-C").arg(self.home.join("work")).args(["timeout", "--foreground", "300"]);
+        command.arg(program).args(args.split(' '));
         command.env("HOME", &self.home).env("FLYNNRC", self.home.join("flynnrc"));
         command.env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null());
         Ok(command)
@@ -110,9 +111,13 @@ fn log_in(platform: &Platform) -> anyhow::Result<Developer<'_>> {
 /// Pushes with the remote that the login has added, and works with the result.
 async fn use_git(developer: &Developer<'_>) -> anyhow::Result<()> {
     std::fs::write(developer.home.join("work/index.html"), "fresh bread")?;
+    let settings =
+        r#"{"deployment_strategy": "one-by-one", "scripts": {"release": "echo oven $((6*7))"}}"#;
+    std::fs::write(developer.home.join("work/app.json"), settings)?;
     developer.run("git add --all")?;
     developer.run("git -c user.name=Someone -c user.email=someone@example.com commit -m first")?;
-    developer.run("git push flynn main")?;
+    let pushed = developer.run("git push flynn main")?;
+    ensure!(pushed.contains("oven 42"), "{pushed}");
     wait_for_page(developer.platform, "fresh bread").await?;
     let releases = developer.run("flynn release")?;
     ensure!(releases.contains(EMAIL), "{releases}");
@@ -167,8 +172,9 @@ async fn check_limits(developer: &Developer<'_>) -> anyhow::Result<()> {
 }
 
 /// Removes the developer's role while a log, a job and a tunnel are open.
+#[expect(clippy::print_stdout, reason = "the test reports its measurements")]
 async fn remove(developer: &Developer<'_>) -> anyhow::Result<()> {
-    let (mut log, _) = developer.start("flynn log -f")?;
+    let (mut log, _) = developer.start("flynn log -f -n 1")?;
     let (mut run, _) = developer.start("flynn run signal")?;
     let (mut tunnel, url) = developer.start("flynn pg tunnel")?;
     let address = url.split_once('@').and_then(|(_, rest)| rest.split('/').next());
