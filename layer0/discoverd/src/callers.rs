@@ -124,7 +124,11 @@ async fn ask(
     loop {
         match client.get_json::<AllowedCallers>("/host/callers").await {
             Ok(answer) => drop(allowed.send_replace(Some(answer))),
-            Err(error) => log(&error),
+            Err(error) => {
+                log(&error);
+                // Callers that wait for a response would otherwise wait until their timeout.
+                allowed.send_modify(|_| {});
+            }
         }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
@@ -150,6 +154,18 @@ mod tests {
 
     const HOST: [u8; 4] = [192, 0, 2, 1];
     const JOB: [u8; 4] = [100, 100, 1, 2];
+
+    #[tokio::test]
+    async fn a_failed_request_to_the_host_wakes_waiting_queries() {
+        let tasks = Tasks::root("test");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let host = kit_http::serve(&tasks, listener, axum::Router::new()).unwrap();
+        let mut callers = Callers::follow(&tasks, Some(&format!("http://{}", host.addr())));
+        let woken = tokio::time::timeout(Duration::from_secs(60), callers.allowed.changed());
+        woken.await.unwrap().unwrap();
+        assert_eq!(*callers.allowed.borrow(), None);
+        tasks.shutdown(TIMEOUT).await;
+    }
 
     #[tokio::test]
     async fn only_hosts_and_system_jobs_may_connect() {
