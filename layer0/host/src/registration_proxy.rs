@@ -286,10 +286,16 @@ async fn look_up(
     }
     // Another team may register in the service while the response is being sent.
     let lookup = Arc::new((caller, service, open));
+    let mut scanner = TeamScanner::default();
     let chunks = found.into_stream(None).then(move |chunk| {
         let lookup = lookup.clone();
+        let names_team = chunk.as_ref().is_ok_and(|chunk| scanner.may_name_team(chunk));
         async move {
             let (caller, service, _held) = &*lookup;
+            let is_default = caller.team.as_deref().is_none_or(|team| team == DEFAULT_TEAM);
+            if is_default && !names_team {
+                return chunk.map_err(std::io::Error::other);
+            }
             match caller.has_other_team(service).await {
                 Ok(false) => chunk.map_err(std::io::Error::other),
                 Ok(true) | Err(_) => Err(std::io::ErrorKind::PermissionDenied.into()),
@@ -298,6 +304,24 @@ async fn look_up(
     });
     *response.body_mut() = Body::from_stream(chunks);
     Ok(response)
+}
+
+/// Finds the chunks of a response that may name a team other than the default one. Jobs of the default team get
+/// all other chunks without a further request to discoverd.
+#[derive(Debug, Default)]
+struct TeamScanner {
+    /// The end of the previous chunks, in which a key may have begun.
+    tail: Vec<u8>,
+}
+
+impl TeamScanner {
+    fn may_name_team(&mut self, chunk: &[u8]) -> bool {
+        let (key, default) = (INSTANCE_TEAM.as_bytes(), format!("\":\"{DEFAULT_TEAM}\""));
+        let text = [self.tail.as_slice(), chunk].concat();
+        self.tail = text[text.len().saturating_sub(key.len() - 1)..].to_vec();
+        let mut values = (0..text.len()).filter_map(|at| text[at..].strip_prefix(key));
+        values.any(|value| !value.starts_with(default.as_bytes()))
+    }
 }
 
 async fn put_instance(
@@ -351,6 +375,22 @@ mod tests {
     use host_api::{Port, Service};
 
     use super::*;
+
+    #[test]
+    fn another_team_is_found_wherever_a_response_is_split() {
+        let instance = |team| serde_json::json!({"meta": {INSTANCE_TEAM: team}}).to_string();
+        let mut scanner = TeamScanner::default();
+        for chunk in [instance("default"), "{}".to_owned(), String::new(), instance("default")] {
+            assert!(!scanner.may_name_team(chunk.as_bytes()), "{chunk}");
+        }
+        for text in [instance("shop"), instance("default-2")] {
+            for size in 1..=text.len() {
+                let mut scanner = TeamScanner::default();
+                let mut chunks = text.as_bytes().chunks(size);
+                assert!(chunks.any(|chunk| scanner.may_name_team(chunk)), "{text} {size}");
+            }
+        }
+    }
 
     #[test]
     fn a_job_can_only_register_in_services_of_its_own_app_and_type() {
