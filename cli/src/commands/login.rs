@@ -178,7 +178,9 @@ async fn invitation_password(
 /// The name by which `flynn token` lists the session.
 fn session_name() -> Option<String> {
     let system = rustix::system::uname();
-    Some(system.nodename().to_string_lossy().into_owned()).filter(|name| !name.is_empty())
+    let host = system.nodename().to_string_lossy();
+    let name = host.chars().filter(|c| c.is_alphanumeric() || "._-".contains(*c));
+    Some(name.collect::<String>()).filter(|name| !name.is_empty())
 }
 
 fn explain(error: Error, cluster: &Cluster) -> Error {

@@ -117,6 +117,19 @@ pub(crate) fn instance_team(job: &Job) -> Option<&str> {
     job.team().or(is_of_app.then_some(DEFAULT_TEAM))
 }
 
+/// Whether a job may not use a service name. Apps from before these engines existed can own an engine's name, and
+/// they are all in the default team. The controller gives such a name to no other app.
+pub(crate) fn is_reserved_service(job: &Job, name: &str) -> bool {
+    let is_engine =
+        matches!(name.strip_suffix("-api").unwrap_or(name), "mariadb" | "mongodb" | "redis");
+    let is_declared = || {
+        let mut services = job.config.ports.iter().filter_map(|port| port.service.as_ref());
+        services.any(|service| service.name == name)
+    };
+    let is_default = job.team().is_none_or(|team| team == DEFAULT_TEAM);
+    host_api::is_platform_service(name) && !(is_engine && is_default && is_declared())
+}
+
 /// Whether a job is a database server or belongs to one. These system jobs run the apps' SQL, so
 /// they cannot use the host API. The test uses only what releases of every version contain.
 pub(crate) fn is_database(job: &Job) -> bool {

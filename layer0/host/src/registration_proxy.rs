@@ -22,7 +22,7 @@ use kit_http::{ApiError, ClientError, Json, Request};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use crate::host::{Host, instance_team};
+use crate::host::{Host, instance_team, is_reserved_service};
 use crate::settings::HostSettings;
 
 /// Port of discoverd's HTTP API.
@@ -153,7 +153,8 @@ impl Caller {
         let of_other_type =
             job.meta(APP_NAME).is_some_and(|app| service.starts_with(&format!("{app}-")));
         let is_named = is_database || is_own || (access == Access::Read && of_other_type);
-        if (!is_named && access == Access::Write) || (is_platform_service(service) && !is_database)
+        if (!is_named && access == Access::Write)
+            || (is_reserved_service(job, service) && !is_database)
         {
             return Err(denied());
         }

@@ -29,6 +29,7 @@ impl Admins {
         ]);
         let client = self.0.clone().with_headers(headers);
         match client.send_raw(Request::get(ADMINS_ONLY)).await {
+            Ok(response) if response.status() == 429 => Err(Error::Unavailable),
             Ok(response) if !response.status().is_server_error() => Ok(response.status() == 200),
             Ok(_) => Err(Error::Unavailable),
             Err(error) => {

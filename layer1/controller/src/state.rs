@@ -9,7 +9,7 @@ use http::request::Parts;
 use kit_http::{ApiError, ClientError};
 use kit_pg::{Client, PgError, Pool};
 use kit_tasks::Tasks;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::auth::AccessChanges;
 use crate::cluster_key::KeyCache;
@@ -43,6 +43,7 @@ struct Inner {
     hosts: Hosts,
     hub: Hub,
     access_changes: AccessChanges,
+    token_lookups: Semaphore,
     key_cache: KeyCache,
     http: kit_http::Client,
     tasks: Tasks,
@@ -68,6 +69,7 @@ impl Controller {
         let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
         let (hosts, hub) = (Hosts::new(config.discoverd.clone()), Hub::new());
         let access_changes = AccessChanges::default();
+        let token_lookups = Semaphore::new(kit_pg::DEFAULT_SIZE / 2);
         let tasks = tasks.clone();
         Ok(Self(Arc::new(Inner {
             config,
@@ -75,6 +77,7 @@ impl Controller {
             hosts,
             hub,
             access_changes,
+            token_lookups,
             key_cache: KeyCache::default(),
             http,
             tasks,
@@ -108,6 +111,11 @@ impl Controller {
 
     pub(crate) fn access_changes(&self) -> &AccessChanges {
         &self.0.access_changes
+    }
+
+    /// Limits lookups of tokens to half of the database connections, since anybody can cause them.
+    pub(crate) fn token_lookups(&self) -> &Semaphore {
+        &self.0.token_lookups
     }
 
     /// The client for calls to providers and for fetching manifests.

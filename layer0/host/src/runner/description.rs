@@ -118,7 +118,7 @@ pub(super) fn id_space_of(job: &Job) -> Result<IdSpace, InvalidJob> {
     check_ports(&config.ports)?;
     let mut services = config.ports.iter().filter_map(|port| port.service.as_ref());
     if partition != Partition::System
-        && let Some(service) = services.find(|it| host_api::is_platform_service(&it.name))
+        && let Some(service) = services.find(|it| crate::host::is_reserved_service(job, &it.name))
     {
         return Err(InvalidJob::PlatformService(service.name.clone()));
     }
@@ -514,6 +514,16 @@ mod tests {
             let refused = InvalidJob::PlatformService("logaggregator".into());
             assert_eq!(id_space_of(&job(config.clone(), partition)), Err(refused));
         }
+    }
+
+    #[test]
+    fn an_app_keeps_a_service_that_is_named_like_a_later_engine() {
+        let service = Service { name: "redis".into(), create: false, check: None };
+        let ports = vec![Port { port: 6379, proto: "tcp".into(), service: Some(service) }];
+        let mut job = job(ContainerConfig { ports, ..Default::default() }, "user");
+        assert!(id_space_of(&job).is_ok());
+        job.metadata.insert("flynn-controller.team".to_owned(), "shop".to_owned());
+        assert_eq!(id_space_of(&job), Err(InvalidJob::PlatformService("redis".into())));
     }
 
     #[test]

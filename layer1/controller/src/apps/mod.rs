@@ -163,8 +163,8 @@ async fn apply(
 ) -> Result<App> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
-    let before = store::apps::find(change.tx(), app).await?;
-    let id = store::apps::id(&before)?;
+    let id = store::apps::find_id(change.tx(), app).await?;
+    let before = store::apps::lock(&change, &id).await?;
     check::meta(changes.meta.as_ref().unwrap_or(&before.meta), &before.meta)?;
     check::fields::app_update(caller, &before, changes.meta.as_ref(), changes.strategy)?;
     protection::check_app_update(&before, changes.meta.as_ref(), changes.strategy)?;

@@ -4,7 +4,7 @@
 
 mod caller;
 mod guard;
-pub(crate) mod keys;
+mod keys;
 mod revocation;
 
 use axum::response::{IntoResponse, Response};
@@ -64,6 +64,7 @@ pub(crate) async fn authenticate(controller: &Controller, headers: &HeaderMap) -
     if !controller.is_ready() {
         return Err(not_ready().into());
     }
+    let _permit = controller.token_lookups().acquire().await;
     let found = store::access::token(&controller.client().await?, &digest(secret)).await?;
     let (token, rights) = found.ok_or_else(|| {
         ApiError::unauthorized(

@@ -46,6 +46,7 @@ mod routes;
 mod scaled_deploys;
 mod streams;
 mod support;
+mod transfer;
 mod users;
 mod volumes;
 mod worker;
