@@ -47,6 +47,9 @@ pub(crate) async fn accept(
     let InvitationAcceptance { code, password, totp, name } = input::parse(body)?;
     let name = sessions::name(name.as_deref())?;
     let before = Valid::find(&controller.client().await?, &code).await?;
+    if before.pending.invitation.role.is_none() {
+        audit::set_action("Use a reset link");
+    }
     let email = &before.pending.invitation.email;
     let proof = if before.sets_password {
         input::new_password("password", &password)?;

@@ -74,6 +74,7 @@ pub(crate) async fn logout(controller: Controller, caller: Caller) -> Result<Jso
     };
     let mut client = controller.client().await?;
     let change = begin(&mut client, None).await?;
+    audit::note("ended_session", &session.id);
     store::tokens::delete(&change, &session.id).await?;
     change.commit().await?;
     Ok(done())

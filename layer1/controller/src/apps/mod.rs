@@ -41,6 +41,7 @@ pub(crate) async fn create(
     let mut app: App = check::read(body)?;
     check::meta(&app.meta, &BTreeMap::new())?;
     let mut client = controller.client().await?;
+    audit::note("name", Some(&app.name).filter(|name| !name.is_empty()));
     app.team = team::choose(&client, &caller, &app.team).await?;
     check::fields::new_app(&caller, &app)?;
     // This field is neither checked nor stored, but the response and the event repeat it.

@@ -22,7 +22,7 @@ use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
-use crate::{check, redact, store};
+use crate::{audit, check, redact, store};
 
 /// Where builds store slugs.
 const SLUG_MANIFESTS: &str = "http://blobstore.discoverd/slugs/images/";
@@ -52,6 +52,7 @@ pub(crate) async fn create(
     check::uri(&body, "uri")?;
     let mut artifact: Artifact = check::read(body)?;
     if let Some(Extension(scope)) = &build {
+        audit::set_app_id(&scope.app);
         check_slug(scope, &artifact)?;
     }
     if artifact.kind == Some(ArtifactType::Flynn) && artifact.manifest.is_none() {
@@ -82,6 +83,9 @@ pub(crate) async fn create(
         }
         None => None,
     };
+    if let Some(app) = &owner {
+        audit::set_app_id(app);
+    }
     create_for(&controller, owner.as_ref(), artifact).await.map(Json)
 }
 

@@ -9,7 +9,8 @@ use kit_http::{Json, Query};
 use serde::Deserialize;
 
 pub(crate) use self::recorder::{
-    Recorder, committed, in_request, note, pending_entry, record_read, set_actor, set_app,
+    Recorder, committed, in_request, note, pending_entry, record_read, set_action, set_actor,
+    set_app, set_app_id,
 };
 use crate::auth::Caller;
 use crate::error::{Error, Result};

@@ -2,7 +2,8 @@
 //!
 //! The recorder is a task-local value, so that every `Change` that a handler commits finds it: the first one
 //! includes the entry, and a later one includes another entry if the handler has added notes since. A request that
-//! commits nothing, such as an exec, is recorded before its response is sent. Request bodies are never recorded.
+//! commits nothing, such as an exec, is recorded before its response is sent, and so is any request that
+//! is refused with 403. Request bodies are never recorded.
 
 use std::sync::Arc;
 
@@ -38,7 +39,6 @@ struct Inner {
     controller: Controller,
     is_change: bool,
     address: String,
-    action: &'static str,
     request: String,
     state: Mutex<State>,
 }
@@ -47,6 +47,7 @@ struct Inner {
 struct State {
     /// None for an anonymous caller, whose requests are not recorded.
     actor: Option<String>,
+    action: &'static str,
     app: Option<(AppId, String)>,
     /// Notes that no entry contains yet.
     notes: Map<String, Value>,
@@ -54,10 +55,13 @@ struct State {
     has_responded: bool,
 }
 
-/// Adds a fact to the current request's entry. It must not be secret.
+/// Adds a fact to the current request's entry. It must not be secret. A null value is left out.
 pub(crate) fn note(key: &str, value: impl Serialize) {
     let Some(recorder) = current() else { return };
     let mut value = serde_json::to_value(value).unwrap_or_default();
+    if value.is_null() {
+        return;
+    }
     let text = value.to_string();
     if text.len() > MAX_NOTE {
         value = format!("{}…", &text[..text.floor_char_boundary(MAX_NOTE)]).into();
@@ -76,6 +80,20 @@ pub(crate) fn set_actor(name: impl AsRef<str>) {
 pub(crate) fn set_app(app: &App) {
     if let Some(recorder) = current() {
         recorder.set_app(app);
+    }
+}
+
+/// Like [`set_app`]. The name is looked up when the entry is written.
+pub(crate) fn set_app_id(id: &AppId) {
+    if let Some(recorder) = current() {
+        recorder.0.state.lock().app = Some((id.clone(), String::new()));
+    }
+}
+
+/// Replaces the endpoint's summary, if the endpoint serves several actions.
+pub(crate) fn set_action(action: &'static str) {
+    if let Some(recorder) = current() {
+        recorder.0.state.lock().action = action;
     }
 }
 
@@ -126,9 +144,8 @@ impl Recorder {
             controller: controller.clone(),
             is_change: !parts.method.is_safe() && !is_routine(&parts.method, route, caller),
             address: address.map(|address| address.to_string()).unwrap_or_default(),
-            action,
             request: bounded(&format!("{} {}", parts.method, parts.uri.path())),
-            state: Mutex::new(State { actor, ..State::default() }),
+            state: Mutex::new(State { actor, action, ..State::default() }),
         }))
     }
 
@@ -148,7 +165,8 @@ impl Recorder {
         let outcome = {
             let mut state = self.0.state.lock();
             state.has_responded = true;
-            outcome(response.status(), &state).filter(|_| self.is_change())
+            let is_forbidden = response.status() == StatusCode::FORBIDDEN;
+            outcome(response.status(), &state).filter(|_| self.is_change() || is_forbidden)
         };
         if let Some(outcome) = outcome {
             let write = self.clone().write_or_log(outcome);
@@ -189,7 +207,7 @@ impl Recorder {
         Some(NewEntry {
             actor: state.actor.clone()?,
             address: self.0.address.clone(),
-            action: self.0.action.to_owned(),
+            action: state.action.to_owned(),
             request: self.0.request.clone(),
             app_id,
             app: app.unwrap_or_default(),

@@ -41,6 +41,7 @@ pub(crate) async fn put(
     let change = Change::begin(&mut client).await?;
     let quota = find(change.tx(), team).await?;
     store::quotas::set(&change, &quota.team, &limits).await?;
+    audit::note("team", &quota.team);
     audit::note("limits", limits);
     change.commit().await?;
     Ok(Json(TeamQuota { limits, ..quota }))

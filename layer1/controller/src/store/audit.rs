@@ -50,6 +50,7 @@ pub(crate) struct Stored {
 pub(crate) struct Selection {
     /// None selects all entries, also those without an app.
     pub(crate) apps: Option<Vec<String>>,
+    /// In any case: a whole actor, or the owner or the token of `OWNER (token NAME)` and `token NAME`.
     pub(crate) actor: Option<String>,
     pub(crate) before: i64,
     pub(crate) count: i64,
@@ -88,7 +89,10 @@ pub(crate) async fn list(db: &impl Db, selection: &Selection) -> Result<Vec<Audi
     let query = format!(
         "SELECT {COLUMNS} FROM audit_entries WHERE id < $1 \
          AND ($2::text[] IS NULL OR app_id = ANY($2::text[]::uuid[])) \
-         AND ($3::text IS NULL OR actor = $3 OR starts_with(actor, $3 || ' (')) ORDER BY id DESC LIMIT $4"
+         AND ($3::text IS NULL OR lower(actor) IN (lower($3), 'token ' || lower($3)) \
+           OR lower($3) IN (lower(substring(actor FROM '^(.*) [(]token ')), \
+             lower(substring(actor FROM ' [(](token .*)[)]$')), lower(substring(actor FROM ' [(]token (.*)[)]$')))) \
+         ORDER BY id DESC LIMIT $4"
     );
     let values = params! { selection.before, selection.apps, selection.actor, selection.count };
     all(db, &query, values, |row| {

@@ -1,6 +1,7 @@
 //! The audit log: what is recorded, who may read it, and what verification detects.
 
-use controller_api::AuditFilter;
+use controller_api::{AuditFilter, Requester};
+use serde_json::{Value, json};
 
 use crate::support::{DEADLINE, Server};
 use crate::users::On;
@@ -51,6 +52,68 @@ async fn changes_and_refusals_are_recorded_without_secrets() {
     }
     let recorded = server.get("/audit?actor=dev@example.com&count=1000").await.json();
     assert_eq!(recorded.as_array().unwrap().len(), 101, "one change and 100 refusals");
+    server.stop().await;
+}
+
+/// The actor, action, app, outcome and detail of the newest entry.
+async fn newest(server: &Server) -> Value {
+    let entry = server.get("/audit?count=1").await.json()[0].clone();
+    ["actor", "action", "app", "outcome", "detail"]
+        .map(|field| entry[field].clone())
+        .to_vec()
+        .into()
+}
+
+#[tokio::test]
+async fn entries_name_their_subject_and_include_refused_reads() {
+    let server = Server::start().await;
+    server.team_app("shop", "shop").await;
+    let viewer = server.user("dev", "viewer", On::App("shop")).await;
+    let refused = |action: &str, app: &str, detail: Value| {
+        json!(["dev@example.com", action, app, "refused", detail])
+    };
+    assert_eq!(viewer.get("/backup").await.status, 403);
+    assert_eq!(newest(&server).await, refused("Download a cluster backup", "", json!({})));
+    for (action, summary) in [("pull", "Pull code or an image"), ("push", "Push code or an image")]
+    {
+        let body = json!({"action": action, "app": "shop"}).to_string();
+        assert_eq!(viewer.post("/authorize", &body).await.status, 403);
+        assert_eq!(server.post("/authorize", &body).await.status, 200, "this is not recorded");
+        assert_eq!(newest(&server).await, refused(summary, "shop", json!({})));
+    }
+    assert_eq!(viewer.post("/apps", r#"{"name":"mine"}"#).await.status, 403);
+    assert_eq!(newest(&server).await, refused("Create an app", "", json!({"name": "mine"})));
+
+    assert_eq!(server.put("/teams/shop/quota", r#"{"apps":5}"#).await.status, 200);
+    assert_eq!(newest(&server).await[4]["team"], "shop");
+    let image = r#"{"type":"file","uri":"http://images.test/a"}"#;
+    assert_eq!(server.post("/artifacts?app=shop", image).await.status, 200);
+    assert_eq!(newest(&server).await[2], "shop");
+
+    // A token with an owner and one without, whose revocation has no user to name.
+    let token = r#"{"name":"Robot","app":"shop","role":"viewer"}"#;
+    let (owned, ownerless) =
+        (viewer.post("/tokens", token).await, server.post("/tokens", token).await);
+    for issued in [&owned, &ownerless] {
+        let requester =
+            Requester::new(&format!("Bearer {}", issued.field("secret")), "192.0.2.1").unwrap();
+        server.api().on_behalf_of(&requester).verify_audit_log(None).await.unwrap_err();
+    }
+    for (actor, count) in [("robot", 2), ("Token%20robot", 2), ("robo", 0), ("DEV@example.com", 6)]
+    {
+        let entries = server.get(&format!("/audit?actor={actor}")).await.json();
+        assert_eq!(entries.as_array().unwrap().len(), count, "{actor}: {entries}");
+    }
+    let id = ownerless.json()["token"]["id"].as_str().unwrap().to_owned();
+    assert_eq!(server.delete(&format!("/tokens/{id}")).await.status, 200);
+    assert_eq!(newest(&server).await[4], json!({"name": "Robot", "role": "viewer"}));
+
+    assert_eq!(viewer.post("/logout", "").await.status, 200);
+    assert!(newest(&server).await[4]["ended_session"].is_string());
+    let code = server.post("/users/dev@example.com/reset", "").await.field("code");
+    let body = json!({"code": code, "password": "correct horse battery"}).to_string();
+    assert_eq!(server.post("/invite/accept", &body).await.status, 200);
+    assert_eq!(newest(&server).await[1], "Use a reset link");
     server.stop().await;
 }
 
