@@ -100,6 +100,7 @@ pub(crate) async fn run_with_progress(
     let closed = || {
         Error::msg("the connection closed before the job exited")
             .hint("the job may still be running; check `flynn ps -a`")
+            .hint("the connection also closes when your access is revoked; check `flynn whoami`")
     };
     follow(connection, job.tty, (ends.input, stdout), closed, progress, context).await?;
     file.map_or(Ok(()), Output::finish)

@@ -85,6 +85,11 @@ impl Context<'_> {
         let Environment { token: Some(token), domain, tls_pin, .. } = self.environment else {
             return self.rc();
         };
+        // A CI secret that is missing must not fall back to a stored key, which may have more rights.
+        if token.is_empty() {
+            return Err(Error::msg("FLYNN_TOKEN is set, but empty")
+                .hint("set it to a token, or unset it to use the login in ~/.flynnrc"));
+        }
         let mut rc = match domain {
             Some(domain) => {
                 let name = self.args.cluster.clone().unwrap_or_else(|| domain.clone());

@@ -17,7 +17,7 @@ pub struct Environment {
     pub app: Option<String>,
     /// FLYNN_CLUSTER: the cluster when `-c` is not given.
     pub cluster: Option<String>,
-    /// FLYNN_TOKEN: used instead of the key in the config file.
+    /// FLYNN_TOKEN: used instead of the key in the config file. Unlike the others, it is kept if it is empty.
     pub token: Option<String>,
     /// FLYNN_DOMAIN: with `token`, the cluster to use instead of those in the config file.
     pub domain: Option<String>,
@@ -63,7 +63,8 @@ impl Environment {
             flynnrc: text("FLYNNRC").map(PathBuf::from),
             app: text("FLYNN_APP"),
             cluster: text("FLYNN_CLUSTER"),
-            token: text("FLYNN_TOKEN").map(|token| token.trim().to_owned()),
+            token: std::env::var_os("FLYNN_TOKEN")
+                .map(|token| token.to_string_lossy().trim().to_owned()),
             domain: text("FLYNN_DOMAIN"),
             tls_pin: text("FLYNN_TLS_PIN"),
             term: text("TERM"),

@@ -95,6 +95,11 @@ impl Error {
         self.client_error().is_some_and(is_unauthorized)
     }
 
+    /// Whether no connection was established, for example because the certificate is not trusted.
+    pub(crate) fn is_connect(&self) -> bool {
+        self.client_error().is_some_and(ClientError::is_connect)
+    }
+
     /// Whether the missing object is the app itself rather than, say, its release.
     pub(crate) fn is_about_the_app(&self) -> bool {
         let Some(error) = self.client_error().and_then(ClientError::api) else { return false };
@@ -184,7 +189,8 @@ fn describe(error: &ClientError) -> String {
     // The controller's own message says how to log in.
     if is_unauthorized(error) && error.api().is_none() {
         return format!(
-            "{text}\nhint: run `flynn login`, or `flynn cluster add -f` with the current cluster key"
+            "{text}: you are not logged in, or the cluster key is wrong, retired or disabled\n\
+             hint: run `flynn login`, or `flynn cluster add -f` with the current cluster key"
         );
     }
     // The router found no controller, or lost it during the request.

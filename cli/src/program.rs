@@ -58,6 +58,12 @@ async fn dispatch(invocation: Invocation, context: &mut Context<'_>) -> Result<(
         if error.is_unauthorized() && context.environment.token.is_some() {
             hints.push("FLYNN_TOKEN is set, and is used instead of any login".to_owned());
         }
+        let Environment { token, domain, tls_pin, .. } = context.environment;
+        let uses_domain = token.is_some() && domain.is_some() && command != Command::Login;
+        if error.is_connect() && uses_domain && tls_pin.is_none() {
+            hints
+                .push("for a cluster with a self-signed certificate, set FLYNN_TLS_PIN".to_owned());
+        }
         hints.into_iter().fold(error, Error::hint)
     })
 }

@@ -111,9 +111,24 @@ pub(super) async fn explain<T>(
             let is_old = controller.whoami().await.is_err_and(|error| is_missing(&error));
             Err(if is_old { needs_update(command) } else { error })
         }
-        Err(error @ Error::Controller(_)) if !error.is_unauthorized() => Err(error.plain()),
+        Err(error @ Error::Controller(_)) if !error.is_unauthorized() => {
+            Err(naming_flag(&error).unwrap_or_else(|| error.plain()))
+        }
         other => other,
     }
+}
+
+/// The error about an API field, with the name of the flag that sets the field.
+fn naming_flag(error: &Error) -> Option<Error> {
+    let Error::Controller(error) = error else { return None };
+    let error = error.api()?;
+    let field = error.detail.as_ref()?.get("field")?.as_str()?;
+    let flag = match field {
+        "role" => "--role",
+        "expires_in" => "--expires",
+        _ => return None,
+    };
+    Some(Error::msg(format!("{flag}{}", error.message.strip_prefix(field)?)))
 }
 
 /// The one item whose ID or name is `wanted`. `list` is the command that lists them.

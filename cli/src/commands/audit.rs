@@ -19,7 +19,7 @@ pub(crate) struct Args {
     /// Show all entries that you may read, even if an app is selected
     #[arg(long)]
     all: bool,
-    /// Show only this actor; a user's address includes that user's tokens
+    /// Show only this token, or this user and that user's tokens
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
     /// Number of entries

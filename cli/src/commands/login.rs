@@ -67,7 +67,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let anonymous = Cluster { key: String::new(), ..entry.cluster.clone() };
     let key = authenticate(&method, &args.credentials, &anonymous, context).await;
-    let (key, name) = key.map_err(|error| explain(error, &anonymous))?;
+    let (key, name) = key.map_err(|error| explain(error, &method, &anonymous))?;
 
     // The invitation is used up, so the session is stored before anything else can fail.
     let (cluster, previous) = entry.save(key, context)?;
@@ -183,7 +183,7 @@ fn session_name() -> Option<String> {
     Some(name.collect::<String>()).filter(|name| !name.is_empty())
 }
 
-fn explain(error: Error, cluster: &Cluster) -> Error {
+fn explain(error: Error, method: &Method, cluster: &Cluster) -> Error {
     let Error::Controller(cause) = &error else { return error };
     // Older controllers refuse every request without the cluster key, and give no reason.
     if cause.api().is_none() && (error.is_unauthorized() || cause.is_not_found()) {
@@ -191,9 +191,15 @@ fn explain(error: Error, cluster: &Cluster) -> Error {
             .hint("update it with `flynn-host update`, or use `flynn cluster add` with its key");
     }
     if cause.is_connect() && cluster.tls_pin.is_empty() {
-        return error.hint(
-            "for a cluster with a self-signed certificate, use an invitation link or --tls-pin",
-        );
+        return error.hint(match method {
+            Method::Invitation(Link { pin: None, .. }) => {
+                "if the cluster has a self-signed certificate, the link is incomplete: it ends with &pin=PIN, so copy all of it, in quotes"
+            }
+            Method::Invitation(_) => "the link's pin is not used for a cluster that is already configured: add --tls-pin",
+            Method::Password { .. } | Method::Token => {
+                "for a cluster with a self-signed certificate, use an invitation link or --tls-pin"
+            }
+        });
     }
     error.plain()
 }

@@ -48,6 +48,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Unset { names }) => names.iter().map(|name| (name.as_str(), None)).collect(),
     };
     let controller = context.controller()?;
+    let is_apps_team = args.team.is_none();
     let team = match args.team {
         Some(team) => team,
         None => {
@@ -58,6 +59,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     let failed = |error: ClientError| match Error::from(error) {
+        error if error.is_missing() && is_apps_team => {
+            Error::msg(format!("the quota of team {team:?} requires a role on the team"))
+                .hint("a role on one of its apps is not enough: ask an admin of the team")
+        }
         error if error.is_missing() => Error::msg(format!("team {team:?} not found"))
             .hint("`flynn team` lists the teams in which you have a role"),
         error => error.plain(),

@@ -107,6 +107,9 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
         Some(Action::Move { team }) => {
             let moved = controller.move_app(&context.target()?.app?, &team).await?;
             let (app, old) = (&moved.app.name, &moved.old_team);
+            if *old == team {
+                return context.stderr(format!("{app} is already in team {team}."));
+            }
             context.stderr(format!("Moved {app} from team {old} to team {team}."))?;
             moved.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
         }

@@ -74,7 +74,20 @@ async fn create(new: &NewToken, controller: &Controller, context: &mut Context<'
         token.expires_at.map(|at| format!(", valid until {}", time(at))).unwrap_or_default();
     let (name, rights) = (&token.name, rights(token));
     context.stderr(format!("Created token {name} ({rights}){until}. It is shown only once."))?;
-    context.stdout(&issued.secret)
+    context.stdout(&issued.secret)?;
+    // The token exists, so a failed listing must not fail the command.
+    let tokens = controller.tokens().await.unwrap_or_default();
+    let is_live = |other: &Token| other.expires_at.is_none_or(|at| at.0 > Utc::now());
+    let is_namesake = |other: &Token| other.name == *name && other.user == token.user;
+    for other in tokens.iter().filter(|other| other.id != token.id && !other.session) {
+        if is_namesake(other) && is_live(other) {
+            context.stderr(format!(
+                "warning: an older token named {name} is still valid. To revoke it: flynn token revoke {}",
+                other.id
+            ))?;
+        }
+    }
+    Ok(())
 }
 
 fn rights(token: &Token) -> String {

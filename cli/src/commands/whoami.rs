@@ -6,6 +6,7 @@ use kit_terminal::Table;
 use super::account::{describe_grant, explain, role_on, time};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::rc::RcError;
 
 /// Show who you are logged in as, and your roles
 #[derive(Debug, clap::Parser)]
@@ -17,7 +18,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let controller = context.controller()?;
+    let controller = context.controller().map_err(|error| {
+        let has_no_cluster = matches!(error, Error::Rc(RcError::Empty));
+        if has_no_cluster {
+            error.hint("run `flynn login DOMAIN`, or `flynn login 'LINK'`")
+        } else {
+            error
+        }
+    })?;
     let caller = controller.whoami().await.map_err(Error::from);
     let caller = explain(caller, &controller, "whoami").await?;
     if args.json {

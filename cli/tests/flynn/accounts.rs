@@ -118,18 +118,33 @@ async fn an_invitation_link_sets_the_password_and_prepares_the_push() {
         .answer("POST /invite/accept", &session("flynn_new"))
         .answer("GET /ca-cert", "PEM");
     let admin = TestUser::with(&controller);
-    admin.write_rc(&format!("{}  TLSPin = \"a+b/=\"\n", admin.read_rc()));
+    let zeros = "A".repeat(39);
+    admin.write_rc(&format!("{}  TLSPin = \"a+b/{zeros}=\"\n", admin.read_rc()));
     let invite = format!("user invite {DEV} --role deployer");
     check_error(&admin.flynn(&invite).await, "requires a team or an app");
     check_error(&admin.flynn(&format!("{invite} --team a --app b")).await, "cannot be combined");
     let link = admin.flynn(&format!("{invite} --team shop")).await.out;
-    assert_eq!(link, format!("{}/invite#c0de&pin=a%2Bb%2F%3D\n", controller.url));
+    assert_eq!(link, format!("{}/invite#c0de&pin=a%2Bb%2F{zeros}%3D\n", controller.url));
     let sent = json!({"email": DEV, "team": "shop", "role": "deployer"});
     assert_eq!(body(&controller, "POST /invitations "), sent);
 
     let mut user = user_with_key(&controller, "");
     let output = user.flynn_answering(&format!("login --password-stdin {link}"), "short\n").await;
     check_error(&output, "at least 12 characters");
+    let whole = link.trim();
+    for copied in [format!("<{whole}>."), format!("~\"{whole}\"~"), format!("{whole}.")] {
+        let output =
+            user.flynn_answering(&format!("login --password-stdin {copied}"), "short\n").await;
+        check_error(&output, "at least 12 characters");
+    }
+    let whole = whole.replace("c0de", &format!("invite_{}", "0".repeat(64)));
+    let (fragment, pin) = (whole.find('#').unwrap(), whole.find('&').unwrap());
+    for end in (fragment..whole.len()).filter(|end| *end != pin) {
+        check_error(
+            &user.flynn(&format!("login {}", &whole[..end])).await,
+            "the link is incomplete",
+        );
+    }
     let git = |words: &[&str]| {
         let done =
             std::process::Command::new("git").args(words).current_dir(user.home.path()).output();
@@ -173,6 +188,17 @@ async fn tokens_are_created_listed_revoked_and_read_from_the_environment() {
             json!({"name": "ci", "app": "demo", "role": "deployer", "expires_in": 7_776_000});
         assert_eq!(body(&controller, "POST /tokens "), sent);
     }
+    let invalid = json!({"code": "validation_error", "message": "expires_in is too long", "detail": {"field": "expires_in"}});
+    controller
+        .answer(
+            "POST /tokens",
+            &json!({"token": token("t3", "old"), "secret": "flynn_old"}).to_string(),
+        )
+        .answer_status("POST /tokens", 400, &invalid.to_string());
+    assert!(!user.flynn("token create ci").await.err.contains("warning"));
+    let output = user.flynn("token create old").await;
+    assert!(output.status == 0 && output.err.ends_with("flynn token revoke t2\n"), "{output:?}");
+    check_error(&user.flynn("token create ci --expires 99y").await, "error: --expires is too long");
     let row = "t1  ci    dev@example.com  deployer on app demo    2030-01-02 03:04 UTC  never\n";
     let listed = user.flynn("token").await;
     assert!(listed.out.contains(row), "{listed:?}");
@@ -203,7 +229,11 @@ async fn tokens_are_created_listed_revoked_and_read_from_the_environment() {
     assert_eq!(user.flynn("cluster default default").await.status, 0);
     assert!(!user.read_rc().contains("flynn_ci"));
 
+    user.environment.token = Some(String::new());
+    check_error(&user.flynn("apps").await, "FLYNN_TOKEN is set, but empty");
+
     let mut job = TestUser::new();
+    check_error(&job.flynn("whoami").await, "no clusters configured\nhint: run `flynn login");
     job.environment.token = Some("flynn_ci".to_owned());
     check_error(&job.flynn("apps").await, "set FLYNN_DOMAIN");
     job.environment.domain = Some("ci.test".to_owned());
@@ -294,4 +324,23 @@ async fn users_change_their_password_and_second_factor() {
     let output = user.flynn_answering("user totp enable --password-stdin", "old\n012345\n").await;
     assert_eq!((output.status, output.out.as_str()), (0, "ABC\notpauth://totp/x\n"), "{output:?}");
     assert_eq!(body(&controller, "POST /account/totp/confirm "), json!({"totp": "012345"}));
+
+    // --totp confirms the pending secret, unless the account has a second factor that the code belongs to.
+    for totp in [false, true] {
+        let account = json!({"id": "u1", "email": DEV, "verified": true, "invited_by": "", "totp": totp,
+            "grants": [], "created_at": AT});
+        let caller =
+            json!({"kind": "session", "name": DEV, "cluster_admin": false, "user": account});
+        controller.answer("GET /whoami", &caller.to_string());
+    }
+    let enable = "user totp enable --password-stdin --totp 111111";
+    TestUser::check(
+        &user.flynn_answering(enable, "old\n").await,
+        0,
+        &["2| Logins now require a one-time code."],
+    );
+    assert_eq!(body(&controller, "POST /account/totp/confirm "), json!({"totp": "111111"}));
+    assert_eq!(user.flynn_answering(enable, "old\n222222\n").await.status, 0);
+    assert_eq!(body(&controller, "POST /account/totp ")["totp"], "111111");
+    assert_eq!(body(&controller, "POST /account/totp/confirm "), json!({"totp": "222222"}));
 }

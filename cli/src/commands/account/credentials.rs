@@ -18,6 +18,11 @@ pub(in crate::commands) struct Credentials {
 }
 
 impl Credentials {
+    /// The code of `--totp`.
+    pub(in crate::commands) fn given_code(&self) -> Option<&str> {
+        self.totp.as_deref()
+    }
+
     /// Reads an existing password. `what` is the prompt.
     pub(in crate::commands) fn password(
         &self,

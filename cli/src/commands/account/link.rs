@@ -9,6 +9,9 @@ use crate::error::{Error, Result};
 use crate::rc::Cluster;
 
 const PATH: &str = "/invite";
+/// The form of the controller's codes. A code of another form is left to the controller.
+const CODE_PREFIX: &str = "invite_";
+const CODE_DIGITS: usize = 64;
 
 pub(in crate::commands) struct Link {
     pub(in crate::commands) controller_url: String,
@@ -19,16 +22,30 @@ pub(in crate::commands) struct Link {
 impl Link {
     /// `None` if the text is not meant as a link.
     pub(in crate::commands) fn parse(text: &str) -> Result<Option<Self>> {
+        // Mail and chat programs wrap links, and people copy them with the surrounding punctuation.
+        let text: String = text.split_whitespace().collect();
+        let text = text.trim_matches(|c| "\"'`<>.\u{2018}\u{2019}\u{201c}\u{201d}".contains(c));
         let Some((url, rest)) = text.rsplit_once(PATH).filter(|(url, _)| url.contains("://"))
         else {
             return Ok(None);
         };
+        let incomplete = |part: &str| {
+            Error::msg(format!("the link is incomplete: its {part} is missing or cut off"))
+                .hint("copy the whole link, in quotes")
+        };
         let mut parts = rest.strip_prefix('#').unwrap_or_default().split('&');
-        let code = parts.next().filter(|code| !code.is_empty()).ok_or_else(|| {
-            Error::msg("the link has no invitation code").hint("copy the whole link, in quotes")
-        })?;
-        let pin = parts.find_map(|part| part.strip_prefix("pin="));
+        let code = parts.next().unwrap_or_default();
+        let is_short = |digits: &str| digits.len() < CODE_DIGITS;
+        if CODE_PREFIX.starts_with(code) || code.strip_prefix(CODE_PREFIX).is_some_and(is_short) {
+            return Err(incomplete("invitation code"));
+        }
+        let pin = parts.find_map(|part| {
+            part.strip_prefix("pin=").or_else(|| "pin=".starts_with(part).then_some(""))
+        });
         let pin = pin.map(|pin| percent_decode_str(pin).decode_utf8_lossy().into_owned());
+        if pin.as_ref().is_some_and(|pin| pin.parse::<kit_tls::Pin>().is_err()) {
+            return Err(incomplete("TLS pin"));
+        }
         Ok(Some(Self { controller_url: url.to_owned(), code: code.to_owned(), pin }))
     }
 }
@@ -51,10 +68,13 @@ mod tests {
 
     #[test]
     fn links_are_parsed() {
-        let link = Link::parse("https://controller.a.test:8443/invite#c-1&pin=a%2Bb%2F%3D");
+        let zeros = "A".repeat(39);
+        let link = Link::parse(&format!(
+            "https://controller.a.test:8443/invite#c-1&pin=a%2Bb%2F{zeros}%3D"
+        ));
         let Link { controller_url, code, pin } = link.unwrap().unwrap();
         assert_eq!(controller_url, "https://controller.a.test:8443");
-        assert_eq!((code.as_str(), pin.as_deref()), ("c-1", Some("a+b/=")));
+        assert_eq!((code.as_str(), pin), ("c-1", Some(format!("a+b/{zeros}="))));
         for text in ["a.test", "https://controller.a.test", "https://invite.a.test", "a@b.test"] {
             assert!(Link::parse(text).unwrap().is_none(), "{text}");
         }

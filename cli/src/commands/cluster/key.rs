@@ -6,6 +6,8 @@ use controller_api::{
 use kit_terminal::Table;
 use sha2::{Digest as _, Sha256};
 
+use crate::commands::account::{explain, parse_lifetime};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
@@ -41,10 +43,19 @@ enum Action {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let cluster = context.target()?.cluster;
     let controller = context.connect(&cluster)?;
+    explain(dispatch(args, &cluster, &controller, context).await, &controller, "cluster key").await
+}
+
+async fn dispatch(
+    args: Args,
+    cluster: &Cluster,
+    controller: &Controller,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let status = controller.cluster_key().await?;
     match args.action {
         None if args.json => context.json(&status),
-        None => show(&status, &cluster, context),
+        None => show(&status, cluster, context),
         Some(Action::Rotate { grace }) => {
             let rotation = ClusterKeyRotation { grace_seconds: grace };
             let issued = controller.rotate_cluster_key(&rotation).await?;
@@ -59,7 +70,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Disable) => {
             controller.disable_cluster_key().await?;
-            let uses_key = status.keys.iter().any(|key| has_key(&cluster, key));
+            let uses_key = status.keys.iter().any(|key| has_key(cluster, key));
             let next = if uses_key { " Run `flynn login` to continue." } else { "" };
             context.stderr(format!("The cluster key is disabled.{next}"))
         }
@@ -115,5 +126,5 @@ fn time(at: Timestamp) -> String {
 
 fn parse_grace(text: &str) -> std::result::Result<u64, String> {
     let is_zero = text.trim_end_matches(['s', 'm', 'h', 'd']) == "0";
-    if is_zero { Ok(0) } else { crate::commands::account::parse_lifetime(text) }
+    if is_zero { Ok(0) } else { parse_lifetime(text) }
 }

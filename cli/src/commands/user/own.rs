@@ -12,6 +12,7 @@ pub(super) enum Totp {
     /// Require a one-time code at each login
     ///
     /// Prints a secret for your authenticator app, then reads its first code, with --password-stdin from the next line.
+    /// Scripts can instead repeat the command with --totp, which confirms the printed secret.
     Enable(Credentials),
     /// Log in with the password alone
     Disable(Credentials),
@@ -37,6 +38,18 @@ pub(super) async fn totp(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (Totp::Enable(credentials) | Totp::Disable(credentials)) = &action;
+    // For an account that has a second factor, the code is the old factor's and permits replacing it.
+    if let (Totp::Enable(_), Some(code)) = (&action, credentials.given_code())
+        && controller.whoami().await?.user.and_then(|user| user.totp) != Some(true)
+    {
+        return confirm(
+            code,
+            "for a new secret, repeat the command without --totp",
+            controller,
+            context,
+        )
+        .await;
+    }
     let password = credentials.password("password", context)?;
     let proof = |totp| PasswordProof { password: password.clone(), totp };
     if matches!(action, Totp::Disable(_)) {
@@ -48,9 +61,19 @@ pub(super) async fn totp(
     let enrollment = credentials.with_totp(request, context).await?;
     context.stderr("Add this secret, or this URL, to your authenticator app:")?;
     context.stdout(format!("{}\n{}", enrollment.secret, enrollment.url))?;
-    let confirmed = controller.confirm_totp(&credentials.first_code(context)?).await;
-    confirmed.map_err(|error| {
-        Error::from(error).plain().hint("nothing has changed: repeat the command for a new secret")
-    })?;
+    let code = credentials.first_code(context)?;
+    confirm(&code, "repeat the command for a new secret", controller, context).await
+}
+
+/// Enables the pending secret. `next` is the step after a failure.
+async fn confirm(
+    code: &str,
+    next: &str,
+    controller: &Controller,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let confirmed = controller.confirm_totp(code).await;
+    confirmed
+        .map_err(|error| Error::from(error).plain().hint(format!("nothing has changed: {next}")))?;
     context.stderr("Logins now require a one-time code.")
 }
