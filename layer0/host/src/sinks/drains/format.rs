@@ -1,4 +1,4 @@
-//! Encodes lines for receivers, as `docs/drain-formats.md` describes. What is the same for all lines of a source is
+//! Encodes lines for receivers, as `docs/reference/drain-formats.md` describes. What is the same for all lines of a source is
 //! encoded once, as a [`Header`].
 
 use std::borrow::Cow;
@@ -15,9 +15,14 @@ use crate::logs::Record;
 #[derive(Debug)]
 pub(super) enum Format {
     /// Heroku's syslog drains.
-    Syslog { token: String },
+    Syslog {
+        token: String,
+    },
     /// The original's syslog sinks.
-    Sink { options: SinkOptions, prefix: PrefixTemplate },
+    Sink {
+        options: SinkOptions,
+        prefix: PrefixTemplate,
+    },
     Logplex,
     Json,
     Loki,
@@ -207,8 +212,8 @@ impl<'a> Body<'a> {
             }
         };
         let groups = self.groups.iter();
-        let groups =
-            groups.map(|(fields, lines)| [fields.as_bytes(), &lines[1..], group_end.as_bytes()].concat());
+        let groups = groups
+            .map(|(fields, lines)| [fields.as_bytes(), &lines[1..], group_end.as_bytes()].concat());
         [start.as_bytes(), &groups.collect::<Vec<_>>().join(&b','), b"]}"].concat()
     }
 }
@@ -238,7 +243,8 @@ mod tests {
                 msg_id: "ID1",
             };
             let (mark, time) = (Mark::default(), "1970-01-01T00:00:00.000000Z");
-            let record = Record { mark, time, proc_id: "", msg_id: "", body: text };
+            let record =
+                Record { mark, time, proc_id: "", msg_id: "", is_output: true, body: text };
             body.push(&format.header(&source), &record).unwrap();
         }
         String::from_utf8(body.finish()).unwrap()
@@ -254,16 +260,24 @@ mod tests {
             (long.as_bytes(), &long, &"#001".repeat(64 << 10)),
         ] {
             let message = |process| {
-                let text = format!("<190>1 1970-01-01T00:00:00.000000+00:00 host app {process} - {in_syslog}\n");
+                let text = format!(
+                    "<190>1 1970-01-01T00:00:00.000000+00:00 host app {process} - {in_syslog}\n"
+                );
                 format!("{} {text}", text.len())
             };
-            assert_eq!(encode(&Format::Logplex, bytes), (message("web-\"1-") + &message("web.2")).repeat(2));
+            assert_eq!(
+                encode(&Format::Logplex, bytes),
+                (message("web-\"1-") + &message("web.2")).repeat(2)
+            );
             let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
             let lines = encode(&Format::Json, bytes);
             assert_eq!(lines.lines().filter(|line| parse(line)["message"] == in_json).count(), 4);
             let (loki, otlp) = (encode(&Format::Loki, bytes), encode(&Format::Otlp, bytes));
             for group in 0..2 {
-                assert_eq!(parse(&loki)["streams"][group]["values"], json!([["0", in_json], ["0", in_json]]));
+                assert_eq!(
+                    parse(&loki)["streams"][group]["values"],
+                    json!([["0", in_json], ["0", in_json]])
+                );
                 let records = &parse(&otlp)["resourceLogs"][group]["scopeLogs"][0]["logRecords"];
                 assert_eq!(records[1]["body"]["stringValue"], in_json);
             }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use host_api::DrainFormat;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use kit_egress::{Egress, HttpClient};
+use kit_egress::{Egress, HttpClient, Policy};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
 
 use super::batch::Batch;
 use super::sender::{Batches, SendError, backoff, linger};
@@ -19,13 +20,11 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 pub(super) async fn send(
     state: &State,
-    egress: &Egress,
     batches: &Batches,
     content_type: &'static str,
 ) -> Result<Infallible, SendError> {
-    let drain = &state.drain;
-    let (url, ca) = (drain.url.parse()?, drain.ca.as_deref());
-    let mut client = HttpClient::new(egress.clone(), url, &drain.headers, ca)?;
+    let mut policy = state.context.policy.subscribe();
+    let mut client = new_client(state, &mut policy)?;
     // A notice about rejected lines is sent without waiting for more lines, but only once: it may be rejected too.
     let mut is_notice_due = false;
     loop {
@@ -34,16 +33,33 @@ pub(super) async fn send(
         }
         let batch = batches.read().await?;
         let headers = headers(state, &batch, content_type)?;
-        let is_complete = deliver(state, &mut client, &headers, &batch).await;
+        let is_complete = deliver(state, &mut client, &mut policy, &headers, &batch).await?;
         is_notice_due = !is_complete && !batch.receipt.marks.is_empty();
         linger(batch.is_full).await;
     }
 }
 
+fn new_client(
+    state: &State,
+    policy: &mut watch::Receiver<Policy>,
+) -> Result<HttpClient, SendError> {
+    let (drain, egress) = (&state.drain, Egress::new(policy.borrow_and_update().clone()));
+    Ok(HttpClient::new(egress, drain.url.parse()?, &drain.headers, drain.ca.as_deref())?)
+}
+
 /// Returns false if the receiver rejected lines.
-async fn deliver(state: &State, client: &mut HttpClient, headers: &HeaderMap, batch: &Batch) -> bool {
+async fn deliver(
+    state: &State,
+    client: &mut HttpClient,
+    policy: &mut watch::Receiver<Policy>,
+    headers: &HeaderMap,
+    batch: &Batch,
+) -> Result<bool, SendError> {
     let mut backoff = backoff();
     loop {
+        if policy.has_changed().unwrap_or(false) {
+            *client = new_client(state, policy)?;
+        }
         match client.post_with(headers.clone(), batch.body.clone()).await {
             Ok(response) => {
                 let is_otlp = state.drain.format == DrainFormat::Otlp;
@@ -54,14 +70,14 @@ async fn deliver(state: &State, client: &mut HttpClient, headers: &HeaderMap, ba
                 if rejected > 0 {
                     state.record_failure(&SendError::PartlyRejected(rejected));
                 }
-                return rejected == 0;
+                return Ok(rejected == 0);
             }
             Err(error) => {
                 state.record_failure(&error);
                 if error.status().is_some_and(is_final) {
                     state.record_rejected(&batch.receipt);
                     state.confirm_all();
-                    return false;
+                    return Ok(false);
                 }
                 tokio::time::sleep(backoff.next_delay().max(retry_after(&error))).await;
             }
@@ -88,7 +104,11 @@ fn rejected_records(response: &[u8]) -> u64 {
 }
 
 /// All formats have the Logplex headers, so that any receiver can recognize its drain and a retry.
-fn headers(state: &State, batch: &Batch, content_type: &'static str) -> Result<HeaderMap, SendError> {
+fn headers(
+    state: &State,
+    batch: &Batch,
+    content_type: &'static str,
+) -> Result<HeaderMap, SendError> {
     let value = |text: &str| HeaderValue::from_str(text).map_err(|_| SendError::Token);
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use host_api::{Drain, DrainSet, DrainStatus, Timestamp};
 use kit_clock::Clock;
-use kit_egress::Egress;
+use kit_egress::Policy;
 use kit_ids::{AppId, HostId};
 use kit_tasks::Tasks;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::logs::Logs;
 use crate::store::{Change, DRAIN_CURSORS, DRAINS, Store, StoreError};
@@ -44,6 +44,7 @@ struct Context {
     logs: Arc<Logs>,
     clock: Arc<dyn Clock>,
     app_names: RwLock<BTreeMap<AppId, String>>,
+    policy: watch::Sender<Policy>,
     /// Notified when a cursor has moved.
     unsaved: Notify,
 }
@@ -61,14 +62,8 @@ pub(crate) struct Drains {
     tasks: Tasks,
     /// Locked while the store is written, so that no cursor is stored after its drain was removed.
     set: tokio::sync::Mutex<DrainSet>,
-    entries: Mutex<Entries>,
-}
-
-#[derive(Debug, Default)]
-struct Entries {
     /// By app ID; the drains of all apps have the empty ID.
-    by_app: BTreeMap<String, Vec<Entry>>,
-    egress: kit_egress::Policy,
+    entries: Mutex<BTreeMap<String, Vec<Entry>>>,
 }
 
 #[derive(Debug)]
@@ -98,8 +93,9 @@ impl Drains {
         let mut cursors: BTreeMap<_, Cursor> = store.all(DRAIN_CURSORS)?.into_iter().collect();
         cursors.values_mut().for_each(|cursor| cursor.fit_to(&logs));
         let (app_names, unsaved) = (RwLock::default(), Notify::new());
+        let policy = watch::Sender::default();
         let drains = Arc::new(Self {
-            context: Arc::new(Context { host, store, logs, clock, app_names, unsaved }),
+            context: Arc::new(Context { host, store, logs, clock, app_names, policy, unsaved }),
             tasks: tasks.child("drains"),
             set: set.clone().into(),
             entries: Mutex::default(),
@@ -158,15 +154,17 @@ impl Drains {
     }
 
     fn states(&self) -> Vec<Arc<State>> {
-        self.entries.lock().by_app.values().flatten().map(|entry| entry.state.clone()).collect()
+        self.entries.lock().values().flatten().map(|entry| entry.state.clone()).collect()
     }
 
-    /// Replaces the entries. Drains keep running unless they or the egress policy changed.
+    /// Replaces the entries. Drains keep running unless they changed.
     fn apply(&self, set: &DrainSet, mut cursors: BTreeMap<String, Cursor>) {
         self.context.app_names.write().clone_from(&set.app_names);
+        let replace =
+            |policy: &mut Policy| std::mem::replace(policy, set.egress.clone()) != set.egress;
+        self.context.policy.send_if_modified(replace);
         let mut entries = self.entries.lock();
-        let is_same_policy = entries.egress == set.egress;
-        let old = std::mem::take(&mut entries.by_app).into_values().flatten();
+        let old = std::mem::take(&mut *entries).into_values().flatten();
         let mut old: BTreeMap<_, _> = old.map(|it| (it.state.drain.id.clone(), it)).collect();
         for drain in &set.drains {
             let new = |cursor| {
@@ -174,14 +172,13 @@ impl Drains {
                 Entry { state: Arc::new(state), sender: None }
             };
             let entry = match old.remove(&drain.id) {
-                Some(entry) if is_same_policy && entry.state.drain == *drain => entry,
+                Some(entry) if entry.state.drain == *drain => entry,
                 Some(entry) => new(entry.state.confirmed()),
                 None => new(cursors.remove(&drain.id).unwrap_or_default()),
             };
             let app = drain.app.as_ref().map(ToString::to_string).unwrap_or_default();
-            entries.by_app.entry(app).or_default().push(entry);
+            entries.entry(app).or_default().push(entry);
         }
-        entries.egress.clone_from(&set.egress);
         drop((entries, old));
         self.wake();
     }
@@ -199,7 +196,7 @@ impl Drains {
 
     /// Wakes or starts the drains that have lines to send. It visits only the apps that have logs on this host.
     fn wake(&self) {
-        let Entries { by_app, egress } = &mut *self.entries.lock();
+        let mut by_app = self.entries.lock();
         if by_app.is_empty() {
             return;
         }
@@ -209,7 +206,7 @@ impl Drains {
             for Entry { state, sender } in entries.filter(|entry| entry.state.has_lines()) {
                 state.wake();
                 if sender.is_none() {
-                    let run = sender::run(state.clone(), Egress::new(egress.clone()));
+                    let run = sender::run(state.clone());
                     sender.insert(self.tasks.child(&state.drain.id)).spawn_until_stop("send", run);
                 }
             }
@@ -249,8 +246,9 @@ impl Drains {
         if unsaved.is_empty() {
             return Ok(());
         }
-        let changes =
-            unsaved.iter().map(|(cursor, state)| Change::put(DRAIN_CURSORS, &state.drain.id, cursor));
+        let changes = unsaved
+            .iter()
+            .map(|(cursor, state)| Change::put(DRAIN_CURSORS, &state.drain.id, cursor));
         let changes = changes.collect::<Result<_, _>>()?;
         self.context.store.write(changes).await?;
         for (cursor, state) in unsaved {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use host_api::{DrainFormat, InvalidTemplate};
 use kit_backoff::Backoff;
-use kit_egress::Egress;
 use parking_lot::Mutex;
 
 use super::batch::{Batch, BatchReader};
@@ -48,17 +47,17 @@ pub(crate) enum SendError {
 }
 
 /// Sends a drain's lines until it is dropped.
-pub(super) async fn run(state: Arc<State>, egress: Egress) {
+pub(super) async fn run(state: Arc<State>) {
     let mut backoff = backoff();
     loop {
         // The transports retry failed deliveries themselves. These are errors of the configuration or the disk.
-        let Err(error) = send(&state, &egress).await;
+        let Err(error) = send(&state).await;
         state.record_failure(&error);
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
-async fn send(state: &Arc<State>, egress: &Egress) -> Result<std::convert::Infallible, SendError> {
+async fn send(state: &Arc<State>) -> Result<std::convert::Infallible, SendError> {
     let drain = &state.drain;
     let batches = |format| {
         let reader = BatchReader::new(state.context.clone(), drain.app.clone(), format);
@@ -70,7 +69,7 @@ async fn send(state: &Arc<State>, egress: &Egress) -> Result<std::convert::Infal
                 Some(options) => Format::Sink { prefix: options.template.parse()?, options },
                 None => Format::Syslog { token: drain.token.clone() },
             };
-            return syslog::send(state, egress, &batches(format)).await;
+            return syslog::send(state, &batches(format)).await;
         }
         DrainFormat::Logplex => (Format::Logplex, "application/logplex-1"),
         DrainFormat::Json => (Format::Json, "application/x-ndjson"),
@@ -78,7 +77,7 @@ async fn send(state: &Arc<State>, egress: &Egress) -> Result<std::convert::Infal
         DrainFormat::Otlp => (Format::Otlp, "application/json"),
         DrainFormat::Unknown => return Err(SendError::Format),
     };
-    http::send(state, egress, &batches(format), content_type).await
+    http::send(state, &batches(format), content_type).await
 }
 
 pub(super) fn backoff() -> Backoff {

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use host_api::{Drain, PrefixTemplate};
 use kit_backoff::Backoff;
-use kit_egress::{Egress, Tls, TlsStream, Url};
+use kit_egress::{Egress, Policy, Tls, TlsStream, Url};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::either::Either;
 
@@ -38,22 +39,15 @@ pub(crate) fn check(drain: &Drain) -> Result<Url, SendError> {
     if matches!(url.scheme(), "syslog" | "syslog+tls") { Ok(url) } else { Err(SendError::Scheme) }
 }
 
-pub(super) async fn send(
-    state: &State,
-    egress: &Egress,
-    batches: &Batches,
-) -> Result<Infallible, SendError> {
+pub(super) async fn send(state: &State, batches: &Batches) -> Result<Infallible, SendError> {
     let url = check(&state.drain)?;
-    let tls = match (url.scheme(), state.drain.insecure) {
-        ("syslog", _) => None,
-        (_, true) => Some(Tls::unverified()),
-        (_, false) => Some(Tls::new(state.drain.ca.as_deref())?),
-    };
+    let mut policy = state.context.policy.subscribe();
     let mut backoff = backoff();
     loop {
         state.wait_for_lines().await;
-        let result = match Connection::open(egress, &url, tls.as_ref()).await {
-            Ok(connection) => connection.run(state, batches, &mut backoff).await,
+        let egress = Egress::new(policy.borrow_and_update().clone());
+        let result = match Connection::open(&egress, &url, &state.drain).await {
+            Ok(connection) => connection.run(state, batches, &policy, &mut backoff).await,
             Err(error) => Err(error),
         };
         if let Err(error) = result {
@@ -82,7 +76,12 @@ struct Unconfirmed {
 }
 
 impl Connection {
-    async fn open(egress: &Egress, url: &Url, tls: Option<&Tls>) -> Result<Self, SendError> {
+    async fn open(egress: &Egress, url: &Url, drain: &Drain) -> Result<Self, SendError> {
+        let tls = match (url.scheme(), drain.insecure) {
+            ("syslog", _) => None,
+            (_, true) => Some(Tls::unverified()),
+            (_, false) => Some(egress.tls(url, drain.ca.as_deref())?),
+        };
         let stream = egress.connect(url).await?;
         let socket = stream.as_fd().try_clone_to_owned()?;
         let stream = match tls {
@@ -98,11 +97,17 @@ impl Connection {
         mut self,
         state: &State,
         batches: &Batches,
+        policy: &watch::Receiver<Policy>,
         backoff: &mut Backoff,
     ) -> Result<(), SendError> {
         let (mut buffer, mut received) = ([0; 1024], 0);
         loop {
             let is_idle = self.unconfirmed.is_empty();
+            // A new policy needs a new connection. Waiting for the confirmations first avoids duplicates.
+            let is_outdated = || policy.has_changed().unwrap_or(false);
+            if is_idle && is_outdated() {
+                break;
+            }
             tokio::select! {
                 biased;
                 read = self.stream.read(&mut buffer) => match read {
@@ -111,16 +116,19 @@ impl Connection {
                     _ if is_idle && self.written > 0 => return Ok(()),
                     _ => return Err(SendError::Closed),
                 },
-                () = state.wait_for_lines() => self.send_batch(state, batches).await?,
-                () = sleep(CONFIRM_INTERVAL), if !is_idle => {}
-                () = sleep(IDLE_TIMEOUT), if is_idle => {
-                    // Nothing is lost if the receiver misses the end of the TLS session.
-                    drop(timeout(CONFIRM_DELAY, self.stream.shutdown()).await);
-                    return Ok(());
+                () = state.wait_for_lines(), if !is_outdated() || is_idle => {
+                    if !is_outdated() {
+                        self.send_batch(state, batches).await?;
+                    }
                 }
+                () = sleep(CONFIRM_INTERVAL), if !is_idle => {}
+                () = sleep(IDLE_TIMEOUT), if is_idle => break,
             }
             self.confirm(state, backoff)?;
         }
+        // Nothing is lost if the receiver misses the end of the TLS session.
+        drop(timeout(CONFIRM_DELAY, self.stream.shutdown()).await);
+        Ok(())
     }
 
     async fn send_batch(&mut self, state: &State, batches: &Batches) -> Result<(), SendError> {

@@ -1,11 +1,13 @@
 //! Receivers that fail, reject lines, or are not allowed.
 
 use host_api::{Drain, DrainFormat, DrainSet};
+use kit_egress::Policy;
 use kit_units::Bytes;
+use tokio::time::timeout;
 
 use super::receivers::{Https, Port, read_until};
 use super::{drain, numbered, numbers, set_drains, status, write};
-use crate::mock_host::Machine;
+use crate::mock_host::{Machine, TIMEOUT};
 
 #[tokio::test]
 async fn a_batch_is_retried_unchanged_unless_it_is_rejected() {
@@ -15,7 +17,8 @@ async fn a_batch_is_retried_unchanged_unless_it_is_rejected() {
     write(&host, 0..3).await;
     https.respond_with(&[(503, ""), (429, ""), (302, ""), (400, ""), (401, "")]);
     set_drains(&host, vec![drain.clone()]).await;
-    let failed = status(&host, "a", |it| it.last_error.as_deref().unwrap_or("").contains("401")).await;
+    let failed =
+        status(&host, "a", |it| it.last_error.as_deref().unwrap_or("").contains("401")).await;
     assert_eq!((failed.failing, failed.dropped_lines, failed.lag_lines), (true, 3, 0));
     write(&host, 3..4).await;
     let done = status(&host, "a", |it| it.sent_lines == 1).await;
@@ -47,7 +50,12 @@ async fn lines_that_are_rotated_away_are_counted_and_delay_no_other_drain() {
     let (machine, dead, live) = (Machine::new(), Https::new(), Https::new());
     let start = async || machine.start_with(|config| config.log_file_bytes = Bytes(50_000)).await;
     let (host, server) = (start().await, live.start().await);
-    let mut drains = vec![dead.drain("dead", DrainFormat::Logplex), live.drain("live", DrainFormat::Logplex)];
+    let mut drains =
+        vec![dead.drain("dead", DrainFormat::Logplex), live.drain("live", DrainFormat::Logplex)];
+    // This receiver never responds.
+    let hung = Port::reserve();
+    let _listener = hung.listen().await;
+    drains.push(drain("hung", DrainFormat::Json, &hung.url("http")));
     // Drains of apps without lines on this host have no status, and do not count against a limit.
     drains.extend((0..1000).map(|number| Drain {
         app: format!("00000000-0000-4000-8000-{number:012}").parse().ok(),
@@ -62,7 +70,7 @@ async fn lines_that_are_rotated_away_are_counted_and_delay_no_other_drain() {
     let waiting = status(&host, "dead", |it| it.failing).await;
     assert_eq!((waiting.lag_lines, waiting.sent_lines), (1000, 0));
     assert!(waiting.last_error.unwrap().contains("connect"));
-    assert_eq!(host.client.drains().await.unwrap().len(), 2);
+    assert_eq!(host.client.drains().await.unwrap().len(), 3);
 
     host.stop().await;
     let (revived, host) = (dead.start().await, start().await);
@@ -81,13 +89,22 @@ async fn lines_that_are_rotated_away_are_counted_and_delay_no_other_drain() {
 async fn syslog_lines_are_sent_again_when_the_receiver_closes_soon_after() {
     let (machine, port) = (Machine::new(), Port::reserve());
     let (host, listener) = (machine.start().await, port.listen().await);
-    set_drains(&host, vec![drain("a", DrainFormat::Syslog, &port.url("syslog"))]).await;
+    let drains = vec![drain("a", DrainFormat::Syslog, &port.url("syslog"))];
+    set_drains(&host, drains.clone()).await;
     write(&host, 0..3).await;
-    for _ in 0..2 {
-        let mut stream = listener.accept().await.unwrap().0;
-        let text = read_until(&mut stream, &format!("{}\n", numbered(2))).await;
-        assert_eq!(numbers(&text), [0, 1, 2]);
-    }
+    let receive = async |last| {
+        let mut stream = timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap().0;
+        (numbers(&read_until(&mut stream, &format!("{}\n", numbered(last))).await), stream)
+    };
+    assert_eq!(receive(2).await.0, [0, 1, 2]);
+    let (again, _open) = receive(2).await;
+    assert_eq!(again, [0, 1, 2]);
+
+    // Another policy takes effect on a new connection, after these lines are confirmed.
+    let egress = Policy { domain: "example.com".to_owned(), ..Policy::default().with_loopback() };
+    host.client.set_drains(&DrainSet { drains, egress, ..DrainSet::default() }).await.unwrap();
+    write(&host, 3..4).await;
+    assert_eq!(receive(3).await.0, [3]);
     host.stop().await;
 }
 
@@ -109,8 +126,8 @@ async fn forbidden_addresses_and_unknown_certificates_get_no_lines() {
         assert!(error.contains(want) && !error.contains("secret"), "{error}");
     }
     set_drains(&host, drains[..1].to_vec()).await;
-    let error = status(&host, "http", |it| it.failing).await.last_error.unwrap();
-    assert!(error.contains("certificate"), "{error}");
+    status(&host, "http", |it| it.last_error.as_deref().unwrap_or("").contains("certificate"))
+        .await;
     assert_eq!(https.count(), 0);
     host.stop().await;
     server.stop();

@@ -52,6 +52,7 @@ async fn write_with_crashes(machine: &Arc<Machine>, mut daemon: Daemon) -> Daemo
 }
 
 /// Prints the result, and returns the lines that are missing.
+#[expect(clippy::print_stdout, reason = "the measurement")]
 fn lost(transport: &str, received: &[usize]) -> Vec<usize> {
     let distinct: BTreeSet<_> = received.iter().collect();
     let lost: Vec<_> = (0..LINES).filter(|number| !distinct.contains(number)).collect();

@@ -30,7 +30,8 @@ impl Rsyslog {
     /// `DIR` in the configuration stands for a temporary directory. `None` if the test has to be skipped.
     pub(super) fn configure(test: &str, config: &str) -> Option<Self> {
         let Some(root) = std::env::var_os("FLYNN_TEST_RSYSLOG_ROOT") else {
-            writeln!(std::io::stderr(), "skipped: {test}: no FLYNN_TEST_RSYSLOG_ROOT").unwrap();
+            let line = format!("skipped: {test}: no FLYNN_TEST_RSYSLOG_ROOT\n");
+            std::io::stderr().write_all(line.as_bytes()).unwrap();
             return None;
         };
         let rsyslog = Self { root: root.into(), dir: tempfile::tempdir().unwrap() };
@@ -49,7 +50,11 @@ impl Rsyslog {
     pub(super) fn start(&self) -> Process {
         let modules = format!("usr/lib/{}-linux-gnu/rsyslog/", std::env::consts::ARCH);
         let mut command = Command::new(self.root.join("usr/sbin/rsyslogd"));
-        command.args(["-n", "-iNONE", "-f"]).arg(self.path("conf")).arg("-M").arg(self.root.join(modules));
+        command
+            .args(["-n", "-iNONE", "-f"])
+            .arg(self.path("conf"))
+            .arg("-M")
+            .arg(self.root.join(modules));
         Process(command.stdin(Stdio::null()).spawn().unwrap())
     }
 }
