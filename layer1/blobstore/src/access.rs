@@ -1,5 +1,5 @@
 //! Who may read and write which files (docs/adr/0016-build-access.md). Everything is denied by default. Hosts may read
-//! everything but repositories and build caches. A build may write its app's cache and files named by their own
+//! everything but repositories, build caches and metrics. A build may write its app's cache and files named by their own
 //! digest, so it cannot replace files that others use; it may read its app's cache and what its app has uploaded.
 
 use axum::http::header::AUTHORIZATION;
@@ -52,9 +52,9 @@ pub(crate) fn digest(name: &str) -> Option<&str> {
     (digest.len() == 64 && digest.bytes().all(is_hex)).then_some(digest)
 }
 
-/// Repositories and build caches hold the source of apps.
+/// Repositories and build caches hold the source of apps, and metrics are about all apps.
 fn is_private(name: &str) -> bool {
-    name.starts_with("/repos/") || name.ends_with("-cache.tgz")
+    name.starts_with("/repos/") || name.starts_with("/metrics/") || name.ends_with("-cache.tgz")
 }
 
 fn is_cache(name: &str, app: &AppId) -> bool {
@@ -107,6 +107,7 @@ mod tests {
             (Method::GET, layer.as_str(), None, [true, true, true]),
             (Method::GET, "/any", None, [true, false, true]),
             (Method::GET, &format!("/repos/{APP}.tar"), None, [false, false, true]),
+            (Method::GET, "/metrics/snapshot", None, [false, false, true]),
             (Method::HEAD, &format!("/repos/{APP}.tar"), None, [false, false, true]),
             (Method::GET, &format!("/{APP}-cache.tgz"), None, [false, true, true]),
             (Method::GET, &format!("/{OTHER}-cache.tgz"), None, [false, false, true]),

@@ -1,9 +1,10 @@
 //! The settings of an aggregator, and the environment variables that they come from.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 /// The service in which aggregators register, unless SERVICE_NAME is set.
-pub const DEFAULT_SERVICE: &str = "logaggregator";
+pub const DEFAULT_SERVICE: &str = logaggregator_api::SERVICE;
 
 /// Most memory for buffered lines. When it is used up, the app with the most lines loses its oldest ones.
 const MAX_BYTES: usize = 256 << 20;
@@ -24,6 +25,37 @@ pub struct Config {
     pub version: String,
     /// How hosts and other aggregators find this one; `None` for one that is not registered.
     pub registration: Option<Registration>,
+    /// Used only with a registration, since hosts and routers are found in discoverd.
+    pub metrics: MetricsConfig,
+}
+
+/// The settings of the metrics collection.
+#[derive(Clone)]
+pub struct MetricsConfig {
+    /// The time between two samples of the history.
+    pub interval: Duration,
+    /// The component key. Without it, metrics are not saved.
+    pub key: Option<String>,
+    pub blobstore_url: String,
+    pub controller_url: String,
+}
+
+impl Default for MetricsConfig {
+    fn default() -> Self {
+        Self {
+            interval: Duration::from_secs(15),
+            key: None,
+            blobstore_url: "http://blobstore.discoverd".to_owned(),
+            controller_url: "http://controller.discoverd".to_owned(),
+        }
+    }
+}
+
+/// Leaves out the key.
+impl std::fmt::Debug for MetricsConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MetricsConfig").field("interval", &self.interval).finish_non_exhaustive()
+    }
 }
 
 /// The registration of an aggregator in discoverd.
@@ -54,7 +86,7 @@ pub enum ConfigError {
 
 impl Config {
     /// Reads the settings from the variables PORT_0 (HTTP, 5000), PORT_1 (syslog, 3000), SERVICE_NAME,
-    /// EXTERNAL_IP and DISCOVERD.
+    /// EXTERNAL_IP, DISCOVERD and CONTROLLER_KEY (the first key of the list).
     pub fn from_env(env: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let set = |name: &str| env(name).filter(|value| !value.is_empty());
         let listen = |name: &'static str, default: u16| {
@@ -72,12 +104,15 @@ impl Config {
             let service = set("SERVICE_NAME").unwrap_or_else(|| DEFAULT_SERVICE.to_owned());
             Some(Registration { discoverd, service, address })
         };
+        let keys = set("CONTROLLER_KEY");
+        let key = keys.and_then(|keys| Some(keys.split(',').next()?.trim().to_owned()));
         Ok(Self {
             http: listen("PORT_0", HTTP_PORT)?,
             syslog: listen("PORT_1", SYSLOG_PORT)?,
             max_bytes: MAX_BYTES,
             version: "dev".to_owned(),
             registration,
+            metrics: MetricsConfig { key, ..MetricsConfig::default() },
         })
     }
 
@@ -85,7 +120,14 @@ impl Config {
     pub fn alone() -> Self {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let version = "dev".to_owned();
-        Self { http: any, syslog: any, max_bytes: MAX_BYTES, version, registration: None }
+        Self {
+            http: any,
+            syslog: any,
+            max_bytes: MAX_BYTES,
+            version,
+            registration: None,
+            metrics: MetricsConfig::default(),
+        }
     }
 }
 

@@ -25,13 +25,14 @@ struct Shared {
 }
 
 /// The API's routes. Answers to followers end when `tasks` are stopped.
-pub(crate) fn router(store: Store, tasks: &Tasks, version: &str) -> Router {
+pub(crate) fn router(store: Store, tasks: &Tasks, version: &str, metrics: Router) -> Router {
     let shared = Shared { store, tasks: tasks.clone() };
     let routes = Router::new()
         .route("/log/{app}", get(log))
         .route("/cursors", get(cursors))
         .route("/snapshot", get(all))
         .with_state(shared)
+        .merge(metrics)
         .merge(status_router(version, async || Status::healthy()));
     finish(routes)
 }

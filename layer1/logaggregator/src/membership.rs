@@ -7,13 +7,11 @@ use std::time::Duration;
 use discoverd_api::{DiscoverdError, Instance, ServiceConfig};
 use kit_diagnostics::with_causes;
 use kit_tasks::Tasks;
+use logaggregator_api::{HTTP_PORT_META, http_url};
 
 use crate::Registration;
 use crate::snapshot;
 use crate::store::Store;
-
-/// The instance metadata with an aggregator's HTTP port, if it is not 80.
-const HTTP_PORT: &str = "http_port";
 
 /// How long to look for a leader. Without one the memory starts empty, and hosts send their files again.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +30,8 @@ pub(crate) fn join(
     let node = tasks.clone();
     tasks.spawn_until_stop("join", async move {
         let addr = SocketAddr::new(registration.address, syslog.port()).to_string();
-        let instance = Instance::new("tcp", &addr).with_meta(HTTP_PORT, &http.port().to_string());
+        let instance =
+            Instance::new("tcp", &addr).with_meta(HTTP_PORT_META, &http.port().to_string());
         load_from_leader(&registration, &instance, &store).await;
         let Registration { discoverd, service, .. } = registration;
         // The registration's task continues without its handle.
@@ -64,16 +63,6 @@ async fn load_from_leader(registration: &Registration, own: &Instance, store: &S
 
 fn no_leader(error: &DiscoverdError) {
     tracing::warn!(%error, "no leader found, starting without the lines of other aggregators");
-}
-
-/// The base URL of another aggregator.
-fn http_url(leader: &Instance) -> String {
-    let host = leader.host().unwrap_or_default();
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    match leader.meta.get(HTTP_PORT) {
-        Some(port) => format!("http://{host}:{port}"),
-        None => format!("http://{host}"),
-    }
 }
 
 #[cfg(test)]

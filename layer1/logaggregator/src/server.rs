@@ -6,7 +6,7 @@ use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 
 use crate::store::Store;
-use crate::{Config, http, intake, membership};
+use crate::{Config, http, intake, membership, metrics};
 
 /// Why an aggregator cannot start. It waits for everything else while it runs.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +26,11 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let (web, http_addr) = listen(config.http).await?;
     let (syslog, syslog_addr) = listen(config.syslog).await?;
     let store = Store::new(config.max_bytes);
-    let router = http::router(store.clone(), &tasks, &config.version);
+    let metrics = config.registration.clone().map(|registration| {
+        let own_addr = SocketAddr::new(registration.address, syslog_addr.port()).to_string();
+        metrics::start(&tasks, registration, own_addr, config.metrics.clone())
+    });
+    let router = http::router(store.clone(), &tasks, &config.version, metrics.unwrap_or_default());
     kit_http::serve(&tasks, web, router).map_err(listen_error(http_addr))?;
     intake::start(&tasks, syslog, store.clone());
     if let Some(registration) = config.registration {

@@ -91,7 +91,6 @@ impl Client {
             kit_http::Client::builder(&http_url(instance))
                 .connect_timeout(CONNECT_TIMEOUT)
                 .request_timeout(TIMEOUT)
-                .retry_for(Duration::ZERO)
                 .max_body(MAX_BODY)
                 .build()
         };

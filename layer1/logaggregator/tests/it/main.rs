@@ -4,6 +4,7 @@
 mod captured;
 mod follow;
 mod intake;
+mod metrics;
 mod peers;
 
 use std::net::SocketAddr;

@@ -1,0 +1,85 @@
+//! The metrics API, which `logaggregator_api` describes, and two endpoints for peers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use kit_http::{ApiError, BodyLimit, Json, Query};
+use logaggregator_api::{Current, History};
+use router_api::RouterCounters;
+use serde::Deserialize;
+
+use super::ledger::Ledger;
+use super::state::HOSTS;
+use super::{Collector, now, saved};
+
+/// How long a new aggregator refuses to serve counters without their earlier totals.
+const RESTORE_WAIT: Duration = Duration::from_secs(60);
+
+type Shared = State<Arc<Collector>>;
+
+#[derive(Debug, Deserialize)]
+struct Span {
+    seconds: u64,
+}
+
+pub(super) fn router(collector: Arc<Collector>) -> Router {
+    Router::new()
+        .route("/metrics/current", get(current))
+        .route("/metrics/history/apps/{app}", get(app_history))
+        .route("/metrics/history/hosts", get(host_history))
+        .route("/metrics/router", post(router_counters))
+        .route("/metrics/ledger", post(ledger))
+        .route("/metrics/snapshot", get(snapshot))
+        .layer(Extension(BodyLimit(saved::MAX_FRAME)))
+        .with_state(collector)
+}
+
+fn loading() -> ApiError {
+    ApiError::service_unavailable("the log aggregator is loading its metrics")
+}
+
+fn require_ready(collector: &Collector) -> Result<(), ApiError> {
+    let is_ready = collector.is_restored() || collector.started.elapsed() > RESTORE_WAIT;
+    if is_ready { Ok(()) } else { Err(loading()) }
+}
+
+async fn current(State(collector): Shared) -> Result<Json<Current>, ApiError> {
+    require_ready(&collector)?;
+    collector.refresh().await.map_err(|error| {
+        ApiError::service_unavailable(format!("cannot list hosts and routers: {error}"))
+    })?;
+    Ok(Json(collector.state.lock().current(now())))
+}
+
+async fn app_history(
+    State(collector): Shared,
+    Path(app): Path<String>,
+    Query(span): Query<Span>,
+) -> Result<Json<History>, ApiError> {
+    require_ready(&collector)?;
+    Ok(Json(collector.state.lock().history(&app, span.seconds, now())))
+}
+
+async fn host_history(collector: Shared, span: Query<Span>) -> Result<Json<History>, ApiError> {
+    app_history(collector, Path(HOSTS.to_owned()), span).await
+}
+
+async fn router_counters(State(collector): Shared, Json(counters): Json<RouterCounters>) {
+    collector.state.lock().observe_router(&counters, now());
+}
+
+async fn ledger(State(collector): Shared, Json(ledger): Json<Ledger>) {
+    collector.state.lock().ledger.merge(ledger, now().as_secs());
+}
+
+/// A peer that copied an incomplete state would save it over the complete one.
+async fn snapshot(State(collector): Shared) -> Result<Body, ApiError> {
+    if !collector.is_restored() {
+        return Err(loading());
+    }
+    Ok(Body::from_stream(saved::snapshot(collector)))
+}

@@ -1,0 +1,127 @@
+//! Collects the metrics of hosts and routers (docs/adr/0027-metrics-collection.md).
+//!
+//! Every aggregator polls all of them, and sends its ledger to its peers before it serves the result. A client that
+//! switches to another aggregator therefore never sees a lower counter.
+
+mod http;
+mod ledger;
+mod poll;
+mod saved;
+mod state;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use discoverd_api::{DiscoverdError, DiscoverdResolver};
+use kit_http::ClientError;
+use kit_tasks::Tasks;
+use parking_lot::Mutex;
+
+use self::state::{HOSTS, State};
+use crate::{MetricsConfig, Registration};
+
+/// Requests share a poll that started at most this long before them.
+const MAX_AGE: Duration = Duration::from_secs(1);
+/// The history of deleted apps is dropped after this many samples: every ten minutes.
+const SAMPLES_PER_CLEANUP: u32 = 40;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Collector {
+    registration: Registration,
+    /// The address under which this aggregator is registered.
+    own_addr: String,
+    config: MetricsConfig,
+    started: Instant,
+    state: Mutex<State>,
+    /// When the last successful poll started. Locked during a poll.
+    polled: tokio::sync::Mutex<Option<Instant>>,
+    /// Whether the earlier state was loaded, or is known not to exist.
+    is_restored: AtomicBool,
+}
+
+/// The time since the Unix epoch.
+fn now() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// Starts collecting, and returns the routes of the metrics API.
+pub(crate) fn start(
+    tasks: &Tasks,
+    registration: Registration,
+    own_addr: String,
+    config: MetricsConfig,
+) -> axum::Router {
+    let collector = Arc::new(Collector {
+        registration,
+        own_addr,
+        config,
+        started: Instant::now(),
+        state: Mutex::new(State::new()),
+        polled: tokio::sync::Mutex::default(),
+        is_restored: AtomicBool::new(false),
+    });
+    tasks.spawn_until_stop("collect", collector.clone().collect());
+    tasks.spawn("save-metrics", saved::restore_and_save(collector.clone(), tasks.clone()));
+    http::router(collector)
+}
+
+impl Collector {
+    async fn collect(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(self.config.interval);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            for _ in 0..SAMPLES_PER_CLEANUP {
+                ticks.tick().await;
+                match self.refresh().await {
+                    Ok(()) => self.state.lock().sample(now()),
+                    Err(error) => tracing::debug!(%error, "cannot list hosts and routers"),
+                }
+            }
+            if let Err(error) = self.drop_deleted_apps().await {
+                tracing::info!(%error, "cannot list the apps: keeping the history of deleted ones");
+            }
+        }
+    }
+
+    /// Polls hosts and routers, unless that has just been done.
+    async fn refresh(&self) -> Result<(), DiscoverdError> {
+        let requested = Instant::now();
+        let mut polled = self.polled.lock().await;
+        let max_age = MAX_AGE.min(self.config.interval / 2);
+        if polled.is_some_and(|polled| requested.saturating_duration_since(polled) < max_age) {
+            return Ok(());
+        }
+        let started = Instant::now();
+        let responses = poll::hosts_and_routers(&self.registration.discoverd).await?;
+        self.state.lock().observe(responses, now());
+        self.share_ledger().await;
+        *polled = Some(started);
+        Ok(())
+    }
+
+    async fn drop_deleted_apps(&self) -> Result<(), ClientError> {
+        let controller = self.component(&self.config.controller_url)?;
+        let apps = controller_api::Client::from_http(controller).apps().await?;
+        let ids = apps.iter().filter_map(|app| app.id.as_ref()).map(|id| id.as_str());
+        let owners: BTreeSet<&str> = ids.chain([HOSTS]).collect();
+        self.state.lock().history.retain(now().as_secs(), |owner| owners.contains(owner));
+        Ok(())
+    }
+
+    /// A client of the controller or the blob store.
+    fn component(&self, url: &str) -> Result<kit_http::Client, ClientError> {
+        let resolver = DiscoverdResolver::new(self.registration.discoverd.clone());
+        kit_http::Client::builder(url)
+            .key(self.config.key.clone().unwrap_or_default())
+            .resolver(Arc::new(resolver))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .build()
+    }
+
+    fn is_restored(&self) -> bool {
+        self.is_restored.load(Ordering::Acquire)
+    }
+}
