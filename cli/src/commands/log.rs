@@ -2,9 +2,12 @@
 //! aggregator or the controller has been replaced.
 
 mod printed;
+mod router;
+mod search;
 
 use std::time::Duration;
 
+use chrono::{DateTime, Utc};
 use futures_util::StreamExt as _;
 use kit_http::ClientError;
 use serde::{Deserialize, Serialize};
@@ -19,9 +22,14 @@ use crate::error::{Error, Result};
 /// Show the app's log
 #[derive(Debug, clap::Parser)]
 #[command(
-    override_usage = "flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i] [--source <source>] [--json]"
+    override_usage = "flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i] [--source <source>] [--json] \
+        [--since <time>] [--until <time>] [--grep <text>]\n\
+        flynn log router [on | off | --json]",
+    args_conflicts_with_subcommands = true
 )]
 pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Option<Action>,
     /// Stream new lines
     #[arg(short, long)]
     follow: bool,
@@ -50,6 +58,21 @@ pub(crate) struct Args {
     /// Print JSON, one object per line
     #[arg(long, conflicts_with_all = ["raw_output", "split_stderr"])]
     json: bool,
+    /// Search the hosts' log files from this time: an age such as 15m, 2h or 7d, or "2026-03-01 14:30" (UTC)
+    #[arg(long, value_name = "time", value_parser = search::parse_time)]
+    since: Option<DateTime<Utc>>,
+    /// Search the hosts' log files up to this time
+    #[arg(long, value_name = "time", value_parser = search::parse_time, conflicts_with = "follow")]
+    until: Option<DateTime<Utc>>,
+    /// Search the hosts' log files for lines that contain this exact text
+    #[arg(long, value_name = "text", allow_hyphen_values = true)]
+    grep: Option<String>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Show or switch router lines: one line in the app's log for each HTTP request
+    Router(router::Args),
 }
 
 /// A line as the log aggregator sends it.
@@ -78,15 +101,24 @@ const BUILT_IN_TYPES: [&str; 4] = ["", "slugbuilder", "router", "controller"];
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+pub(crate) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()> {
+    if let Some(Action::Router(args)) = args.action.take() {
+        return router::run(args, context).await;
+    }
     let (controller, app) = context.controller_and_app()?;
     let mut log = LogStream { args, printed: PrintedLines::default(), first: None, is_empty: true };
     if log.args.follow {
         log.args.warn_about_filters(&controller, &app, context).await?;
     }
-    let end = log.read(&controller, &app, context).await?;
+    if log.args.is_search() {
+        log.search(&controller, &app, context).await?;
+    } else {
+        let end = log.read(&controller, &app, context).await?;
+        if !log.args.follow {
+            end?;
+        }
+    }
     if !log.args.follow {
-        end?;
         if log.is_empty {
             log.args.warn_about_filters(&controller, &app, context).await?;
         }
@@ -101,6 +133,23 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             Err(Error::Controller(error)) if is_transient(&error) && Instant::now() < give_up => {}
             Err(error) => return Err(error),
         }
+    }
+}
+
+/// Tells a controller without an endpoint from a missing app.
+async fn supported<T>(
+    controller: &Controller,
+    app: &str,
+    feature: &str,
+    response: Result<T, ClientError>,
+) -> Result<T> {
+    match response.map_err(Error::from) {
+        Err(error) if error.is_missing() => {
+            controller.app(app).await?;
+            Err(Error::msg(format!("this cluster is too old for {feature}"))
+                .hint("update the cluster"))
+        }
+        other => other,
     }
 }
 
@@ -142,7 +191,7 @@ impl LogStream {
         app: &str,
         context: &mut Context<'_>,
     ) -> Result<Result<(), ClientError>> {
-        let query = self.args.query(self.printed.is_empty())?;
+        let query = self.args.query(self.printed.is_empty() && !self.args.is_search())?;
         let mut body = Box::pin(controller.app_log(app, &query).await?.into_stream(None));
         let mut rest = Vec::new();
         while let Some(chunk) = body.next().await {
@@ -181,10 +230,13 @@ impl LogStream {
         if self.args.source.as_ref().is_some_and(|only| only != "all" && *only != message.source) {
             return Ok(());
         }
+        if !self.args.matches(message) {
+            return Ok(());
+        }
         self.is_empty = false;
         if self.args.follow {
-            // Flynn's lines about a job are not ordered with the job's own.
-            let stream = format!("{} {}", message.source, message.stream);
+            // Flynn's lines about a job are not ordered with the job's own, and routers' lines have no job.
+            let stream = format!("{} {} {}", message.host_id, message.source, message.stream);
             if !self.printed.is_new(&message.job_id, &stream, message.timestamp) {
                 return Ok(());
             }
@@ -273,7 +325,7 @@ impl Message {
         let time = self.timestamp.map(|at| at.to_rfc3339_opts(chrono::SecondsFormat::Micros, true));
         let (time, source, kind) = (time.unwrap_or_default(), &self.source, &self.process_type);
         let job = &self.job_id;
-        if source != "flynn" {
+        if source != "flynn" && (kind != "router" || !job.is_empty()) {
             return format!("{time} {source}[{kind}.{job}]: {}", self.msg);
         }
         // Hosts mark their notices for clients that show no source.

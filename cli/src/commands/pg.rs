@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use controller_api::{NewJob, Release, Resource};
 
+pub(super) use self::fork::parse_time;
 use super::database::{self, Engine, Selection, credentials, transfer};
 use super::resource::variables::Vars;
 use crate::attached::{self, Ends, Source};

@@ -102,7 +102,7 @@ pub(super) async fn restore_backup(
     restore.error.map_or(Ok(restore.id), |error| Err(Error::msg(error)))
 }
 
-pub(super) fn parse_time(text: &str) -> Result<DateTime<Utc>, String> {
+pub(crate) fn parse_time(text: &str) -> Result<DateTime<Utc>, String> {
     let forms =
         r#"expected "2026-03-01 14:30" (UTC), "2026-03-01T14:30:00+01:00" or "20 minutes ago""#;
     parse_time_at(text.trim(), Utc::now()).ok_or_else(|| forms.to_owned())

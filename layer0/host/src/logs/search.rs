@@ -11,7 +11,7 @@ use super::writer::{Logs, router_stem};
 
 /// A page ends after reading this many bytes, or finding this many.
 const MAX_READ: usize = 4 << 20;
-const MAX_FOUND: usize = 256 << 10;
+const MAX_FOUND: usize = 128 << 10;
 /// The approximate size of a line without its text.
 const LINE_OVERHEAD: usize = 150;
 

@@ -90,7 +90,7 @@ async fn find(
 
 /// Replaces a job name in the parameter `job_id` of a log query with the job's ID, and a process type with the
 /// parameter `process_type`.
-async fn resolve_log_query(
+pub(crate) async fn resolve_log_query(
     controller: &Controller,
     app: &kit_ids::AppId,
     pairs: &mut [(String, String)],

@@ -7,6 +7,7 @@ pub(crate) mod maintenance;
 mod managed;
 mod redirects;
 mod rights;
+pub(crate) mod router_log;
 pub(crate) mod routers;
 mod secrets;
 
@@ -185,7 +186,7 @@ async fn insert(
     let refused = |refusal: RouteRefusal| refuse(&refusal, &requested);
     let orders = controller.config().certificates.as_ref();
     route.normalize().map_err(refused)?;
-    protection::routes::check_new(controller.config(), &route)?;
+    protection::routes::check_new(change.tx(), controller.config(), &route).await?;
     store::routes::lock(change).await?;
     keep_service(change, app, &mut route).await?;
     if let Some(caller) = caller {
@@ -208,6 +209,7 @@ async fn insert(
     let announced = store::routes::find(change.tx(), &id).await?;
     redirects::refuse_loop(change, caller, &announced).await?;
     stored.managed_certificate.clone_from(&announced.managed_certificate);
+    stored.router_log = announced.router_log;
     stored.maintenance.clone_from(&announced.maintenance);
     change.announce(Some(app), EventType::Route, &id, Op::Create, &announced)?;
     Ok(stored.without_page())

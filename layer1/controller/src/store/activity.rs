@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use controller_api::{EventType, Restart, Timestamp};
+use host_api::LogRange;
 use kit_ids::AppId;
 use kit_pg::Row;
 
@@ -29,22 +30,43 @@ pub(crate) struct Activity {
     pub(crate) restart: Option<Restart>,
 }
 
+const SELECT: &str = "SELECT events.id, events.app_id::text AS app_id, events.created_at, object_type, \
+       op IS NOT DISTINCT FROM 'create' AS is_creation, \
+       CASE WHEN object_type <> 'app_release' THEN data END AS data, \
+       releases.number, author, description, deployments.restart, \
+       EXISTS (SELECT 1 FROM releases AS previous WHERE previous.id = deployments.old_release_id \
+         AND previous.number > releases.number) AS is_rollback \
+     FROM events JOIN releases ON releases.id = CASE \
+       WHEN object_type = 'app_release' THEN object_id \
+       WHEN object_type IN ('deployment', 'job', 'scale') THEN nullif(data ->> 'release', '') \
+       END::uuid \
+     LEFT JOIN deployments \
+       ON deployments.id = CASE WHEN object_type = 'deployment' THEN object_id END::uuid";
+
 /// The activity with `after` < id <= `until`, oldest first.
 pub(crate) async fn between(db: &impl Db, after: i64, until: i64) -> Result<Vec<Activity>> {
-    let query = "SELECT events.id, events.app_id::text AS app_id, events.created_at, object_type, \
-           op IS NOT DISTINCT FROM 'create' AS is_creation, \
-           CASE WHEN object_type <> 'app_release' THEN data END AS data, \
-           releases.number, author, description, deployments.restart, \
-           EXISTS (SELECT 1 FROM releases AS previous WHERE previous.id = deployments.old_release_id \
-             AND previous.number > releases.number) AS is_rollback \
-         FROM events JOIN releases ON releases.id = CASE \
-           WHEN object_type = 'app_release' THEN object_id \
-           WHEN object_type IN ('deployment', 'job', 'scale') THEN nullif(data ->> 'release', '') \
-           END::uuid \
-         LEFT JOIN deployments \
-           ON deployments.id = CASE WHEN object_type = 'deployment' THEN object_id END::uuid \
-         WHERE events.id > $1 AND events.id <= $2 AND events.app_id IS NOT NULL ORDER BY events.id";
-    all(db, query, &[&after, &until], from_row).await
+    let query = format!(
+        "{SELECT} WHERE events.id > $1 AND events.id <= $2 AND events.app_id IS NOT NULL ORDER BY events.id"
+    );
+    all(db, &query, &[&after, &until], from_row).await
+}
+
+/// The first events of an app's activity in a range, in which the sequence numbers are the events' IDs.
+pub(crate) async fn of_app(
+    db: &impl Db,
+    app: &AppId,
+    LogRange { after, before }: LogRange,
+    newest_first: bool,
+    limit: usize,
+) -> Result<Vec<Activity>> {
+    let order = if newest_first { "DESC" } else { "ASC" };
+    let query = format!(
+        "{SELECT} WHERE events.app_id = $1::text::uuid \
+           AND (events.created_at, events.id) > ($2, $3) AND (events.created_at, events.id) < ($4, $5) \
+         ORDER BY events.created_at {order}, events.id {order} LIMIT {limit}"
+    );
+    let [low, high] = [after.seq, before.seq].map(u64::cast_signed);
+    all(db, &query, params! { app.as_str(), after.time, low, before.time, high }, from_row).await
 }
 
 fn from_row(row: &Row) -> Result<Activity> {

@@ -15,6 +15,8 @@ use crate::error::{Error, Result};
 const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, port, leader, domain, path, \
      sticky, drain_backends, disable_keep_alives, upgrades, log_requests, shadowed, settings, \
      redirect_to, strip_prefix, restricted, maintenance.since IS NOT NULL AS in_maintenance, maintenance.page, \
+     type = 'http' AND parent_ref IN ( \
+       SELECT 'controller/apps/' || apps.id::text FROM apps WHERE apps.router_log) AS router_log, \
      managed_domain, managed_certificate, problem, due_at, challenge, \
      routes.created_at, routes.updated_at, \
      certificates.id::text AS certificate_id, cert, key, certificates.created_at AS cert_created_at, \
@@ -50,6 +52,13 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
         "{SELECT} WHERE deleted_at IS NULL AND parent_ref = $1 ORDER BY routes.created_at DESC"
     );
     all(db, &query, &[&parent(app)], from_row).await
+}
+
+/// Whether the route for a whole domain has this service.
+pub(crate) async fn points_to(db: &impl Db, domain: &str, service: &str) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'http' \
+         AND domain = $1 AND path = '/' AND service = $2)";
+    scalar(db, query, &[&domain, &service]).await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, id: &RouteId) -> Result<()> {
@@ -263,6 +272,7 @@ fn from_row(row: &Row) -> Result<Route> {
         disable_keep_alives: row.try_get("disable_keep_alives")?,
         upgrades: Some(row.try_get("upgrades")?).filter(|names: &Vec<String>| !names.is_empty()),
         log_requests: Some(row.try_get("log_requests")?).filter(|logs| *logs),
+        router_log: row.try_get("router_log")?,
         shadowed: row.try_get("shadowed")?,
         restricted: row.try_get("restricted")?,
         settings: Some(rows::json(row, "settings")?).filter(|one: &HttpSettings| !one.is_default()),
@@ -306,7 +316,7 @@ pub(crate) async fn announce_domain(change: &mut Change<'_>, domain: &str) -> Re
     Ok(())
 }
 
-/// Sends an app's HTTP routes to routers after its maintenance mode changed. Routers ignore a route that is older
+/// Sends an app's HTTP routes to routers after a setting of the app changed. Routers ignore a route that is older
 /// than the one they have, so the time advances even if the clock was set back.
 pub(crate) async fn announce_app(change: &mut Change<'_>, app: &AppId) -> Result<()> {
     let query = "UPDATE routes SET updated_at = greatest(clock_timestamp(), updated_at + interval '1 microsecond') \

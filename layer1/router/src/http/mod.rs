@@ -11,6 +11,7 @@ mod reply;
 mod request;
 mod request_body;
 mod request_log;
+mod router_line;
 mod upgrade;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(crate) use request_body::{RequestBody, Upload};
 
 use self::gateway_error::GatewayError;
 use self::request_log::{AccessLogEntry, RequestInfo};
+use self::router_line::RouterLine;
 use crate::admission::RequestPermits;
 use crate::connection::Peer;
 use crate::table::Target;
@@ -74,7 +76,11 @@ async fn respond(
     let is_upgrade = request::is_upgrade(&request, &target.upgrades);
     let is_https = access::is_https(peer, request.headers());
     let original_host = target.strip.as_ref().map(|_| host.to_owned());
+    let mut line = RouterLine::start(worker, &target, (&info, host, begun));
     let log_entry = |status| AccessLogEntry::new(worker, &target, (&info, status, begun));
+    let count = |status| {
+        target.counter.record(worker.index, status, worker.shared.clock.mono().since(begun));
+    };
     let own_response = redirect::respond(worker, peer, &target, &request)
         .or_else(|| access::refuse(worker, peer, &target, &mut request))
         .or_else(|| Some(reply::maintenance(&info, target.maintenance.as_ref()?)))
@@ -86,9 +92,10 @@ async fn respond(
         }
         access::add_hsts(&target, is_https, response.headers_mut());
         let entry = log_entry(response.status());
-        return response.map(|body| body.with_log_entry(entry));
+        count(response.status());
+        return router_line::attach(line, response.map(|body| body.with_log_entry(entry)));
     }
-    match answer(worker, peer, (&target, is_upgrade), request).await {
+    let response = match answer(worker, peer, (&target, is_upgrade), request).await {
         Ok((mut response, permits)) => {
             access::add_hsts(&target, is_https, response.headers_mut());
             if let Some(host) = original_host {
@@ -100,14 +107,19 @@ async fn respond(
         Err(GatewayError::ClientGone) => reply::client_gone(),
         Err(GatewayError::ClientStalled) => reply::client_stalled(),
         Err(failure) => {
-            request_log::log_failure(worker, &target, &info, &failure);
+            match &mut line {
+                Some(line) => line.failure = Some(failure.of(&target.service).to_string()),
+                None => request_log::log_failure(worker, &target, &info, &failure),
+            }
             let mut response = worker.shared.pages.unavailable(&info, failure.for_visitors());
             if is_upgrade {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             response
         }
-    }
+    };
+    count(response.status());
+    router_line::attach(line, response)
 }
 
 /// The answer of the request's app.

@@ -3,10 +3,11 @@
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
-use ::http::StatusCode;
+use ::http::Response;
 use host_api::PlatformSource;
 use kit_clock::Mono;
 
+use super::ReplyBody;
 use super::request_log::{MAX_PATH, RequestInfo};
 use crate::table::Target;
 use crate::worker::Worker;
@@ -41,10 +42,16 @@ impl RouterLine {
             Box::new(Self { worker, target, info, host, begun, status: CLIENT_GONE, failure: None })
         })
     }
+}
 
-    pub(super) fn set_status(&mut self, status: StatusCode) {
-        self.status = status.as_u16();
-    }
+/// Hands a request's line to its response.
+pub(super) fn attach(
+    line: Option<Box<RouterLine>>,
+    response: Response<ReplyBody>,
+) -> Response<ReplyBody> {
+    let Some(mut line) = line else { return response };
+    line.status = response.status().as_u16();
+    response.map(|body| body.with_router_line(line))
 }
 
 impl Drop for RouterLine {

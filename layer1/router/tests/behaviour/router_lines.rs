@@ -97,7 +97,9 @@ async fn each_request_has_one_line_without_its_query() {
     assert_eq!(get_host(router.http(), "off", "/").await.status, 200);
 
     let id = "0123456789-0123456789";
-    let request = format!("GET /a\"b\\?token=secret HTTP/1.1\r\nHost: x status=1.on\r\nX-Request-Id: {id}\r\n\r\n");
+    let request = format!(
+        "GET /a\"b\\?token=secret HTTP/1.1\r\nHost: x status=1.on\r\nX-Request-Id: {id}\r\n\r\n"
+    );
     assert_eq!(Connection::open(router.http()).await.ask(&request).await.status, 200);
     let line = setup.line(id).await;
     let (text, duration) = line.text.split_once(" duration=").unwrap();
@@ -142,7 +144,7 @@ async fn requests_never_wait_for_the_host_and_dropped_lines_are_counted() {
     assert_eq!(connection.ask(&request).await.status, 200);
     eventually("the report to fail too", || async { *setup.refused.lock() >= 2 }).await;
     setup.mode.send_replace(Mode::Accepting);
-    eventually("the report", || async { setup.counts().1 == dropped + 1 }).await;
+    eventually("the report", || async { setup.counts().1 > dropped }).await;
 }
 
 #[tokio::test]

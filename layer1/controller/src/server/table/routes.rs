@@ -65,6 +65,7 @@ fn schemas() -> Vec<Schema> {
                 ("disable_keep_alives", "boolean", ""),
                 ("log_requests", "boolean", ""),
                 ("strip_prefix", "boolean", ""),
+                ("router_log", "boolean", "The route's app has router lines."),
                 ("upgrades", "[string]", "Protocols besides `websocket`."),
                 ("settings", "HttpSettings", ""),
                 ("redirect_to", "string", "The domain that all requests are redirected to."),
