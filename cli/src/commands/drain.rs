@@ -101,12 +101,23 @@ pub(super) fn failed(error: ClientError) -> Error {
 }
 
 fn read(add: Add, context: &mut Context<'_>) -> Result<NewDrain> {
-    let (mut url, mut lines) = (add.url, Vec::new());
+    let (url, headers) = read_url_and_headers(add.url, add.headers, context)?;
+    let ca = add.ca.map(|file| context.read_text(&file)).transpose()?;
+    Ok(NewDrain { url, format: add.format, headers, ca })
+}
+
+/// Reads the files and the standard input that a receiver's arguments refer to.
+pub(super) fn read_url_and_headers(
+    mut url: String,
+    header_args: Vec<String>,
+    context: &mut Context<'_>,
+) -> Result<(String, BTreeMap<String, String>)> {
+    let mut lines = Vec::new();
     if url == "-" {
         lines = read_lines("-", context)?;
         url = lines.remove(0);
     }
-    for header in add.headers {
+    for header in header_args {
         match header.strip_prefix('@') {
             Some(file) => lines.extend(read_lines(file, context)?),
             None => lines.push(header),
@@ -122,8 +133,7 @@ fn read(add: Add, context: &mut Context<'_>) -> Result<NewDrain> {
             return Err(Error::msg("two headers have the same name"));
         }
     }
-    let ca = add.ca.map(|file| context.read_text(&file)).transpose()?;
-    Ok(NewDrain { url, format: add.format, headers, ca })
+    Ok((url, headers))
 }
 
 /// The lines that are not blank: at least one.

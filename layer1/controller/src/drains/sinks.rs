@@ -111,14 +111,18 @@ pub(crate) async fn delete(controller: Controller, Path(id): Path<String>) -> Re
 }
 
 /// Writes an event if the drain is a sink.
-pub(super) fn announce(change: &mut Change<'_>, kind: EventType, drain: &StoredDrain) -> Result<()> {
+pub(super) fn announce(
+    change: &mut Change<'_>,
+    kind: EventType,
+    drain: &StoredDrain,
+) -> Result<()> {
     if drain.to.sink.is_none() {
         return Ok(());
     }
     change.announce(None, kind, &drain.id, Op::Other, &Sink { config: None, ..shown(drain) })
 }
 
-/// Newest first.
+/// All sinks, with the newest first.
 async fn all(controller: &Controller) -> Result<Vec<Sink>> {
     let drains = store::drains::of_app(&controller.client().await?, None).await?;
     Ok(drains.iter().rev().filter(|drain| drain.to.sink.is_some()).map(shown).collect())

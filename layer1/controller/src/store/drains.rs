@@ -48,7 +48,7 @@ pub(crate) async fn list(db: &impl Db) -> Result<Vec<StoredDrain>> {
     all(db, &query, &[], from_row).await
 }
 
-/// Oldest first.
+/// The drains of one app, or those for all apps. The oldest is first.
 pub(crate) async fn of_app(db: &impl Db, app: Option<&AppId>) -> Result<Vec<StoredDrain>> {
     let query = format!("SELECT {COLUMNS} FROM drains WHERE {OF_APP} ORDER BY created_at, id");
     all(db, &query, &[&rows::text_of(app)], from_row).await
