@@ -182,6 +182,8 @@ impl Caller {
 }
 
 impl Visible {
+    pub(crate) const ALL: Self = Self(None);
+
     /// Whether the caller also sees objects without an app.
     pub(crate) fn is_all(&self) -> bool {
         self.0.is_none()

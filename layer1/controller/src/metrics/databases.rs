@@ -28,20 +28,18 @@ const CONCURRENT_SERVICES: usize = 16;
 /// A resource, with what is known about it.
 #[derive(Clone, Debug)]
 pub(crate) struct Database {
-    /// The resource's ID.
+    /// The ID of the resource.
     pub(crate) id: String,
-    /// The provider's name.
+    /// The name of the provider.
     pub(crate) provider: String,
     pub(crate) apps: Vec<AppId>,
-    /// The service of its servers, which the databases of an engine may share.
-    pub(crate) service: Option<String>,
     pub(crate) created_at: Option<Timestamp>,
     /// The start of the last cluster backup that contains it.
     pub(crate) backed_up_at: Option<Timestamp>,
     /// `None` if the provider did not report it.
     pub(crate) usage: Option<ResourceUsage>,
     pub(crate) cluster: Option<Arc<DatabaseCluster>>,
-    /// Its continuous backup.
+    /// The state of its engine's continuous backup.
     pub(crate) backups: Option<Arc<DatabaseBackups>>,
 }
 
@@ -119,7 +117,6 @@ impl Inventory {
             Some(Database {
                 provider: provider.name.clone(),
                 apps: resource.apps.clone(),
-                service: service.map(str::to_owned),
                 created_at: resource.created_at,
                 backed_up_at: self.backup_times.get(&id).copied(),
                 usage: None,

@@ -133,8 +133,7 @@ fn add_database(samples: &mut Samples, database: &Database, now: DateTime<Utc>) 
 }
 
 fn database_values(database: &Database, now: DateTime<Utc>) -> Vec<(&'static Metric, Sample)> {
-    // A provider that cannot reach the server reports a problem, and no size.
-    let usage = database.usage.as_ref().filter(|it| it.problem.is_none() || it.bytes > 0);
+    let usage = database.usage.as_ref();
     let mut values: Vec<(_, Sample)> = vec![(metric::DATABASE_UP, usage.is_some().into())];
     values.extend(usage.map(|usage| (metric::DATABASE_SIZE, usage.bytes.into())));
     if let Some(connections) = usage.and_then(|usage| usage.connections) {

@@ -37,6 +37,10 @@ use crate::store;
 use crate::store::metrics::RouteName;
 
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// How long a scrape waits for a slow source. Prometheus gives up after 10 seconds by default.
+const SCRAPE_WAIT: Duration = Duration::from_secs(2);
+/// Longer than an aggregator waits for an unresponsive host.
+const CLIENT_WAIT: Duration = Duration::from_secs(8);
 /// Older values are not current.
 const MAX_CURRENT_AGE: Duration = Duration::from_secs(30);
 const DEFAULT_HISTORY_SECONDS: u64 = 3600;
@@ -48,7 +52,7 @@ pub(crate) async fn scrape(controller: Controller, caller: Caller) -> Result<imp
         true => Visible::ALL,
         false => caller.visible(&controller.client().await?).await?,
     };
-    let readings = sources::read_all(&controller).await;
+    let readings = sources::read_all(&controller, SCRAPE_WAIT).await;
     let text = gather::gather(&readings, &visible, chrono::Utc::now()).to_string();
     Ok(([(CONTENT_TYPE, TEXT_FORMAT)], text))
 }
@@ -134,7 +138,7 @@ fn no_history(error: &logaggregator_api::Error) -> Error {
 }
 
 async fn current(controller: &Controller) -> Result<Arc<Current>> {
-    let reading = sources::read_usage(controller).await;
+    let reading = sources::read_usage(controller, CLIENT_WAIT).await;
     reading.values.filter(|_| reading.age < MAX_CURRENT_AGE).ok_or_else(sources::no_aggregator)
 }
 

@@ -17,6 +17,8 @@ use crate::state::Controller;
 use crate::{egress, store};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a push waits for a slow source.
+const SOURCE_WAIT: Duration = Duration::from_secs(15);
 const PUSH_TIMEOUT: Duration = Duration::from_secs(50);
 /// How long a claim outlasts the time of the next push. A push ends within it.
 const CLAIM_GRACE: Duration = Duration::from_secs(60);
@@ -63,15 +65,19 @@ impl Pusher {
             self.encoder = Encoder::default();
         }
         self.round = round.id;
-        let pushed = tokio::time::timeout(PUSH_TIMEOUT, self.push(controller, &round.settings)).await;
+        let pushed =
+            tokio::time::timeout(PUSH_TIMEOUT, self.push(controller, &round.settings)).await;
         let db = controller.client().await?;
         let error = match pushed.unwrap_or(Err(PushError::Timeout)) {
-            Ok(points) => return store::metrics_push::record_success(&db, &self.round, points).await,
+            Ok(points) => {
+                return store::metrics_push::record_success(&db, &self.round, points).await;
+            }
             Err(error) => error,
         };
         tracing::warn!(%error, "cannot push metrics");
         let mut pause = Duration::ZERO;
-        if let PushError::Egress(kit_egress::Error::Status { retry_after: Some(after), .. }) = error {
+        if let PushError::Egress(kit_egress::Error::Status { retry_after: Some(after), .. }) = error
+        {
             pause = after.min(MAX_PAUSE);
         }
         store::metrics_push::record_failure(&db, &self.round, &error.to_string(), pause).await
@@ -83,10 +89,12 @@ impl Pusher {
         controller: &Controller,
         settings: &MetricsPushSettings,
     ) -> Result<usize, PushError> {
-        let policy = async { egress::policy(&controller.client().await?, controller.hosts()).await };
+        let policy =
+            async { egress::policy(&controller.client().await?, controller.hosts()).await };
         let policy = policy.await.map_err(|error| PushError::Policy(error.message().to_owned()))?;
         let mut client = client(Egress::new(policy), settings)?;
-        let (readings, now) = (sources::read_all(controller).await, chrono::Utc::now());
+        let (readings, now) =
+            (sources::read_all(controller, SOURCE_WAIT).await, chrono::Utc::now());
         let samples = gather::gather(&readings, &Visible::ALL, now);
         let nanos = now.timestamp_nanos_opt().unwrap_or_default();
         let cluster = controller.config().default_route_domain.as_deref().unwrap_or("flynn");

@@ -104,7 +104,9 @@ impl Samples {
     /// The metrics that the caller may see.
     pub(super) fn metrics(&self) -> impl Iterator<Item = &'static Metric> {
         let is_cluster_admin = self.is_cluster_admin;
-        ALL.iter().copied().filter(move |it| is_cluster_admin || it.audience != Audience::ClusterAdmin)
+        ALL.iter()
+            .copied()
+            .filter(move |it| is_cluster_admin || it.audience != Audience::ClusterAdmin)
     }
 
     pub(super) fn of(&self, metric: &Metric) -> impl Iterator<Item = (&Labels, &Sample)> {
@@ -133,7 +135,10 @@ impl fmt::Display for Samples {
                         count = count.saturating_add(*in_bucket);
                         writeln!(f, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}")?;
                     }
-                    writeln!(f, "{name}_sum{{{labels}}} {value}\n{name}_count{{{labels}}} {count}")?;
+                    writeln!(
+                        f,
+                        "{name}_sum{{{labels}}} {value}\n{name}_count{{{labels}}} {count}"
+                    )?;
                 } else {
                     writeln!(f, "{name}{{{labels}}} {value}")?;
                 }
@@ -143,11 +148,11 @@ impl fmt::Display for Samples {
     }
 }
 
-/// The format has only these three escapes. Prometheus rejects a whole scrape for a NUL.
+/// The format has only these three escapes.
 fn label_pairs(metric: &Metric, values: &Labels) -> String {
     let pairs = metric.labels.iter().zip(values).map(|(name, value)| {
         let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        format!("{name}=\"{}\"", value.replace('\0', "\u{fffd}"))
+        format!("{name}=\"{value}\"")
     });
     pairs.collect::<Vec<_>>().join(",")
 }

@@ -9,8 +9,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::error::Result;
 use crate::state::Controller;
 
-/// How long after the start of a refresh readers wait for it.
-const WAIT: Duration = Duration::from_secs(2);
 /// A refresh that takes longer has failed.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Older values are not served. Prometheus looks back as far.
@@ -52,10 +50,11 @@ impl<T: Send + Sync + 'static> Source<T> {
         Self { name, lifetime, state: watch::Sender::new(state) }
     }
 
-    /// `fetch` is run only if a refresh is due.
+    /// `fetch` is run only if a refresh is due. `wait` counts from the start of the refresh.
     pub(super) async fn read(
         &self,
         controller: &Controller,
+        wait: Duration,
         fetch: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Reading<T> {
         let is_due = self.state.send_if_modified(|state| {
@@ -76,7 +75,7 @@ impl<T: Send + Sync + 'static> Source<T> {
         let since = changes.borrow_and_update().refreshing_since;
         if let Some(since) = since {
             // The previous values are the result if the time runs out.
-            drop(timeout_at(since + WAIT, changes.changed()).await);
+            drop(timeout_at(since + wait, changes.changed()).await);
         }
         let state = changes.borrow();
         let age = state.finished_at.map(|at| at.elapsed()).unwrap_or_default();

@@ -20,7 +20,7 @@ use crate::store::metrics::{AppName, Queue, RouteCertificate, RouteName};
 const CONCURRENT_HOSTS: usize = 64;
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One controller's caches.
+/// The caches of one controller.
 #[derive(Debug)]
 pub(crate) struct Sources {
     records: Source<Records>,
@@ -66,19 +66,19 @@ pub(super) struct Readings {
     pub(super) drains: Reading<Drains>,
 }
 
-pub(super) async fn read_all(controller: &Controller) -> Readings {
+pub(super) async fn read_all(controller: &Controller, wait: Duration) -> Readings {
     let sources = controller.metrics();
     let (records, usage, databases, drains) = tokio::join!(
-        sources.records.read(controller, fetch_records(controller.clone())),
-        read_usage(controller),
-        sources.databases.read(controller, fetch_databases(controller.clone())),
-        sources.drains.read(controller, fetch_drains(controller.clone())),
+        sources.records.read(controller, wait, fetch_records(controller.clone())),
+        read_usage(controller, wait),
+        sources.databases.read(controller, wait, fetch_databases(controller.clone())),
+        sources.drains.read(controller, wait, fetch_drains(controller.clone())),
     );
     Readings { records, usage, databases, drains }
 }
 
-pub(super) async fn read_usage(controller: &Controller) -> Reading<Current> {
-    controller.metrics().usage.read(controller, fetch_usage(controller.clone())).await
+pub(super) async fn read_usage(controller: &Controller, wait: Duration) -> Reading<Current> {
+    controller.metrics().usage.read(controller, wait, fetch_usage(controller.clone())).await
 }
 
 pub(super) fn aggregators(controller: &Controller) -> Result<logaggregator_api::Client> {
@@ -103,7 +103,8 @@ async fn fetch_records(controller: Controller) -> Result<Records> {
 async fn fetch_usage(controller: Controller) -> Result<Current> {
     let current = aggregators(&controller)?.current().await;
     // Only the log gets this text.
-    Ok(current.map_err(|error| ApiError::service_unavailable(kit_diagnostics::with_causes(&error)))?)
+    Ok(current
+        .map_err(|error| ApiError::service_unavailable(kit_diagnostics::with_causes(&error)))?)
 }
 
 async fn fetch_databases(controller: Controller) -> Result<Vec<Database>> {

@@ -14,7 +14,7 @@ use super::{Db, all, certificates, execute, routes, rows};
 use crate::error::Result;
 
 /// The routes that get automatic certificates.
-const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type = 'http' AND routes.path = '/' \
+pub(super) const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type = 'http' AND routes.path = '/' \
      AND NOT routes.shadowed AND routes.certificate_id IS NULL \
      AND routes.settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
      AND NOT EXISTS (SELECT 1 FROM apps WHERE routes.parent_ref = 'controller/apps/' || apps.id::text \
