@@ -101,6 +101,7 @@ fn edge() -> Vec<Step> {
         Step { id: "router", action: Action::DeployApp(Box::new(router())) },
         wait_http("router-wait", Value::Joined(url), 404),
         route("controller-route", "controller", "controller.", false),
+        status_route(),
         Step { id: "logaggregator", action: Action::DeployApp(Box::new(logaggregator())) },
         Step { id: "blobstore", action: Action::DeployApp(Box::new(blobstore())) },
         Step { id: "postgres-backup", action: Action::DeployApp(Box::new(postgres_backup())) },
@@ -151,8 +152,21 @@ fn wait_http(id: &'static str, url: Value, status: u16) -> Step {
 
 /// Routes a subdomain of the cluster to the service that is named like its app.
 fn route(id: &'static str, app: &'static str, subdomain: &str, drain_backends: bool) -> Step {
-    let spec = RouteSpec { app, service: app, domain: below_domain(subdomain), drain_backends };
+    let domain = below_domain(subdomain);
+    let spec = RouteSpec { app, service: app, domain, drain_backends, is_optional: false };
     Step { id, action: Action::AddRoute(spec) }
+}
+
+/// The workers serve the platform's status. Older versions let apps use the domain.
+fn status_route() -> Step {
+    let spec = RouteSpec {
+        app: "controller",
+        service: "controller-worker",
+        domain: below_domain("status."),
+        drain_backends: false,
+        is_optional: true,
+    };
+    Step { id: "status-route", action: Action::AddRoute(spec) }
 }
 
 pub(crate) fn made(step: &'static str, field: &'static str) -> Value {
@@ -342,6 +356,7 @@ fn router() -> AppSpec {
 
 fn logaggregator() -> AppSpec {
     AppSpec {
+        env: vec![component_key()],
         processes: vec![process(
             "app",
             ONE_OR_TWO,

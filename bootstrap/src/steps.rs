@@ -144,6 +144,8 @@ pub struct RouteSpec {
     pub domain: Value,
     /// Whether its backends are drained before they stop.
     pub drain_backends: bool,
+    /// Whether an app that has the domain already keeps it.
+    pub is_optional: bool,
 }
 
 /// A provider of resources.

@@ -89,10 +89,19 @@ pub(super) async fn add_route(spec: &RouteSpec, context: &Context<'_>) -> Result
     let plan: Plan = context.record.data(spec.app)?.ok_or(ActionError::NotRun(spec.app))?;
     let client = client(context).await?;
     let domain = context.resolve(&spec.domain)?;
+    if spec.is_optional && is_routed(&domain, &client).await? {
+        return Ok(());
+    }
     let mut route = Route::http(&domain, spec.service);
     route.drain_backends = spec.drain_backends;
     let created = client.create_route(&plan.app.name, &route).await;
     ignore_exists(created).map_err(call(format!("adding the route of {domain}")))
+}
+
+/// Whether any app has a route for the domain.
+async fn is_routed(domain: &str, client: &Client) -> Result<bool, ActionError> {
+    let routes = client.routes().await.map_err(call("listing routes"))?;
+    Ok(routes.iter().any(|route| route.domain.eq_ignore_ascii_case(domain)))
 }
 
 /// Registers an image for the jobs of user apps. A second run gets the same artifact.

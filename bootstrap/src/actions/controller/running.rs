@@ -8,7 +8,7 @@ use controller_api::{App, Client, Release};
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
 use super::baseline::Baseline;
-use super::{client, engines, keys};
+use super::{client, engines, is_routed, keys};
 use crate::cluster::Host;
 use crate::platform::CLUSTER_KEY;
 use crate::steps::{Action, AppSpec, Step};
@@ -89,6 +89,13 @@ pub(crate) async fn read_platform(
                 results.keys().any(|(made_by, _)| *made_by == step.id)
             }
             Action::AddProvider { name, .. } => providers.iter().any(|known| known.name == *name),
+            Action::AddRoute(route) if route.is_optional => {
+                let mut options = context.options.clone();
+                options.env.extend(settings.clone());
+                let context =
+                    Context { options: &options, record: &mut *context.record, ..*context };
+                is_routed(&context.resolve(&route.domain)?, &client).await?
+            }
             Action::AddRoute(route) => {
                 find(route.app).is_some()
                     && !client.app_routes(route.app).await.map_err(reading())?.is_empty()

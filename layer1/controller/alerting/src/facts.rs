@@ -9,6 +9,10 @@ pub struct Facts {
     pub processes: Option<Vec<Process>>,
     pub deployments: Option<Vec<FailedDeployment>>,
     pub traffic: Option<Vec<Traffic>>,
+    /// Whether some requests were not counted. Then `traffic` can start an alert, but not resolve one.
+    pub is_traffic_partial: bool,
+    /// The apps whose 5xx responses say nothing about their health, as in maintenance mode.
+    pub apps_in_maintenance: Vec<App>,
     pub certificates: Option<Vec<Certificate>>,
     pub hosts: Option<Vec<Host>>,
     /// Each replicated database that has had a failover, by service; `None` if its state is unknown.

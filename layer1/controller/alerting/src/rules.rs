@@ -46,7 +46,7 @@ const MAX_TEXT: usize = 500;
 
 const BACK_UP: &str = "flynn cluster backup --to DIRECTORY";
 
-/// Applies all rules.
+/// Applies all rules to the facts.
 pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
     let mut readings = Readings::default();
     for process in readings.source(&facts.processes, &[Kind::CrashLoop, Kind::OutOfMemory]) {
@@ -58,7 +58,16 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
         readings.add(Kind::DeploymentFailed, Some(&failed.app), "", deployment(failed, now));
     }
     for traffic in readings.source(&facts.traffic, &[Kind::ErrorRate]) {
-        readings.add(Kind::ErrorRate, Some(&traffic.app), "", error_rate(traffic));
+        let reading = error_rate(traffic);
+        if !facts.is_traffic_partial || reading != Good {
+            readings.add(Kind::ErrorRate, Some(&traffic.app), "", reading);
+        }
+    }
+    for app in &facts.apps_in_maintenance {
+        readings.add(Kind::ErrorRate, Some(app), "", Unknown);
+    }
+    if facts.is_traffic_partial {
+        readings.known.remove(&Kind::ErrorRate);
     }
     for it in readings.source(&facts.certificates, &[Kind::CertificateExpiring]) {
         let app = it.route.as_ref().map(|(app, _)| app);
@@ -173,7 +182,8 @@ fn certificate(certificate: &Certificate, now: Wall) -> Reading {
         cause += &format!("; its renewal failed: {error}");
     }
     let Some((app, route)) = &certificate.route else {
-        let command = r#"flynn -a router env set TLSCERT="$(cat chain.pem)" TLSKEY="$(cat key.pem)""#;
+        let command =
+            r#"flynn -a router env set TLSCERT="$(cat chain.pem)" TLSKEY="$(cat key.pem)""#;
         return Bad(problem("the cluster certificate is expiring", &cause, command));
     };
     let options =
@@ -223,7 +233,8 @@ fn failover(service: &str, failover: &Failover, now: Wall) -> Reading {
         return Marginal;
     }
     let command = if service == "postgres" { "flynn pg status" } else { "flynn-host doctor" };
-    let problem = problem(&format!("database {service} has failed over"), &failover.reason, command);
+    let problem =
+        problem(&format!("database {service} has failed over"), &failover.reason, command);
     Bad(Problem { occurrence: failover.at.as_nanos().to_string(), ..problem })
 }
 
@@ -242,7 +253,11 @@ fn cluster_backup(backups: &Backups, now: Wall) -> [Reading; 2] {
 /// Whether it has failed, and whether it is missing.
 fn continuous_backup(backup: &ContinuousBackup) -> [Reading; 2] {
     let bad = |what: &str, cause: &str| {
-        Bad(problem(&format!("the continuous backup of postgres {what}"), cause, "flynn pg backups"))
+        Bad(problem(
+            &format!("the continuous backup of postgres {what}"),
+            cause,
+            "flynn pg backups",
+        ))
     };
     match backup {
         ContinuousBackup::Running(errors) if !errors.is_empty() => {

@@ -90,7 +90,7 @@ pub struct AlertMessage {
     /// The delivery's ID, which is the same in each attempt.
     pub id: String,
     pub status: AlertStatus,
-    /// The cluster's domain.
+    /// The domain of the cluster.
     pub cluster: String,
     pub created_at: Timestamp,
     pub alert: Alert,

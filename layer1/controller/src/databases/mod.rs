@@ -95,6 +95,25 @@ pub(crate) async fn describe_servers(
     chain.describe().await.servers
 }
 
+/// The status of a replicated database; none if it is unknown.
+pub(crate) async fn describe(
+    discoverd: &discoverd_api::Client,
+    service: &str,
+) -> Option<DatabaseCluster> {
+    Some(Chain::read(discoverd, service).await.ok()??.describe().await)
+}
+
+/// The status of a replicated database if it has had a failover. The servers of others are not queried.
+pub(crate) async fn after_failover(
+    discoverd: &discoverd_api::Client,
+    service: &str,
+) -> Result<Option<DatabaseCluster>, discoverd_api::DiscoverdError> {
+    match Chain::read(discoverd, service).await?.filter(Chain::has_failed_over) {
+        Some(chain) => Ok(Some(chain.describe().await)),
+        None => Ok(None),
+    }
+}
+
 async fn chain(controller: &Controller, service: &str) -> Result<Chain> {
     let unknown = || {
         ApiError::not_found(format!("replicated database {service:?} not found"))

@@ -49,6 +49,10 @@ impl Chain {
         Ok(Some(Self { servers: servers(&state, registered), state }))
     }
 
+    pub(super) fn has_failed_over(&self) -> bool {
+        self.state.change.as_ref().is_some_and(|change| change.failover)
+    }
+
     /// The servers that can take a request.
     pub(super) async fn reachable(&self) -> Vec<&Server> {
         let statuses = join_all(self.servers.iter().map(Server::status)).await;

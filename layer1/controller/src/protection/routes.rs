@@ -1,14 +1,21 @@
 //! Keeps the routes through which clients reach the platform.
 
 use controller_api::{App, MaintenanceUpdate, Route, RouteKind};
+use kit_pg::GenericClient;
 
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::store::routes::normal;
+use crate::store::routes::{self, normal};
 
 /// The platform's names below the cluster's domain, with their services.
-const SITES: [(&str, &str); 3] =
-    [("controller", "controller"), ("git", "gitreceive"), ("images", "registry")];
+const SITES: [(&str, &str); 4] = [
+    ("controller", "controller"),
+    ("git", "gitreceive"),
+    ("images", "registry"),
+    ("status", STATUS),
+];
+/// The service of `status.DOMAIN`. Older versions did not use the domain, so an app may have it.
+const STATUS: &str = "controller-worker";
 
 /// The platform's service that serves the route's domain, if any.
 fn service_of(config: &Config, route: &Route) -> Option<&'static str> {
@@ -44,9 +51,16 @@ pub(crate) fn check_change(config: &Config, stored: &Route, next: Option<&Route>
 }
 
 /// Refuses a route for a path of one of the platform's domains: it would take over part of the API.
-pub(crate) fn check_new(config: &Config, route: &Route) -> Result<()> {
+pub(crate) async fn check_new(
+    db: &impl GenericClient,
+    config: &Config,
+    route: &Route,
+) -> Result<()> {
     check_target(route)?;
-    if is_root(route) || service_of(config, route).is_none() {
+    let Some(service) = service_of(config, route).filter(|_| !is_root(route)) else {
+        return Ok(());
+    };
+    if service == STATUS && !routes::points_to(db, &normal(&route.domain), STATUS).await? {
         return Ok(());
     }
     Err(Error::invalid(format!(

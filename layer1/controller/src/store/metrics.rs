@@ -47,8 +47,7 @@ pub(crate) struct Queue {
 }
 
 pub(crate) async fn app_names(db: &impl Db) -> Result<BTreeMap<AppId, AppName>> {
-    let query =
-        "SELECT id::text AS id, name, coalesce(team, '') AS team FROM apps WHERE deleted_at IS NULL";
+    let query = "SELECT id::text AS id, name, coalesce(team, '') AS team FROM apps WHERE deleted_at IS NULL";
     let apps = all(db, query, &[], |row| {
         let app = AppName { name: rows::text(row, "name")?, team: rows::text(row, "team")? };
         Ok((rows::parsed::<AppId>(row, "id")?, app))
@@ -98,10 +97,9 @@ pub(crate) async fn backup_times(db: &impl Db) -> Result<BTreeMap<String, Timest
          WHERE object_type = $1 AND jsonb_typeof(data -> 'resources') = 'array' AND data ? 'created_at' \
          GROUP BY resource";
     let kind = EventType::ClusterBackup.as_str();
-    let times = all(db, query, &[&kind], |row| {
-        Ok((rows::text(row, "resource")?, rows::time(row, "at")?))
-    })
-    .await?;
+    let times =
+        all(db, query, &[&kind], |row| Ok((rows::text(row, "resource")?, rows::time(row, "at")?)))
+            .await?;
     Ok(times.into_iter().collect())
 }
 
@@ -111,13 +109,15 @@ pub(crate) async fn queues(db: &impl Db) -> Result<Vec<Queue>> {
         "SELECT component, queue, count(since) AS length, count(*) FILTER (WHERE is_failing) AS failing, \
            greatest(extract(epoch FROM now() - min(since)), 0)::float8 AS oldest \
          FROM (VALUES ('worker', 'deployment'), ('worker', 'app_garbage_collection'), ('worker', 'blob_cleanup'), \
-           ('worker', 'certificate'), ('scheduler', 'pending_job')) AS queues (component, queue) \
+           ('worker', 'certificate'), ('worker', 'alert'), ('scheduler', 'pending_job')) AS queues (component, queue) \
          LEFT JOIN ( \
            SELECT task ->> 'kind', CASE WHEN failures > 0 THEN created_at ELSE run_at END, failures > 0 \
              FROM worker_jobs WHERE run_at <= now() OR failures > 0 \
            UNION ALL SELECT 'certificate', due_at, cause IS NOT NULL FROM managed_certificates AS managed \
              WHERE (due_at <= now() OR cause IS NOT NULL) \
              AND EXISTS (SELECT 1 FROM routes WHERE routes.domain = managed.domain AND {ORDERED_FOR}) \
+           UNION ALL SELECT 'alert', alert_deliveries.created_at, failures > 0 \
+             FROM alert_deliveries JOIN alert_channels ON alert_channels.id = channel_id \
            UNION ALL SELECT 'pending_job', created_at, host_error <> '' FROM jobs WHERE state = 'pending' \
          ) AS items (queue, since, is_failing) USING (queue) GROUP BY component, queue"
     );

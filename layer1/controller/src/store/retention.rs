@@ -125,7 +125,7 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
              AND events.object_type IN ('resource', 'resource_deletion', 'resource_app_deletion') \
            WHERE resources.deleted_at < now() - make_interval(secs => $1) LIMIT $2)",
     ),
-    // A deployment looks up since when a job is up.
+    // A deployment looks up since when a job is up. Alerts need the last successful and the last failed backup.
     (
         "events",
         Age::History,
@@ -133,7 +133,10 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            SELECT id FROM events WHERE created_at < now() - make_interval(secs => $1) \
            AND id < (SELECT max(id) FROM events) AND CASE WHEN object_type = 'job' \
              THEN NOT EXISTS (SELECT 1 FROM jobs WHERE uuid = object_id::uuid \
-               AND state NOT IN ('down', 'crashed', 'failed')) ELSE true END \
+               AND state NOT IN ('down', 'crashed', 'failed')) \
+             WHEN object_type = 'cluster_backup' THEN id NOT IN (SELECT max(id) FROM events \
+               WHERE object_type = 'cluster_backup' AND data ->> 'status' <> 'running' GROUP BY data ? 'error') \
+             ELSE true END \
            ORDER BY created_at LIMIT $2)",
     ),
     (

@@ -19,6 +19,8 @@ const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(25);
 const UNRELEASED: Duration = Duration::from_secs(24 * 3600);
 /// How often to check for such images.
 const COLLECTION: Duration = Duration::from_secs(3600);
+/// How often alerts are evaluated.
+const ALERT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Everything a worker needs to start.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub struct Config {
     pub unreleased: Duration,
     /// How often to check for such images.
     pub collection: Duration,
+    /// How often alerts are evaluated.
+    pub alert_interval: Duration,
     /// The ACME settings; `None` disables automatic certificates.
     pub certificates: Option<CertificateSettings>,
     /// What the status page calls this build.
@@ -60,6 +64,7 @@ impl Config {
             program_error_timeout: PROGRAM_ERROR_TIMEOUT,
             unreleased: UNRELEASED,
             collection: COLLECTION,
+            alert_interval: ALERT_INTERVAL,
             certificates: config.certificates,
             version: config.version,
         })

@@ -31,6 +31,7 @@ pub(crate) fn config(server: &Server) -> worker::Config {
         program_error_timeout: PROGRAM_ERROR_TIMEOUT,
         unreleased: Duration::from_secs(24 * 3600),
         collection: Duration::from_millis(100),
+        alert_interval: Duration::from_secs(30),
         certificates: None,
         version: "dev".to_owned(),
     }

@@ -49,6 +49,13 @@ fn error_rates_need_enough_errors() {
     assert!(read(10, 200).contains("10 of 200 requests (5%) got a 5xx response in 5 minutes"));
     assert_eq!([read(9, 9), read(10, 201), read(10, 500)], ["Marginal"; 3]);
     assert_eq!([read(10, 501), read(0, 0)], ["Good"; 2]);
+    let traffic = Some(vec![Traffic { app: shop(), requests: 9, errors: 0 }]);
+    let partial =
+        evaluate(&Facts { traffic, is_traffic_partial: true, ..Facts::default() }, ago(0));
+    assert!(partial.known.is_empty() && partial.by_key.is_empty());
+    let facts =
+        Facts { traffic: Some(Vec::new()), apps_in_maintenance: vec![shop()], ..Facts::default() };
+    assert_eq!(evaluate(&facts, ago(0)).by_key.into_values().collect::<Vec<_>>(), [Unknown]);
 }
 
 #[test]
@@ -75,7 +82,8 @@ fn certificates_alert_late_in_their_lifetime() {
 
 #[test]
 fn disks_have_two_thresholds() {
-    let read = |free: u64, total: u64| disk_full("h", Disk { total: total << 30, free: free << 30 });
+    let read =
+        |free: u64, total: u64| disk_full("h", Disk { total: total << 30, free: free << 30 });
     for (free, total) in [(1, 20), (3, 100), (19, 1000)] {
         assert!(matches!(read(free, total), Bad(_)), "{free} of {total}");
     }
@@ -108,7 +116,13 @@ fn an_unavailable_source_resolves_nothing() {
     };
     let bad = Facts {
         processes: Some(vec![process(3, 0)]),
-        deployments: Some(vec![FailedDeployment { app: shop(), id, release: 2, at: ago(0), reason }]),
+        deployments: Some(vec![FailedDeployment {
+            app: shop(),
+            id,
+            release: 2,
+            at: ago(0),
+            reason,
+        }]),
         hosts: Some(vec![
             host("lost", false, false, None),
             host("drained", false, true, None),

@@ -1,0 +1,194 @@
+//! `flynn alert`: shows firing alerts, and manages the channels that they are sent to.
+
+use controller_api::{Alert, AlertChannel, AlertChannelType, ClientError, NewAlertChannel};
+use kit_http::ErrorCode;
+use kit_terminal::Table;
+
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::render::ago;
+
+/// Show firing alerts, and send alerts to a webhook, Slack, Discord or email
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn alert [list] [--all-apps] [--json]\n\
+        flynn alert add [--all-apps] [--type <type>] [--ca <file>] <url>\n\
+        flynn alert add [--all-apps] --from <address> --to <address>... [--ca <file>] <smtp-url>\n\
+        flynn alert test [--all-apps] [<channel>]\n\
+        flynn alert remove [--all-apps] <channel>")]
+pub(crate) struct Args {
+    /// Use the cluster's channels, which get the alerts of all apps, hosts, databases and backups. Requires the role
+    /// cluster-admin
+    #[arg(long, global = true)]
+    all_apps: bool,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// List channels and firing alerts
+    List,
+    /// Add a channel. It gets all kinds of alerts
+    Add(Add),
+    /// Send a test message
+    Test {
+        /// Its ID [default: all channels]
+        channel: Option<String>,
+    },
+    /// Remove a channel
+    Remove {
+        /// Its ID
+        channel: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Add {
+    /// webhook, slack, discord or email [default: by the URL]
+    #[arg(long = "type", value_name = "type")]
+    kind: Option<AlertChannelType>,
+    /// The sender of emails
+    #[arg(long, value_name = "address")]
+    from: Option<String>,
+    /// A recipient of emails; can be repeated
+    #[arg(long, value_name = "address")]
+    to: Vec<String>,
+    /// Trust the CA certificates in this PEM file instead of the system's
+    #[arg(long, value_name = "file")]
+    ca: Option<String>,
+    /// A webhook's URL, or smtp://USER:PASSWORD@HOST:PORT (STARTTLS), smtps://… or smtp+plain://…; - reads it from
+    /// stdin
+    url: String,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = if args.all_apps {
+        if context.names_app {
+            return Err(Error::msg("--all-apps cannot be used with -a"));
+        }
+        (context.controller()?, None)
+    } else {
+        let (controller, app) = context.controller_and_app()?;
+        (controller, Some(app))
+    };
+    let app = app.as_deref();
+    let prefix =
+        app.map_or("flynn alert --all-apps".to_owned(), |app| format!("flynn -a {app} alert"));
+    let failed = |error: ClientError| match error.api_code() {
+        _ if error.missing_kind().is_some() => Error::from(error),
+        Some(ErrorCode::ObjectNotFound) => {
+            Error::msg("alert channel not found").hint(format!("`{prefix}` lists the channels"))
+        }
+        _ if error.is_not_found() => Error::msg("this cluster does not support alerts")
+            .hint("update it with `flynn-host update`"),
+        Some(_) | None => Error::from(error).plain(),
+    };
+    match args.action.unwrap_or(Action::List) {
+        Action::List => {
+            let alerts = controller.alerts(app).await.map_err(failed)?;
+            // Only admins see channels.
+            let channels = match controller.alert_channels(app).await {
+                Err(error) if error.api_code() == Some(ErrorCode::Forbidden) => None,
+                listed => Some(listed.map_err(failed)?),
+            };
+            if args.json {
+                return context.json(&serde_json::json!({"channels": channels, "alerts": alerts}));
+            }
+            print(channels.as_deref(), &alerts, &prefix, context)
+        }
+        Action::Add(add) => {
+            let url = if add.url == "-" { context.read_line("URL")? } else { add.url };
+            let ca = add.ca.map(|file| context.read_text(&file)).transpose()?;
+            let (url, from) = (url.trim().to_owned(), add.from.unwrap_or_default());
+            let new = NewAlertChannel { url, kind: add.kind, from, to: add.to, ca };
+            let channel = controller.add_alert_channel(app, &new).await.map_err(failed)?;
+            if args.json {
+                return context.json(&channel);
+            }
+            let AlertChannel { id, kind, .. } = channel;
+            context.stderr(format!("Added {kind} channel {id}. Try it with `{prefix} test`."))
+        }
+        Action::Test { channel } => {
+            let ids = match channel {
+                Some(id) => vec![id],
+                None => {
+                    let channels = controller.alert_channels(app).await.map_err(failed)?;
+                    channels.into_iter().map(|channel| channel.id).collect()
+                }
+            };
+            if ids.is_empty() {
+                let hint = format!("add one with `{prefix} add URL`");
+                return Err(Error::msg("there is no alert channel").hint(hint));
+            }
+            let mut failures = Vec::new();
+            for id in ids {
+                match controller.test_alert_channel(app, &id).await {
+                    Ok(()) => context.stderr(format!("Sent a test message to channel {id}."))?,
+                    Err(error) => match error.api() {
+                        Some(api) if api.code == ErrorCode::Conflict => {
+                            failures.push(format!("channel {id}: {}", printable(&api.message)));
+                        }
+                        Some(_) | None => return Err(failed(error)),
+                    },
+                }
+            }
+            if failures.is_empty() { Ok(()) } else { Err(Error::msg(failures.join("\n"))) }
+        }
+        Action::Remove { channel } => {
+            controller.remove_alert_channel(app, &channel).await.map_err(failed)?;
+            context.stderr(format!("Removed channel {channel}."))
+        }
+    }
+}
+
+fn print(
+    channels: Option<&[AlertChannel]>,
+    alerts: &[Alert],
+    prefix: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let now = chrono::Utc::now();
+    if let Some(channels @ [_, ..]) = channels {
+        let header = ["ID", "TYPE", "DESTINATION", "LAST SENT", "QUEUED", "DROPPED", "LAST ERROR"];
+        let mut table = Table::with_header(&header);
+        for channel in channels {
+            let destination = match channel.to.as_slice() {
+                [] => channel.url.clone(),
+                to => format!("{} via {}", to.join(","), channel.url),
+            };
+            table.row([
+                channel.id.clone(),
+                channel.kind.to_string(),
+                destination,
+                channel.last_sent_at.map_or("never".to_owned(), |at| ago(Some(at.0), now)),
+                channel.queued.to_string(),
+                channel.dropped.to_string(),
+                printable(channel.last_error.as_deref().unwrap_or_default()),
+            ]);
+        }
+        context.print(&format!("{}\n", table.render()))?;
+    }
+    for alert in alerts {
+        let [summary, cause, command] =
+            [&alert.summary, &alert.cause, &alert.command].map(|text| printable(text));
+        let since = ago(Some(alert.started_at.0), now);
+        context.stdout(format!(
+            "FIRING {summary} (started {since})\n  cause: {cause}\n  next:  {command}"
+        ))?;
+    }
+    match (channels, alerts) {
+        (Some([]), _) => context.stderr(format!(
+            "There is no alert channel, so alerts may not be evaluated. Add one with `{prefix} add URL`."
+        )),
+        (_, []) => context.stdout("No alert is firing."),
+        (_, _) => Ok(()),
+    }
+}
+
+/// Users and receivers choose these texts, which must not reach the terminal as control sequences.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
