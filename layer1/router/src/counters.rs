@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ::http::StatusCode;
+use kit_clock::Mono;
 use kit_ids::RouteId;
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
@@ -15,6 +16,8 @@ use router_api::{
     RouterCounters, STATUS_CLASSES,
 };
 use tokio::sync::mpsc;
+
+use crate::worker::Worker;
 
 /// How often a router that is shutting down reports its counters, since it may be killed before it is done.
 const DRAINING_INTERVAL: Duration = Duration::from_secs(2);
@@ -52,17 +55,44 @@ struct Shard {
     by_latency: [AtomicU64; LATENCY_BUCKETS],
 }
 
+/// A request that is counted when this is dropped. Without a status it counts as 499, as in nginx: its client has
+/// disconnected while waiting.
+#[derive(Debug)]
+pub(crate) struct CountedRequest<'a> {
+    counter: &'a RouteCounter,
+    worker: &'a Worker,
+    begun: Mono,
+    status: u16,
+}
+
+impl<'a> CountedRequest<'a> {
+    pub(crate) fn new(counter: &'a RouteCounter, worker: &'a Worker, begun: Mono) -> Self {
+        Self { counter, worker, begun, status: 499 }
+    }
+
+    pub(crate) fn set_status(&mut self, status: StatusCode) {
+        self.status = status.as_u16();
+    }
+}
+
+impl Drop for CountedRequest<'_> {
+    fn drop(&mut self) {
+        let latency = self.worker.shared.clock.mono().since(self.begun);
+        self.counter.record(self.worker.index, self.status, latency);
+    }
+}
+
 impl RouteCounter {
     fn new(workers: usize) -> Self {
         Self { since: Instant::now(), shards: (0..workers).map(|_| OnceLock::new()).collect() }
     }
 
     /// Counts a request. Statuses from 600 on count as 5xx, as RFC 9110 says.
-    pub(crate) fn record(&self, worker: usize, status: StatusCode, latency: Duration) {
+    fn record(&self, worker: usize, status: u16, latency: Duration) {
         let Some(shard) = self.shards.get(worker) else { return };
         let shard = shard.get_or_init(Box::default);
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        let class = usize::from(status.as_u16() / 100).clamp(1, STATUS_CLASSES.len()) - 1;
+        let class = usize::from(status / 100).clamp(1, STATUS_CLASSES.len()) - 1;
         let bucket = LATENCY_BOUNDS_MICROS.iter().take_while(|bound| **bound < micros).count();
         shard.by_class[class].fetch_add(1, Ordering::Relaxed);
         shard.by_latency[bucket].fetch_add(1, Ordering::Relaxed);
@@ -157,10 +187,13 @@ mod tests {
     #[test]
     fn requests_are_counted_by_class_and_bucket_across_workers() {
         let counter = RouteCounter::new(2);
-        for (worker, status, micros) in
-            [(0, 101, 0), (0, 200, 1_000), (1, 204, 1_001), (1, 503, 30_000_000), (0, 999, 30_000_001)]
-        {
-            let status = StatusCode::from_u16(status).unwrap();
+        for (worker, status, micros) in [
+            (0, 101, 0),
+            (0, 200, 1_000),
+            (1, 204, 1_001),
+            (1, 503, 30_000_000),
+            (0, 999, 30_000_001),
+        ] {
             counter.record(worker, status, Duration::from_micros(micros));
         }
         let counts = counter.read();
@@ -178,7 +211,7 @@ mod tests {
         let batch = || {
             let begun = clock.mono();
             for _ in 0..REQUESTS / 100 {
-                counter.record(0, StatusCode::OK, clock.mono().since(begun));
+                counter.record(0, 200, clock.mono().since(begun));
             }
             clock.mono().since(begun)
         };

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use self::tree::Tree;
 
 /// Crates without input, output, clock and randomness.
-const PURE: [&str; 9] = [
+const PURE: [&str; 10] = [
     "access",
     "alerting",
     "host-job",
@@ -25,6 +25,7 @@ const PURE: [&str; 9] = [
     "routes",
     "placement",
     "rollout",
+    "series",
     "sirenia",
 ];
 

@@ -1,7 +1,6 @@
 //! The metrics API, which `logaggregator_api` describes, and two endpoints for peers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -14,10 +13,7 @@ use serde::Deserialize;
 
 use super::ledger::Ledger;
 use super::state::HOSTS;
-use super::{Collector, now, saved};
-
-/// How long a new aggregator refuses to serve counters without their earlier totals.
-const RESTORE_WAIT: Duration = Duration::from_secs(60);
+use super::{Collector, RESTORE_WAIT, now, saved};
 
 type Shared = State<Arc<Collector>>;
 

@@ -26,6 +26,8 @@ use crate::{MetricsConfig, Registration};
 const MAX_AGE: Duration = Duration::from_secs(1);
 /// The history of deleted apps is dropped after this many samples: every ten minutes.
 const SAMPLES_PER_CLEANUP: u32 = 40;
+/// How long a new aggregator refuses to serve counters without their earlier totals.
+const RESTORE_WAIT: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]

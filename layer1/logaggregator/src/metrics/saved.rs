@@ -21,7 +21,7 @@ use tokio_util::codec::{Encoder as _, FramedRead, LengthDelimitedCodec};
 use tokio_util::io::StreamReader;
 
 use super::ledger::Ledger;
-use super::{Collector, now};
+use super::{Collector, RESTORE_WAIT, now};
 
 const FORMAT: &[u8] = b"flynn metrics snapshot 1";
 /// The blob store serves files below `/metrics/` only to components.
@@ -70,7 +70,13 @@ pub(super) fn snapshot(collector: Arc<Collector>) -> impl Stream<Item = io::Resu
 /// loaded, because that would overwrite it.
 pub(super) async fn restore_and_save(collector: Arc<Collector>, tasks: Tasks) {
     let run = async {
-        while !collector.restore().await {
+        let mut warn_after = RESTORE_WAIT;
+        while let Err(error) = collector.restore().await {
+            if collector.started.elapsed() > warn_after {
+                warn_after += HOUR;
+                let error = with_causes(&error);
+                tracing::warn!(%error, "cannot load the saved metrics; nothing is saved until then");
+            }
             sleep(RETRY_INTERVAL).await;
         }
         collector.is_restored.store(true, Ordering::Release);
@@ -98,28 +104,24 @@ impl Collector {
         self.state.lock().history.keys().len()
     }
 
-    /// False if it must be tried again.
-    async fn restore(&self) -> bool {
+    /// Fails if it must be tried again.
+    async fn restore(&self) -> Result<(), LoadError> {
         for url in self.peers().await {
             match self.load(Client::new(&url), "/metrics/snapshot").await {
-                Ok(()) => return true,
+                Ok(()) => return Ok(()),
                 Err(error) => tracing::debug!(%url, %error, "cannot copy a peer's metrics"),
             }
         }
         if self.config.key.is_none() {
-            return true;
+            return Ok(());
         }
         match self.load(self.component(&self.config.blobstore_url), BLOB).await {
-            Ok(()) => true,
-            Err(LoadError::Fetch(error)) if error.is_not_found() => true,
+            Err(LoadError::Fetch(error)) if error.is_not_found() => Ok(()),
             Err(error @ LoadError::Invalid) => {
                 tracing::warn!(%error, "starting without all saved metrics");
-                true
+                Ok(())
             }
-            Err(error @ (LoadError::Fetch(_) | LoadError::Interrupted(_))) => {
-                tracing::debug!(error = %with_causes(&error), "cannot load the saved metrics yet");
-                false
-            }
+            loaded => loaded,
         }
     }
 

@@ -32,6 +32,7 @@ use self::request_log::{AccessLogEntry, RequestInfo};
 use self::router_line::RouterLine;
 use crate::admission::RequestPermits;
 use crate::connection::Peer;
+use crate::counters::CountedRequest;
 use crate::table::Target;
 use crate::worker::Worker;
 
@@ -78,9 +79,7 @@ async fn respond(
     let original_host = target.strip.as_ref().map(|_| host.to_owned());
     let mut line = RouterLine::start(worker, &target, (&info, host, begun));
     let log_entry = |status| AccessLogEntry::new(worker, &target, (&info, status, begun));
-    let count = |status| {
-        target.counter.record(worker.index, status, worker.shared.clock.mono().since(begun));
-    };
+    let mut counted = CountedRequest::new(&target.counter, worker, begun);
     let own_response = redirect::respond(worker, peer, &target, &request)
         .or_else(|| access::refuse(worker, peer, &target, &mut request))
         .or_else(|| Some(reply::maintenance(&info, target.maintenance.as_ref()?)))
@@ -92,7 +91,7 @@ async fn respond(
         }
         access::add_hsts(&target, is_https, response.headers_mut());
         let entry = log_entry(response.status());
-        count(response.status());
+        counted.set_status(response.status());
         return router_line::attach(line, response.map(|body| body.with_log_entry(entry)));
     }
     let response = match answer(worker, peer, (&target, is_upgrade), request).await {
@@ -118,7 +117,7 @@ async fn respond(
             response
         }
     };
-    count(response.status());
+    counted.set_status(response.status());
     router_line::attach(line, response)
 }
 

@@ -41,3 +41,18 @@ async fn requests_are_counted_by_route_until_it_is_deleted() {
     let is_dropped = || async { counters(&router, "").await.routes.len() == 1 };
     eventually("the deleted route's counters to be dropped", is_dropped).await;
 }
+
+#[tokio::test]
+async fn a_request_that_its_client_abandons_counts_as_4xx() {
+    let router = Router::start().await;
+    let (backend, _release) = Backend::blocked("never").await;
+    router.route_to(http_route(1, "h", "web"), &[backend.addr]).await;
+    let mut client = Connection::open(router.http()).await;
+    client.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
+    eventually("the request to arrive", || async { backend.connections() > 0 }).await;
+    drop(client);
+    eventually("the request to be counted", || async {
+        counters(&router, "").await.routes[0].requests.by_class == [0, 0, 0, 1, 0]
+    })
+    .await;
+}
