@@ -217,7 +217,7 @@ pub(super) async fn finish(
     };
     let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(id.as_str());
     let events = Events::open(controller, &filter, true).await?;
-    let result = follow(controller, events, id).await;
+    let result = follow(controller, events, id, context).await;
     if result.is_err() {
         failed::show(controller, app, deployment.new_release.as_ref(), context).await?;
     }
@@ -225,15 +225,26 @@ pub(super) async fn finish(
 }
 
 /// Waits for the result in the events, and polls the deployment while there are none.
-async fn follow(controller: &Controller, mut events: Events, id: &DeploymentId) -> Result<()> {
+async fn follow(
+    controller: &Controller,
+    mut events: Events,
+    id: &DeploymentId,
+    context: &mut Context<'_>,
+) -> Result<()> {
     loop {
-        let (status, error) = match events.next(Instant::now() + POLL_INTERVAL).await? {
+        let (status, error, requests) = match events.next(Instant::now() + POLL_INTERVAL).await? {
             Some(event) => {
                 let reported: DeploymentEvent = event.data_as().unwrap_or_default();
-                (reported.status, reported.error)
+                (reported.status, reported.error, reported.requests)
             }
-            None => (controller.deployment(id).await?.status, "deployment failed".to_owned()),
+            None => {
+                let deployment = controller.deployment(id).await?;
+                (deployment.status, "deployment failed".to_owned(), deployment.requests)
+            }
         };
+        if let Some(sentence) = requests.and_then(|requests| requests.sentence()) {
+            context.stderr(sentence)?;
+        }
         match status {
             Some(DeploymentStatus::Complete) => return Ok(()),
             Some(DeploymentStatus::Failed) => return Err(Error::verbatim(error)),

@@ -86,7 +86,9 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         return context.json(&deployments);
     }
     let releases = controller.app_releases(&app).await?;
-    let mut table = Table::with_header(&["ID", "STATUS", "CREATED", "FINISHED", "RELEASE", "KIND"]);
+    let mut table = Table::with_header(&[
+        "ID", "STATUS", "CREATED", "FINISHED", "RELEASE", "KIND", "REQUESTS", "5XX",
+    ]);
     let now = chrono::Utc::now();
     for deployment in deployments {
         let release = releases.iter().find(|release| release.id == deployment.new_release);
@@ -97,6 +99,8 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             ago(deployment.finished_at.map(|at| at.0), now),
             release.map_or_else(|| "deleted".to_owned(), controller_api::Release::label),
             if deployment.restart.is_some() { "restart" } else { "deploy" }.to_owned(),
+            deployment.requests.map(|requests| requests.total.to_string()).unwrap_or_default(),
+            deployment.requests.map(|requests| requests.failed.to_string()).unwrap_or_default(),
         ]);
     }
     context.print(&table.render())

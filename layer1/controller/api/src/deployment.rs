@@ -53,6 +53,35 @@ pub struct Deployment {
     /// When it ended, well or not.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub finished_at: Option<Timestamp>,
+    /// Present once it has finished, if the requests could be counted exactly (ours).
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub requests: Option<DeploymentRequests>,
+}
+
+/// The HTTP requests that an app's routes received during a deployment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeploymentRequests {
+    pub total: u64,
+    /// Responses with status 5xx, from the app or from a router.
+    pub failed: u64,
+}
+
+impl DeploymentRequests {
+    /// `4,120 requests during the deployment, 0 failed`; `None` without requests.
+    pub fn sentence(&self) -> Option<String> {
+        let noun = if self.total == 1 { "request" } else { "requests" };
+        let (total, failed) = (grouped(self.total), grouped(self.failed));
+        (self.total > 0).then(|| format!("{total} {noun} during the deployment, {failed} failed"))
+    }
+}
+
+/// A number with thousands separators.
+fn grouped(number: u64) -> String {
+    match number {
+        0..1000 => number.to_string(),
+        1000.. => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
 }
 
 /// The data of an event `deployment`.
@@ -76,6 +105,9 @@ pub struct DeploymentEvent {
     pub job_state: Option<JobState>,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub error: String,
+    /// As in [`Deployment`]; only in the last event (ours).
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub requests: Option<DeploymentRequests>,
 }
 
 crate::names::text_enum! {
@@ -89,5 +121,19 @@ crate::names::text_enum! {
         Complete = "complete",
         /// The old release runs (again).
         Failed = "failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_reported_unless_there_were_none() {
+        let sentence = |total, failed| DeploymentRequests { total, failed }.sentence();
+        assert_eq!(sentence(4120, 0).unwrap(), "4,120 requests during the deployment, 0 failed");
+        assert_eq!(sentence(1, 1).unwrap(), "1 request during the deployment, 1 failed");
+        assert_eq!(sentence(0, 0), None);
+        assert_eq!(grouped(1_002_003), "1,002,003");
     }
 }

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::text AS old_release_id, \
      new_release_id::text AS new_release_id, strategy, status, processes, tags, deploy_timeout, \
-     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart";
+     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart, requests";
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Deployment>> {
     let query = format!(
@@ -124,9 +124,10 @@ pub(crate) async fn finish(
     error: &str,
 ) -> Result<()> {
     let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
-    let query = "UPDATE deployments SET status = $2, finished_at = clock_timestamp() \
-         WHERE id = $1::text::uuid AND finished_at IS NULL";
-    change.tx().execute(query, &[&id, &status.as_str()]).await?;
+    let query = "UPDATE deployments SET status = $2, finished_at = clock_timestamp(), \
+         requests = $3 WHERE id = $1::text::uuid AND finished_at IS NULL";
+    let requests = deployment.requests.map(Jsonb);
+    change.tx().execute(query, &[&id, &status.as_str(), &requests]).await?;
     let detail = EventDetail { error, job: None };
     announce(change, deployment, status, Op::Update, &detail)
 }
@@ -155,6 +156,7 @@ pub(crate) fn announce(
         job_type: detail.job.map(|(name, _)| name.to_owned()).unwrap_or_default(),
         job_state: detail.job.map(|(_, state)| state),
         error: detail.error.to_owned(),
+        requests: deployment.requests,
     };
     let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
     change.announce(deployment.app.as_ref(), EventType::Deployment, id, op, &event)
@@ -175,6 +177,7 @@ fn from_row(row: &Row) -> Result<Deployment> {
         restart: rows::maybe_json(row, "restart")?,
         created_at: rows::maybe_time(row, "created_at")?,
         finished_at: rows::maybe_time(row, "finished_at")?,
+        requests: rows::maybe_json(row, "requests")?,
     })
 }
 
@@ -190,4 +193,13 @@ pub(crate) async fn set_proven(
 pub(crate) async fn set_failure(change: &Change<'_>, id: &DeploymentId, why: &str) -> Result<()> {
     let query = "UPDATE deployments SET failure = $2 WHERE id = $1::text::uuid";
     execute(change.tx(), query, &[&id.as_str(), &why]).await
+}
+
+/// Returns the deployment's app to the first worker that calls this, unless the deployment is so old that a worker
+/// of an earlier version may have begun it.
+pub(crate) async fn start_counting(db: &impl Db, id: &DeploymentId) -> Result<Option<AppId>> {
+    let query = "UPDATE deployments SET requests_started = true WHERE id = $1::text::uuid \
+         AND NOT requests_started AND created_at > clock_timestamp() - interval '5 seconds' \
+         RETURNING app_id::text AS app_id";
+    first(db, query, &[&id.as_str()], |row| rows::parsed(row, "app_id")).await
 }

@@ -21,6 +21,7 @@ use rollout::{
 use super::ages::Ages;
 use super::chain::ChainReadiness;
 use super::observation::{self, DrainingJobs};
+use super::requests::RequestMeter;
 use super::view::DeploymentView;
 use super::{Worker, deferred_scaling, finish, messages, traffic};
 use crate::error::Result;
@@ -51,14 +52,34 @@ pub(super) async fn perform(
     worker: &Worker,
     claim: &Claim,
     id: &DeploymentId,
+    notifications: Listener,
+) -> Result<()> {
+    let meter = RequestMeter::default();
+    let start_meter = async {
+        meter.start(worker, id).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        never = start_meter => never,
+        result = iterate(worker, claim, id, notifications, &meter) => result,
+    }
+}
+
+async fn iterate(
+    worker: &Worker,
+    claim: &Claim,
+    id: &DeploymentId,
     mut notifications: Listener,
+    meter: &RequestMeter,
 ) -> Result<()> {
     let mut memory = Memory { ages: Ages::new(Instant::now()), reported: BTreeSet::new() };
     loop {
         let mut client = worker.client().await?;
         memory.ages.begin(Instant::now());
         let outcome = match DeploymentView::load(&client, id).await? {
-            Some(view) => {
+            Some(mut view) => {
+                view.meter = meter.clone();
                 deferred_scaling::complete_fulfilled(&view, claim, &mut client).await?;
                 view.advance(worker, claim, &mut client, &mut memory).await?
             }

@@ -1,7 +1,7 @@
 //! Finishes a deployment: one transaction changes its row, the app's current release, the desired counts and
 //! the task in the queue.
 
-use controller_api::{DeploymentStatus, Release};
+use controller_api::{Deployment, DeploymentStatus, Release};
 use kit_pg::Client;
 
 use super::deployment::StepOutcome;
@@ -19,6 +19,7 @@ pub(super) async fn complete(
     claim: &Claim,
     client: &mut Client,
 ) -> Result<StepOutcome> {
+    let deployment = with_requests(view).await;
     let mut change = Change::begin(client).await?;
     claim.finish(&change).await?;
     let app = store::apps::lock(&change, &view.app).await?;
@@ -30,8 +31,7 @@ pub(super) async fn complete(
     desired::store(&change, &view.app, &reached).await?;
     store::scale_requests::settle_deferred(&mut change, &view.id, DeferredOutcome::Complete)
         .await?;
-    store::deployments::finish(&mut change, &view.deployment, DeploymentStatus::Complete, "")
-        .await?;
+    store::deployments::finish(&mut change, &deployment, DeploymentStatus::Complete, "").await?;
     queue::add(&change, &Task::AppGarbageCollection { app: view.app.clone() }).await?;
     change.commit().await?;
     tracing::info!(deployment = %view.id, app = %app.name, "deployment complete");
@@ -45,6 +45,7 @@ pub(super) async fn fail(
     client: &mut Client,
     why: &str,
 ) -> Result<StepOutcome> {
+    let deployment = with_requests(view).await;
     let mut change = Change::begin(client).await?;
     claim.finish(&change).await?;
     if !view.app_deleted {
@@ -63,8 +64,7 @@ pub(super) async fn fail(
         None => DeferredOutcome::Cancelled,
     };
     store::scale_requests::settle_deferred(&mut change, &view.id, outcome).await?;
-    store::deployments::finish(&mut change, &view.deployment, DeploymentStatus::Failed, why)
-        .await?;
+    store::deployments::finish(&mut change, &deployment, DeploymentStatus::Failed, why).await?;
     change.commit().await?;
     tracing::info!(deployment = %view.id, app = %view.app, why, "deployment failed");
     Ok(StepOutcome::Finished)
@@ -83,6 +83,10 @@ async fn reached(change: &Change<'_>, view: &DeploymentView) -> Result<Option<De
     let (latest, _) = store::deployments::find(change.tx(), &view.id).await?;
     let wanted = store::deployments::desired_counts(&latest);
     Ok((wanted == store::deployments::desired_counts(&view.deployment)).then_some(wanted))
+}
+
+async fn with_requests(view: &DeploymentView) -> Deployment {
+    Deployment { requests: view.meter.count().await, ..view.deployment.clone() }
 }
 
 fn id_of(release: &Release) -> String {

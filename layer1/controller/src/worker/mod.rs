@@ -14,6 +14,8 @@ mod finish;
 mod garbage;
 mod messages;
 mod observation;
+mod requests;
+mod status;
 mod traffic;
 mod view;
 
@@ -25,6 +27,7 @@ use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::alerts::Alerter;
 use crate::artifacts::layers;
 use crate::certificate_orders::{Orders, keep_ordering};
 use crate::error::{Error, Result};
@@ -53,6 +56,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let blobs = layers::client(&config.key, config.discoverd.as_ref()).map_err(StartError::Http)?;
     let (ready, is_ready) = watch::channel(false);
     let version = config.version.clone();
+    let platform = status::PlatformStatus::new(&config, &tasks);
     let worker = Worker(Arc::new(Inner {
         hosts: Hosts::new(config.discoverd.clone()),
         tasks: tasks.clone(),
@@ -66,7 +70,8 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
         async move { store::health(&worker.0.pool, is_ready).await }
     });
     tasks.spawn("work", worker.run(ready));
-    let running = kit_http::serve(&tasks, listener, kit_http::finish(page));
+    let intercept = axum::middleware::from_fn_with_state(platform, status::intercept);
+    let running = kit_http::serve(&tasks, listener, kit_http::finish(page).layer(intercept));
     let running = running.map_err(|source| StartError::Listen { addr, source })?;
     Ok(Running { addrs: running.addrs, tasks })
 }
@@ -100,6 +105,8 @@ impl Worker {
         let mut notifications = kit_pg::listen(&tasks, &self.0.config.database, EVENTS);
         tasks.spawn_until_stop("images", garbage::keep_collecting_images(self.clone()));
         self.order_certificates(&tasks, &notifications);
+        let (discoverd, interval) = (self.0.config.discoverd.clone(), self.0.config.alert_interval);
+        Alerter { pool: self.0.pool.clone(), discoverd, interval }.start(&tasks);
         let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT));
         while !tasks.is_stopping() {
             let permit = tokio::select! {

@@ -37,6 +37,7 @@ pub(super) struct DeploymentView {
     pub(super) app_deleted: bool,
     /// Whether the app's servers hold only the data of other apps, so that the deployment works while they are down.
     pub(super) is_app_database: bool,
+    pub(super) meter: super::requests::RequestMeter,
 }
 
 impl DeploymentView {
@@ -74,6 +75,7 @@ impl DeploymentView {
             deployment,
             app_deleted: found.is_none(),
             is_app_database: found.is_some_and(|app| app.database_process().is_some()),
+            meter: super::requests::RequestMeter::default(),
         }))
     }
 

@@ -49,6 +49,7 @@ pub(super) async fn follow(
             Err(_) => match context.controller.deployment(&id).await {
                 Ok(deployment) => DeploymentEvent {
                     status: deployment.status,
+                    requests: deployment.requests,
                     error: "the deployment failed".to_owned(),
                     ..DeploymentEvent::default()
                 },
@@ -56,6 +57,9 @@ pub(super) async fn follow(
                 Err(_) => DeploymentEvent::default(),
             },
         };
+        if let Some(sentence) = event.requests.and_then(|requests| requests.sentence()) {
+            terminal.print_line(&format!("       {sentence}")).await;
+        }
         match event.status {
             Some(DeploymentStatus::Complete) => return Ok(Ok(())),
             Some(DeploymentStatus::Failed) => {

@@ -1,4 +1,6 @@
-//! From a fresh host to a page: bootstrap, an app of an imported image, scale, route, power cut.
+//! From a fresh host to a page: bootstrap, an app of an imported image, scale, route, metrics, power cut.
+
+mod metrics;
 
 use std::process::Command;
 
@@ -46,6 +48,8 @@ fn deployed_app_survives_a_power_cut() {
         until("the app responds", async || platform.fetch(&page).is_ok()).await?;
         assert!(platform.fetch(&page)?.contains("Hello from Flynn on port 8080"));
         assert_eq!(running(&platform, "hello", "web"), 3);
+
+        metrics::requests_and_usage_are_counted(&platform).await?;
 
         platform.node.power_cut().await?;
         let back = until("the page is back", async || platform.fetch(&page).is_ok()).await;

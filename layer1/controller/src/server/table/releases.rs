@@ -226,7 +226,13 @@ fn schemas() -> Vec<Schema> {
                 ("restart", "Restart", ""),
                 ("created_at", "time", ""),
                 ("finished_at", "time", ""),
+                ("requests", "DeploymentRequests", "Absent unless they were counted exactly."),
             ],
+        ),
+        object(
+            "DeploymentRequests",
+            "The HTTP requests that the app received during a deployment.",
+            &[("total", "integer", ""), ("failed", "integer", "Responses with status 5xx.")],
         ),
         one_of("DeploymentStatus", "The state of a deployment.", DeploymentStatus::ALL),
         object(

@@ -1,0 +1,114 @@
+//! Counts the requests that an app receives during a deployment, as the difference of two readings of all routers.
+//!
+//! The result is exact or absent: it is absent if a router does not respond in time, is too old, or was started or
+//! stopped in between, and if another worker takes the deployment over.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use controller_api::DeploymentRequests;
+use discoverd_api::Client as Discoverd;
+use futures_util::future::join_all;
+use kit_ids::{AppId, DeploymentId};
+use router_api::{RequestCounts, RouterCounters};
+
+use super::Worker;
+use crate::store;
+
+const ROUTER_SERVICE: &str = "router-api";
+/// The first reading runs beside the deployment. The second one is part of it, and takes milliseconds unless a router
+/// has just failed.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The counts of an app by router process and route.
+type Reading = BTreeMap<String, BTreeMap<String, RequestCounts>>;
+
+/// The request count of one deployment. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RequestMeter(Arc<OnceLock<(Discoverd, AppId, Reading)>>);
+
+impl RequestMeter {
+    /// Takes the first reading, if the deployment is only just beginning.
+    pub(super) async fn start(&self, worker: &Worker, id: &DeploymentId) -> Option<()> {
+        let discoverd = worker.0.config.discoverd.clone()?;
+        let app = {
+            let client = worker.client().await.ok()?;
+            store::deployments::start_counting(&client, id).await.ok()??
+        };
+        let first = read(&discoverd, &app).await?;
+        self.0.set((discoverd, app, first)).ok()
+    }
+
+    /// The requests since the first reading.
+    pub(super) async fn count(&self) -> Option<DeploymentRequests> {
+        let (discoverd, app, first) = self.0.get()?;
+        difference(first, &read(discoverd, app).await?)
+    }
+}
+
+async fn read(discoverd: &Discoverd, app: &AppId) -> Option<Reading> {
+    let all = async {
+        let routers = discoverd.instances(ROUTER_SERVICE).await.ok()?;
+        let readings = routers.iter().map(|router| read_router(&router.addr, app));
+        join_all(readings).await.into_iter().collect::<Option<Reading>>()
+    };
+    tokio::time::timeout(TIMEOUT, all).await.ok()?.filter(|routers| !routers.is_empty())
+}
+
+async fn read_router(addr: &str, app: &AppId) -> Option<(String, BTreeMap<String, RequestCounts>)> {
+    let router = kit_http::Client::new(&format!("http://{addr}")).ok()?;
+    let counters: RouterCounters = router.get_json(&format!("/counters?app={app}")).await.ok()?;
+    let routes = counters.routes.into_iter().map(|route| (route.route, route.requests));
+    Some((counters.instance, routes.collect()))
+}
+
+fn difference(first: &Reading, last: &Reading) -> Option<DeploymentRequests> {
+    if !first.keys().eq(last.keys()) {
+        return None;
+    }
+    let mut requests = DeploymentRequests::default();
+    for (before, after) in first.values().zip(last.values()) {
+        // The counters of a deleted route are gone.
+        if !before.keys().all(|route| after.contains_key(route)) {
+            return None;
+        }
+        for (route, after) in after {
+            let before = before.get(route).copied().unwrap_or_default();
+            requests.total += after.total().checked_sub(before.total())?;
+            requests.failed += after.failed().checked_sub(before.failed())?;
+        }
+    }
+    Some(requests)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each entry is a router, a route, and its requests with status 2xx and 5xx.
+    fn reading(entries: &[(&str, &str, u64, u64)]) -> Reading {
+        let mut reading = Reading::new();
+        for &(router, route, ok, failed) in entries {
+            let counts = RequestCounts { by_class: [0, ok, 0, 0, failed], ..Default::default() };
+            reading.entry(router.to_owned()).or_default().insert(route.to_owned(), counts);
+        }
+        reading
+    }
+
+    #[test]
+    fn the_count_is_exact_or_absent() {
+        let first = reading(&[("a", "r", 10, 1), ("b", "r", 20, 0)]);
+        let last = [("a", "r", 15, 3), ("b", "r", 21, 0), ("b", "new", 4, 0)];
+        let counted = difference(&first, &reading(&last));
+        assert_eq!(counted, Some(DeploymentRequests { total: 12, failed: 2 }));
+        for (what, last) in [
+            ("lost router", &last[..1]),
+            ("restarted router", &[last[0], ("c", "r", 50, 0)]),
+            ("added router", &[last[0], last[1], ("c", "r", 1, 0)]),
+            ("deleted route", &[last[0], last[2]]),
+        ] {
+            assert_eq!(difference(&first, &reading(last)), None, "{what}");
+        }
+    }
+}
