@@ -38,6 +38,11 @@ impl LogFile {
         rotated.flatten().and_then(|end| self.stem.get(..end)).unwrap_or(&self.stem)
     }
 
+    /// A current file can have lines that no sink has read yet.
+    fn is_router_backup(&self) -> bool {
+        self.app().ends_with(ROUTER_SUFFIX) && !self.is_current()
+    }
+
     fn is_current(&self) -> bool {
         self.app() == self.stem
     }
@@ -53,8 +58,8 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<LogFile>> {
     Ok(fs::read_dir(dir)?.flatten().filter_map(file).collect())
 }
 
-/// The files to remove so that the others have at most `bound` bytes: first stale ones, then the router's, then
-/// the oldest of the app that has most. So an app that writes much does not push out the logs of the others.
+/// The files to remove so that the others have at most `bound` bytes: first stale ones, then rotated router lines,
+/// then the oldest of the app that has most. So an app that writes much does not push out the logs of the others.
 pub(super) fn to_remove(mut files: Vec<LogFile>, bound: u64, now: SystemTime) -> Vec<LogFile> {
     files.sort_by_key(|file| (file.written, file.is_current()));
     let mut sizes = BTreeMap::<String, u64>::new();
@@ -67,7 +72,7 @@ pub(super) fn to_remove(mut files: Vec<LogFile>, bound: u64, now: SystemTime) ->
         let most = sizes.values().max();
         let next = files
             .iter()
-            .position(|file| is_stale(file) || file.app().ends_with(ROUTER_SUFFIX))
+            .position(|file| is_stale(file) || file.is_router_backup())
             .or_else(|| files.iter().position(|file| sizes.get(file.app()) == most));
         let Some(file) = next.map(|at| files.remove(at)) else { break };
         sizes.entry(file.app().to_owned()).and_modify(|size| *size -= file.size);
@@ -106,5 +111,10 @@ mod tests {
         assert_eq!(removed(124), [5]);
         assert_eq!(removed(80), [5, 40]);
         assert_eq!(removed(0), [5, 40, 50, 30]);
+
+        let rotated = file("quiet_router-2026-01-02T03-04-05.000006", 2, hour);
+        let files = vec![file("loud", 30, hour * 2), file("quiet_router", 1, hour), rotated];
+        let sizes: Vec<_> = to_remove(files, 10, now).iter().map(|file| file.size).collect();
+        assert_eq!(sizes, [2, 30]);
     }
 }
