@@ -6,7 +6,7 @@ use crate::commands::Command;
 const GROUPS: [(&str, &str); 7] = [
     ("Apps", "apps create info open rename delete meta export import"),
     ("Deploying", "remote deploy docker release promote deployment"),
-    ("Processes", "ps scale restart kill log drain run exec cp"),
+    ("Processes", "ps scale restart kill log drain alert top metrics run exec cp"),
     ("Settings", "env limit check stop-timeout"),
     ("Routing", "route maintenance"),
     ("Data", "resource provider pg mysql mongodb redis volume"),

@@ -2,6 +2,7 @@
 
 mod access;
 mod account;
+mod alert;
 mod apps;
 mod archive;
 mod audit;
@@ -32,6 +33,7 @@ mod login;
 mod logout;
 mod maintenance;
 mod meta;
+mod metrics;
 mod mongodb;
 mod mysql;
 mod open;
@@ -52,6 +54,7 @@ mod scale;
 mod stop_timeout;
 mod team;
 mod token;
+mod top;
 mod user;
 mod version;
 mod volume;
@@ -135,7 +138,10 @@ commands! {
     Restart restart "restart" "replace jobs without downtime" true;
     Kill kill "kill" "kill jobs" true;
     Log log "log" "get app log" true;
+    Alert alert "alert" "show alerts and manage their channels" true;
     Drain drain "drain" "send logs to another service" true;
+    Top top "top" "show CPU and memory usage" true;
+    Metrics metrics "metrics" "show the history of usage and requests" true;
     Run run "run" "run a job" true;
     Exec exec "exec" "run a command inside a running job" true;
     Cp cp "cp" "copy files from or to a job" true;

@@ -1,6 +1,7 @@
 //! Tests the output and requests of `flynn` against a scripted controller.
 
 mod accounts;
+mod alerts;
 mod answers;
 mod apps;
 mod audit;
@@ -19,6 +20,8 @@ mod golden;
 mod heroku;
 mod images;
 mod invocation;
+mod log_search;
+mod metrics;
 mod mistakes;
 mod processes;
 mod reference;

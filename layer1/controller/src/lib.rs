@@ -11,6 +11,7 @@
 
 mod accounts;
 mod activity;
+mod alerts;
 mod apps;
 mod artifacts;
 mod audit;
@@ -31,6 +32,8 @@ mod formations;
 mod hosts;
 mod hub;
 mod jobs;
+mod log_search;
+mod metrics;
 mod moving;
 mod processes;
 mod protection;

@@ -18,6 +18,7 @@ use crate::drains::Distribution;
 use crate::error::{Error, Result};
 use crate::hosts::{Hosts, http_client};
 use crate::hub::Hub;
+use crate::metrics::Sources;
 
 /// The notification channel for new events.
 pub(crate) const EVENTS: &str = "events";
@@ -47,6 +48,7 @@ struct Inner {
     token_lookups: Semaphore,
     key_cache: KeyCache,
     drains: Distribution,
+    metrics: Sources,
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
@@ -82,6 +84,7 @@ impl Controller {
             token_lookups,
             key_cache: KeyCache::default(),
             drains: Distribution::default(),
+            metrics: Sources::default(),
             http,
             tasks,
             is_ready,
@@ -114,6 +117,10 @@ impl Controller {
 
     pub(crate) fn drains(&self) -> &Distribution {
         &self.0.drains
+    }
+
+    pub(crate) fn metrics(&self) -> &Sources {
+        &self.0.metrics
     }
 
     pub(crate) fn access_changes(&self) -> &AccessChanges {

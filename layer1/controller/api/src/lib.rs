@@ -26,7 +26,9 @@ mod formation;
 mod job;
 mod job_builder;
 mod limits;
+mod log;
 mod maintenance;
+mod metrics;
 mod names;
 mod process_settings;
 mod quota;
@@ -46,7 +48,9 @@ pub use accounts::{
     REASON_TOTP_REQUIRED, REASON_UNVERIFIED_USER, Team, Token, TotpCode, TotpEnrollment, User,
     Whoami,
 };
-pub use alert::{Alert, AlertChannel, AlertChannelType, AlertMessage, AlertStatus, NewAlertChannel};
+pub use alert::{
+    Alert, AlertChannel, AlertChannelType, AlertMessage, AlertStatus, NewAlertChannel,
+};
 pub use app::{
     App, AppDeletion, AppDeletionEvent, AppGarbageCollection, AppGarbageCollectionEvent,
     AppRelease, AppUpdate, DEFAULT_TEAM, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED,
@@ -66,7 +70,9 @@ pub use database::{
     BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
     DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
 };
-pub use deployment::{Deployment, DeploymentEvent, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS};
+pub use deployment::{
+    Deployment, DeploymentEvent, DeploymentRequests, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS,
+};
 pub use drain::{DRAIN_FORMATS, Drain, EgressNetwork, NewDrain, Sink};
 pub use event::{Event, EventFilter, EventType};
 pub use exec::{CopyDirection, NewCopy, NewExec};
@@ -82,8 +88,12 @@ pub use job_builder::{
     META_RELEASE, META_TYPE, is_platform_job_meta, reserved, with_defaults,
 };
 pub use limits::{LimitTooLow, limits_too_low};
+pub use log::{LogSearchEvent, RouterLog};
 pub use maintenance::{
     AppMaintenance, MAX_MAINTENANCE_PAGE, MaintenanceUpdate, RouterConfirmation,
+};
+pub use metrics::{
+    AppMetrics, MAX_HISTORY_SECONDS, MetricsPush, MetricsPushSettings, RouteRequests, Temporality,
 };
 pub use names::UnknownName;
 pub use process_settings::{
@@ -107,13 +117,17 @@ pub use appliance_api::provider::{
 };
 pub use appliance_api::transfer::{Event as TransferEvent, Transfer};
 pub use host_api::{
-    Device, HealthCheck, Mount, Nanoseconds, Profile, Resources, Service, Timestamp,
+    Device, HealthCheck, LogLine, Mount, Nanoseconds, Profile, Resources, Service, Timestamp,
 };
 pub use kit_artifact::{
     DEFAULT_ENTRYPOINT, Entrypoint as ImageEntrypoint, ImageManifest, LAYER_TYPE,
     Layer as ImageLayer, MANIFEST_TYPE, Platform as ImagePlatform, Rootfs as ImageRootfs,
 };
 pub use kit_http::ClientError;
+pub use logaggregator_api::{
+    History as MetricsHistory, HostMetrics, JobMetrics, Point as MetricsPoint, ProcessMetrics,
+    RequestCounts, Series as MetricsSeries,
+};
 pub use router_api::{
     AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, ManagedCertificate, Network,
     Route, RouteKind, normal_path,

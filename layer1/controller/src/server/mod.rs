@@ -60,6 +60,8 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     controller.tasks().spawn_until_stop("activity for drains", forwarding);
     let drains = crate::drains::keep_distributing(controller.clone());
     controller.tasks().spawn_until_stop("drains", drains);
+    let push = crate::metrics::push::keep_pushing(controller.clone());
+    controller.tasks().spawn_until_stop("metrics push", push);
     let deletions = retention::keep_deleting(controller.clone());
     controller.tasks().spawn_until_stop("retention", deletions);
 }

@@ -11,6 +11,9 @@ macro_rules! params {
 
 pub(crate) mod access;
 pub(crate) mod activity;
+pub(crate) mod alert_channels;
+pub(crate) mod alert_facts;
+pub(crate) mod alerts;
 pub(crate) mod app_info;
 pub(crate) mod apps;
 pub(crate) mod artifacts;
@@ -30,7 +33,10 @@ pub(crate) mod invitations;
 mod job_names;
 pub(crate) mod jobs;
 pub(crate) mod login_attempts;
+pub(crate) mod logs;
 pub(crate) mod maintenance;
+pub(crate) mod metrics;
+pub(crate) mod metrics_push;
 pub(crate) mod providers;
 pub(crate) mod provision_requests;
 pub(crate) mod queue;
@@ -83,6 +89,10 @@ pub(crate) const MIGRATIONS: Migrations = &[
     ("V18__quotas", include_str!("../../migrations/V18__quotas.sql")),
     ("V19__cluster_keys", include_str!("../../migrations/V19__cluster_keys.sql")),
     ("V20__drains", include_str!("../../migrations/V20__drains.sql")),
+    ("V21__router_log", include_str!("../../migrations/V21__router_log.sql")),
+    ("V22__deployment_requests", include_str!("../../migrations/V22__deployment_requests.sql")),
+    ("V23__metrics_push", include_str!("../../migrations/V23__metrics_push.sql")),
+    ("V24__alerts", include_str!("../../migrations/V24__alerts.sql")),
     ("V25__forwarded_activity", include_str!("../../migrations/V25__forwarded_activity.sql")),
 ];
 

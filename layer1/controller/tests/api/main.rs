@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests may panic, their helpers too")]
 
 mod accounts;
+mod alerts;
 mod app_access;
 mod app_databases;
 mod apps;
@@ -27,7 +28,9 @@ mod first_deploys;
 mod history;
 mod hosts;
 mod listing;
+mod log_search;
 mod maintenance;
+mod metrics;
 mod old_clients;
 mod outages;
 mod ownership;

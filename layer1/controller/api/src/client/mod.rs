@@ -14,6 +14,8 @@ mod deployments;
 mod drains;
 mod exec;
 mod jobs;
+mod logs;
+mod metrics;
 mod path;
 mod processes;
 mod quotas;

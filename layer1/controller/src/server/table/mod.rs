@@ -5,6 +5,7 @@ pub(super) mod row;
 pub(super) mod schema;
 
 mod accounts;
+mod alerts;
 mod apps;
 mod audit;
 mod authorize;
@@ -13,6 +14,8 @@ mod cluster_key;
 mod databases;
 mod drains;
 mod jobs;
+mod logs;
+mod metrics;
 mod quotas;
 mod releases;
 mod resources;
@@ -40,12 +43,15 @@ pub(super) fn topics() -> Vec<Topic> {
         releases::topic(),
         scaling::topic(),
         jobs::topic(),
+        logs::topic(),
         routes::topic(),
         resources::topic(),
         databases::topic(),
         volumes::topic(),
         drains::topic(),
+        metrics::topic(),
         transfer::topic(),
+        alerts::topic(),
         accounts::topic(),
         users::topic(),
         teams::topic(),

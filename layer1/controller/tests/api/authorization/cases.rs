@@ -10,7 +10,10 @@ use super::case::{Case, case};
 const JSON: &str = "application/json";
 
 pub(super) fn all() -> Vec<Case> {
-    let topics = [apps, releases, processes, routes, resources, volumes, drains, accounts, teams, cluster];
+    let topics = [
+        apps, releases, processes, routes, resources, volumes, drains, alerts, accounts, teams,
+        cluster,
+    ];
     topics.into_iter().flat_map(|topic: fn() -> Vec<Case>| topic()).collect()
 }
 
@@ -101,6 +104,9 @@ fn processes() -> Vec<Case> {
             .upgrade(),
         case("GET /apps/$app/log?job_id=$job", Viewer),
         case("GET /apps/$app/log", Viewer).stream_until("eof"),
+        case("GET /apps/$app/log/search?source=app,flynn", Viewer).stream_until("eof"),
+        case("GET /apps/$app/log/router", Viewer),
+        case("PUT /apps/$app/log/router?wait=0", Admin).body(r#"{"enabled": true}"#),
         case("POST /scheduler-turns", ClusterAdmin),
     ]
 }
@@ -187,6 +193,24 @@ fn volumes() -> Vec<Case> {
             .body(r#"{"size": 2147483648}"#),
         // The ID in the path is ignored.
         case("PUT /apps/$app/volumes/any/decommission", Admin).body(r#"{"id": "$volume"}"#),
+    ]
+}
+
+fn alerts() -> Vec<Case> {
+    let channel = r#"{"url": "https://198.51.100.7/SECRET-new"}"#;
+    let existing = super::world::ALERT_CHANNEL;
+    // The existing channels have an address that is not allowed, so their tests fail without a connection.
+    vec![
+        case("GET /apps/$app/alerts", Viewer),
+        case("GET /apps/$app/alert-channels", Admin),
+        case("POST /apps/$app/alert-channels", Admin).body(channel),
+        case("DELETE /apps/$app/alert-channels/$channel", Admin),
+        case("POST /apps/$app/alert-channels/$channel/test", Admin).status(409),
+        case("GET /alerts", ClusterAdmin),
+        case("GET /alert-channels", ClusterAdmin),
+        case("POST /alert-channels", ClusterAdmin).body(channel),
+        case(&format!("DELETE /alert-channels/{existing}"), ClusterAdmin),
+        case(&format!("POST /alert-channels/{existing}/test"), ClusterAdmin).status(409),
     ]
 }
 
@@ -290,6 +314,16 @@ fn cluster() -> Vec<Case> {
         case("GET /audit/verify", ClusterAdmin),
         // No backup was made.
         case("GET /backup", ClusterAdmin).accept(JSON).status(404),
+        case("GET /metrics", Viewer),
+        case("GET /metrics/apps", Viewer),
+        case("GET /apps/$app/metrics", Viewer),
+        case("GET /apps/$app/metrics/history?seconds=60", Viewer),
+        case("GET /metrics/hosts", ClusterAdmin),
+        case("GET /metrics/hosts/history", ClusterAdmin),
+        case("GET /metrics/push", ClusterAdmin),
+        // An accepted receiver would be contacted.
+        case("PUT /metrics/push", ClusterAdmin).body(r#"{"url": "SECRET"}"#).status(400),
+        case("DELETE /metrics/push", ClusterAdmin).status(404),
         case("GET /ca-cert", Nothing),
         case("GET /ping", Nothing),
         case("GET /.well-known/status", Anybody),

@@ -41,6 +41,8 @@ pub(super) async fn start(tasks: &Tasks) -> Cluster {
         .merge(host())
         .merge(provider())
         .route("/log/{app}", get(async move || format!("{log}\n")))
+        .route("/metrics/current", get(async || r#"{"hosts":[{"id":"host0"}]}"#))
+        .route("/metrics/history/{*rest}", get(async || r#"{"series":[{"points":[{}]}]}"#))
         .route("/failover", post(async || "{}"))
         .fallback(async || ApiError::object_not_found("not found"));
     kit_http::serve(tasks, api, router).unwrap();
@@ -60,6 +62,7 @@ fn discoverd(cluster: &Cluster) -> Router {
     let fixed = |value: Value| get(async move || Json(value));
     Router::new()
         .route("/services/flynn-host/instances", fixed(json!([host])))
+        .route("/services/logaggregator/instances", fixed(json!([logs])))
         .route("/services/logaggregator/leader", fixed(logs))
         .route("/services/postgres/meta", fixed(json!({"data": state, "index": 1})))
         .route("/services/postgres/instances", fixed(json!([primary])))
