@@ -47,7 +47,8 @@ impl Counters {
 pub(crate) async fn record_exit(host: &Host, id: &JobId, oom_kills: u64) {
     let job = host.jobs.get(id).await.ok().flatten();
     let cgroup = job.and_then(|record| cgroup_of(host, &record.active.job));
-    let counters = Counters { oom_kills, ..cgroup.as_ref().map(Counters::read).unwrap_or_default() };
+    let counters =
+        Counters { oom_kills, ..cgroup.as_ref().map(Counters::read).unwrap_or_default() };
     let now = host.clock.wall();
     let mut exited = host.exited.0.lock();
     exited.retain(|_, (at, _)| now.since_epoch().saturating_sub(at.since_epoch()) < EXITED_FOR);
@@ -110,7 +111,9 @@ fn working_set(used: u64, stat: &str) -> u64 {
     let value = |key: &str| {
         stat.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse::<u64>().ok())
     };
-    used.saturating_sub(value("total_inactive_file").or_else(|| value("inactive_file")).unwrap_or(0))
+    used.saturating_sub(
+        value("total_inactive_file").or_else(|| value("inactive_file")).unwrap_or(0),
+    )
 }
 
 /// The number of CPUs and their busy time in microseconds, from `/proc/stat` (proc_stat(5)).

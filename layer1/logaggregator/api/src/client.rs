@@ -80,7 +80,7 @@ impl Client {
         Err(last)
     }
 
-    /// Oldest first.
+    /// A client of each aggregator, oldest first.
     async fn aggregators(&self) -> Result<Vec<kit_http::Client>, Error> {
         let mut instances = match self.discoverd.instances(SERVICE).await {
             Err(error) if error.is_not_found() => Vec::new(),

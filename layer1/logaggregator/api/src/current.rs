@@ -34,7 +34,7 @@ pub struct ProcessMetrics {
     pub restarts: u64,
     /// The counter of processes that were killed for lack of memory.
     pub oom_kills: u64,
-    /// The running jobs.
+    /// Only the jobs that are running now.
     pub jobs: Vec<JobMetrics>,
 }
 
@@ -52,7 +52,7 @@ impl ProcessMetrics {
     }
 }
 
-/// One running job.
+/// The current usage of one running job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JobMetrics {
     pub id: JobId,
@@ -76,7 +76,7 @@ pub struct RouteMetrics {
     pub requests: RequestCounts,
 }
 
-/// One machine.
+/// The usage of a whole machine.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostMetrics {

@@ -13,9 +13,9 @@ pub struct Sample {
     /// The time since the previous sample.
     pub seconds: f64,
     pub cpu_seconds: f64,
-    /// The current value.
+    /// The value at the time of the sample.
     pub memory_bytes: u64,
-    /// The current value.
+    /// The value at the time of the sample.
     pub jobs: u64,
     pub restarts: u64,
     pub oom_kills: u64,

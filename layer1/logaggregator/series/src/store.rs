@@ -13,7 +13,6 @@ const RINGS: [(u64, usize); 3] = [(60, 180), (600, 288), (3600, 720)];
 const DAY: u64 = 24 * 3600;
 const RETENTION: u64 = 30 * DAY;
 
-/// Names a series.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     /// What the series belongs to, such as an app.
