@@ -147,7 +147,12 @@ impl<'a> Body<'a> {
     pub(super) fn push(&mut self, header: &Header, record: &Record<'_>) -> io::Result<()> {
         let (Header { fields, extra }, out) = (header, &mut self.message);
         let time = record.time;
-        let nanos = || record.timestamp().timestamp_nanos_opt().unwrap_or_default();
+        // Loki discards a line with the same time and text as the previous one. Times are whole microseconds, so the
+        // line's number fills the last three digits.
+        let nanos = || {
+            let nanos = record.timestamp().timestamp_nanos_opt().unwrap_or_default();
+            nanos.unsigned_abs() + record.mark.number % 1000
+        };
         let json_text = |out: &mut Vec<u8>, end: &[u8]| {
             serde_json::to_writer(&mut *out, &String::from_utf8_lossy(record.body))?;
             out.write_all(end)

@@ -85,10 +85,11 @@ async fn deliver(
     }
 }
 
-/// Whether sending the same request again is useless.
+/// Whether the receiver objects to the batch itself. Other client errors, such as 401 or 404, concern every batch and may
+/// be temporary: dropping for them would discard a whole backlog in seconds.
 fn is_final(status: StatusCode) -> bool {
-    status.is_client_error()
-        && ![StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS].contains(&status)
+    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
+        .contains(&status)
 }
 
 fn retry_after(error: &kit_egress::Error) -> Duration {

@@ -15,10 +15,10 @@ async fn a_batch_is_retried_unchanged_unless_it_is_rejected() {
     let (host, server) = (machine.start().await, https.start().await);
     let mut drain = https.drain("a", DrainFormat::Logplex);
     write(&host, 0..3).await;
-    https.respond_with(&[(503, ""), (429, ""), (302, ""), (400, ""), (401, "")]);
+    https.respond_with(&[(503, ""), (404, ""), (302, ""), (400, ""), (422, "")]);
     set_drains(&host, vec![drain.clone()]).await;
     let failed =
-        status(&host, "a", |it| it.last_error.as_deref().unwrap_or("").contains("401")).await;
+        status(&host, "a", |it| it.last_error.as_deref().unwrap_or("").contains("422")).await;
     assert_eq!((failed.failing, failed.dropped_lines, failed.lag_lines), (true, 3, 0));
     write(&host, 3..4).await;
     let done = status(&host, "a", |it| it.sent_lines == 1).await;

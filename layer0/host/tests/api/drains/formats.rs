@@ -58,7 +58,8 @@ async fn every_format_carries_the_line_of_a_job_that_has_exited() {
     assert_eq!(read_until(&mut stream, "\n").await, want);
 
     let nanos = DateTime::parse_from_rfc3339(time).unwrap().timestamp_nanos_opt().unwrap();
-    let nanos = nanos.to_string();
+    // It is the second line of the log.
+    let nanos = (nanos + 2).to_string();
     let post = &https.wait_for("loki", "say").await[0];
     let labels = json!({
         "app": "shop", "host": "host1", "process": "web.1", "process_type": "web", "source": "app", "stream": "stdout",
@@ -71,7 +72,8 @@ async fn every_format_carries_the_line_of_a_job_that_has_exited() {
     let attribute = |key: &str, text: &str| json!({"key": key, "value": {"stringValue": text}});
     assert_eq!(logs["resource"]["attributes"][0], attribute("service.name", "shop"));
     let attributes = [attribute("log.iostream", "stdout")];
-    let want = json!({"timeUnixNano": nanos, "body": {"stringValue": TEXT}, "attributes": attributes});
+    let want =
+        json!({"timeUnixNano": nanos, "body": {"stringValue": TEXT}, "attributes": attributes});
     assert_eq!(logs["scopeLogs"][0]["logRecords"], json!([want]));
     assert_eq!(post.headers["api-key"], "key");
     host.stop().await;
