@@ -25,7 +25,8 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
 
     let input = "https://u:s3cret@h\r\n\nX-Scope: a:b\n";
     let added = user.flynn_answering("-a demo drain add --format loki -H Key:1 -", input).await;
-    let expected = "Added drain D1, which sends loki to https://***@h.\nwarning: host old is too old\n";
+    let expected =
+        "Added drain D1, which sends loki to https://***@h.\nwarning: host old is too old\n";
     assert_eq!(added.err, expected);
 
     let listed = user.flynn("drain -a demo").await;
@@ -48,7 +49,8 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
         assert!(!output.err.contains("s3cret"), "{output:?}");
     }
     assert_eq!(user.flynn("-a demo drain remove d.D1").await.status, 0);
-    let body = r#"{"url":"https://u:s3cret@h","format":"loki","headers":{"key":"1","x-scope":"a:b"}}"#;
+    let body =
+        r#"{"url":"https://u:s3cret@h","format":"loki","headers":{"key":"1","x-scope":"a:b"}}"#;
     let post = format!("POST /apps/demo/drains {body}");
     assert_eq!(controller.changes(), [post.as_str(), "DELETE /apps/demo/drains/D1"]);
 }
@@ -57,7 +59,8 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
 async fn sinks_have_the_texts_of_the_original_and_networks_are_allowed() {
     let controller = demo().await;
     let user = TestUser::with(&controller);
-    let config = r#"{"url":"syslog+tls://h:514/","format":"rfc6587","template":"pre","use_ids":true}"#;
+    let config =
+        r#"{"url":"syslog+tls://h:514/","format":"rfc6587","template":"pre","use_ids":true}"#;
     let sink = format!(r#"{{"id":"U1","kind":"syslog","config":{config}}}"#);
     let network = r#"{"network":"10.1.0.0/16"}"#;
     let removal = "DELETE /egress/networks?network=10.1.0.0%2F16";

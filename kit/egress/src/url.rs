@@ -202,7 +202,10 @@ mod tests {
             assert_eq!(serde_json::to_value(&url).unwrap(), text);
         }
         let url: Url = "smtp://me@example.com:p%2Fw:d@mail.test".parse().unwrap();
-        assert_eq!((url.credentials(), url.host()), (Some(("me@example.com", "p/w:d")), "mail.test"));
+        assert_eq!(
+            (url.credentials(), url.host()),
+            (Some(("me@example.com", "p/w:d")), "mail.test")
+        );
     }
 
     #[test]

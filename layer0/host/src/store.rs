@@ -221,7 +221,11 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    pub(crate) fn put<T: Serialize>(table: Table, key: &str, value: &T) -> Result<Self, StoreError> {
+    pub(crate) fn put<T: Serialize>(
+        table: Table,
+        key: &str,
+        value: &T,
+    ) -> Result<Self, StoreError> {
         Ok(Self { table, key: key.to_owned(), value: Some(serde_json::to_vec(value)?) })
     }
 

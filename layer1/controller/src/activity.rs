@@ -89,6 +89,21 @@ async fn next_batch(
     Ok((activities.iter().filter_map(frame).flatten().collect(), until < newest))
 }
 
+/// The event's line as the aggregator returns it.
+pub(crate) fn log_line(activity: &Activity) -> Option<host_api::LogLine> {
+    let line = text::line(activity)?;
+    let (process_type, job) = line.process.split_once('.')?;
+    Some(host_api::LogLine {
+        host_id: HOSTNAME.to_owned(),
+        job_id: job.to_owned(),
+        msg: line.text,
+        process_type: process_type.to_owned(),
+        source: "flynn".to_owned(),
+        stream: "stdout".to_owned(),
+        timestamp: activity.time.0,
+    })
+}
+
 /// The event's line as a syslog message with its length prefix.
 fn frame(activity: &Activity) -> Option<Vec<u8>> {
     let line = text::line(activity)?;

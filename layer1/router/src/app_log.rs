@@ -50,7 +50,12 @@ impl AppLog {
     }
 
     /// Sends lines until it is dropped. `job` is the ID of the router's job.
-    pub(crate) async fn send(self, host: Option<Client>, source: Arc<dyn BackendSource>, job: String) {
+    pub(crate) async fn send(
+        self,
+        host: Option<Client>,
+        source: Arc<dyn BackendSource>,
+        job: String,
+    ) {
         let mut aggregators = Aggregators::new(source, &job);
         loop {
             self.0.is_filled.notified().await;

@@ -92,7 +92,10 @@ impl Request {
         Self::read_into(reader, &mut std::io::sink())
     }
 
-    fn read_into(reader: &mut BufReader<TcpStream>, body: &mut impl std::io::Write) -> Option<Self> {
+    fn read_into(
+        reader: &mut BufReader<TcpStream>,
+        body: &mut impl std::io::Write,
+    ) -> Option<Self> {
         let mut first = String::new();
         if reader.read_line(&mut first).ok()? == 0 {
             return None;

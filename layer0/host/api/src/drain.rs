@@ -29,7 +29,7 @@ pub struct Drain {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<AppId>,
     pub format: DrainFormat,
-    /// May contain credentials.
+    /// This value may contain credentials.
     pub url: String,
     /// Identifies the drain to its receiver: `d.UUID`.
     #[serde(skip_serializing_if = "empty")]

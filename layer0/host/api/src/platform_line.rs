@@ -19,7 +19,7 @@ pub enum PlatformSource {
     /// Deployments, scaling and the states of jobs. Only drains get these lines from the host: the
     /// controller sends them to the log aggregator itself.
     Controller,
-    /// A request.
+    /// A request that a router handled.
     Router,
     /// A request that failed, or lines that the router dropped. Its stream is `stderr`.
     RouterError,

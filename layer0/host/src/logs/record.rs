@@ -73,7 +73,15 @@ impl<'a> Entry<'a> {
         let text = &line.text[..line.text.floor_char_boundary(MAX_LINE)];
         let body = text.replace(char::is_control, " ").into_bytes();
         let is_router = line.source != PlatformSource::Controller;
-        Self { host, app: Some(&line.app), is_router, proc_id: proc_id.to_owned(), msg_id, end: 0, body }
+        Self {
+            host,
+            app: Some(&line.app),
+            is_router,
+            proc_id: proc_id.to_owned(),
+            msg_id,
+            end: 0,
+            body,
+        }
     }
 }
 

@@ -227,7 +227,8 @@ impl Lines {
     /// The next complete line. One that is too long is damaged, and returned empty.
     fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         self.line.clear();
-        let length = (&mut self.reader).take(2 * MAX_LINE as u64).read_until(b'\n', &mut self.line)?;
+        let length =
+            (&mut self.reader).take(2 * MAX_LINE as u64).read_until(b'\n', &mut self.line)?;
         if length == 2 * MAX_LINE {
             self.reader.skip_until(b'\n')?;
             return Ok(Some(&[]));

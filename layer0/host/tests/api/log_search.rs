@@ -56,8 +56,12 @@ async fn lines_of_exited_jobs_are_found_after_a_restart() {
         sources: vec!["app".to_owned()],
         ..LogFilter::default()
     };
-    let lines =
-        ["web stdout one", "web stdout flynn: forged", "worker stdout One", "worker stdout two \"\u{1b}"];
+    let lines = [
+        "web stdout one",
+        "web stdout flynn: forged",
+        "worker stdout One",
+        "worker stdout two \"\u{1b}",
+    ];
     assert_eq!(search(false, all()).await, lines);
     assert_eq!(search(false, LogFilter { text: "one".into(), ..all() }).await, lines[..1]);
     assert_eq!(search(false, LogFilter { job: Some("host1-c".into()), ..all() }).await, lines[2..]);

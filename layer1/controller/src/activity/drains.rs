@@ -36,7 +36,10 @@ pub(crate) async fn keep_forwarding(controller: Controller) {
                 sleep(DEBOUNCE).await;
             }
             Err(error) => {
-                tracing::info!(error = error.message(), "cannot forward events to drains, retrying");
+                tracing::info!(
+                    error = error.message(),
+                    "cannot forward events to drains, retrying"
+                );
                 sleep(INTERVAL).await;
             }
         }

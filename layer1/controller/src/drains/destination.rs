@@ -31,7 +31,10 @@ pub(super) fn of_drain(body: Value) -> Result<Destination> {
     }
     let parsed = kit_egress::parse_headers(&headers).map_err(|error| header_error(&error))?;
     if url.credentials().is_some() && parsed.contains_key(http::header::AUTHORIZATION) {
-        return Err(Error::field("headers", "cannot have Authorization if the URL has credentials"));
+        return Err(Error::field(
+            "headers",
+            "cannot have Authorization if the URL has credentials",
+        ));
     }
     if let Some(ca) = &ca {
         if !matches!(url.scheme(), "https" | "syslog+tls") {

@@ -108,7 +108,8 @@ async fn add(
         None => (MAX_OF_ALL_APPS, "the cluster"),
     };
     if others.len() >= limit {
-        let text = format!("{owner} has the maximum of {limit} drains of its own: remove one first");
+        let text =
+            format!("{owner} has the maximum of {limit} drains of its own: remove one first");
         return Err(Error::invalid(text));
     }
     let drain = store::drains::insert(&change, id, app, to).await?;

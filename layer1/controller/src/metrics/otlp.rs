@@ -84,7 +84,13 @@ impl Encoder {
         }
     }
 
-    fn point(&mut self, metric: &Metric, labels: &Labels, sample: &Sample, now: i64) -> Option<Value> {
+    fn point(
+        &mut self,
+        metric: &Metric,
+        labels: &Labels,
+        sample: &Sample,
+        now: i64,
+    ) -> Option<Value> {
         // Prometheus treats an empty label as absent too.
         let pairs = metric.labels.iter().zip(labels).filter(|(_, value)| !value.is_empty());
         let attributes: Vec<_> = pairs.map(|(key, value)| attribute(key, value)).collect();
@@ -111,8 +117,10 @@ impl Encoder {
     fn increase(&mut self, series: Series, sample: &Sample, now: i64) -> Option<(i64, Sample)> {
         let continues = |it: &Baseline| it.seen_at < now && subtract(sample, &it.latest).is_some();
         let known = self.baselines.remove(&series).filter(continues);
-        let increase = known.as_ref().and_then(|it| Some((it.since, subtract(sample, &it.sample)?)));
-        let (start, since) = known.map_or_else(|| (sample.clone(), now), |it| (it.sample, it.since));
+        let increase =
+            known.as_ref().and_then(|it| Some((it.since, subtract(sample, &it.sample)?)));
+        let (start, since) =
+            known.map_or_else(|| (sample.clone(), now), |it| (it.sample, it.since));
         let baseline = Baseline { sample: start, since, latest: sample.clone(), seen_at: now };
         self.baselines.insert(series, baseline);
         increase
@@ -143,7 +151,8 @@ impl Batch {
             };
             json!({"name": metric.name, "description": metric.help, kind: data})
         });
-        let attributes = [attribute("service.name", "flynn"), attribute("service.instance.id", cluster)];
+        let attributes =
+            [attribute("service.name", "flynn"), attribute("service.instance.id", cluster)];
         let scope = json!({"scope": {"name": "flynn"}, "metrics": metrics.collect::<Vec<_>>()});
         json!({"resourceMetrics": [{"resource": {"attributes": attributes}, "scopeMetrics": [scope]}]})
             .to_string()

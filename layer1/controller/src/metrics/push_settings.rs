@@ -54,7 +54,10 @@ fn read(body: Value) -> Result<(Url, MetricsPushSettings)> {
     let mut body = check::object(body)?;
     body.retain(|_, value| !value.is_null());
     if let Some(field) = body.keys().find(|field| !FIELDS.contains(&field.as_str())) {
-        return Err(Error::invalid(format!("unknown field {field:?}: expected {}", FIELDS.join(", "))));
+        return Err(Error::invalid(format!(
+            "unknown field {field:?}: expected {}",
+            FIELDS.join(", ")
+        )));
     }
     check::one_of(&body, "temporality", &["delta", "cumulative"])?;
     let settings: MetricsPushSettings = check::read(body)?;

@@ -70,8 +70,7 @@ pub(crate) async fn claim(db: &impl Db, previous: &str, grace: Duration) -> Resu
 }
 
 pub(crate) async fn record_success(db: &impl Db, round: &str, points: usize) -> Result<()> {
-    let query =
-        "UPDATE metrics_push SET pushed_at = now(), points = $2, failures = 0 WHERE round::text = $1";
+    let query = "UPDATE metrics_push SET pushed_at = now(), points = $2, failures = 0 WHERE round::text = $1";
     execute(db, query, params! { round, i64::try_from(points).unwrap_or(i64::MAX) }).await
 }
 

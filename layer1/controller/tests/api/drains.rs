@@ -100,7 +100,8 @@ async fn drains_reach_every_host_and_report_their_status() {
     let ca = kit_tls::Authority::generate("test", kit_tls::Validity::starting(now, DEADLINE));
     let ca = ca.unwrap();
     let url = "https://u:SECRET@198.51.100.7/SECRET?key=SECRET";
-    let new = json!({"url": url, "format": "loki", "headers": {"key": "SECRET"}, "ca": ca.cert_pem()});
+    let new =
+        json!({"url": url, "format": "loki", "headers": {"key": "SECRET"}, "ca": ca.cert_pem()});
     let created = server.post(path, &new.to_string()).await;
     let id = created.field("id");
     assert_eq!(created.field("url"), "https://***@198.51.100.7/***");

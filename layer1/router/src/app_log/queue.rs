@@ -54,8 +54,15 @@ impl Queue {
         for (id, app) in &self.apps {
             lines.extend_from_slice(&app.lines);
             if app.dropped > 0 {
-                let text = format!("at=warning desc=\"router lines were dropped\" dropped={}", app.dropped);
-                lines.push(PlatformLine { app: id.clone(), source: PlatformSource::RouterError, text });
+                let text = format!(
+                    "at=warning desc=\"router lines were dropped\" dropped={}",
+                    app.dropped
+                );
+                lines.push(PlatformLine {
+                    app: id.clone(),
+                    source: PlatformSource::RouterError,
+                    text,
+                });
             }
         }
         lines
@@ -82,7 +89,8 @@ mod tests {
 
         let mut next = Queue::default();
         next.count_as_dropped(queue);
-        let counts = next.lines().into_iter().map(|it| it.text.rsplit(' ').next().unwrap().to_owned());
+        let counts =
+            next.lines().into_iter().map(|it| it.text.rsplit(' ').next().unwrap().to_owned());
         assert_eq!(counts.collect::<Vec<_>>(), ["dropped=1000", "dropped=1"]);
     }
 }

@@ -47,7 +47,14 @@ impl ReplyBody {
     }
 
     fn of(source: Source) -> Self {
-        Self { source, progress: None, _busy: None, _permits: None, _log_entry: None, _router_line: None }
+        Self {
+            source,
+            progress: None,
+            _busy: None,
+            _permits: None,
+            _log_entry: None,
+            _router_line: None,
+        }
     }
 
     /// Marks the client's connection as busy until the body has ended.

@@ -111,7 +111,11 @@ impl Draft<'_> {
             }
             self.receipt.lines += 1;
             done = mark;
-            if self.is_full() || result.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if self.is_full() || result.is_err() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         };
         if !scan_after(context.logs.dir(), app, backlog.done.position, &mut add)? {
             done = backlog.last;

@@ -14,7 +14,7 @@ use crate::logs::Record;
 
 #[derive(Debug)]
 pub(super) enum Format {
-    /// Heroku's syslog drains.
+    /// The format of Heroku's syslog drains.
     Syslog {
         token: String,
     },

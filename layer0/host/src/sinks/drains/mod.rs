@@ -106,7 +106,7 @@ impl Drains {
         Ok(drains)
     }
 
-    /// The current drains.
+    /// The drains that this host has now.
     pub(crate) async fn list(&self) -> Vec<Drain> {
         self.set.lock().await.drains.clone()
     }

@@ -13,7 +13,10 @@ impl Client {
         self.http.get_json(&below(app, &["alerts"])).await
     }
 
-    pub async fn alert_channels(&self, app: Option<&str>) -> Result<Vec<AlertChannel>, ClientError> {
+    pub async fn alert_channels(
+        &self,
+        app: Option<&str>,
+    ) -> Result<Vec<AlertChannel>, ClientError> {
         self.http.get_json(&below(app, &[CHANNELS])).await
     }
 
@@ -25,7 +28,11 @@ impl Client {
         self.http.post_json(&below(app, &[CHANNELS]), channel).await
     }
 
-    pub async fn remove_alert_channel(&self, app: Option<&str>, id: &str) -> Result<(), ClientError> {
+    pub async fn remove_alert_channel(
+        &self,
+        app: Option<&str>,
+        id: &str,
+    ) -> Result<(), ClientError> {
         self.http.delete(&below(app, &[CHANNELS, id])).await
     }
 

@@ -27,14 +27,24 @@ fn rows() -> Vec<Row> {
             .returns("[AppMetrics]"),
         get("/apps/{app}/metrics", viewer, metrics::of_app, "Get an app's current metrics")
             .returns("AppMetrics"),
-        get("/apps/{app}/metrics/history", viewer, metrics::app_history, "Get an app's metrics history")
-            .query("seconds", "count", SECONDS)
-            .returns("MetricsHistory"),
+        get(
+            "/apps/{app}/metrics/history",
+            viewer,
+            metrics::app_history,
+            "Get an app's metrics history",
+        )
+        .query("seconds", "count", SECONDS)
+        .returns("MetricsHistory"),
         get("/metrics/hosts", ClusterAdmin, metrics::of_hosts, "List the current metrics of hosts")
             .returns("[HostMetrics]"),
-        get("/metrics/hosts/history", ClusterAdmin, metrics::host_history, "Get the hosts' metrics history")
-            .query("seconds", "count", SECONDS)
-            .returns("MetricsHistory"),
+        get(
+            "/metrics/hosts/history",
+            ClusterAdmin,
+            metrics::host_history,
+            "Get the hosts' metrics history",
+        )
+        .query("seconds", "count", SECONDS)
+        .returns("MetricsHistory"),
         get("/metrics/push", ClusterAdmin, push_settings::get, "Get the state of the metrics push")
             .note("Null if none is configured.")
             .returns("MetricsPush?"),
@@ -97,7 +107,11 @@ fn current() -> Vec<Schema> {
             "Requests by status and by the time until their response headers.",
             &[
                 ("by_class!", "[count]", "1xx to 5xx."),
-                ("by_latency!", "[count]", "The buckets of `flynn_http_request_duration_seconds`, not cumulative."),
+                (
+                    "by_latency!",
+                    "[count]",
+                    "The buckets of `flynn_http_request_duration_seconds`, not cumulative.",
+                ),
                 ("latency_sum_micros!", "count", ""),
             ],
         ),

@@ -29,7 +29,7 @@ def before_call(context, case, kwargs):
     if case.path in ("/events", "/backup"):
         case.headers["Accept"] = "application/json"
     # There are no routers to wait for.
-    if case.path.endswith(("/routers", "/maintenance")) and str(case.query.get("wait", 1)).isdigit():
+    if case.path.endswith(("/routers", "/maintenance", "/log/router")) and str(case.query.get("wait", 1)).isdigit():
         case.query["wait"] = 0
     if dirty and (dirty != case.operation.label or case.method == "DELETE"):
         requests.post(os.environ["RESTORE_URL"])

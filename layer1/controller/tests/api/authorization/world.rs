@@ -21,6 +21,7 @@ pub(super) const APPS: [&str; 4] = ["shopapp", "siblingapp", "bankapp", "systema
 const PROVIDER_PASSWORD: &str = "SECRET-provider";
 /// The digest of a route's password.
 const DIGEST: &str = "d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e57d16e";
+pub(super) const ALERT_CHANNEL: &str = "a1e27000-0000-4000-8000-000000000001";
 pub(super) const PASSWORD_HASH: &str = "$argon2id$";
 pub(super) const SINK: &str = "51515151-0000-4000-8000-000000000001";
 
@@ -70,8 +71,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("member", format!("{team}-member@example.com")),
         ("event", "987654321".to_owned()),
     ]);
-    let with_ids =
-        "artifact release old_release deployment volume route resource source token invitation drain";
+    let with_ids = "artifact release old_release deployment volume route resource source token invitation channel drain";
     objects.extend(with_ids.split(' ').map(|name| (name, uuid())));
     objects
 }
@@ -139,6 +139,7 @@ impl World {
         for objects in [&mut world.own, &mut world.sibling, &mut world.foreign, &mut world.system] {
             create_app(&world.server, objects, &certificate).await;
             create_accounts(&world.server, objects).await;
+            create_alerts(&world.server, objects).await;
         }
         // The team of system apps is not hidden.
         for name in ["team", "member"] {
@@ -314,4 +315,16 @@ async fn create_accounts(server: &Server, objects: &Objects) {
         INSERT INTO invitations (id, digest, email, app_id, role, invited_by, expires_at)
             VALUES ('$invitation', sha256('$app-code'), '$app-guest@example.com', '$app_id', 'viewer', 'root', now() + '1 day');";
     server.sql(&fill_with(sql, objects)).await;
+}
+
+/// A firing alert, a channel of the app and that of the cluster.
+async fn create_alerts(server: &Server, objects: &Objects) {
+    let url = format!("http://127.0.0.1/{PROVIDER_PASSWORD}");
+    let to = json!({"type": "webhook", "url": url, "from": "", "to": []});
+    let sql = format!(
+        "INSERT INTO alert_channels (id, app_id, destination)
+            VALUES ('$channel', '$app_id', '{to}'), ('{ALERT_CHANNEL}', NULL, '{to}') ON CONFLICT DO NOTHING;
+        INSERT INTO alerts VALUES ('crash-loop', '$app_id', 'web', '$app crashes', '', '', '', now(), true);"
+    );
+    server.sql(&fill_with(&sql, objects)).await;
 }
