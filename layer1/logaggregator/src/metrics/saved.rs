@@ -94,7 +94,7 @@ pub(super) async fn restore_and_save(collector: Arc<Collector>, tasks: Tasks) {
     }
     if collector.is_restored() {
         // The blob store may be shutting down too, so the wait is short.
-        let limit = Duration::from_secs(4 + collector.series_count() as u64 / 80);
+        let limit = Duration::from_secs(10 + collector.series_count() as u64 / 150);
         tokio::join!(collector.share_ledger(), collector.save(limit));
     }
 }
