@@ -181,7 +181,7 @@ fn print(
     }
     match (channels, alerts) {
         (Some([]), _) => context.stderr(format!(
-            "There is no alert channel, so alerts may not be evaluated. Add one with `{prefix} add URL`."
+            "There is no alert channel for this scope. Add one with `{prefix} add URL`."
         )),
         (_, []) => context.stdout("No alert is firing."),
         (_, _) => Ok(()),

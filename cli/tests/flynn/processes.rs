@@ -109,7 +109,7 @@ async fn settings_are_listed_and_changed() {
     assert_eq!(json_of(&user, "-a demo stop-timeout --json").await, settings);
     assert_eq!(json_of(&user, "-a demo deployment --json").await[0]["id"], D);
     assert_eq!(json_of(&user, "-a demo deployment strategy --json").await, "all-at-once");
-    assert!(user.flynn("-a demo deployment").await.out.ends_with("  restart\n"));
+    assert!(user.flynn("-a demo deployment").await.out.trim_end().ends_with("  restart"));
 
     let created =
         format!("2| Created release {R2}: the health check of web is GET /up, interval 5s.");
