@@ -26,7 +26,7 @@ fn apps_connect_only_within_their_team() {
         for team in ["net-red", "net-blue"] {
             api.create_team(team).await?;
         }
-        let apps = [("cherry", "net-red"), ("ruby", "net-red"), ("sky", "net-blue"), ("plain", "")];
+        let apps = [("cherry", "net-red"), ("rose", "net-red"), ("sky", "net-blue"), ("plain", "")];
         for (app, team) in apps {
             let service =
                 json!({"name": format!("{app}-web"), "create": true, "check": {"type": "tcp"}});
@@ -61,7 +61,7 @@ fn apps_connect_only_within_their_team() {
 
         api.move_app("cherry", "net-blue").await?;
         platform.flynn(&["-a", "cherry", "restart"])?;
-        for (app, is_open) in [("sky", true), ("ruby", false)] {
+        for (app, is_open) in [("sky", true), ("rose", false)] {
             let expected = BTreeMap::from([(address("cherry-web").await?, is_open)]);
             ensure!(dial(&platform, app, &expected)? == expected, "{app} after the move");
         }
