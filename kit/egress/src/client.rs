@@ -1,4 +1,4 @@
-//! POST requests to one URL, over a connection that is kept between requests.
+//! Requests to one URL, over a connection that is kept between requests.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -126,12 +126,34 @@ impl HttpClient {
     }
 
     /// Like [`post`](Self::post), with any headers. The user's replace those of the same name.
-    pub async fn post_with(&mut self, mut headers: HeaderMap, body: Bytes) -> Result<Bytes, Error> {
+    pub async fn post_with(&mut self, headers: HeaderMap, body: Bytes) -> Result<Bytes, Error> {
+        self.send(Method::POST, headers, body, (MAX_BODY, BODY_TIMEOUT)).await
+    }
+
+    /// Calls a JSON API, for the sake of its response. A response over `max_bytes` is returned empty.
+    pub async fn call(
+        &mut self,
+        method: Method,
+        json: impl Into<Bytes>,
+        max_bytes: usize,
+    ) -> Result<Bytes, Error> {
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, header_value("application/json")?)]);
+        self.send(method, headers, json.into(), (max_bytes, REQUEST_TIMEOUT)).await
+    }
+
+    /// `limits` are the size and time limits for the response's body.
+    async fn send(
+        &mut self,
+        method: Method,
+        mut headers: HeaderMap,
+        body: Bytes,
+        limits: (usize, Duration),
+    ) -> Result<Bytes, Error> {
         headers.insert(HOST, header_value(&self.url.authority())?);
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
         headers.extend(self.headers.clone());
         let mut request = Request::new(Full::new(body));
-        *request.method_mut() = Method::POST;
+        *request.method_mut() = method;
         *request.uri_mut() = self.url.path_and_query().clone().into();
         *request.headers_mut() = headers;
 
@@ -143,7 +165,7 @@ impl HttpClient {
                 None => self.connect().await?,
             };
             let is_private = connection.is_private;
-            match timeout(REQUEST_TIMEOUT, connection.exchange(request.clone())).await {
+            match timeout(REQUEST_TIMEOUT, connection.exchange(request.clone(), limits)).await {
                 Ok(Some((response, connection))) => {
                     self.idle = connection.map(|connection| (connection, Instant::now()));
                     return self.check_status(response, is_private);
@@ -235,12 +257,13 @@ impl Connection {
     async fn exchange(
         self,
         request: Request<Full<Bytes>>,
+        (max_body, body_timeout): (usize, Duration),
     ) -> Option<(Response<Bytes>, Option<Self>)> {
         let Self { mut sender, mut driver, is_private } = self;
         let mut exchange = pin!(async move {
             sender.ready().await.ok()?;
             let (head, body) = sender.send_request(request).await.ok()?.into_parts();
-            let body = timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY).collect()).await;
+            let body = timeout(body_timeout, Limited::new(body, max_body).collect()).await;
             let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes());
             let sender = body.is_some().then_some(sender);
             Some((Response::from_parts(head, body.unwrap_or_default()), sender))

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::url::UNENCODED;
 use crate::{Error, Policy, Refusal, Tls, Url};
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,7 +58,17 @@ impl Egress {
     /// Checks a new URL without connecting, so that its user learns of a mistake at once. A name
     /// that does not resolve is an error too.
     pub async fn check(&self, url: &Url) -> Result<(), Error> {
-        self.addresses(url).await.map(drop)
+        // In `https://USER:12/34@HOST`, the credentials are parsed as the host. They must not be resolved or shown.
+        let may_be_credentials = url.path_and_query().as_str().contains('@');
+        if may_be_credentials && !url.host().contains(['.', ':']) {
+            return Err(UNENCODED);
+        }
+        match self.addresses(url).await {
+            Err(Error::Resolve { .. }) if may_be_credentials => Err(Error::Url(
+                "its host cannot be resolved, or '/' or '?' in its credentials is not percent-encoded",
+            )),
+            result => result.map(drop),
+        }
     }
 
     /// Opens a TCP connection to the URL's host and port, within 30 seconds.
@@ -154,6 +165,25 @@ mod tests {
     impl Resolver for Fixed {
         fn lookup<'a>(&'a self, _: &'a str) -> Lookup<'a> {
             Box::pin(async { Ok(self.0.iter().map(|ip| ip.parse().unwrap()).collect()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn credentials_that_look_like_a_host_are_not_shown() {
+        for (url, found, want) in [
+            ("https://secret/x@a.test", &["198.51.100.7"][..], Some("%2F")),
+            ("https://u:p@secret?x@a.test", &["198.51.100.7"], Some("%3F")),
+            ("https://my.secret:12/34@a.test", &[], Some("not percent-encoded")),
+            ("https://a.test/hook/one@two", &["198.51.100.7"], None),
+        ] {
+            let egress = Egress::new(Policy::default()).with_resolver(Arc::new(Fixed(found)));
+            let error = egress.check(&url.parse().unwrap()).await.err().map(|it| it.to_string());
+            assert_eq!(error.is_some(), want.is_some(), "{url}: {error:?}");
+            let error = error.unwrap_or_default();
+            assert!(
+                error.contains(want.unwrap_or_default()) && !error.contains("secret"),
+                "{error}"
+            );
         }
     }
 

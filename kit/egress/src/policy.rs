@@ -23,6 +23,9 @@ pub struct Policy {
     /// The cluster's domain, or empty. A name below it without a permitted address is sent to the
     /// routers: it may point to a private load balancer, or to loopback.
     pub domain: String,
+    /// The domains that the cluster had before. They are treated like `domain`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former_domains: Vec<String>,
     /// The PEM certificate of the cluster's CA, or empty. It is trusted for names below `domain`.
     pub ca: String,
     /// The networks of jobs, which are never open.
@@ -97,7 +100,9 @@ impl Policy {
 
     /// Always false without a domain, because a parsed name does not end with a dot.
     pub(crate) fn is_below_domain(&self, name: &str) -> bool {
-        name.strip_suffix(self.domain.as_str()).is_some_and(|app| app.ends_with('.'))
+        let mut domains = self.former_domains.iter().chain([&self.domain]);
+        domains
+            .any(|domain| name.strip_suffix(domain.as_str()).is_some_and(|app| app.ends_with('.')))
     }
 }
 
@@ -161,6 +166,15 @@ mod tests {
             // Another address of this machine, such as that of a second interface.
             assert_eq!(policy.check("198.51.100.7:514".parse().unwrap(), true), Err(Cluster));
             assert_eq!(policy.check("10.9.0.1:514".parse().unwrap(), true), Err(Cluster));
+        }
+    }
+
+    #[test]
+    fn names_below_former_domains_reach_the_routers() {
+        let (domain, former_domains) = ("new.test".to_owned(), vec!["old.test".to_owned()]);
+        let policy = Policy { domain, former_domains, ..cluster(&[]) };
+        for (name, routers) in [("a.new.test", 2), ("a.old.test", 2), ("a.bold.test", 0)] {
+            assert_eq!(policy.routers(name, 443).len(), routers, "{name}");
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kit_tls::TlsError;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 
 use crate::{Error, Url};
@@ -83,6 +83,13 @@ fn system_roots() -> Result<RootCertStore, TlsError> {
 /// A fixed text: those of rustls list the names in the certificate, which identify the server.
 fn reason(error: &io::Error) -> &'static str {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    // Routers send the first alert for a name without a route, and nginx the second.
+    if let Some(rustls::Error::AlertReceived(
+        AlertDescription::AccessDenied | AlertDescription::UnrecognisedName,
+    )) = cause
+    {
+        return "the server does not serve this name: check it, or add a route for it";
+    }
     let Some(rustls::Error::InvalidCertificate(cause)) = cause else {
         return "the server did not negotiate TLS 1.2 or 1.3";
     };

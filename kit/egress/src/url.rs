@@ -11,6 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::Error;
 
 const MAX_LENGTH: usize = 2048;
+/// What a URL that was copied from a document may begin with.
+const QUOTES: [char; 8] = ['"', '\'', '`', '<', '“', '”', '‘', '„'];
+
+/// The error of a URL whose `@` may be the end of credentials with special characters.
+pub(crate) const UNENCODED: Error = Error::Url(
+    "special characters must be percent-encoded, also in the user name and password: \
+     '/' as %2F, '?' as %3F, '#' as %23, '@' as %40, '%' as %25 and a space as %20",
+);
 
 /// `SCHEME://[USER[:PASSWORD]@]HOST[:PORT][/PATH][?QUERY]`, with any scheme.
 ///
@@ -75,6 +83,7 @@ impl Url {
     }
 }
 
+/// Stored URLs are parsed with this too, so new restrictions belong in [`Egress::check`](crate::Egress::check).
 impl FromStr for Url {
     type Err = Error;
 
@@ -82,6 +91,23 @@ impl FromStr for Url {
         if text.len() > MAX_LENGTH {
             return Err(Error::Url("it is longer than 2048 bytes"));
         }
+        Self::parse(text).map_err(|error| likely_mistake(text).unwrap_or(error))
+    }
+}
+
+/// A more helpful cause than the place where parsing failed.
+fn likely_mistake(text: &str) -> Option<Error> {
+    if text.starts_with(QUOTES) {
+        return Some(Error::Url("remove the quotation marks or brackets around it"));
+    }
+    let (credentials, _) = text.split_once("://")?.1.rsplit_once('@')?;
+    credentials
+        .contains(|c: char| !c.is_ascii_graphic() || "/?#\\".contains(c))
+        .then_some(UNENCODED)
+}
+
+impl Url {
+    fn parse(text: &str) -> Result<Self, Error> {
         if !text.bytes().all(|byte| byte.is_ascii_graphic() && !b"#\\".contains(&byte)) {
             return Err(Error::Url(
                 "spaces, '#', '\\' and non-ASCII characters must be percent-encoded",
@@ -119,7 +145,9 @@ fn parse_credentials(text: &str) -> Result<(String, String), Error> {
     let decode = |part: &str| {
         let decoded = percent_decode_str(part).decode_utf8().ok();
         let decoded = decoded.filter(|text| !text.contains(char::is_control));
-        decoded.map(String::from).ok_or(Error::Url("the credentials are not printable UTF-8"))
+        decoded
+            .map(String::from)
+            .ok_or(Error::Url("the credentials are not printable UTF-8: write '%' in them as %25"))
     };
     let (user, password) = text.split_once(':').unwrap_or((text, ""));
     Ok((decode(user)?, decode(password)?))
@@ -127,9 +155,7 @@ fn parse_credentials(text: &str) -> Result<(String, String), Error> {
 
 fn parse_port(text: &str) -> Result<u16, Error> {
     let port = text.parse().ok().filter(|port| *port != 0 && !text.starts_with('+'));
-    port.ok_or(Error::Url(
-        "the port must be a number from 1 to 65535, and '/' and '?' in a password must be percent-encoded",
-    ))
+    port.ok_or(Error::Url("the port must be a number from 1 to 65535"))
 }
 
 fn parse_host(text: &str) -> Result<String, Error> {
@@ -206,6 +232,23 @@ mod tests {
             (url.credentials(), url.host()),
             (Some(("me@example.com", "p/w:d")), "mail.test")
         );
+    }
+
+    #[test]
+    fn common_mistakes_are_named() {
+        for (text, want) in [
+            ("\"https://h\"", "remove the quotation marks"),
+            ("“https://h”", "remove the quotation marks"),
+            ("<https://h>", "remove the quotation marks"),
+            ("smtp://u:pass#word@h", "also in the user name and password"),
+            ("smtp://u:pass word@h", "also in the user name and password"),
+            ("https://u:pass/word@h", "also in the user name and password"),
+            ("https://u:100%ff@h", "write '%' in them as %25"),
+            ("https://u:password@h:x", "the port must be a number"),
+        ] {
+            let error = text.parse::<Url>().unwrap_err().to_string();
+            assert!(error.contains(want), "{text}: {error}");
+        }
     }
 
     #[test]

@@ -137,6 +137,18 @@ async fn certificates_are_verified_with_the_given_ca_or_the_clusters() {
     }
 }
 
+#[tokio::test]
+async fn a_server_that_refuses_the_name_is_explained() {
+    /// A TLS record with the fatal alert `access_denied`.
+    const ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 49];
+    let (listener, url) = listen("https://typo.test:PORT").await;
+    let tcp = egress(1).connect(&url).await.unwrap();
+    let mut server = listener.accept().await.unwrap().0;
+    server.write_all(&ALERT).await.unwrap();
+    let error = kit_egress::Tls::unverified().handshake(&url, tcp).await.unwrap_err();
+    assert!(error.to_string().contains("does not serve this name"), "{error}");
+}
+
 #[test]
 fn headers_cannot_redirect_or_split_a_request() {
     for (name, value) in [

@@ -15,7 +15,7 @@ use kit_http::{Client, Proxy, Request, Response};
 use rusty_s3::actions::{CompleteMultipartUpload, ListObjectsV2};
 use rusty_s3::{Credentials, S3Action, UrlStyle};
 
-use self::retry::{Failure, Retry};
+use self::retry::{ATTEMPTS, Failure, Retry};
 use crate::{StorageError, file_error};
 
 /// How long a signed address is good for.
@@ -53,11 +53,13 @@ pub struct Bucket {
     /// What all names begin with: nothing, or a folder with its slash.
     prefix: String,
     http: Client,
+    /// How often a request is sent before a transient error is reported.
+    attempts: u32,
 }
 
 impl Bucket {
     /// The bucket of `s3://BUCKET/PREFIX`, without its scheme.
-    pub(super) fn new(
+    pub fn new(
         place: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, StorageError> {
@@ -93,7 +95,56 @@ impl Bucket {
             None => Credentials::new(key, secret),
         };
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Ok(Self { bucket: bucket.map_err(|_| wrong())?, account, prefix, http })
+        Ok(Self { bucket: bucket.map_err(|_| wrong())?, account, prefix, http, attempts: ATTEMPTS })
+    }
+
+    /// Gives up sooner, for callers that somebody is waiting for.
+    pub fn with_attempts(self, attempts: u32) -> Self {
+        Self { attempts, ..self }
+    }
+
+    #[cfg(feature = "test-server")]
+    pub(super) async fn create(&self) -> Result<(), StorageError> {
+        let create = self.bucket.create_bucket(&self.account);
+        Ok(self.call(&create, Bytes::new(), Duration::ZERO, |_, _| Ok(())).await?)
+    }
+
+    /// Stores an object with one request.
+    pub async fn put(&self, name: &str, content: Bytes) -> Result<(), StorageError> {
+        let object = self.prefix.clone() + name;
+        let put = self.bucket.put_object(Some(&self.account), &object);
+        // A web server or proxy that is not storage may respond with 200 too.
+        let stored = |headers: &HeaderMap, _: &str| {
+            etag(headers).map(drop).ok_or_else(|| Failure::invalid("the file has no ETag"))
+        };
+        Ok(self.call(&put, content, Duration::ZERO, stored).await?)
+    }
+
+    /// Reads an object of at most `limit` bytes into memory. None if it does not exist.
+    pub async fn get(&self, name: &str, limit: usize) -> Result<Option<Bytes>, StorageError> {
+        let (object, mut retry) = (self.prefix.clone() + name, Retry::new(self.attempts));
+        loop {
+            match self.read(&object, limit).await {
+                Ok(content) => return Ok(Some(content)),
+                Err(failure) if failure.code == "NoSuchKey" => return Ok(None),
+                Err(failure) => retry.wait(failure).await?,
+            }
+        }
+    }
+
+    async fn read(&self, object: &str, limit: usize) -> Result<Bytes, Failure> {
+        let get = request(&self.bucket.get_object(Some(&self.account), object));
+        let mut pieces = std::pin::pin!(self.send(get).await?.into_stream(Some(SILENCE)));
+        let mut content = Vec::with_capacity(limit);
+        while let Some(piece) = pieces.next().await {
+            let piece = piece?;
+            if content.len() + piece.len() > limit {
+                let reason = format!("{object} is larger than {limit} bytes");
+                return Err(StorageError::Unreadable(reason).into());
+            }
+            content.extend_from_slice(&piece);
+        }
+        Ok(content.into())
     }
 
     /// Stores a file. Its name is there once all of it is.
@@ -102,14 +153,7 @@ impl Bucket {
         let failed = || file_error("read", path);
         let size = std::fs::metadata(path).map_err(failed())?.len();
         if size <= PART {
-            let put = self.bucket.put_object(Some(&self.account), &object);
-            let content = std::fs::read(path).map_err(failed())?;
-            // A web server or proxy that is not storage may respond with 200 too.
-            let stored = |headers: &HeaderMap, _: &str| {
-                etag(headers).ok_or_else(|| Failure::invalid("the file has no ETag"))
-            };
-            self.call(&put, content.into(), Duration::ZERO, stored).await?;
-            return Ok(());
+            return self.put(name, std::fs::read(path).map_err(failed())?.into()).await;
         }
         match self.upload(&object, path).await {
             // If the response to the completion is lost, its retry finds no upload. Whether the
@@ -169,11 +213,11 @@ impl Bucket {
     /// Downloads a file. After a broken connection it resumes, unless the object has changed.
     pub(super) async fn fetch(&self, name: &str, path: &Path) -> Result<(), StorageError> {
         let object = self.prefix.clone() + name;
-        let (mut download, mut retry, mut furthest) = (None, Retry::new(), 0);
+        let (mut download, mut retry, mut furthest) = (None, Retry::new(self.attempts), 0);
         while let Err(failure) = self.download(&object, path, &mut download).await {
             let received = download.as_ref().map_or(0, |download| download.received);
             if received > furthest {
-                (retry, furthest) = (Retry::new(), received);
+                (retry, furthest) = (Retry::new(self.attempts), received);
             }
             retry.wait(failure).await?;
         }
@@ -216,7 +260,7 @@ impl Bucket {
     }
 
     /// Names and sizes of what is stored directly below the prefix.
-    pub(super) async fn list(&self) -> Result<Vec<(String, u64)>, StorageError> {
+    pub async fn list(&self) -> Result<Vec<(String, u64)>, StorageError> {
         let (mut found, mut next) = (Vec::new(), None::<String>);
         let parse = |_: &HeaderMap, body: &str| {
             ListObjectsV2::parse_response(body).map_err(Failure::invalid)
@@ -240,7 +284,8 @@ impl Bucket {
         }
     }
 
-    pub(super) async fn delete(&self, name: &str) -> Result<(), StorageError> {
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, name: &str) -> Result<(), StorageError> {
         let object = self.prefix.clone() + name;
         let delete = self.bucket.delete_object(Some(&self.account), &object);
         match self.call(&delete, Bytes::new(), Duration::ZERO, |_, _| Ok(())).await {
@@ -260,7 +305,7 @@ impl Bucket {
         read: impl Fn(&HeaderMap, &str) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let timeout = TIMEOUT + work + Duration::from_secs(body.len() as u64 / SLOWEST_UPLOAD);
-        let mut retry = Retry::new();
+        let mut retry = Retry::new(self.attempts);
         loop {
             let attempt = async {
                 let mut request = request(action).body(body.clone()).timeout(timeout);

@@ -1,6 +1,8 @@
-//! Where backups are kept: a folder, or a bucket of S3-compatible storage.
+//! Where backups and blobs are kept: a directory, or a bucket of S3-compatible storage.
 
 mod bucket;
+#[cfg(feature = "test-server")]
+pub mod test_server;
 
 use std::fs::{self, File};
 use std::io;

@@ -3,19 +3,16 @@
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use kit_storage::Storage;
-use rusty_s3::S3Action as _;
+use kit_storage::test_server::{KEY, S3Server, SECRET, program};
 
 /// Only the proxy knows this name.
 const ENDPOINT: &str = "http://s3.test";
-const SECRET: &str = "secret-of-the-test";
-const START_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// What the proxy does with one request.
 #[derive(Clone, Copy, Debug)]
@@ -35,65 +32,28 @@ enum Fault {
 type Script = Arc<Mutex<(VecDeque<Fault>, Vec<String>)>>;
 
 struct Server {
-    process: Child,
+    _s3: S3Server,
     proxy: SocketAddr,
     script: Script,
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
-    }
-}
-
 impl Server {
-    fn start(program: &Path, dir: &Path) -> Self {
-        let identities = format!(
-            r#"{{"identities": [{{"name": "test", "actions": ["Admin"],
-                "credentials": [{{"accessKey": "test", "secretKey": "{SECRET}"}}]}}]}}"#
-        );
-        std::fs::write(dir.join("s3.json"), identities).unwrap();
-        let mut weed = Command::new(program);
-        weed.current_dir(dir).args([
-            "server",
-            "-dir=.",
-            "-ip=127.0.0.1",
-            "-master.telemetry=false",
-        ]);
-        weed.args(["-master.volumeSizeLimitMB=256", "-volume.max=32", "-volume.minFreeSpace=0"]);
-        weed.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.raftHashicorp"]);
-        weed.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
-        let free = || TcpListener::bind("127.0.0.1:0").unwrap();
-        let ports = ["master", "volume", "filer", "s3"].map(|name| (name, free(), free()));
-        let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
-        for (name, http, grpc) in &ports {
-            weed.arg(format!("-{name}.port={}", port(http)));
-            weed.arg(format!("-{name}.port.grpc={}", port(grpc)));
-        }
-        let (s3, proxy) = (ports[3].1.local_addr().unwrap(), free());
-        drop(ports);
-        let log = std::fs::File::create(dir.join("log")).unwrap();
-        let process = weed.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+    async fn start(weed: Command) -> Self {
+        let s3 = S3Server::start(weed, Ipv4Addr::LOCALHOST.into(), "backups.example").await;
+        let (address, proxy) = (s3.address, TcpListener::bind("127.0.0.1:0").unwrap());
         let server =
-            Self { process, proxy: proxy.local_addr().unwrap(), script: Script::default() };
+            Self { _s3: s3, proxy: proxy.local_addr().unwrap(), script: Script::default() };
         let script = server.script.clone();
         std::thread::spawn(move || {
-            proxy.incoming().flatten().for_each(|client| drop(relay(client, s3, &script)));
+            proxy.incoming().flatten().for_each(|client| drop(relay(client, address, &script)));
         });
-        let started = Instant::now();
-        while !create_bucket(s3).unwrap_or(false) {
-            let log = || std::fs::read_to_string(dir.join("log")).unwrap();
-            assert!(started.elapsed() < START_TIMEOUT, "the server did not start: {}", log());
-            std::thread::sleep(Duration::from_millis(100));
-        }
         server
     }
 
     fn storage(&self, secret: &str) -> Storage {
         let variable = |name: &str| match name {
             "AWS_ENDPOINT_URL" => Some(ENDPOINT.to_owned()),
-            "AWS_ACCESS_KEY_ID" => Some("test".to_owned()),
+            "AWS_ACCESS_KEY_ID" => Some(KEY.to_owned()),
             "AWS_SECRET_ACCESS_KEY" => Some(secret.to_owned()),
             "HTTP_PROXY" => Some(self.proxy.to_string()),
             _ => None,
@@ -108,15 +68,6 @@ impl Server {
         assert!(unused.is_empty(), "no request met {unused:?}: {heads:#?}");
         heads
     }
-}
-
-fn create_bucket(s3: SocketAddr) -> std::io::Result<bool> {
-    let (endpoint, style) = (ENDPOINT.parse().unwrap(), rusty_s3::UrlStyle::Path);
-    let bucket = rusty_s3::Bucket::new(endpoint, style, "backups.example", "us-east-1").unwrap();
-    let credentials = rusty_s3::Credentials::new("test", SECRET);
-    let url = bucket.create_bucket(&credentials).sign(START_TIMEOUT);
-    let head = format!("PUT {url} HTTP/1.1\r\nHost: s3.test\r\nContent-Length: 0\r\n");
-    Ok(forward(s3, &head, &[])?.starts_with(b"HTTP/1.1 200"))
 }
 
 /// Sends a request whose head lacks the final empty line, and returns the whole response.
@@ -176,12 +127,9 @@ fn relay(client: TcpStream, s3: SocketAddr, script: &Script) -> std::io::Result<
 #[tokio::test]
 async fn every_operation_survives_transient_faults() {
     use Fault::{Error, LoseResponse, Pass, Reset, Truncate};
-    let Some(program) = std::env::var_os("FLYNN_TEST_S3_SERVER").filter(|it| !it.is_empty()) else {
-        let line = b"skipped: every_operation_survives_transient_faults: no FLYNN_TEST_S3_SERVER\n";
-        return std::io::stderr().write_all(line).unwrap();
-    };
+    let Some(program) = program("every_operation_survives_transient_faults") else { return };
     let dir = tempfile::tempdir().unwrap();
-    let server = Server::start(Path::new(&program), dir.path());
+    let server = Server::start(Command::new(program)).await;
     let storage = server.storage(SECRET);
     let [small, large, fetched] = ["small", "large", "fetched"].map(|name| dir.path().join(name));
     let pattern: Vec<u8> = (0..251).collect();

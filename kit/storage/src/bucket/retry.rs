@@ -76,19 +76,22 @@ impl From<Failure> for StorageError {
 
 /// The attempts of one request.
 #[derive(Debug)]
-pub(super) struct Retry(Backoff);
+pub(super) struct Retry {
+    backoff: Backoff,
+    attempts: u32,
+}
 
 impl Retry {
-    pub(super) fn new() -> Self {
-        Self(Backoff::new(FIRST_DELAY, LONGEST_DELAY, rand::random()))
+    pub(super) fn new(attempts: u32) -> Self {
+        Self { backoff: Backoff::new(FIRST_DELAY, LONGEST_DELAY, rand::random()), attempts }
     }
 
     /// Waits until the next attempt is due, or returns the failure if there is none.
     pub(super) async fn wait(&mut self, failure: Failure) -> Result<(), Failure> {
-        if !failure.is_transient || self.0.attempts() + 1 >= ATTEMPTS {
+        if !failure.is_transient || self.backoff.attempts() + 1 >= self.attempts {
             return Err(failure);
         }
-        let delay = self.0.next_delay();
+        let delay = self.backoff.next_delay();
         tracing::debug!(error = %failure.error, ?delay, "retrying a request to the bucket");
         tokio::time::sleep(delay).await;
         Ok(())

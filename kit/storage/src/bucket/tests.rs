@@ -7,7 +7,6 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 
-use super::retry::ATTEMPTS;
 use super::*;
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
