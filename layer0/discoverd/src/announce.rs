@@ -19,7 +19,7 @@ use crate::http::Context;
 use crate::server::StartError;
 
 /// The service in which discoverd's servers are registered.
-const SERVICE: &str = "discoverd";
+pub(crate) const SERVICE: &str = "discoverd";
 /// How often to ask the host for its network.
 const POLL: Duration = Duration::from_millis(500);
 /// How often to ask the host whether its name servers have changed.
@@ -44,19 +44,27 @@ pub(crate) fn start(
     let client = client.map_err(StartError::Client)?;
     let own = join(&config.host, http.port());
     let context = Arc::clone(context);
-    let announcer =
-        Announcer { config: config.clone(), context, clock, callers, tasks: tasks.clone() };
+    let (config, peers) = (config.clone(), config.peers_with_port(http.port()));
+    let announcer = Announcer { config, peers, context, clock, callers, tasks: tasks.clone() };
     tasks.spawn_until_stop("announce", async move {
-        announcer.context.node.ready().await;
-        announcer.register(client, Instance::new("tcp", &own));
-        announcer.notify(dns).await;
-        if dns.is_none()
-            && let Some(url) = announcer.config.wait_net_dns.clone()
-        {
-            let (dns, recursors) = announcer.serve_bridge(&url).await;
-            announcer.notify(Some(dns)).await;
-            follow_host(&url, &recursors).await;
-        }
+        let introduce = async {
+            announcer.context.node.ready().await;
+            announcer.register(client, Instance::new("tcp", &own));
+            announcer.notify(dns).await;
+        };
+        let Some(url) = announcer.config.wait_net_dns.as_ref().filter(|_| dns.is_none()) else {
+            return introduce.await;
+        };
+        // In a job, this server may be its own name server, which it needs to reach etcd.
+        let etcd = announcer.config.etcd.as_ref();
+        let (dns, recursors) = if etcd.is_some_and(|etcd| etcd.settings.has_host_names()) {
+            tokio::join!(introduce, announcer.serve_bridge(url)).1
+        } else {
+            introduce.await;
+            announcer.serve_bridge(url).await
+        };
+        announcer.notify(Some(dns)).await;
+        follow_host(url, &recursors).await;
     });
     Ok(())
 }
@@ -73,6 +81,8 @@ fn reachable(addr: SocketAddr) -> SocketAddr {
 
 struct Announcer {
     config: Config,
+    /// The configured peers, with this server's port.
+    peers: Vec<String>,
     context: Arc<Context>,
     clock: Arc<dyn Clock>,
     callers: Callers,
@@ -153,7 +163,7 @@ impl Announcer {
         let Some(url) = &self.config.notify else { return };
         let body = DiscoverdConfig {
             job_id: self.config.job_id.clone(),
-            url: self.context.node.servers().join(","),
+            url: self.context.node.servers(&self.peers).join(","),
             dns: dns.map(|addr| addr.to_string()).unwrap_or_default(),
         };
         if let Err(error) = post(url, &body).await {

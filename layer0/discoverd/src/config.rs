@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use discoverd_registry::LeaseConfig;
 
+use crate::etcd::EtcdConfig;
 use crate::raft::RaftTiming;
 
 /// The settings of one server.
@@ -20,7 +21,7 @@ pub struct Config {
     pub host: String,
     /// The first voters as `host:port`, whose ports are replaced by this server's; empty for a
     /// single server. A server that is not among them joins their cluster as a learner. Only used
-    /// until there is a log.
+    /// until there is a log. With etcd, these are the servers that may create the log.
     pub peers: Vec<String>,
     /// DNS on a configured address; `None` if it has to wait for the host's network, or for no DNS.
     pub dns: Option<DnsConfig>,
@@ -35,6 +36,8 @@ pub struct Config {
     pub job_id: String,
     pub leases: LeaseConfig,
     pub raft: RaftTiming,
+    /// Keeps the log in etcd, in place of the embedded Raft.
+    pub etcd: Option<EtcdConfig>,
     /// How often leases are checked.
     pub expiry_interval: Duration,
     /// Timeout for the first byte of a connection.
@@ -73,6 +76,7 @@ impl Config {
             job_id: String::new(),
             leases: LeaseConfig::default(),
             raft: RaftTiming::default(),
+            etcd: None,
             expiry_interval: Duration::from_secs(1),
             first_byte: Duration::from_secs(30),
         }

@@ -8,10 +8,11 @@ use kit_tasks::Tasks;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::raft::{Leadership, Node};
+use crate::raft::Leadership;
+use crate::replica::Replica;
 use crate::state::State;
 
-pub(crate) fn start(tasks: &Tasks, config: &Config, state: Arc<State>, node: Node) {
+pub(crate) fn start(tasks: &Tasks, config: &Config, state: Arc<State>, node: Replica) {
     let longest = config.expiry_interval;
     tasks.spawn_until_stop("expiry", async move {
         let mut looked = Instant::now();

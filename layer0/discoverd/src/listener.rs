@@ -30,7 +30,8 @@ const METHODS: &[u8] = b"CDGHOPT";
 pub(crate) struct Service {
     pub(crate) callers: Callers,
     pub(crate) router: Router,
-    pub(crate) node: Node,
+    /// `None` if the log is in etcd.
+    pub(crate) node: Option<Node>,
     /// Timeout for the first byte of a connection.
     pub(crate) first_byte: Duration,
 }
@@ -87,13 +88,17 @@ impl Connection {
     }
 
     async fn member(&self, stream: TcpStream, peer: SocketAddr) {
+        let Some(node) = &self.service.node else {
+            tracing::warn!(%peer, "rejected a server that uses Raft: this one uses etcd");
+            return;
+        };
         if !self.service.callers.allows(peer.ip(), Purpose::Log).await {
             tracing::warn!(%peer, "rejected a server that is not on a cluster host");
             return;
         }
         let served = tokio::select! {
             () = self.tasks.stopping() => return,
-            served = raft::serve_peer(&self.service.node, stream) => served,
+            served = raft::serve_peer(node, stream) => served,
         };
         if let Err(error) = served {
             tracing::debug!(%peer, %error, "a peer connection was closed");

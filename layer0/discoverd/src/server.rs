@@ -1,6 +1,7 @@
 //! Starts a server from its parts.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +12,13 @@ use tokio::net::TcpListener;
 
 use crate::callers::Callers;
 use crate::config::{Config, join};
-use crate::dns;
+use crate::etcd::{self, Etcd};
 use crate::http::{Context, StoreDirectory, router};
 use crate::listener::Service;
-use crate::raft::{Dial, Direct, Node, RaftError, Start, Store, StoreError, rebuild};
+use crate::raft::{self, Dial, Direct, Node, RaftError, Start, Store, StoreError, rebuild};
+use crate::replica::Replica;
 use crate::state::State;
-use crate::{announce, disk_recovery, expiry, listener};
+use crate::{announce, disk_recovery, dns, expiry, listener};
 
 /// The environment of a server, which simulations replace.
 #[derive(Debug)]
@@ -77,6 +79,15 @@ pub enum StartError {
     /// The log cannot be started.
     #[error("cannot start the log")]
     Raft(#[from] RaftError),
+    /// Neither store would have the other's data.
+    #[error("{} belongs to another kind of store: use the store that the cluster was created with", .0.display())]
+    OtherStore(PathBuf),
+    #[error("{} belongs to another cluster, with the ID {cluster:?}", path.display())]
+    OtherCluster { path: PathBuf, cluster: String },
+    #[error("cannot read {}", path.display())]
+    Copy { path: PathBuf, source: std::io::Error },
+    #[error("cannot create a client for etcd")]
+    Etcd(#[from] kit_etcd::EtcdError),
     /// The client for its own API cannot be created.
     #[error("cannot create a client for this server")]
     Client(#[source] discoverd_api::DiscoverdError),
@@ -95,30 +106,33 @@ pub async fn start_with(config: Config, deps: Deps, tasks: &Tasks) -> Result<Run
     let port = addrs.first().ok_or(StartError::NoAddress)?.port();
     let own = join(&config.host, port);
     let peers = config.peers_with_port(port);
-    if let Disk::Directory = deps.disk {
-        let clock = Arc::clone(&deps.clock);
-        rebuild::run_if_requested(&config.data_dir, &own, clock, config.leases).await?;
+    let unwanted =
+        config.data_dir.join(if config.etcd.is_some() { raft::FILE } else { etcd::FILE });
+    if unwanted.exists() {
+        return Err(StartError::OtherStore(unwanted));
     }
-    let (store, directory) = match deps.disk {
-        Disk::Directory => (Store::open(&config.data_dir), Some(config.data_dir.clone())),
-        Disk::Backends(backends) => (backends.open().map(|handle| handle.0), None),
-    };
-    let store = store.map_err(RaftError::Store)?;
     let state = Arc::new(State::new(Arc::clone(&deps.clock), config.leases));
     let serving = tasks.child("serving");
-    let start = Start {
-        store,
-        state: Arc::clone(&state),
-        addr: &own,
-        peers: &peers,
-        timing: config.raft,
-        dialer: deps.dialer,
+    let (node, directory) = if let Some(etcd) = config.etcd.clone() {
+        let etcd = Etcd::start(&serving, etcd, &config.data_dir, &own, &peers, Arc::clone(&state))?;
+        (Replica::Etcd(etcd), None)
+    } else {
+        let (store, directory) = open(deps.disk, &config, &own, Arc::clone(&deps.clock)).await?;
+        let start = Start {
+            store,
+            state: Arc::clone(&state),
+            addr: &own,
+            peers: &peers,
+            timing: config.raft,
+            dialer: deps.dialer,
+        };
+        let node = Node::start(&serving, start).await?;
+        if let Some(directory) = directory.clone() {
+            disk_recovery::start(&serving, &tasks, node.clone(), directory);
+        }
+        (Replica::Raft(Box::new(node)), directory)
     };
-    let node = Node::start(&serving, start).await?;
     stop_log_last(&tasks, &serving, &node);
-    if let Some(directory) = directory.clone() {
-        disk_recovery::start(&serving, &tasks, node.clone(), directory);
-    }
     expiry::start(&serving, &config, Arc::clone(&state), node.clone());
     let store = directory.map(|directory| StoreDirectory { directory, server: tasks.clone() });
     let context = Arc::new(Context::new(Arc::clone(&state), node.clone(), &serving, store));
@@ -128,7 +142,7 @@ pub async fn start_with(config: Config, deps: Deps, tasks: &Tasks) -> Result<Run
     let service = Service {
         callers: callers.clone(),
         router,
-        node: node.clone(),
+        node: node.raft().ok().cloned(),
         first_byte: config.first_byte,
     };
     for listener in listeners {
@@ -142,6 +156,22 @@ pub async fn start_with(config: Config, deps: Deps, tasks: &Tasks) -> Result<Run
     let dns_addr = config.dns.is_some().then(|| addrs.last().copied()).flatten();
     announce::start(&serving, &config, &context, addrs[0], dns_addr, deps.clock, callers)?;
     Ok(Running { addrs, tasks })
+}
+
+/// Opens Raft's store. Also returns its directory, if it has one.
+async fn open(
+    disk: Disk,
+    config: &Config,
+    own: &str,
+    clock: Arc<dyn Clock>,
+) -> Result<(Store, Option<PathBuf>), RaftError> {
+    match disk {
+        Disk::Directory => {
+            rebuild::run_if_requested(&config.data_dir, own, clock, config.leases).await?;
+            Ok((Store::open(&config.data_dir)?, Some(config.data_dir.clone())))
+        }
+        Disk::Backends(backends) => Ok((backends.open()?.0, None)),
+    }
 }
 
 async fn bind(listen: &[SocketAddr]) -> Result<(Vec<TcpListener>, Vec<SocketAddr>), StartError> {
@@ -159,7 +189,7 @@ async fn bind(listen: &[SocketAddr]) -> Result<(Vec<TcpListener>, Vec<SocketAddr
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// Stops the log last, because the server's own deregistration needs it.
-fn stop_log_last(tasks: &Tasks, serving: &Tasks, node: &Node) {
+fn stop_log_last(tasks: &Tasks, serving: &Tasks, node: &Replica) {
     let (serving, node) = (serving.clone(), node.clone());
     tasks.spawn("log", async move {
         serving.stopping().await;

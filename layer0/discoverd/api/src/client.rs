@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::{
-    Heartbeat, Instance, InstanceId, LastIndex, LeaderChange, Leaders, RaftLeader, RaftMember,
-    Rebuild, Servers, ServiceConfig, ServiceMeta, Watch,
+    ExternalStore, Heartbeat, Instance, InstanceId, LastIndex, LeaderChange, Leaders, RaftLeader,
+    RaftMember, Rebuild, Servers, ServiceConfig, ServiceMeta, Watch,
 };
 
 /// Time limit for one request.
@@ -234,6 +234,12 @@ impl Client {
 
     pub async fn raft_leader(&self) -> Result<RaftLeader, DiscoverdError> {
         self.call(|| Ok(Request::get("/raft/leader"))).await
+    }
+
+    /// The state of the server's etcd store; `None` if it uses the embedded Raft. With etcd there are
+    /// no voters to change.
+    pub async fn external_store(&self) -> Result<Option<ExternalStore>, DiscoverdError> {
+        self.get("/store").await
     }
 
     /// The voters, as `ip:port`.

@@ -14,6 +14,7 @@ mod membership;
 mod resolver;
 mod servers;
 mod service;
+mod store;
 mod watch;
 
 pub use client::{Client, DiscoverdError};
@@ -28,5 +29,9 @@ pub use resolver::DiscoverdResolver;
 pub use servers::Servers;
 pub use service::{
     JsonText, LeaderChange, LeaderType, ServiceConfig, ServiceMeta, ServiceName, ServiceNameError,
+};
+pub use store::{
+    ExternalStore, STORE_CLUSTER_VARIABLE, STORE_HEAD_KEY, STORE_VARIABLE, StoreProblem,
+    StoreProblemKind,
 };
 pub use watch::Watch;

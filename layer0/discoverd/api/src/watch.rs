@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kit_backoff::Backoff;
 use kit_http::EventStream;
+use tokio::time::Instant;
 
 use crate::{Client, Event, EventKind, Instance, InstanceId, ServiceMeta};
 
@@ -20,6 +21,8 @@ pub struct Watch {
     service: String,
     stream: Option<EventStream>,
     backoff: Backoff,
+    /// When the next connection is due. It outlives a dropped future, or a busy caller would never reconnect.
+    retry_at: Option<Instant>,
     view: ServiceView,
     pending: VecDeque<Event>,
 }
@@ -29,7 +32,7 @@ impl Watch {
         let backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX, rand::random());
         let (service, view, pending) =
             (service.to_owned(), ServiceView::default(), VecDeque::new());
-        Self { client, service, stream: None, backoff, view, pending }
+        Self { client, service, stream: None, backoff, retry_at: None, view, pending }
     }
 
     /// Name of the watched service.
@@ -68,12 +71,16 @@ impl Watch {
 
     async fn connect(&mut self) {
         if self.backoff.attempts() > 0 {
-            tokio::time::sleep(self.backoff.next_delay()).await;
+            let due =
+                self.retry_at.get_or_insert_with(|| Instant::now() + self.backoff.next_delay());
+            tokio::time::sleep_until(*due).await;
         } else {
             // Counts this attempt, so that the next one waits if this connection gives no event.
             self.backoff.next_delay();
         }
-        match self.client.open(&self.service).await {
+        let opened = self.client.open(&self.service).await;
+        self.retry_at = None;
+        match opened {
             Ok(stream) => {
                 self.stream = Some(stream);
                 self.view.reconnected();
@@ -193,6 +200,18 @@ mod tests {
             None => event.kind.to_string(),
         };
         output.into_iter().map(word).collect()
+    }
+
+    /// A caller that selects over the watch and frequent other events drops the future again and again.
+    #[tokio::test]
+    async fn a_dropped_future_does_not_prolong_the_reconnection_delay() {
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let client = Client::new(&crate::Servers::parse(&format!("http://{closed}"))).unwrap();
+        let mut watch = client.watch("db");
+        for _ in 0..40 {
+            tokio::time::timeout(Duration::from_millis(2), watch.next()).await.unwrap_err();
+        }
+        assert!(watch.backoff.attempts() < 20, "{} delays", watch.backoff.attempts());
     }
 
     #[test]

@@ -22,7 +22,8 @@ use kit_tasks::Tasks;
 
 use crate::announce::Registration;
 use crate::hub::Kinds;
-use crate::raft::{Age, Leadership, Node};
+use crate::raft::{Age, Leadership};
+use crate::replica::Replica;
 use crate::state::State;
 
 /// Maximum size of a body: metadata has a few kilobytes.
@@ -36,7 +37,7 @@ const AGE: HeaderName = HeaderName::from_static("discoverd-age");
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) state: Arc<State>,
-    pub(crate) node: Node,
+    pub(crate) node: Replica,
     /// The tasks that a shutdown ends.
     serving: Tasks,
     closing: AtomicBool,
@@ -56,7 +57,7 @@ pub(crate) struct StoreDirectory {
 impl Context {
     pub(crate) fn new(
         state: Arc<State>,
-        node: Node,
+        node: Replica,
         serving: &Tasks,
         store: Option<StoreDirectory>,
     ) -> Self {
@@ -91,6 +92,7 @@ pub(crate) fn router(context: Arc<Context>) -> Router {
         .route("/raft/promote", post(members::promote))
         .route("/raft/demote", post(members::demote))
         .route("/raft/rebuild", post(members::rebuild))
+        .route("/store", get(members::store))
         .route("/ping", get(async || ()))
         .route("/shutdown", post(members::shutdown))
         .merge(kit_http::status_router(env!("CARGO_PKG_VERSION"), move || {
@@ -103,7 +105,7 @@ pub(crate) fn router(context: Arc<Context>) -> Router {
 async fn status(context: Arc<Context>) -> Status {
     match context.node.leadership() {
         Leadership::Me | Leadership::Other(_) => Status::healthy(),
-        Leadership::Unknown => Status::unhealthy("discoverd: no known leader"),
+        Leadership::Unknown => Status::unhealthy(context.node.no_leader()),
     }
 }
 

@@ -100,8 +100,9 @@ impl Target {
     pub(super) fn require_leader(&self, context: &Context) -> Result<(), ErrorAnswer> {
         match context.node.leadership() {
             Leadership::Me => Ok(()),
-            leadership @ (Leadership::Other(_) | Leadership::Unknown) => {
-                Err(self.redirect(&leadership))
+            leadership @ Leadership::Other(_) => Err(self.redirect(&leadership)),
+            Leadership::Unknown => {
+                Err(ApiError::service_unavailable(context.node.no_leader()).into())
             }
         }
     }
@@ -111,6 +112,7 @@ impl Target {
         match error {
             ProposeError::Refused(refusal) => ErrorAnswer::Api(refused(&refusal)),
             ProposeError::NotLeader(leadership) => self.redirect(&leadership),
+            ProposeError::TooLarge(_) => ApiError::validation_plain(error.to_string()).into(),
             ProposeError::Unconfirmed => ErrorAnswer::Api(ApiError::service_unavailable(
                 "discoverd: the write was not confirmed",
             )),
@@ -121,7 +123,7 @@ impl Target {
     /// stopped leading does not know whether its commands take effect, so there is no redirect.
     pub(super) fn write_error_once(&self, error: ProposeError) -> ErrorAnswer {
         match error {
-            ProposeError::Refused(_) => self.write_error(error),
+            ProposeError::Refused(_) | ProposeError::TooLarge(_) => self.write_error(error),
             ProposeError::NotLeader(_) | ProposeError::Unconfirmed => ErrorAnswer::Api(
                 ApiError::service_unavailable(
                     "discoverd: the write was not confirmed, it may have been applied: read again",

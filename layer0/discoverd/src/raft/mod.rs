@@ -1,7 +1,7 @@
 //! One member of the replicated log. Only this module uses the Raft library: the rest of discoverd
 //! proposes [`Command`]s and asks for the leader.
 
-mod command;
+pub(crate) mod command;
 mod contact;
 mod dial;
 mod election;
@@ -16,7 +16,7 @@ mod proposals;
 pub(crate) mod rebuild;
 mod roster;
 mod rpc;
-mod snapshot_text;
+pub(crate) mod snapshot_text;
 mod store;
 mod types;
 
@@ -50,8 +50,8 @@ pub use self::dial::{Dial, Direct};
 pub(crate) use self::frame::MARK;
 pub(crate) use self::membership::MembershipError;
 pub(crate) use self::rpc::serve_peer;
-pub(crate) use self::store::Store;
 pub use self::store::StoreError;
+pub(crate) use self::store::{FILE, Store};
 
 /// The timing of the log.
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +120,9 @@ pub(crate) enum ProposeError {
     /// It may or may not take effect: there was no quorum in time, or the disk failed.
     #[error("the write was not confirmed")]
     Unconfirmed,
+    /// The store limits the size of a command.
+    #[error("discoverd: the data exceeds the store's limit of {0} bytes when it is encoded")]
+    TooLarge(usize),
 }
 
 /// Why a member cannot start.

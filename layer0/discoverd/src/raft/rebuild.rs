@@ -38,7 +38,7 @@ const BACKUP_SUFFIX: &str = ".before-rebuild";
 /// Distance between the new log and the old one, which other members may have continued: for
 /// entries, terms and changes of the registry. With a million changes per second they would need an
 /// hour to reach it.
-const INDEX_GAP: u64 = 1 << 32;
+pub(crate) const INDEX_GAP: u64 = 1 << 32;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct RebuildRequest {

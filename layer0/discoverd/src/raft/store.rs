@@ -32,7 +32,7 @@ const OLD_COMMITTED: &str = "committed";
 const OLD_PURGED: &str = "purged";
 
 /// The files of a store: metadata and log.
-pub(super) const FILE: &str = "raft.redb";
+pub(crate) const FILE: &str = "raft.redb";
 pub(super) const LOGS: [&str; 2] = ["log.0", "log.1"];
 
 /// Size of the database's cache, which is much larger than the metadata.

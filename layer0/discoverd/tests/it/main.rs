@@ -4,6 +4,7 @@
 mod dns;
 mod durability;
 mod endpoints;
+mod etcd;
 mod expiry;
 mod golden;
 mod joining;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use discoverd::{Config, Deps};
+use discoverd::{Config, Deps, EtcdConfig};
 use discoverd_api::{Client, Instance, Servers};
 use kit_clock::{Clock, Mono, Wall};
 use kit_tasks::{Running, Tasks};
@@ -41,7 +41,9 @@ pub(crate) struct Server {
 
 pub(crate) fn config(dir: &Path) -> Config {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    Config { expiry_interval: Duration::from_millis(5), ..Config::new(dir, any, "127.0.0.1") }
+    // A single server stays the leader, however slow the machine is.
+    let etcd = crate::etcd::store_from_env(dir).map(|etcd| EtcdConfig { lease: TIMEOUT, ..etcd });
+    Config { etcd, expiry_interval: Duration::from_millis(5), ..Config::new(dir, any, "127.0.0.1") }
 }
 
 impl Server {

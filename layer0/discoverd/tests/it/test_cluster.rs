@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use discoverd::{Config, Deps, Dial, Disk, RaftTiming};
+use discoverd::{Config, Deps, Dial, Disk, EtcdConfig, RaftTiming};
 use discoverd_api::{Client, RaftLeader, Servers};
 use futures_util::future::BoxFuture;
 use kit_clock::{Clock, SystemClock};
@@ -31,6 +31,8 @@ pub(crate) struct TestCluster {
     port: u16,
     voters: N,
     pub(crate) timing: RaftTiming,
+    /// With etcd, there are no links to cut.
+    pub(crate) etcd: Option<EtcdConfig>,
     pub(crate) clock: Arc<dyn Clock>,
     /// The URL that servers started later notify.
     pub(crate) notify: Option<String>,
@@ -49,8 +51,10 @@ impl TestCluster {
     /// A cluster with the first voters 1 to `voters`, none of them started.
     pub(crate) fn of(voters: N) -> Self {
         let (net, port) = free_net();
+        let dir = tempfile::tempdir().unwrap();
         Self {
-            dir: tempfile::tempdir().unwrap(),
+            etcd: crate::etcd::store_from_env(dir.path()),
+            dir,
             net,
             port,
             voters,
@@ -81,6 +85,7 @@ impl TestCluster {
             host: self.addr(n).ip().to_string(),
             peers,
             raft: self.timing,
+            etcd: self.etcd.clone(),
             notify: self.notify.clone(),
             ..config(&self.disk(n))
         };
@@ -222,7 +227,7 @@ impl TestCluster {
         .await;
     }
 
-    fn disk(&self, n: N) -> PathBuf {
+    pub(crate) fn disk(&self, n: N) -> PathBuf {
         self.dir.path().join(n.to_string())
     }
 }
