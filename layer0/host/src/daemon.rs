@@ -101,7 +101,17 @@ impl Daemon {
 
     /// Ends every job because the host shuts down. The next daemon restarts those with `resurrect`.
     pub async fn shut_down(&self) {
+        self.release_floating_ip().await;
         runner::shut_down(&self.host).await;
+    }
+
+    pub fn holds_floating_ip(&self) -> bool {
+        self.host.floating_ip.is_holding()
+    }
+
+    /// Hands the floating IP to another host. Otherwise a stopping daemon leaves it for its successor.
+    pub async fn release_floating_ip(&self) {
+        self.host.floating_ip.leave().await;
     }
 
     /// Ends the daemon. Its jobs keep running, and the next daemon adopts them.
@@ -147,6 +157,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("growing volumes", crate::disk_reserve::volumes::keep(host.clone()));
     tasks.spawn_until_stop("remote owners", crate::remote_owners::follow(host.clone()));
     tasks.spawn_until_stop("host credential", crate::credential::distribute(host.clone()));
+    crate::floating_ip::start(&host);
     tracing::info!(url = %host.url, id = %host.config.id, "host is up");
     Ok(Daemon { running: Running { addrs, tasks }, host })
 }
@@ -198,6 +209,8 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
         launcher: deps.launcher,
         attaches: Attaches::default(),
         callers: crate::credential::Callers::default(),
+        join_port: crate::join::JoinPort::default(),
+        floating_ip: crate::floating_ip::State::new(&tasks),
         peers: watch::Sender::new(Vec::new()),
         making: Arc::new(Semaphore::new(config.max_job_concurrency.max(1))),
         held: parking_lot::Mutex::default(),

@@ -53,6 +53,8 @@ pub(crate) struct Host {
     pub(crate) launcher: Arc<dyn Launcher>,
     pub(crate) attaches: Attaches,
     pub(crate) callers: Callers,
+    pub(crate) floating_ip: crate::floating_ip::State,
+    pub(crate) join_port: crate::join::JoinPort,
     /// Base URLs of the other hosts.
     pub(crate) peers: watch::Sender<Vec<String>>,
     /// Permits for jobs that are being prepared.
@@ -129,7 +131,19 @@ pub(crate) fn is_reserved_service(job: &Job, name: &str) -> bool {
         services.any(|service| service.name == name)
     };
     let is_default = job.team().is_none_or(|team| team == DEFAULT_TEAM);
-    host_api::is_platform_service(name) && !(is_engine && is_default && is_declared())
+    let is_dashboard = job.is_confined() && name == host_api::DASHBOARD_SERVICE;
+    host_api::is_platform_service(name)
+        && !is_dashboard
+        && !(is_engine && is_default && is_declared())
+}
+
+/// Whether a job is confined, and the ports on which it serves confined jobs: those of the controller's API.
+pub(crate) fn confinement(job: &Job) -> host_network::Confinement {
+    let is_open = |port: &&host_api::Port| {
+        job.partition == "system" && port.service.as_ref().is_some_and(|it| it.name == "controller")
+    };
+    let open_ports = job.config.ports.iter().filter(is_open).map(|port| port.port).collect();
+    host_network::Confinement { is_confined: job.is_confined(), open_ports }
 }
 
 /// Whether a job is a database server or belongs to one. These system jobs run the apps' SQL, so

@@ -7,7 +7,8 @@ use std::net::Ipv4Addr;
 use async_trait::async_trait;
 use host_api::{JobOwner, NetworkConflict};
 use host_network::{
-    Block, JobNetwork, JobRequest, Network, NetworkError, Overlay, Restored, Subnet,
+    Block, Confinement, FloatingPorts, JobNetwork, JobRequest, Network, NetworkError, Overlay,
+    Restored, Subnet,
 };
 use kit_ids::JobId;
 
@@ -28,6 +29,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn restore_team(&self, _job: &JobId, _team: &str) -> Result<(), NetworkError> {
         Ok(())
     }
+    /// Restores the confinement of a job that is already attached.
+    async fn restore_confinement(&self, _: &JobId, _: &Confinement) -> Result<(), NetworkError> {
+        Ok(())
+    }
     /// Extends the quarantine of ended jobs' addresses.
     async fn extend_quarantine(&self) {}
     /// Keeps the networks of running jobs and removes all others.
@@ -38,6 +43,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     }
     /// Sets which hosts may reach guarded ports.
     async fn set_known_hosts(&self, hosts: Vec<Ipv4Addr>) -> Result<(), NetworkError>;
+    /// Sets the floating IP that this host may hold, and its open ports.
+    async fn guard_floating_ip(&self, _: Option<FloatingPorts>) -> Result<(), NetworkError> {
+        Ok(())
+    }
     /// Sets how other hosts' jobs are reached.
     async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError>;
     /// Whether the firewall needs the owners of jobs on other hosts.
@@ -79,6 +88,9 @@ impl NetworkDriver for Network {
     async fn restore_team(&self, job: &JobId, team: &str) -> Result<(), NetworkError> {
         Self::restore_team(self, job, team).await
     }
+    async fn restore_confinement(&self, job: &JobId, to: &Confinement) -> Result<(), NetworkError> {
+        Self::restore_confinement(self, job, to).await
+    }
     async fn extend_quarantine(&self) {
         Self::extend_quarantine(self).await;
     }
@@ -93,6 +105,9 @@ impl NetworkDriver for Network {
     }
     async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError> {
         Self::set_overlay(self, overlay).await
+    }
+    async fn guard_floating_ip(&self, ports: Option<FloatingPorts>) -> Result<(), NetworkError> {
+        Self::guard_floating_ip(self, ports).await
     }
     async fn needs_remote_owners(&self) -> bool {
         Self::needs_remote_owners(self).await

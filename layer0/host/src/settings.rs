@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use host_api::{Credential, DiscoverdConfig, NetworkConfig};
+use host_api::{Credential, DiscoverdConfig, FloatingIpSetting, NetworkConfig};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
@@ -30,6 +30,8 @@ pub(crate) struct HostSettings {
     pub(crate) draining: bool,
     /// What callers from other machines prove themselves with; see [`crate::credential`].
     pub(crate) credential: Option<Credential>,
+    /// See [`crate::floating_ip`].
+    pub(crate) floating_ip: FloatingIpSetting,
 }
 
 #[derive(Debug)]

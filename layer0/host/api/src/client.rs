@@ -73,16 +73,20 @@ impl HostClient {
     /// Adds a job. A `conflict` whose detail reads as [`Refusal`](crate::Refusal) says that the host has
     /// no room for it.
     ///
-    /// A job with a [team](Job::team) is sent to a path that older daemons do not have, because they would run it
-    /// in the default team. Their response is reported as a `conflict`.
+    /// A job with a [team](Job::team) or a [time limit](Job::time_limit) is sent to a path that older daemons do not
+    /// have, because they would ignore both. Their response is reported as a `conflict`.
     pub async fn add_job(&self, job: &Job) -> Result<(), ClientError> {
-        let collection = if job.team().is_some() { "team-jobs" } else { "jobs" };
+        let (collection, feature) = match (job.time_limit(), job.team()) {
+            (Some(_), _) => ("timed-jobs", Some("enforce time limits".to_owned())),
+            (None, Some(team)) => ("team-jobs", Some(format!("isolate jobs of team {team:?}"))),
+            (None, None) => ("jobs", None),
+        };
         let path = format!("/host/{collection}/{}", job.id);
-        match (self.http.put_json::<_, Ignored>(&path, job).await, job.team()) {
-            (Err(ClientError::NotFound { .. }), Some(team)) => Err(ClientError::Api {
+        match (self.http.put_json::<_, Ignored>(&path, job).await, feature) {
+            (Err(ClientError::NotFound { .. }), Some(feature)) => Err(ClientError::Api {
                 status: http::StatusCode::CONFLICT,
                 error: Box::new(ApiError::conflict(format!(
-                    "this version of flynn-host cannot isolate jobs of team {team:?}: run `flynn-host update`"
+                    "this version of flynn-host cannot {feature}: run `flynn-host update`"
                 ))),
             }),
             (added, _) => added.map(drop),

@@ -14,6 +14,10 @@ use crate::omit::empty;
 pub const META_PREDECESSOR: &str = "flynn-host.predecessor";
 /// Metadata of a job that its host restarted: the number of restarts.
 pub const META_RESTARTS: &str = "flynn-host.restarts";
+/// Metadata of a job: the seconds that its process may run before its host stops it.
+pub const META_TIME_LIMIT: &str = "flynn-host.time-limit";
+/// The exit status of a job that was stopped at its time limit, as with timeout(1).
+pub const TIME_LIMIT_STATUS: i32 = 124;
 
 /// A job to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +65,12 @@ impl Job {
     /// A text of the metadata.
     pub fn meta(&self, key: &str) -> Option<&str> {
         self.metadata.get(key).map(String::as_str)
+    }
+
+    /// The value of [`META_TIME_LIMIT`].
+    pub fn time_limit(&self) -> Option<std::time::Duration> {
+        let seconds: u32 = self.meta(META_TIME_LIMIT)?.parse().ok()?;
+        Some(std::time::Duration::from_secs(seconds.into()))
     }
 }
 

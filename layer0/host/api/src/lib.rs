@@ -11,13 +11,16 @@ mod attachment;
 mod callers;
 mod client;
 mod config;
+mod confinement;
 mod conflict;
 mod credential;
 mod drain;
 mod exec;
+mod floating_ip;
 pub mod frame;
 mod health;
 mod job;
+mod join;
 mod log_search;
 mod omit;
 mod package;
@@ -42,6 +45,7 @@ pub use config::{
     ContainerConfig, Device, HealthCheck, MAX_STOP_TIMEOUT, Mount, Nanoseconds, Port, Service,
     VolumeBinding,
 };
+pub use confinement::{DASHBOARD_SERVICE, META_CONFINED};
 pub use conflict::{ConflictKind, NetworkConflict};
 pub use credential::{
     Credential, CredentialChange, CredentialKey, CredentialOrder, CredentialStatus,
@@ -49,9 +53,15 @@ pub use credential::{
 };
 pub use drain::{Drain, DrainFormat, DrainSet, DrainStatus, SinkFraming, SinkOptions};
 pub use exec::{DOWNLOAD_COMMAND, ExecRequest, UPLOAD_COMMAND};
+pub use floating_ip::{FloatingIp, FloatingIpSetting, FloatingIpStatus, HEALTH_CHECK_PATH};
 pub use health::{HostHealth, Space};
 pub use job::{
-    Job, META_PREDECESSOR, META_RESTARTS, Mountspec, Profile, Resource, ResourceKind, Resources,
+    Job, META_PREDECESSOR, META_RESTARTS, META_TIME_LIMIT, Mountspec, Profile, Resource,
+    ResourceKind, Resources, TIME_LIMIT_STATUS,
+};
+pub use join::{
+    GROWTH_SERVICE, InvalidJoinToken, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken,
+    NewJoinToken,
 };
 pub use log_search::{LogFilter, LogLine, LogPage, LogPosition, LogQuery, LogRange};
 pub use package::{PackageState, PackageStatus};

@@ -1,15 +1,18 @@
 //! The names of the platform's services. Components trust whoever is registered under them.
 
-const PLATFORM_SERVICES: [&str; 22] = [
+const PLATFORM_SERVICES: [&str; 25] = [
     "blobstore",
     "controller",
     "controller-scheduler",
     "controller-worker",
     "discoverd",
     "flannel",
+    crate::DASHBOARD_SERVICE,
+    crate::GROWTH_SERVICE,
     "flynn-host",
     "flynn-update",
     "gitreceive",
+    "gitreceive-ssh",
     "logaggregator",
     "mariadb",
     "mariadb-api",

@@ -146,11 +146,20 @@ impl Images {
 
     /// Adds an image or replaces the one with its name. A lock serializes concurrent imports.
     pub fn put(&self, image: Image) -> Result<(), ImageError> {
+        self.change(|artifacts| drop(artifacts.insert(image.name, image.artifact)))
+    }
+
+    /// Removes an image, after which its unused layers may be removed too.
+    pub fn remove(&self, name: &str) -> Result<(), ImageError> {
+        self.change(|artifacts| drop(artifacts.remove(name)))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<String, Value>)) -> Result<(), ImageError> {
         let lock_path = self.path.with_extension("lock");
         let lock = File::create(&lock_path).map_err(io_error("create", &lock_path))?;
         lock.lock().map_err(io_error("lock", &lock_path))?;
         let mut artifacts = self.read()?;
-        artifacts.insert(image.name, image.artifact);
+        change(&mut artifacts);
         let text = serde_json::to_vec_pretty(&artifacts)
             .map_err(|source| ImageError::Damaged { path: self.path.clone(), source })?;
         kit_atomic_file::replace(&self.path, &text, 0o644).map_err(io_error("write", &self.path))

@@ -12,7 +12,7 @@ use kit_ids::{AppId, JobId};
 use serde::{Deserialize, Serialize};
 
 use crate::groups::{Groups, NO_GROUP};
-use crate::job::{Endpoint, JobRequest, Partition};
+use crate::job::{Confinement, Endpoint, JobRequest, Partition};
 use crate::policy::Policy;
 use crate::subnet::Subnet;
 
@@ -37,6 +37,8 @@ pub(crate) struct Lease {
     /// Whether the job is a database server.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub(crate) database: bool,
+    #[serde(skip_serializing_if = "Confinement::is_empty", default)]
+    pub(crate) confinement: Confinement,
 }
 
 /// Every address of the subnet is in use or in quarantine.
@@ -121,7 +123,9 @@ impl Addresses {
         let for_builds = request.for_builds.iter().copied().collect();
         let JobRequest { partition, database, .. } = *request;
         let (team, group) = (request.team.clone(), NO_GROUP);
-        let lease = Lease { ip, partition, app, team, group, allow, for_builds, database };
+        let confinement = request.confinement.clone();
+        let lease =
+            Lease { ip, partition, app, team, group, allow, for_builds, database, confinement };
         self.leases.insert(job.clone(), lease.clone());
         Ok(lease)
     }
@@ -144,6 +148,12 @@ impl Addresses {
     pub(crate) fn set_team(&mut self, job: &JobId, team: &str) -> bool {
         let lease = self.leases.get_mut(job);
         lease.is_some_and(|lease| lease.team.replace(team.to_owned()).as_deref() != Some(team))
+    }
+
+    /// Sets a job's confinement; true if it had another one.
+    pub(crate) fn set_confinement(&mut self, job: &JobId, wanted: &Confinement) -> bool {
+        let lease = self.leases.get_mut(job).filter(|lease| lease.confinement != *wanted);
+        lease.map(|lease| lease.confinement.clone_from(wanted)).is_some()
     }
 
     /// Gives every lease the number of its group.

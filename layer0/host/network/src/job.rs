@@ -62,6 +62,22 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+/// A job's part in the rules for confined jobs, which can connect only to the controller (ADR 29).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Confinement {
+    /// Whether the job reaches only DNS and the [`open_ports`](Self::open_ports) of other jobs.
+    pub is_confined: bool,
+    /// Its TCP ports that confined jobs may reach.
+    pub open_ports: BTreeSet<u16>,
+}
+
+impl Confinement {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 /// A request for a job's network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobRequest {
@@ -77,13 +93,23 @@ pub struct JobRequest {
     pub for_builds: BTreeSet<u16>,
     /// Whether it is a database server: a system job that cannot reach the hosts' APIs.
     pub database: bool,
+    pub confinement: Confinement,
 }
 
 impl JobRequest {
     /// A job without an app and with its partition's rules.
     pub fn new(job: JobId, partition: Partition) -> Self {
-        let (allow, for_builds) = (BTreeSet::new(), BTreeSet::new());
-        Self { job, partition, app: None, team: None, allow, for_builds, database: false }
+        let (allow, for_builds, confinement) = Default::default();
+        Self {
+            job,
+            partition,
+            app: None,
+            team: None,
+            allow,
+            for_builds,
+            database: false,
+            confinement,
+        }
     }
 
     /// Sets the app that the job belongs to.

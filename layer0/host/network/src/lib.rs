@@ -16,9 +16,11 @@
 //! ```
 
 mod addresses;
+mod arp;
 mod coexistence;
 mod config;
 mod fastpath;
+mod floating_ip;
 mod forwarding;
 mod groups;
 mod job;
@@ -38,7 +40,8 @@ mod subnet;
 pub use addresses::NoAddress;
 pub use coexistence::find_conflicts;
 pub use config::Config;
-pub use job::{Endpoint, JobNetwork, JobRequest, Partition, PartitionError};
+pub use floating_ip::{FloatingAddress, FloatingIpError};
+pub use job::{Confinement, Endpoint, JobNetwork, JobRequest, Partition, PartitionError};
 pub use link::LinkError;
 pub use names::{BridgeName, NameError, TableName, VethPrefix};
 pub use netplan::{Block, BlockError};
@@ -46,6 +49,6 @@ pub use network::{Network, NetworkError, Restored};
 pub use nft::NftError;
 pub use outward::outward_address;
 pub use overlay::{Overlay, OverlayBackend};
-pub use ruleset::PortRange;
+pub use ruleset::{FloatingPorts, PortRange};
 pub use send_queue::unacknowledged_bytes;
 pub use subnet::{Subnet, SubnetError};

@@ -299,7 +299,7 @@ async fn set_only_address(
     request("add address to", name, addition).await
 }
 
-fn local_address(message: &AddressMessage) -> Option<IpAddr> {
+pub(crate) fn local_address(message: &AddressMessage) -> Option<IpAddr> {
     message.attributes.iter().find_map(|attribute| {
         if let AddressAttribute::Local(ip) = attribute { Some(*ip) } else { None }
     })
@@ -320,7 +320,7 @@ async fn index_of(handle: &Handle, name: &str) -> Result<u32, LinkError> {
     link.map(|link| link.header.index).ok_or_else(|| LinkError::Gone(name.to_owned()))
 }
 
-fn name_of(link: &LinkMessage) -> Option<&str> {
+pub(crate) fn name_of(link: &LinkMessage) -> Option<&str> {
     link.attributes.iter().find_map(|attribute| {
         if let LinkAttribute::IfName(name) = attribute { Some(name.as_str()) } else { None }
     })
@@ -333,7 +333,7 @@ fn is_kind(link: &LinkMessage, kind: InfoKind) -> bool {
     )
 }
 
-async fn request<T>(
+pub(crate) async fn request<T>(
     action: &'static str,
     object: &str,
     future: impl Future<Output = Result<T, rtnetlink::Error>>,
@@ -341,7 +341,7 @@ async fn request<T>(
     refused(action, object, future.await)
 }
 
-fn refused<T>(
+pub(crate) fn refused<T>(
     action: &'static str,
     object: &str,
     result: Result<T, rtnetlink::Error>,
@@ -349,7 +349,7 @@ fn refused<T>(
     result.map_err(|source| LinkError::Request { action, object: object.to_owned(), source })
 }
 
-fn is_errno(error: &rtnetlink::Error, errno: Errno) -> bool {
+pub(crate) fn is_errno(error: &rtnetlink::Error, errno: Errno) -> bool {
     matches!(error, rtnetlink::Error::NetlinkError(message) if message.raw_code() == -errno.raw_os_error())
 }
 

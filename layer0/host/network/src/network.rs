@@ -21,12 +21,13 @@ use crate::addresses::{Lease, NoAddress};
 use crate::coexistence::{self, Traffic};
 use crate::config::Config;
 use crate::fastpath::FastPath;
+use crate::floating_ip::FloatingAddress;
 use crate::groups::{Groups, NO_GROUP};
-use crate::job::{Endpoint, JobNetwork, JobRequest};
+use crate::job::{Confinement, Endpoint, JobNetwork, JobRequest};
 use crate::link::{self, LinkError};
 use crate::nft::{Nft, NftError};
 use crate::overlay::Overlay;
-use crate::ruleset::RemoteGroups;
+use crate::ruleset::{FloatingPorts, RemoteGroups};
 use crate::state_file::{NetworkState, StateFile};
 use crate::subnet::Subnet;
 use crate::{forwarding, namespace, ruleset};
@@ -186,6 +187,20 @@ impl Network {
         state.known_hosts = hosts.into_iter().collect();
         let rules = ruleset::known_hosts(&self.config, &self.known_hosts(&state));
         self.save_and_apply(&state, Some(&rules)).await
+    }
+
+    /// Sets the floating IP that this host may hold, and its open ports. A different one is removed first.
+    pub async fn guard_floating_ip(
+        &self,
+        ports: Option<FloatingPorts>,
+    ) -> Result<(), NetworkError> {
+        let mut state = self.state.lock().await;
+        if state.floating_ip == ports && !self.is_outdated() {
+            return Ok(());
+        }
+        FloatingAddress::remove().await?;
+        state.floating_ip = ports;
+        self.save_and_apply(&state, None).await
     }
 
     /// Sets how other hosts' jobs are reached. The rules are replaced atomically; open connections
@@ -370,6 +385,21 @@ impl Network {
         self.save_and_apply(&state, None).await
     }
 
+    /// Restores the confinement of a running job, which an older version drops from the stored state.
+    pub async fn restore_confinement(
+        &self,
+        job: &JobId,
+        confinement: &Confinement,
+    ) -> Result<(), NetworkError> {
+        let mut state = self.state.lock().await;
+        if !state.addresses.set_confinement(job, confinement) {
+            return Ok(());
+        }
+        let lease = state.addresses.leases().get(job).cloned();
+        self.fast_path.add(lease.as_slice()).await;
+        self.save_and_apply(&state, None).await
+    }
+
     /// Prepares spare resources for the next job.
     pub async fn make_ready(&self) -> Result<(), NetworkError> {
         Ok(self.nft.make_ready().await?)
@@ -417,6 +447,9 @@ impl Network {
     pub async fn teardown(self) -> Result<(), NetworkError> {
         self.restore(&BTreeSet::new()).await?;
         let mut state = self.state.lock().await;
+        if state.floating_ip.is_some() {
+            FloatingAddress::remove().await?;
+        }
         let bridge = self.config.bridge.as_str();
         let tunnel = state.overlay.as_ref().and_then(Overlay::device);
         link::with_netlink(async |handle| {
@@ -593,7 +626,9 @@ impl Network {
         let leases = state.addresses.leases();
         let overlay = state.overlay.as_ref();
         let remote = self.remote_groups.lock().clone();
-        let rules = ruleset::complete(&self.config, state.subnet, overlay, &hosts, leases, &remote);
+        let mut rules =
+            ruleset::complete(&self.config, state.subnet, overlay, &hosts, leases, &remote);
+        rules.extend(state.floating_ip.iter().map(|it| ruleset::floating_ip(&self.config, it)));
         self.nft.load(&rules).await?;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;

@@ -14,13 +14,14 @@
 //!
 //! Jobs of teams other than the default one have marks of their own, which older hosts drop. Such a
 //! job reaches another host's job only if both hosts know both addresses to be of the same group
-//! (ADR 25).
+//! (ADR 25). Confined jobs have another mark that older hosts drop (ADR 29).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write as _};
 use std::net::Ipv4Addr;
 
 use kit_ids::JobId;
+use serde::{Deserialize, Serialize};
 
 use crate::addresses::Lease;
 use crate::config::{Config, DISCOVERD_PORT};
@@ -55,6 +56,13 @@ impl Display for PortRange {
     }
 }
 
+/// A floating IP, and the TCP ports that members may reach on it besides the router's default ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingPorts {
+    pub ip: Ipv4Addr,
+    pub open: Vec<u16>,
+}
+
 /// The numbers of groups by the addresses of their jobs on other hosts.
 pub(crate) type RemoteGroups = BTreeMap<Ipv4Addr, u32>;
 
@@ -87,6 +95,32 @@ pub(crate) fn complete(
         text += &source_filter(config, lease.ip);
     }
     text
+}
+
+/// Keeps members from all other ports of a floating IP, because connections of their apps to it have the member's address.
+/// For other machines, the rules of the host's own address apply.
+pub(crate) fn floating_ip(config: &Config, ports: &FloatingPorts) -> String {
+    let (table, ip) = (&config.table, ports.ip);
+    let open = ports.open.iter().map(|port| format!("tcp dport {port} accept\n    "));
+    let open: String = open.collect();
+    format!(
+        "table inet {table} {{
+  chain to_floating_ip {{
+    ct direction reply accept
+    ip protocol icmp accept
+    tcp dport @guarded_ports drop
+    ip saddr != @known_hosts accept
+    tcp dport @router_ports accept
+    {open}drop
+  }}
+
+  chain floating_ip {{
+    type filter hook input priority filter - 1; policy accept;
+    ip daddr {ip} goto to_floating_ip
+  }}
+}}
+"
+    )
 }
 
 /// Creates and removes rules that count connections and packets, to find out whether the kernel supports them.
@@ -250,8 +284,8 @@ fn sets(
     text + &set("router_ports", "inet_service", ranges, &list(&config.router_ports))
 }
 
-/// The groups of all hosts' jobs, as a map for senders and as a set for receivers, and this host's
-/// jobs that are not of the default team.
+/// The groups of all hosts' jobs, as a map for senders and as a set for receivers; this host's jobs
+/// that are not of the default team; its confined jobs, and the ports that are open to such jobs.
 fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> String {
     let remote = remote_groups.iter().flat_map(|(ip, group)| group_elements(*ip, *group));
     let all: Vec<_> = leases.values().flat_map(isolation_elements).chain(remote).collect();
@@ -261,12 +295,17 @@ fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> 
     format!("  map groups {{ type ipv4_addr : mark; {groups} }}\n")
         + &set("group_members", "ipv4_addr . mark", "", &of("group_members"))
         + &set("teams", "ipv4_addr", "", &of("teams"))
+        + &set("confined", "ipv4_addr", "", &of("confined"))
+        + &set("for_confined", "ipv4_addr . inet_service", "", &of("for_confined"))
 }
 
 /// The elements of these sets for a job of this host.
 fn isolation_elements(lease: &Lease) -> Vec<(&'static str, String)> {
     let mut elements = group_elements(lease.ip, lease.group);
     elements.extend(lease.team.is_some().then(|| ("teams", lease.ip.to_string())));
+    elements.extend(lease.confinement.is_confined.then(|| ("confined", lease.ip.to_string())));
+    let open_ports = lease.confinement.open_ports.iter();
+    elements.extend(open_ports.map(|port| ("for_confined", format!("{} . {port}", lease.ip))));
     elements
 }
 
@@ -395,6 +434,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
   chain job_to_host {{
     {lookups}
     ct state vmap {{ established : accept, related : accept, invalid : drop }}
+    ip saddr @confined goto confined_to_host
     ip saddr @databases jump database_to_host
     ip saddr @system accept
     ip saddr . ip daddr . tcp dport @allowed accept
@@ -413,6 +453,19 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
     ip daddr @known_hosts jump database_to_host
     ip daddr {inside} jump database_to_host
     ip daddr {LINK_LOCAL} drop
+  }}
+
+  chain confined_to_host {{
+    {share}
+    ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 accept
+    drop
+  }}
+
+  chain confined_to_net {{
+    {share}
+    ip daddr . tcp dport @for_confined accept
+    {out}
+    drop
   }}
 
   chain user_to_host {{
@@ -434,6 +487,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
   }}
 
   chain job_to_net {{
+    ip saddr @confined goto confined_to_net
     ip saddr @databases jump database_to_net
     ip saddr @system accept
     ip saddr . ip daddr . tcp dport @allowed accept
@@ -485,6 +539,8 @@ pub(crate) mod label {
     /// Such jobs of partition `background`, to other addresses.
     pub(crate) const TEAM_BACKGROUND: u8 = 49;
     pub(crate) const OF_TEAMS: [u8; 3] = [TEAMMATE, TEAM_USER, TEAM_BACKGROUND];
+    /// Confined jobs, which reach only the ports that are open to them.
+    pub(crate) const CONFINED: u8 = 57;
 }
 
 /// The rules for packets between hosts, as parts of the bridge's chains. Empty if hosts are not
@@ -547,6 +603,7 @@ impl PeerRules {
         let Some(leaves) = &self.leaves else { return String::new() };
         let (system, user, background) = (label::SYSTEM, label::USER, label::BACKGROUND);
         let [teammate, team_user, team_background] = label::OF_TEAMS;
+        let confined = label::CONFINED;
         let jobs = reachable_by_users(config, &Partition::ALL);
         let system_jobs = reachable_by_users(config, &[Partition::System]);
         format!(
@@ -567,6 +624,7 @@ impl PeerRules {
     ip dscp {team_user} goto peer_team_to_job
     ip dscp {team_background} ip daddr . tcp dport @for_builds accept
     ip dscp {team_background} goto peer_team_to_job
+    ip dscp {confined} ip daddr . tcp dport @for_confined accept
     drop
   }}
 
@@ -596,6 +654,7 @@ impl PeerRules {
   }}
 
   chain label {{
+    ip saddr @confined ip dscp set {confined} accept
     ip saddr @teams goto team_label
     ip saddr @user ip dscp set {user} accept
     ip saddr @background ip dscp set {background} accept

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::addresses::Addresses;
 use crate::overlay::Overlay;
+use crate::ruleset::FloatingPorts;
 use crate::subnet::Subnet;
 
 const FILE: &str = "network.json";
@@ -32,6 +33,8 @@ pub(crate) struct NetworkState {
     pub(crate) known_hosts: Vec<Ipv4Addr>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) overlay: Option<Overlay>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) floating_ip: Option<FloatingPorts>,
     pub(crate) addresses: Addresses,
 }
 

@@ -119,7 +119,7 @@ async fn job_at(host: &Host, ip: IpAddr) -> Option<Job> {
     found.map(|active| active.job)
 }
 
-fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {
+pub(super) fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {
     let credential = host.settings.now().credential;
     let keys = credential.as_ref().map(|credential| credential.accepted().join(","));
     if has_key(headers, &Keys::parse(&keys.unwrap_or_default())) {

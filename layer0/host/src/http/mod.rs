@@ -6,6 +6,7 @@ mod credential;
 mod direct;
 mod drains;
 mod exec;
+mod floating_ip;
 pub(crate) mod health;
 mod jobs;
 mod layers;
@@ -28,6 +29,7 @@ use serde::Serialize;
 use tokio::sync::broadcast;
 
 use crate::host::Host;
+use crate::join;
 use crate::store::StoreError;
 
 pub(crate) use status::overlay;
@@ -38,6 +40,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/jobs", get(jobs::list))
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
         .route("/host/team-jobs/{id}", put(jobs::add))
+        .route("/host/timed-jobs/{id}", put(jobs::add))
         .route("/host/jobs/{id}/discoverd-deregister", put(jobs::deregister))
         .route("/host/jobs/{id}/signal/{signal}", put(jobs::signal))
         .route("/host/jobs/{id}/exec", post(exec::exec))
@@ -49,6 +52,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/discoverd", post(status::discoverd))
         .route("/host/tags", post(status::tags))
         .route("/host/members", post(status::members))
+        .route("/host/join-tokens", post(join::create_token).delete(join::revoke_tokens))
         .route("/host/callers", get(callers::allowed))
         .route("/host/apps", get(callers::apps))
         .route("/host/owners", get(callers::owners))
@@ -57,6 +61,8 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
             get(credential::status).put(credential::take).post(credential::change),
         )
         .route("/host/credential/key", get(credential::key))
+        .route("/host/floating-ip", get(floating_ip::status).put(floating_ip::set))
+        .route("/host/floating-ip/check", post(floating_ip::check))
         .route("/host/draining", post(status::draining))
         .route("/host/resource-check", post(status::resource_check))
         .route("/host/layers/{id}", get(layers::layer))
@@ -81,7 +87,8 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/logs", post(drains::append_lines))
         .route("/sinks", get(sinks::list))
         .route("/sinks/{id}", put(sinks::put).delete(sinks::remove))
-        .layer(from_fn_with_state(host.clone(), callers::check));
+        .layer(from_fn_with_state(host.clone(), callers::check))
+        .route(crate::floating_ip::CLAIM_PATH, post(floating_ip::claim));
     kit_http::finish(routes.with_state(host))
 }
 
@@ -142,7 +149,7 @@ where
 
 /// The answer to a change that could not be stored. The cause is included, because operators can
 /// make room on a full disk.
-fn store_error(error: &StoreError) -> ApiError {
+pub(crate) fn store_error(error: &StoreError) -> ApiError {
     if !error.is_of_the_disk() {
         return ApiError::internal(error);
     }

@@ -46,6 +46,10 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
         {
             tracing::error!(job = %job.id, team, %error, "cannot apply a team's firewall rules");
         }
+        let confinement = crate::host::confinement(job);
+        if let Err(error) = host.network.restore_confinement(&job.id, &confinement).await {
+            tracing::error!(job = %job.id, %error, "cannot apply the firewall rules for confined jobs");
+        }
     }
     host.scratch.sweep(&live).await;
     sweep_layers(host).await;
@@ -71,10 +75,10 @@ fn stage_of(host: &Host, record: &Record) -> JobStage {
         return JobStage::Running(Box::new(supervisor));
     }
     let exit = read_exit(&dir);
-    // The earlier daemon ended before it started the job.
+    // The earlier daemon exited before it started the job: a supervisor creates the spool before the container.
     let never_started = active.status == JobStatus::Starting
         && exit.is_none()
-        && !dir.join(host_container::protocol::SOCKET_NAME).exists();
+        && !dir.join(host_container::protocol::SPOOL_NAME).exists();
     if never_started { JobStage::New(None) } else { JobStage::Ended(exit) }
 }
 

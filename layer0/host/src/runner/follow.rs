@@ -22,7 +22,7 @@ use super::disk_watch::DiskWatch;
 use super::ending::{self, ExitContext};
 use super::memory::MemoryWatch;
 use super::pump::{LogStart, Pump};
-use super::{https, retry_until_stored, stop};
+use super::{https, retry_until_stored, stop, time_limit};
 use crate::host::{Host, is_direct};
 use crate::store::StoreError;
 use crate::supervisor::{Supervisor, order};
@@ -80,6 +80,9 @@ pub(super) async fn follow(
     let (waits_for_attachers, resumed, started) = (false, false, false);
     let disk = if pump.is_some() { disk_of(host, job).await } else { None };
     let record = host.jobs.get(job).await.ok().flatten();
+    if let Some(record) = &record {
+        time_limit::enforce(host, &record.active.job);
+    }
     let memory = record.and_then(|record| MemoryWatch::new(host, &record.active.job));
     let (exit, problem, problems_logged) = (None, None, 0);
     let mut follower = Follower {
@@ -434,6 +437,9 @@ async fn event_of(host: &Host, job: &JobId, exit: Option<ExitRecord>) -> Event {
         Some(exit) => match exit.state {
             State::Exited => {
                 crate::usage::record_exit(host, job, exit.oom_kills).await;
+                if let Some(event) = time_limit::exit_event(host, job).await {
+                    return event;
+                }
                 let terms = terms(host, job).await;
                 let reason = terms.and_then(|terms| ending::reason(&exit, terms));
                 Event::Exited { status: exit.exit_status(), reason }

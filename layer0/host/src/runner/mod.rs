@@ -14,6 +14,7 @@ mod prepare;
 mod pump;
 mod restart;
 mod stop;
+mod time_limit;
 
 use std::sync::Arc;
 use std::time::Duration;

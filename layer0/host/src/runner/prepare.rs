@@ -15,7 +15,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::description::{self, IdSpace, InvalidJob};
-use crate::host::{Host, app_of, is_database};
+use crate::host::{Host, app_of, confinement, is_database};
 use crate::registration_proxy;
 use crate::supervisor::Supervisor;
 
@@ -258,6 +258,7 @@ async fn network(host: &Host, job: &Job) -> Result<Option<JobNetwork>, PrepareEr
     let partition = description::partition_of(job)?;
     let mut request = JobRequest::new(job.id.clone(), partition);
     request.database = is_database(job);
+    request.confinement = confinement(job);
     request.team = job.team().map(str::to_owned);
     if let Some(app) = app_of(job) {
         request = request.of_app(app);

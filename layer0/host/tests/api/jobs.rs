@@ -79,6 +79,23 @@ async fn a_job_survives_a_restart_of_the_daemon_with_a_complete_log() {
 }
 
 #[tokio::test]
+async fn a_job_starts_if_the_daemon_exited_between_its_socket_and_its_supervisor() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let job = machine.job("host1-late", &["say", "once", "exit", "0"]).await;
+    let socket = machine.supervisors.withhold_next();
+    host.client.add_job(&job).await.unwrap();
+    let socket = tokio::time::timeout(TIMEOUT, socket).await.unwrap().unwrap();
+    host.stop().await;
+    drop(socket);
+    let host = machine.start().await;
+    let attached = host.client.attach(&AttachReq::new(&job.id, ALL)).await.unwrap();
+    let attached = attached.established().await.unwrap();
+    assert_eq!(read_all(attached).await, ("once\n".to_owned(), Some(ServerFrame::Exit(0))));
+    host.stop().await;
+}
+
+#[tokio::test]
 async fn a_job_of_the_host_is_restarted_with_the_id_of_its_predecessor() {
     let machine = Machine::new();
     let host = machine.start().await;

@@ -6,6 +6,7 @@ mod captures;
 mod credential;
 mod drains;
 mod jobs;
+mod join;
 mod log_search;
 mod members;
 mod mock_host;

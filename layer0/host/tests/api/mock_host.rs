@@ -17,6 +17,7 @@ use host_image::{Form, LayerStore};
 use host_network::{JobNetwork, JobRequest, NetworkError, Restored, Subnet};
 use kit_ids::JobId;
 use kit_tasks::Tasks;
+use tokio::sync::oneshot;
 
 /// Time limit for waits, long enough for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,12 +68,20 @@ impl host::NetworkDriver for MockNetwork {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Supervisors {
     started: Arc<Mutex<Vec<JobSpec>>>,
+    /// If set, it receives the next job's socket, and no supervisor starts for it.
+    withheld: Arc<Mutex<Option<oneshot::Sender<UnixListener>>>>,
 }
 
 impl host::Launcher for Supervisors {
     fn launch(&self, spec: &JobSpec) -> std::io::Result<Option<std::process::Child>> {
         self.started.lock().unwrap().push(spec.clone());
-        let listener = UnixListener::bind(spec.job_dir.join(SOCKET_NAME))?;
+        let socket = spec.job_dir.join(SOCKET_NAME);
+        kit_atomic_file::unless_missing(std::fs::remove_file(&socket))?;
+        let listener = UnixListener::bind(socket)?;
+        if let Some(test) = self.withheld.lock().unwrap().take() {
+            test.send(listener).unwrap();
+            return Ok(None);
+        }
         let spec = spec.clone();
         std::thread::spawn(move || Supervisor::new(spec).run(&listener));
         Ok(None)
@@ -82,6 +91,12 @@ impl host::Launcher for Supervisors {
 impl Supervisors {
     pub(crate) fn specs(&self) -> Vec<JobSpec> {
         self.started.lock().unwrap().clone()
+    }
+
+    pub(crate) fn withhold_next(&self) -> oneshot::Receiver<UnixListener> {
+        let (sender, socket) = oneshot::channel();
+        *self.withheld.lock().unwrap() = Some(sender);
+        socket
     }
 }
 

@@ -106,7 +106,11 @@ impl FastPath {
                 links.extend(link::find_index(&handle, &name).await?.map(|index| (lease, index)));
             }
             for (lease, index) in &links {
-                self.warn_if_failed(tables.put(lease.ip, *index, lease.partition, lease.group));
+                // The programs know only partitions, and would let a confined job reach databases.
+                self.warn_if_failed(match lease.confinement.is_confined {
+                    true => tables.remove(lease.ip),
+                    false => tables.put(lease.ip, *index, lease.partition, lease.group),
+                });
             }
             for (lease, index) in links {
                 // A job whose link has no program must not be in the map.

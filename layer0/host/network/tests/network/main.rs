@@ -4,7 +4,9 @@
 
 mod across;
 mod coexistence;
+mod confinement;
 mod fastpath;
+mod floating_ip;
 mod life_cycle;
 mod reachability;
 mod sources;

@@ -29,10 +29,10 @@ async fn member(network: &Network, name: &str, team: &str, partition: Partition)
 }
 
 /// Name, client, server, ports, and whether they are reachable.
-type Case<'a> = (&'a str, &'a JobNetwork, Ipv4Addr, &'a [u16], bool);
+pub(crate) type Case<'a> = (&'a str, &'a JobNetwork, Ipv4Addr, &'a [u16], bool);
 
 #[track_caller]
-fn expect(cases: &[Case<'_>]) {
+pub(crate) fn expect(cases: &[Case<'_>]) {
     let wrong: Vec<String> = std::thread::scope(|scope| {
         let tries = cases.iter().map(|&(name, from, to, ports, expected)| {
             scope.spawn(move || check(name, Some(&from.netns), to, ports, expected))
@@ -113,7 +113,7 @@ async fn isolated_on_one_host(world: World) {
 }
 
 /// Starts another daemon on the second host, and returns the result of its work.
-fn on_second_host<T: Send + 'static>(
+pub(crate) fn on_second_host<T: Send + 'static>(
     world: &World,
     there: &Path,
     work: impl AsyncFnOnce(Network) -> T + Send + 'static,

@@ -26,7 +26,7 @@ use crate::logs::Logs;
 use crate::store::{Change, DRAIN_CURSORS, DRAINS, Store, StoreError};
 
 use cursor::Cursor;
-use state::State;
+use state::{Saved, State};
 pub(crate) use syslog::check;
 
 /// The only key of the table `DRAINS`.
@@ -45,7 +45,7 @@ struct Context {
     clock: Arc<dyn Clock>,
     app_names: RwLock<BTreeMap<AppId, String>>,
     policy: watch::Sender<Policy>,
-    /// Notified when a cursor has moved.
+    /// Notified when a cursor has moved, or a drain has failed.
     unsaved: Notify,
 }
 
@@ -90,8 +90,8 @@ impl Drains {
         tasks: &Tasks,
     ) -> Result<Arc<Self>, StoreError> {
         let set: DrainSet = store.get(DRAINS, SET_KEY)?.unwrap_or_default();
-        let mut cursors: BTreeMap<_, Cursor> = store.all(DRAIN_CURSORS)?.into_iter().collect();
-        cursors.values_mut().for_each(|cursor| cursor.fit_to(&logs));
+        let mut cursors: BTreeMap<_, Saved> = store.all(DRAIN_CURSORS)?.into_iter().collect();
+        cursors.values_mut().for_each(|saved| saved.cursor.fit_to(&logs));
         let (app_names, unsaved) = (RwLock::default(), Notify::new());
         let policy = watch::Sender::default();
         let drains = Arc::new(Self {
@@ -132,7 +132,8 @@ impl Drains {
         let added: Vec<_> =
             set.drains.iter().filter(|drain| !before.contains(&drain.id)).cloned().collect();
         let logs = self.context.logs.clone();
-        let start = move |drain: Drain| (drain.id.clone(), Cursor::start(&logs, &drain));
+        let start =
+            move |drain: Drain| (drain.id.clone(), Saved::from(Cursor::start(&logs, &drain)));
         let cursors = tokio::task::spawn_blocking(move || added.into_iter().map(start).collect());
         let cursors: BTreeMap<_, _> = cursors.await.map_err(|_| StoreError::Interrupted)?;
 
@@ -158,7 +159,7 @@ impl Drains {
     }
 
     /// Replaces the entries. Drains keep running unless they changed.
-    fn apply(&self, set: &DrainSet, mut cursors: BTreeMap<String, Cursor>) {
+    fn apply(&self, set: &DrainSet, mut cursors: BTreeMap<String, Saved>) {
         self.context.app_names.write().clone_from(&set.app_names);
         let replace =
             |policy: &mut Policy| std::mem::replace(policy, set.egress.clone()) != set.egress;
@@ -173,7 +174,7 @@ impl Drains {
             };
             let entry = match old.remove(&drain.id) {
                 Some(entry) if entry.state.drain == *drain => entry,
-                Some(entry) => new(entry.state.confirmed()),
+                Some(entry) => new(entry.state.confirmed().into()),
                 None => new(cursors.remove(&drain.id).unwrap_or_default()),
             };
             let app = drain.app.as_ref().map(ToString::to_string).unwrap_or_default();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use host_api::{Drain, DrainStatus, Timestamp};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::Context;
@@ -18,6 +19,22 @@ pub(super) struct State {
     progress: Mutex<Progress>,
 }
 
+/// What a drain keeps across restarts of the daemon. An older daemon reads it as a [`Cursor`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Saved {
+    #[serde(flatten)]
+    pub(super) cursor: Cursor,
+    is_failing: bool,
+    last_error: Option<(String, Timestamp)>,
+}
+
+impl From<Cursor> for Saved {
+    fn from(cursor: Cursor) -> Self {
+        Self { cursor, ..Self::default() }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Progress {
     /// Where the next batch starts.
@@ -25,15 +42,17 @@ struct Progress {
     /// Where sending resumes after a failure. For syslog, it trails `sent`.
     confirmed: Cursor,
     /// What this daemon stored last.
-    saved: Option<Cursor>,
+    saved: Option<Saved>,
     is_failing: bool,
     last_error: Option<(String, Timestamp)>,
     last_sent_at: Option<Timestamp>,
 }
 
 impl State {
-    pub(super) fn new(context: Arc<Context>, drain: Drain, cursor: Cursor) -> Self {
-        let progress = Progress { sent: cursor.clone(), confirmed: cursor, ..Progress::default() };
+    pub(super) fn new(context: Arc<Context>, drain: Drain, saved: Saved) -> Self {
+        let Saved { cursor: confirmed, is_failing, last_error } = saved;
+        let sent = confirmed.clone();
+        let progress = Progress { sent, confirmed, is_failing, last_error, ..Progress::default() };
         Self { context, drain, woken: Notify::new(), progress: Mutex::new(progress) }
     }
 
@@ -45,15 +64,19 @@ impl State {
         self.progress.lock().confirmed.clone()
     }
 
-    /// The confirmed cursor, if it may differ from the stored one.
-    pub(super) fn unsaved(&self) -> Option<Cursor> {
-        let Progress { confirmed, saved, .. } = &*self.progress.lock();
-        let has_moved = confirmed.sent + confirmed.dropped > 0;
-        (has_moved && saved.as_ref() != Some(confirmed)).then(|| confirmed.clone())
+    /// The confirmed cursor and the last error, if they may differ from the stored ones.
+    pub(super) fn unsaved(&self) -> Option<Saved> {
+        let Progress { confirmed, saved, is_failing, last_error, .. } = &*self.progress.lock();
+        if confirmed.sent + confirmed.dropped == 0 && last_error.is_none() {
+            return None;
+        }
+        let (cursor, last_error) = (confirmed.clone(), last_error.clone());
+        let current = Saved { cursor, is_failing: *is_failing, last_error };
+        (saved.as_ref() != Some(&current)).then_some(current)
     }
 
-    pub(super) fn set_saved(&self, cursor: Cursor) {
-        self.progress.lock().saved = Some(cursor);
+    pub(super) fn set_saved(&self, saved: Saved) {
+        self.progress.lock().saved = Some(saved);
     }
 
     pub(super) fn has_lines(&self) -> bool {
@@ -102,6 +125,7 @@ impl State {
         let progress = &mut *self.progress.lock();
         progress.sent.clone_from(&progress.confirmed);
         progress.last_error = Some((error.to_string(), self.context.now()));
+        self.context.unsaved.notify_one();
         if !std::mem::replace(&mut progress.is_failing, true) {
             tracing::info!(drain = %self.drain.id, %error, "cannot send lines to a drain");
         }
@@ -129,5 +153,22 @@ impl State {
         let oldest = backlogs.iter().filter_map(first).map(|mark| mark.position.time).min();
         let age = oldest.and_then(|time| (self.context.now().0 - time).to_std().ok());
         DrainStatus { lag_seconds: age.unwrap_or_default().as_secs(), ..status }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_and_newer_daemons_read_each_others_records() {
+        let mut cursor = Cursor::default();
+        cursor.sent = 7;
+        let old = serde_json::to_string(&cursor).unwrap();
+        assert_eq!(serde_json::from_str::<Saved>(&old).unwrap(), cursor.clone().into());
+        let last_error = Some(("cannot connect".to_owned(), Timestamp::default()));
+        let new = Saved { cursor: cursor.clone(), is_failing: true, last_error };
+        let new = serde_json::to_string(&new).unwrap();
+        assert_eq!(serde_json::from_str::<Cursor>(&new).unwrap(), cursor);
     }
 }

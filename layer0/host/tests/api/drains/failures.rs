@@ -20,6 +20,11 @@ async fn a_batch_is_retried_unchanged_unless_it_is_rejected() {
     let failed =
         status(&host, "a", |it| it.last_error.as_deref().unwrap_or("").contains("422")).await;
     assert_eq!((failed.failing, failed.dropped_lines, failed.lag_lines), (true, 3, 0));
+    host.stop().await;
+    let host = machine.start().await;
+    let kept = status(&host, "a", |_| true).await;
+    assert_eq!((kept.failing, kept.last_error_at), (true, failed.last_error_at));
+    assert_eq!(kept.last_error, failed.last_error);
     write(&host, 3..4).await;
     let done = status(&host, "a", |it| it.sent_lines == 1).await;
     assert_eq!((done.failing, done.dropped_lines), (false, 3));

@@ -3,7 +3,6 @@
 mod failures;
 mod formats;
 mod receivers;
-mod restarts;
 mod rsyslog;
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Runs the rsyslog that `script/test-rsyslog` unpacked, and compares a drain's speed with it.
+//! Runs the rsyslog that `script/test-package rsyslog` unpacked, and compares a drain's speed with it.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -12,13 +12,13 @@ use super::receivers::{Port, read_until};
 use super::{drain, numbered, numbers, set_drains, write};
 use crate::mock_host::{Machine, TIMEOUT};
 
-pub(super) struct Rsyslog {
+struct Rsyslog {
     root: PathBuf,
     dir: tempfile::TempDir,
 }
 
 /// Gets SIGKILL when it is dropped.
-pub(super) struct Process(Child);
+struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -28,7 +28,7 @@ impl Drop for Process {
 
 impl Rsyslog {
     /// `DIR` in the configuration stands for a temporary directory. `None` if the test has to be skipped.
-    pub(super) fn configure(test: &str, config: &str) -> Option<Self> {
+    fn configure(test: &str, config: &str) -> Option<Self> {
         let Some(root) = std::env::var_os("FLYNN_TEST_RSYSLOG_ROOT") else {
             let line = format!("skipped: {test}: no FLYNN_TEST_RSYSLOG_ROOT\n");
             std::io::stderr().write_all(line.as_bytes()).unwrap();
@@ -43,11 +43,11 @@ impl Rsyslog {
         Some(rsyslog)
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    pub(super) fn start(&self) -> Process {
+    fn start(&self) -> Process {
         let modules = format!("usr/lib/{}-linux-gnu/rsyslog/", std::env::consts::ARCH);
         let mut command = Command::new(self.root.join("usr/sbin/rsyslogd"));
         command
