@@ -4,7 +4,7 @@ use chrono::{DateTime, Utc};
 use kit_pg::{Client, PgError, Pool, Transaction};
 use uuid::Uuid;
 
-use crate::contents::Backend;
+use crate::contents::Place;
 
 #[derive(Clone, Debug)]
 pub(crate) struct File {
@@ -14,9 +14,11 @@ pub(crate) struct File {
     pub size: u64,
     pub sha512: Vec<u8>,
     pub updated_at: DateTime<Utc>,
+    /// The contents, if they are in a bucket.
+    pub object: Option<Uuid>,
 }
 
-const COLUMNS: &str = "file_id, backend, type, size, sha512, updated_at";
+pub(crate) const COLUMNS: &str = "file_id, backend, type, size, sha512, updated_at, object_id";
 
 // Names are compared in the collation of their index; any other one would read all rows.
 const IS_NAMED: &str = "name COLLATE \"C\" = $1";
@@ -24,7 +26,7 @@ const IS_NAMED: &str = "name COLLATE \"C\" = $1";
 const IS_BELOW: &str =
     "name COLLATE \"C\" > $1::text || '/' AND name COLLATE \"C\" < $1::text || '0'";
 
-fn file(row: &kit_pg::Row) -> File {
+pub(crate) fn file(row: &kit_pg::Row) -> File {
     let size: i64 = row.get(3);
     File {
         id: row.get(0),
@@ -33,6 +35,7 @@ fn file(row: &kit_pg::Row) -> File {
         size: u64::try_from(size).unwrap_or(0),
         sha512: row.get(4),
         updated_at: row.get(5),
+        object: row.get(6),
     }
 }
 
@@ -41,6 +44,15 @@ pub(crate) async fn find(pool: &Pool, name: &str) -> Result<Option<File>, PgErro
     let query = format!("SELECT {COLUMNS} FROM files WHERE {IS_NAMED} AND deleted_at IS NULL");
     let row = client.query_opt(&query, &[&name]).await?;
     Ok(row.as_ref().map(file))
+}
+
+/// The size of a file and its object, if it has one. The object of a deleted file outlives its row.
+pub(crate) async fn locate(pool: &Pool, id: Uuid) -> Result<Option<(u64, Option<Uuid>)>, PgError> {
+    let query = "SELECT size, object_id, 'infinity'::timestamptz AS since FROM files WHERE file_id = $1 \
+         UNION ALL SELECT size, object_id, created_at FROM objects WHERE file_id = $1 AND size IS NOT NULL \
+         ORDER BY since DESC LIMIT 1";
+    let row = pool.client().await?.query_opt(query, &[&id]).await?;
+    Ok(row.map(|row| (u64::try_from(row.get::<_, i64>(0)).unwrap_or(0), row.get(1))))
 }
 
 /// The names directly below `dir` (without a trailing slash; empty for the root), sorted by bytes.
@@ -63,7 +75,7 @@ pub(crate) async fn list(pool: &Pool, dir: &str) -> Result<Vec<String>, PgError>
 #[derive(Debug)]
 pub(crate) struct NewFile<'a> {
     pub id: Uuid,
-    pub backend: Backend,
+    pub place: Place,
     pub name: &'a str,
     pub content_type: &'a str,
     pub size: u64,
@@ -83,7 +95,7 @@ pub(crate) enum Swap {
     Done,
     /// The name has another file than expected.
     Unexpected,
-    /// The database lost chunks of the upload in a crash or a failover.
+    /// The database lost chunks of the upload in a crash or a failover, or its bucket has a new address.
     Incomplete,
 }
 
@@ -110,13 +122,8 @@ pub(crate) async fn swap(
     if !fits {
         return Ok(Swap::Unexpected);
     }
-    if new.backend == Backend::Postgres {
-        let query =
-            "SELECT coalesce(sum(octet_length(data)), 0) FROM file_chunks WHERE file_id = $1";
-        let stored: i64 = transaction.query_one(query, &[&new.id]).await?.get(0);
-        if u64::try_from(stored) != Ok(new.size) {
-            return Ok(Swap::Incomplete);
-        }
+    if !confirm(&transaction, new.id, new.place, new.size).await? {
+        return Ok(Swap::Incomplete);
     }
     if let Some(current) = current {
         let query = "UPDATE files SET deleted_at = now() WHERE file_id = $1";
@@ -127,13 +134,35 @@ pub(crate) async fn swap(
     Ok(Swap::Done)
 }
 
+/// Whether all contents of a file are in `place`. An object is published by this.
+pub(crate) async fn confirm(
+    transaction: &Transaction<'_>,
+    id: Uuid,
+    place: Place,
+    size: u64,
+) -> Result<bool, PgError> {
+    let size = i64::try_from(size).unwrap_or(i64::MAX);
+    match place {
+        Place::Postgres => {
+            let query =
+                "SELECT coalesce(sum(octet_length(data)), 0) FROM file_chunks WHERE file_id = $1";
+            Ok(transaction.query_one(query, &[&id]).await?.get::<_, i64>(0) == size)
+        }
+        Place::Fs => Ok(true),
+        Place::Bucket(object) => object.publish(transaction, size).await,
+    }
+}
+
 async fn insert(transaction: &Transaction<'_>, new: &NewFile<'_>) -> Result<(), PgError> {
-    let query = "INSERT INTO files (file_id, backend, name, type, size, sha512) \
-                 VALUES ($1, $2, $3, $4, $5, $6)";
+    let query = "INSERT INTO files (file_id, backend, name, type, size, sha512, object_id) \
+                 VALUES ($1, $2, $3, $4, $5, $6, $7)";
     let size = i64::try_from(new.size).unwrap_or(i64::MAX);
-    let backend = new.backend.as_str();
+    let (backend, object) = (new.place.backend(), new.place.object());
     transaction
-        .execute(query, &[&new.id, &backend, &new.name, &new.content_type, &size, &new.sha512])
+        .execute(
+            query,
+            &[&new.id, &backend, &new.name, &new.content_type, &size, &new.sha512, &object],
+        )
         .await?;
     Ok(())
 }

@@ -1,6 +1,7 @@
-//! The contents of files, by id: in rows of PostgreSQL or in files of a directory.
+//! The contents of files, by id: in rows of PostgreSQL, in files of a directory, or in a bucket (`s3`).
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -10,12 +11,15 @@ use tokio::fs;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use uuid::Uuid;
 
+use crate::catalogue::{self, File};
 use crate::reserve::Growth;
+use crate::s3::Buckets;
+use crate::s3::objects::{self, Object, ObjectWriter};
 
 /// Bytes of one row, one read, one write.
 pub(crate) const CHUNK: usize = 1 << 20;
 
-/// Where contents are stored.
+/// Where contents are stored unless a bucket is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backend {
     Postgres,
@@ -30,6 +34,30 @@ impl Backend {
             Self::Postgres => "postgres",
             Self::Fs => "fs",
         }
+    }
+}
+
+/// Where the contents of a new or moved file are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    Postgres,
+    Fs,
+    Bucket(Object),
+}
+
+impl Place {
+    /// The value of the column `backend`.
+    pub(crate) fn backend(self) -> &'static str {
+        match self {
+            Self::Postgres => Backend::Postgres.as_str(),
+            Self::Fs => Backend::Fs.as_str(),
+            Self::Bucket(_) => "s3",
+        }
+    }
+
+    /// The value of the column `object_id`.
+    pub(crate) fn object(self) -> Option<Uuid> {
+        if let Self::Bucket(object) = self { Some(object.id) } else { None }
     }
 }
 
@@ -50,23 +78,53 @@ pub(crate) enum ContentsError {
     Truncated(Uuid),
     #[error("file {id} is stored in backend {backend:?}, which is not configured")]
     UnknownBackend { id: Uuid, backend: String },
+    #[error(transparent)]
+    Bucket(#[from] kit_storage::StorageError),
+    #[error("too many transfers to and from the bucket are in progress")]
+    Busy,
+    #[error("the object {0} is missing from the bucket, or was changed")]
+    Damaged(String),
+    #[error("file {0} does not match its digest")]
+    Digest(Uuid),
 }
 
-/// The backends of one server: always PostgreSQL, and a directory if one is configured.
+/// The backends of one server: always PostgreSQL, and a directory and buckets if they are configured.
 #[derive(Clone, Debug)]
 pub(crate) struct Contents {
     pool: Pool,
     dir: Option<PathBuf>,
+    pub buckets: Arc<Buckets>,
 }
 
 impl Contents {
     pub(crate) fn new(pool: Pool, dir: Option<PathBuf>) -> Self {
-        Self { pool, dir }
+        Self { pool, dir, buckets: Arc::new(Buckets::new()) }
     }
 
     /// A new file's writer.
-    pub(crate) async fn create(&self, backend: Backend) -> Result<Writer, ContentsError> {
-        let id = Uuid::new_v4();
+    pub(crate) async fn create(
+        &self,
+        backend: Backend,
+        name: &str,
+    ) -> Result<Writer, ContentsError> {
+        self.writer(Uuid::new_v4(), backend, name).await
+    }
+
+    /// A writer for a copy of the file `id`, in the place where it belongs.
+    pub(crate) async fn create_for_move(
+        &self,
+        id: Uuid,
+        name: &str,
+    ) -> Result<Writer, ContentsError> {
+        self.writer(id, Backend::Postgres, name).await
+    }
+
+    async fn writer(
+        &self,
+        id: Uuid,
+        backend: Backend,
+        name: &str,
+    ) -> Result<Writer, ContentsError> {
         let sink = match (backend, &self.dir) {
             (Backend::Fs, Some(dir)) => {
                 let path = path_of(dir, id);
@@ -79,29 +137,48 @@ impl Contents {
                 return Err(ContentsError::UnknownBackend { id, backend: "fs".to_owned() });
             }
             (Backend::Postgres, _) => {
-                Sink::Postgres { pool: self.pool.clone(), growth: Growth::default() }
+                match ObjectWriter::begin(&self.pool, &self.buckets, id, name).await? {
+                    Some(writer) => Sink::Bucket(writer),
+                    None => Sink::Postgres { pool: self.pool.clone(), growth: Growth::default() },
+                }
             }
         };
-        Ok(Writer { id, backend, at: 0, sink })
+        Ok(Writer { id, at: 0, sink })
     }
 
-    /// `length` bytes of `id`, beginning at `from`.
+    /// `length` bytes of `file`, beginning at `from`.
     pub(crate) fn read(
         &self,
-        id: Uuid,
-        backend: &str,
+        file: &File,
         from: u64,
         length: u64,
     ) -> impl Stream<Item = Result<Bytes, ContentsError>> + Send + use<> {
-        let source = match (backend, &self.dir) {
-            ("postgres", _) => Source::Postgres(self.pool.clone()),
-            ("fs", Some(dir)) => Source::Fs { path: path_of(dir, id), file: None },
-            _ => Source::Unknown(backend.to_owned()),
+        let source = match (file.backend.as_str(), &self.dir) {
+            ("postgres" | "s3", _) => Source::Movable(file.object),
+            ("fs", Some(dir)) => Source::Fs { path: path_of(dir, file.id), file: None },
+            _ => Source::Unknown(file.backend.clone()),
         };
-        let reader = Reader { id, source, at: from, end: from.saturating_add(length) };
-        stream::try_unfold(reader, |mut reader| async move {
-            Ok(reader.next().await?.map(|bytes| (bytes, reader)))
-        })
+        let end = from.saturating_add(length);
+        Reader { contents: self.clone(), id: file.id, source, at: from, end }.into_stream()
+    }
+
+    /// All of a file that [`catalogue::locate`] has found.
+    pub(crate) fn read_located(
+        &self,
+        id: Uuid,
+        object: Option<Uuid>,
+        size: u64,
+    ) -> impl Stream<Item = Result<Bytes, ContentsError>> + Send + use<> {
+        let source = Source::Movable(object);
+        Reader { contents: self.clone(), id, source, at: 0, end: size }.into_stream()
+    }
+
+    /// Removes what was written of a new file.
+    pub(crate) async fn abandon(&self, writer: Writer) -> Result<(), ContentsError> {
+        match writer.place() {
+            Place::Bucket(object) => Ok(object.abandon(&self.pool).await?),
+            place @ (Place::Postgres | Place::Fs) => self.remove(writer.id, place.backend()).await,
+        }
     }
 
     /// Removes the contents of `id`, if they exist.
@@ -174,7 +251,6 @@ fn file_error(doing: &'static str) -> impl FnOnce(std::io::Error) -> ContentsErr
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub id: Uuid,
-    pub backend: Backend,
     at: u64,
     sink: Sink,
 }
@@ -183,9 +259,18 @@ pub(crate) struct Writer {
 enum Sink {
     Postgres { pool: Pool, growth: Growth },
     Fs { file: fs::File, path: PathBuf },
+    Bucket(ObjectWriter),
 }
 
 impl Writer {
+    pub(crate) fn place(&self) -> Place {
+        match &self.sink {
+            Sink::Postgres { .. } => Place::Postgres,
+            Sink::Fs { .. } => Place::Fs,
+            Sink::Bucket(writer) => Place::Bucket(writer.object),
+        }
+    }
+
     /// Appends; at most [`CHUNK`] bytes a call.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), ContentsError> {
         match &mut self.sink {
@@ -196,14 +281,17 @@ impl Writer {
                     return Err(ContentsError::DiskFull);
                 }
                 // Not durable by itself: the commit that names the file counts the chunks and makes them durable.
+                // A repeated move finds the same chunks there.
                 let query = "INSERT INTO file_chunks (file_id, at, data) \
                              SELECT $1::uuid, $2::bigint, $3::bytea \
-                             WHERE set_config('synchronous_commit', 'off', true) = 'off'";
+                             WHERE set_config('synchronous_commit', 'off', true) = 'off' \
+                             AND NOT EXISTS (SELECT 1 FROM file_chunks WHERE file_id = $1 AND at = $2)";
                 client.execute(query, &[&self.id, &at, &bytes]).await.map_err(PgError::from)?;
             }
             Sink::Fs { file, .. } => {
                 file.write_all(bytes).await.map_err(file_error("writing"))?;
             }
+            Sink::Bucket(writer) => writer.write(bytes).await?,
         }
         self.at += bytes.len() as u64;
         Ok(())
@@ -211,7 +299,11 @@ impl Writer {
 
     /// Makes what was written durable.
     pub(crate) async fn finish(&mut self) -> Result<(), ContentsError> {
-        let Sink::Fs { file, path } = &mut self.sink else { return Ok(()) };
+        let (file, path) = match &mut self.sink {
+            Sink::Postgres { .. } => return Ok(()),
+            Sink::Fs { file, path } => (file, path),
+            Sink::Bucket(writer) => return writer.flush().await,
+        };
         file.sync_all().await.map_err(file_error("syncing a file"))?;
         for dir in path.ancestors().skip(1).take(2) {
             let dir = fs::File::open(dir).await.map_err(file_error("opening a directory"))?;
@@ -222,6 +314,7 @@ impl Writer {
 }
 
 struct Reader {
+    contents: Contents,
     id: Uuid,
     source: Source,
     at: u64,
@@ -229,31 +322,57 @@ struct Reader {
 }
 
 enum Source {
-    Postgres(Pool),
-    Fs { path: PathBuf, file: Option<fs::File> },
+    /// An object in a bucket, or else chunks in the database.
+    Movable(Option<Uuid>),
+    Fs {
+        path: PathBuf,
+        file: Option<fs::File>,
+    },
     Unknown(String),
 }
 
 impl Reader {
+    fn into_stream(self) -> impl Stream<Item = Result<Bytes, ContentsError>> + Send {
+        stream::try_unfold(self, |mut reader| async move {
+            Ok(reader.next().await?.map(|bytes| (bytes, reader)))
+        })
+    }
+
     async fn next(&mut self) -> Result<Option<Bytes>, ContentsError> {
         if self.at >= self.end {
             return Ok(None);
         }
-        let (id, at) = (self.id, self.at);
-        let mut bytes = match &mut self.source {
-            Source::Postgres(pool) => read_row(pool, id, at).await?,
+        let mut bytes = loop {
+            match self.read().await {
+                Ok(bytes) => break bytes,
+                Err(error @ ContentsError::Database(_)) => return Err(error),
+                Err(error) => self.follow_move().await?.then_some(()).ok_or(error)?,
+            }
+        };
+        let wanted = usize::try_from(self.end - self.at).unwrap_or(usize::MAX);
+        bytes.truncate(wanted);
+        self.at += bytes.len() as u64;
+        Ok(Some(bytes))
+    }
+
+    async fn read(&mut self) -> Result<Bytes, ContentsError> {
+        let (Contents { pool, buckets, .. }, id, at) = (&self.contents, self.id, self.at);
+        let bytes = match &mut self.source {
+            Source::Movable(None) => read_row(pool, id, at).await?,
+            Source::Movable(Some(object)) => objects::read(pool, buckets, *object, at).await?,
             Source::Fs { path, file } => read_file(path, file, id, at).await?,
             Source::Unknown(backend) => {
                 return Err(ContentsError::UnknownBackend { id, backend: backend.clone() });
             }
         };
-        if bytes.is_empty() {
-            return Err(ContentsError::Truncated(id));
-        }
-        let wanted = usize::try_from(self.end - at).unwrap_or(usize::MAX);
-        bytes.truncate(wanted);
-        self.at += bytes.len() as u64;
-        Ok(Some(bytes))
+        if bytes.is_empty() { Err(ContentsError::Truncated(id)) } else { Ok(bytes) }
+    }
+
+    /// Switches to the file's new place. False if it has not been moved.
+    async fn follow_move(&mut self) -> Result<bool, PgError> {
+        let Source::Movable(object) = &mut self.source else { return Ok(false) };
+        let found = catalogue::locate(&self.contents.pool, self.id).await?;
+        Ok(found.is_some_and(|(_, current)| std::mem::replace(object, current) != current))
     }
 }
 

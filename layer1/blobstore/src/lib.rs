@@ -16,7 +16,9 @@ mod name;
 mod ranges;
 mod read;
 mod reserve;
+mod s3;
 mod server;
+mod storage;
 mod sweep;
 mod write;
 

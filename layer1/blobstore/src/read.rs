@@ -12,9 +12,10 @@ use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalogue::{self, File};
+use crate::contents::ContentsError;
 use crate::ranges::{self, Part};
 use crate::server::{Error, Store, text};
 
@@ -55,7 +56,7 @@ pub(crate) async fn file(
         (ETAG, tag),
         (LAST_MODIFIED, httpdate::fmt_http_date(SystemTime::from(file.updated_at))),
     ];
-    Ok(answer(store, method == Method::HEAD, &file, part, &common))
+    answer(store, method == Method::HEAD, &file, part, &common).await
 }
 
 /// The entity tag of a file.
@@ -63,34 +64,43 @@ pub(crate) fn tag(file: &File) -> String {
     format!("\"{}\"", STANDARD.encode(&file.sha512))
 }
 
-fn answer(
+/// With `waits`, the first piece is read before the response begins, so that its failure gets an error status.
+pub(crate) async fn body(
+    pieces: impl Stream<Item = Result<Bytes, ContentsError>> + Send + 'static,
+    waits: bool,
+) -> Result<Body, Error> {
+    let mut pieces = Box::pin(pieces);
+    let first = if waits { pieces.try_next().await? } else { None };
+    let rest = pieces.inspect_err(|error| tracing::error!(%error, "cannot read a file completely"));
+    Ok(Body::from_stream(stream::iter(first.map(Ok)).chain(rest)))
+}
+
+async fn answer(
     store: &Store,
     head_only: bool,
     file: &File,
     part: Part,
     common: &[(HeaderName, String)],
-) -> Response {
+) -> Result<Response, Error> {
     let read = |range: &std::ops::Range<u64>| {
-        let (start, length) = (range.start, range.end - range.start);
-        store.contents.read(file.id, &file.backend, start, length).inspect_err(|error| {
-            tracing::error!(%error, "cannot read a file completely");
-        })
+        store.contents.read(file, range.start, range.end - range.start)
     };
+    let waits = file.object.is_some() && !head_only;
     let content_range = |range: &std::ops::Range<u64>| {
         format!("bytes {}-{}/{}", range.start, range.end - 1, file.size)
     };
     let (status, content_type, length, extra, body) = match part {
         Part::Unsatisfiable => {
             let range = [(CONTENT_RANGE, format!("bytes */{}", file.size))];
-            return with(StatusCode::RANGE_NOT_SATISFIABLE, &range, Body::empty());
+            return Ok(with(StatusCode::RANGE_NOT_SATISFIABLE, &range, Body::empty()));
         }
         Part::Whole => {
-            let body = Body::from_stream(read(&(0..file.size)));
+            let body = body(read(&(0..file.size)), waits).await?;
             (StatusCode::OK, file.content_type.clone(), file.size, None, body)
         }
         Part::Ranges(ranges) if ranges.len() == 1 => {
             let range = &ranges[0];
-            let (length, body) = (range.end - range.start, Body::from_stream(read(range)));
+            let (length, body) = (range.end - range.start, body(read(range), waits).await?);
             let header = Some((CONTENT_RANGE, content_range(range)));
             (StatusCode::PARTIAL_CONTENT, file.content_type.clone(), length, header, body)
         }
@@ -115,7 +125,7 @@ fn answer(
                 })
                 .collect();
             let all = stream::iter(parts).flatten();
-            let body = Body::from_stream(all.chain(stream::once(async { Ok(Bytes::from(end)) })));
+            let body = body(all.chain(stream::once(async { Ok(Bytes::from(end)) })), false).await?;
             let kind = format!("multipart/byteranges; boundary={BOUNDARY}");
             (StatusCode::PARTIAL_CONTENT, kind, bytes + words as u64, None, body)
         }
@@ -124,7 +134,7 @@ fn answer(
     headers.push((CONTENT_LENGTH, length.to_string()));
     headers.push((CONTENT_TYPE, content_type));
     headers.extend(extra);
-    with(status, &headers, if head_only { Body::empty() } else { body })
+    Ok(with(status, &headers, if head_only { Body::empty() } else { body }))
 }
 
 fn is_unchanged(headers: &HeaderMap, tag: &str, file: &File) -> bool {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
@@ -26,11 +25,12 @@ use crate::admins::{Admins, FROM_OUTSIDE};
 use crate::contents::{Backend, Contents, ContentsError};
 use crate::hosts::{HostAddresses, Hosts};
 use crate::name::{self, Target};
-use crate::{access, builds, read, sweep, write};
+use crate::{access, builds, read, s3, storage, sweep, write};
 
 pub(crate) const MIGRATIONS: Migrations = &[
     ("V1__files", include_str!("../migrations/V1__files.sql")),
     ("V2__builds", include_str!("../migrations/V2__builds.sql")),
+    ("V3__buckets", include_str!("../migrations/V3__buckets.sql")),
 ];
 
 /// The settings of a blobstore.
@@ -38,7 +38,7 @@ pub(crate) const MIGRATIONS: Migrations = &[
 pub struct Config {
     pub listen: SocketAddr,
     pub database: Settings,
-    /// The backend for new files.
+    /// The backend for new files, unless the database has the settings of a bucket.
     pub backend: Backend,
     /// The directory of the backend `fs`.
     pub directory: Option<PathBuf>,
@@ -98,7 +98,7 @@ pub async fn start(
         let store = for_health.clone();
         async move { store.health().await }
     };
-    let router = Router::new().fallback(handle).with_state(store);
+    let router = storage::routes().fallback(handle).with_state(store);
     let router = status_router(&config.version, health).merge(router);
     serve(&node, listener, router).map_err(StartError::Listen)
 }
@@ -117,14 +117,18 @@ pub enum StartError {
     HostApi(#[from] kit_http::ClientError),
 }
 
-/// Migrates the database, trying until that succeeds.
+/// Migrates the database, trying until that succeeds, and then starts the work that needs the schema.
 fn prepare(store: Store, database: Settings, tasks: &Tasks) {
+    let node = tasks.clone();
     tasks.spawn_until_stop("migrate", async move {
         let seed = u64::from(std::process::id());
         let mut pause = Backoff::new(Duration::from_millis(100), Duration::from_secs(5), seed);
         loop {
             match kit_pg::migrate(&database, MIGRATIONS).await {
-                Ok(()) => return store.ready.store(true, Ordering::Release),
+                Ok(()) => {
+                    store.ready.store(true, Ordering::Release);
+                    return s3::worker::start(store, &node);
+                }
                 Err(error @ MigrateError::Database(_)) => {
                     tracing::info!(%error, "waiting for the database");
                 }
@@ -179,6 +183,14 @@ impl Store {
         let has_key = || access::is_allowed_directories(&self.keys, self.clock.wall(), headers);
         let is_allowed = self.is_admin(headers).await?.unwrap_or_else(has_key);
         if is_allowed { Ok(()) } else { Err(Error::Unauthorized) }
+    }
+
+    /// Checks a request about the storage, which needs the same rights as a list of names.
+    pub(crate) async fn authorize_storage(&self, headers: &HeaderMap) -> Result<(), Error> {
+        if !self.ready.load(Ordering::Acquire) {
+            return Err(Error::Unavailable);
+        }
+        self.authorize_directories(headers).await
     }
 
     /// The controller's decision about an unknown credential, or about a key that came through the router. `None` if
@@ -282,6 +294,10 @@ pub(crate) enum Error {
     TooLarge,
     Quota,
     DiskFull,
+    /// The bucket is unavailable, overloaded or refuses the credentials.
+    Bucket,
+    /// An object is missing from the bucket, or was changed.
+    Damaged,
     Unauthorized,
     Unavailable,
     Internal,
@@ -307,6 +323,16 @@ impl IntoResponse for Error {
                               releases or enlarge the disk, and try again";
                 let error = kit_http::ApiError::service_unavailable(reason).with_retry(false);
                 (StatusCode::INSUFFICIENT_STORAGE, error).into_response()
+            }
+            Self::Bucket => kit_http::ApiError::service_unavailable(
+                "the blob store's bucket is unavailable: a cluster admin can see the cause with `flynn cluster blobs`",
+            )
+            .into_response(),
+            Self::Damaged => {
+                let reason = "a file is missing from the blob store's bucket, or was changed: a cluster admin can \
+                              see its name with `flynn cluster blobs`";
+                let error = kit_http::ApiError::service_unavailable(reason).with_retry(false);
+                (StatusCode::INTERNAL_SERVER_ERROR, error).into_response()
             }
             Self::Unauthorized => text(StatusCode::UNAUTHORIZED, "authentication required\n"),
             Self::Unavailable => {
@@ -335,7 +361,16 @@ impl From<ContentsError> for Error {
         match error {
             ContentsError::Database(error) => error.into(),
             ContentsError::DiskFull => Self::DiskFull,
+            ContentsError::Bucket(_) | ContentsError::Busy => {
+                tracing::warn!(error = %kit_diagnostics::with_causes(&error), "cannot use the bucket");
+                Self::Bucket
+            }
+            ContentsError::Damaged(_) => {
+                tracing::error!(%error, "cannot access file contents");
+                Self::Damaged
+            }
             ContentsError::File { .. }
+            | ContentsError::Digest(_)
             | ContentsError::Truncated(_)
             | ContentsError::UnknownBackend { .. } => {
                 tracing::error!(error = %kit_diagnostics::with_causes(&error), "cannot access file contents");

@@ -11,9 +11,9 @@ use crate::server::Store;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How long a reader may take to finish a file that has lost its name.
-const READER_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const READER_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long an upload may take before it counts as interrupted.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Starts the periodic sweep.
 pub(crate) fn start(store: Store, tasks: &Tasks) {

@@ -14,7 +14,7 @@ use kit_ids::ArtifactId;
 use sha2::{Digest as _, Sha512, Sha512_256};
 
 use crate::catalogue::{self, Expected, File, NewFile, Swap};
-use crate::contents::{CHUNK, ContentsError, Writer};
+use crate::contents::{CHUNK, Writer};
 use crate::server::{Error, Store};
 use crate::{access, builds, name};
 
@@ -47,7 +47,7 @@ pub(crate) async fn put(
         UploadMode::Replace => given.to_owned(),
         UploadMode::Append(file) | UploadMode::Copy(file) => file.content_type.clone(),
     };
-    let mut upload = Upload::new(store.contents.create(store.backend).await?, store.max_size);
+    let mut upload = Upload::new(store.contents.create(store.backend, name).await?, store.max_size);
     let stored =
         fill(store, &mut upload, &mode, body, build.as_ref().map(|build| &build.artifact)).await;
     if let Err(failure) = stored {
@@ -68,7 +68,7 @@ pub(crate) async fn put(
     let sha512 = upload.hash.clone().finalize();
     let new = NewFile {
         id: upload.writer.id,
-        backend: upload.writer.backend,
+        place: upload.writer.place(),
         name,
         content_type: &content_type,
         size: upload.size,
@@ -154,7 +154,7 @@ async fn fill(
     build: Option<&ArtifactId>,
 ) -> Result<(), Error> {
     if let UploadMode::Append(file) | UploadMode::Copy(file) = mode {
-        let bytes = store.contents.read(file.id, &file.backend, 0, file.size);
+        let bytes = store.contents.read(file, 0, file.size);
         let mut bytes = std::pin::pin!(bytes);
         while let Some(piece) = bytes.next().await {
             upload.write(piece?).await?;
@@ -173,7 +173,7 @@ async fn fill(
                 }
             }
             let written = upload.write(piece.map_err(|_| Error::BadRequest)?).await;
-            if matches!(written, Err(Error::DiskFull)) {
+            if matches!(written, Err(Error::DiskFull | Error::Bucket | Error::Damaged)) {
                 // Clients read the reason only after they have sent everything.
                 let rest = async { while let Some(Ok(_)) = body.next().await {} };
                 let _too_slow = tokio::time::timeout(DISCARD_TIMEOUT, rest).await;
@@ -230,10 +230,7 @@ impl Upload {
 
     /// Removes what was written. If that fails, the sweep does it.
     async fn abandon(self, store: &Store) {
-        let backend = self.writer.backend.as_str();
-        let removed: Result<(), ContentsError> =
-            store.contents.remove(self.writer.id, backend).await;
-        if let Err(error) = removed {
+        if let Err(error) = store.contents.abandon(self.writer).await {
             tracing::warn!(%error, "cannot remove an abandoned upload, leaving it to the next sweep");
         }
     }

@@ -1,6 +1,8 @@
 //! Exchanges as clients of the original blobstore know them, on both backends, and error cases.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod buckets;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
@@ -127,8 +129,7 @@ const FOO_TAG: &str =
 const FOOBAR_TAG: &str =
     "\"ClAmHr0aOQ/tK/Mm8mc8FFWCpjQtUjIElz0CGTN/gWFqgGmwElh89WNfaSXxtWw2AjDBmyc1AO4BPgMGAb8kJQ==\"";
 
-async fn captured_exchanges(backend: Backend) {
-    let store = Store::start(backend, "").await;
+async fn captured_exchanges(store: &Store) {
     assert_eq!(store.status(put("/a/b.txt", &[("content-type", "text/plain")], "foo")).await, 200);
     let answer = store.send(get("/a/b.txt", &[])).await;
     for (name, value) in [
@@ -210,12 +211,12 @@ async fn captured_exchanges(backend: Backend) {
 
 #[tokio::test]
 async fn the_captured_exchanges_hold_on_postgres() {
-    captured_exchanges(Backend::Postgres).await;
+    captured_exchanges(&Store::start(Backend::Postgres, "").await).await;
 }
 
 #[tokio::test]
 async fn the_captured_exchanges_hold_in_a_directory() {
-    captured_exchanges(Backend::Fs).await;
+    captured_exchanges(&Store::start(Backend::Fs, "").await).await;
 }
 
 #[tokio::test]
@@ -278,8 +279,7 @@ fn named(digest: &str) -> String {
     format!("/slugs/layers/{digest}.squashfs")
 }
 
-async fn conditions(backend: Backend) {
-    let store = Store::start(backend, "").await;
+async fn conditions(store: &Store) {
     let none = [("if-none-match", "*")];
     let first = [("if-match", FOO_TAG)];
     assert_eq!(store.status(put("/r.tar", &first, "x")).await, 412, "there is nothing to match");
@@ -309,12 +309,12 @@ async fn conditions(backend: Backend) {
 
 #[tokio::test]
 async fn a_file_is_replaced_only_by_who_saw_it_on_postgres() {
-    conditions(Backend::Postgres).await;
+    conditions(&Store::start(Backend::Postgres, "").await).await;
 }
 
 #[tokio::test]
 async fn a_file_is_replaced_only_by_who_saw_it_in_a_directory() {
-    conditions(Backend::Fs).await;
+    conditions(&Store::start(Backend::Fs, "").await).await;
 }
 
 #[tokio::test]
@@ -475,6 +475,17 @@ async fn the_controller_decides_about_the_cluster_key_and_keys_from_outside() {
     tasks.stop();
 }
 
+const DUMP: &str = include_str!("../../controller/src/backup/dump.sh");
+/// The target database exists, so the statements that create it are skipped.
+const LOAD_NAMES: &str = r#"gunzip | sed '1,/^\\connect/d' | psql -qX -v ON_ERROR_STOP=1 "$1""#;
+const LOAD_CONTENTS: &str = include_str!("../../../bootstrap/src/actions/restore/blobs.sh");
+
+/// Splits off a part of the dump script's output that follows its length.
+fn split_counted(output: &[u8]) -> (&[u8], &[u8]) {
+    let (length, rest) = output.split_at(20);
+    rest.split_at(String::from_utf8_lossy(length).parse().unwrap())
+}
+
 /// Starts a script of the backup or the restore, with the client programs of the test server's version.
 async fn start_script(database: &TestDatabase, script: &str, args: &[&str]) -> Child {
     let query = "SELECT setting, current_setting('unix_socket_directories'), current_setting('port'), \
@@ -499,10 +510,6 @@ fn finish_script(mut script: Child, input: &[u8]) -> Vec<u8> {
 async fn a_backup_is_a_consistent_snapshot_while_files_are_replaced_and_deleted() {
     // Pauses the backup after it has taken its snapshot and before it reads any table.
     const PAUSE: &str = r#"pg_dump() { echo paused >&2; read -r; command pg_dump "$@"; }"#;
-    const DUMP: &str = include_str!("../../controller/src/backup/dump.sh");
-    // The target database exists, so the statements that create it are skipped.
-    const LOAD_NAMES: &str = r#"gunzip | sed '1,/^\\connect/d' | psql -qX -v ON_ERROR_STOP=1 "$1""#;
-    const LOAD_CONTENTS: &str = include_str!("../../../bootstrap/src/actions/restore/blobs.sh");
 
     let store = Store::start(Backend::Postgres, "").await;
     let files = ["/deleted", "/kept", "/replaced"].map(|name| (name, name.repeat(300_000)));
@@ -522,8 +529,7 @@ async fn a_backup_is_a_consistent_snapshot_while_files_are_replaced_and_deleted(
     store.sql(sweep).await;
     let output = finish_script(backup, b"\n");
 
-    let (length, parts) = output.split_at(20);
-    let (names, chunks) = parts.split_at(String::from_utf8_lossy(length).parse().unwrap());
+    let (names, chunks) = split_counted(split_counted(&output).1);
     let database = TestDatabase::create().await;
     finish_script(start_script(&database, LOAD_NAMES, &[]).await, names);
     finish_script(start_script(&database, LOAD_CONTENTS, &[]).await, chunks);
