@@ -36,6 +36,8 @@ pub struct Config {
     pub trusted_proxies: Vec<Network>,
     /// The cluster's certificate, for routes without one.
     pub default_certificate: Option<KeyPairPem>,
+    /// The cluster's former domains, with the certificates that their clients have pinned.
+    pub former_certificates: Vec<(String, KeyPairPem)>,
     /// The URL of a custom page for status 503.
     pub error_page_url: Option<String>,
     /// The version shown on the status page.
@@ -128,6 +130,13 @@ impl Config {
             proxy_protocol: env("PROXY_PROTOCOL").is_some_and(|text| text == "true"),
             trusted_proxies: networks(env("TRUSTED_PROXIES").as_deref().unwrap_or_default())?,
             default_certificate: key_pair(env("TLSCERT"), env("TLSKEY"))?,
+            former_certificates: (1..=router_api::MAX_FORMER_DOMAINS)
+                .filter_map(|n| {
+                    let former = |name: &str| env(&format!("FORMER_{name}_{n}"));
+                    let (cert, key) = (former("TLSCERT")?, PrivateKeyPem::new(&former("TLSKEY")?));
+                    Some((former("DOMAIN")?, KeyPairPem { cert, key }))
+                })
+                .collect(),
             error_page_url: env("ERROR_503_PAGE_URL"),
             version: env("FLYNN_VERSION").unwrap_or_else(|| "dev".to_owned()),
             limits: Limits::for_this_process(),

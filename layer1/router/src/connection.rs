@@ -18,9 +18,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Sleep;
-use tokio_rustls::TlsAcceptor;
 
 use crate::admission::AddressPermit;
+use crate::certificates::Acceptor;
 use crate::http;
 use crate::pool::Tick;
 use crate::proxy_protocol::{MAX_LINE, ProxyHeader, parse};
@@ -36,7 +36,7 @@ pub(crate) struct Listener {
     pub(crate) proto: HeaderValue,
     /// Whether this is one of the two default ports. Routes without a port apply to them.
     pub(crate) is_default: bool,
-    pub(crate) tls: Option<Arc<rustls::ServerConfig>>,
+    pub(crate) tls: Option<Acceptor>,
 }
 
 impl Listener {
@@ -250,7 +250,7 @@ async fn run(
         ClientStream { stream, rest, state: state.clone(), worker: worker.clone(), linger: None };
     let session = Session { worker, state, peer };
     let Some(tls) = &listener.tls else { return session.http1(stream).await };
-    let stream = TlsAcceptor::from(tls.clone()).accept(stream).await?;
+    let stream = tls.accept(stream).await?;
     match stream.get_ref().1.alpn_protocol() {
         Some(b"h2") => session.http2(stream).await,
         // A certificate authority has seen what it came for.

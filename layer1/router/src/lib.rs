@@ -21,6 +21,7 @@ mod core;
 mod counters;
 mod disk;
 mod events;
+mod health;
 mod http;
 mod limits;
 mod listen;

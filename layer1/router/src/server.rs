@@ -9,13 +9,12 @@ use discoverd_api::{DiscoverdResolver, Servers};
 use kit_clock::{Clock, SystemClock};
 use kit_tasks::{Running, Tasks};
 use parking_lot::Mutex;
-use rustls::sign::CertifiedKey;
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::Admission;
 use crate::api::Api;
 use crate::app_log::AppLog;
-use crate::certificates::{certified_key, server_config};
+use crate::certificates::{Acceptor, ClusterCertificates};
 use crate::config::{Config, ConfigError};
 use crate::connection::Listener;
 use crate::core::{
@@ -135,7 +134,7 @@ pub enum StartError {
     #[error("error binding to port (check if another service is listening on {addr})")]
     Bind { addr: SocketAddr, source: std::io::Error },
     /// The cluster's certificate cannot be used.
-    #[error("the default certificate (TLSCERT, TLSKEY) is invalid")]
+    #[error("the default certificate (TLSCERT, TLSKEY) or a former one is invalid")]
     Certificate(#[source] kit_tls::TlsError),
     /// TLS cannot be set up.
     #[error("cannot set up TLS")]
@@ -197,6 +196,8 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     node.spawn_until_stop("routes", follow_routes(deps.routes.clone(), event_sender));
     let (host, job) = (deps.host.clone(), deps.job.clone());
     node.spawn_until_stop("app-log", shared.app_log.clone().send(host, deps.backends.clone(), job));
+    let health = shared.health.clone().refresh(deps.host.clone(), status_report.clone());
+    node.spawn_until_stop("health", health);
     let saver = save(disk.clone(), "routes", routes_state, |d, r| d.save_routes(r), node.clone());
     node.spawn("save-routes", saver);
     let saver =
@@ -236,7 +237,8 @@ fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>) -> Arc<Shared> {
         limits: config.limits,
         admission: Admission::new(config.limits),
         app_log: AppLog::default(),
-        counters: Arc::new(Counters::new(config.workers)),
+        health: Arc::default(),
+        counters: Arc::new(Counters::new(config.workers, deps.clock.clone())),
         proxy_protocol: config.proxy_protocol,
         trusted_proxies: config.trusted_proxies.clone(),
         https_port: OnceLock::new(),
@@ -273,12 +275,7 @@ struct Sockets {
 
 impl Sockets {
     fn bind(config: &Config, shared: &Arc<Shared>) -> Result<Self, StartError> {
-        let default = match &config.default_certificate {
-            Some(pair) => Some(
-                certified_key(&pair.cert, pair.key.expose()).map_err(StartError::Certificate)?,
-            ),
-            None => None,
-        };
+        let default = ClusterCertificates::new(config).map_err(StartError::Certificate)?;
         let workers = config.workers.max(1);
         let mut sockets = Self {
             addrs: Vec::new(),
@@ -300,7 +297,7 @@ impl Sockets {
         &mut self,
         addr: SocketAddr,
         is_default: bool,
-        tls: Option<(&Arc<Tables>, Option<Arc<CertifiedKey>>)>,
+        tls: Option<(&Arc<Tables>, ClusterCertificates)>,
     ) -> Result<SocketAddr, StartError> {
         let listeners = listen::listeners(addr, self.per_worker.len())?;
         let addr = listeners.first().map_or(Ok(addr), TcpListener::local_addr)?;
@@ -308,7 +305,7 @@ impl Sockets {
         let proto = if tls.is_some() { "https" } else { "http" };
         let tls = match tls {
             Some((tables, default)) => {
-                Some(server_config(tables, match_port, default).map_err(StartError::Tls)?)
+                Some(Acceptor::new(tables, match_port, default).map_err(StartError::Tls)?)
             }
             None => None,
         };

@@ -110,6 +110,13 @@ impl Tables {
         self.read(0, |table| table.find_domain(port, name).map(|found| found.certificate.clone()))
     }
 
+    /// Whether the root route of a server name leads to `service`.
+    pub(crate) fn routes_to(&self, port: u16, name: &str, service: &str) -> bool {
+        self.read(0, |table| {
+            table.find_domain(port, name).is_some_and(|found| found.service.name == service)
+        })
+    }
+
     /// The certificate for an authority that checks a domain by TLS.
     pub(crate) fn challenge_certificate(&self, port: u16, name: &str) -> Option<Arc<CertifiedKey>> {
         self.read(0, |table| table.find_domain(port, name)?.challenge.as_ref()?.certificate.clone())

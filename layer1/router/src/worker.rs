@@ -21,6 +21,7 @@ use crate::admission::Admission;
 use crate::app_log::AppLog;
 use crate::connection::{self, ConnectionState, Listener};
 use crate::counters::Counters;
+use crate::health::HealthCheck;
 use crate::http::Pages;
 use crate::limits::Limits;
 use crate::listen::tune_client;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) admission: Arc<Admission>,
     pub(crate) app_log: AppLog,
+    pub(crate) health: Arc<HealthCheck>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) proxy_protocol: bool,
     pub(crate) trusted_proxies: Vec<Network>,

@@ -34,6 +34,11 @@ pub struct RouteCounters {
     /// How long the router has counted this route's requests.
     pub age_seconds: u64,
     pub requests: RequestCounts,
+    /// The counted requests without a complete response: their client gave up before the headers, or the backend's
+    /// body broke off.
+    pub incomplete: u64,
+    /// Requests that have now been waiting for their response headers for some seconds. They are not counted yet.
+    pub hanging: u64,
 }
 
 /// Requests, counted when the response headers are ready.

@@ -30,3 +30,6 @@ pub use refusal::{RouteBodyError, RouteRefusal, TYPE_FIELD, TYPE_MESSAGE};
 pub use route::{ParseRouteKindError, Route, RouteKind, TCP_PORTS, WARNING_HEADER, normal_path};
 pub use settings::{BasicUser, HttpSettings};
 pub use time::zero_time;
+
+/// How many former domains a cluster can keep. Each has variables such as `FORMER_DOMAIN_1`.
+pub const MAX_FORMER_DOMAINS: usize = 8;

@@ -14,6 +14,7 @@ use super::request_log::AccessLogEntry;
 use super::router_line::RouterLine;
 use crate::admission::RequestPermits;
 use crate::connection::BusyGuard;
+use crate::counters::RouteCounter;
 use crate::pool::Sender;
 use crate::service::RequestGuard;
 use crate::streams::ResponseProgress;
@@ -23,6 +24,8 @@ use crate::worker::Worker;
 pub(crate) struct ReplyBody {
     source: Source,
     progress: Option<Arc<ResponseProgress>>,
+    /// Told if the backend's body breaks off.
+    counter: Option<Arc<RouteCounter>>,
     /// Held until the last byte was sent.
     _busy: Option<BusyGuard>,
     _permits: Option<Arc<RequestPermits>>,
@@ -50,6 +53,7 @@ impl ReplyBody {
         Self {
             source,
             progress: None,
+            counter: None,
             _busy: None,
             _permits: None,
             _log_entry: None,
@@ -70,6 +74,11 @@ impl ReplyBody {
     /// Holds the request's permits until the body has ended.
     pub(super) fn with_permits(self, permits: Arc<RequestPermits>) -> Self {
         Self { _permits: Some(permits), ..self }
+    }
+
+    /// Counts the request as incomplete if the body fails.
+    pub(super) fn with_counter(self, counter: Option<Arc<RouteCounter>>) -> Self {
+        Self { counter, ..self }
     }
 
     /// Writes the entry when the body has ended.
@@ -109,6 +118,9 @@ impl Body for ReplyBody {
         });
         if let Some(progress) = &this.progress {
             progress.frame_sent();
+        }
+        if let Some(counter) = this.counter.take_if(|_| matches!(frame, Some(Err(_)))) {
+            counter.record_incomplete();
         }
         Poll::Ready(frame)
     }

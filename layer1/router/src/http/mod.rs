@@ -63,6 +63,10 @@ async fn respond(
     if let Err(refusal) = request::check(&mut request) {
         return reply::bad_request(refusal);
     }
+    if request.uri().path() == host_api::HEALTH_CHECK_PATH {
+        // Boxed, so that the futures of other requests do not grow.
+        return reply::health(Box::pin(worker.shared.health.readiness()).await);
+    }
     let info = RequestInfo::of(&request, id);
     let host = request::host(&request);
     let port = peer.listener.match_port();
@@ -101,7 +105,10 @@ async fn respond(
                 prefix::restore_location(&target, &host, response.headers_mut());
             }
             let entry = log_entry(response.status());
-            response.map(|body| body.with_permits(permits).with_log_entry(entry))
+            // A 5xx has failed already.
+            let counter = (response.status().as_u16() < 500).then(|| target.counter.clone());
+            response
+                .map(|body| body.with_permits(permits).with_log_entry(entry).with_counter(counter))
         }
         Err(GatewayError::ClientGone) => reply::client_gone(),
         Err(GatewayError::ClientStalled) => reply::client_stalled(),

@@ -22,7 +22,9 @@ pub(super) fn respond<B>(
     let (tables, port) = (&worker.shared.tables, peer.listener.match_port());
     let find = |host: &str, path: &str| tables.find(worker.index, port, host, path);
     let has_certificate = |route: &Target, host: &str| {
+        // The dashboard's cookie requires HTTPS, even if that means the cluster's certificate.
         route.certificate.is_some()
+            || is_dashboard(route)
             || find(host, "/").is_some_and(|root| root.certificate.is_some())
     };
     let (host, path) = (request::host(request), request.uri().path());
@@ -58,7 +60,12 @@ pub(super) fn respond<B>(
 }
 
 fn wants_https(route: &Target) -> bool {
-    route.settings.as_ref().is_some_and(|settings| settings.https_redirect == Some(true))
+    let setting = route.settings.as_ref().and_then(|settings| settings.https_redirect);
+    setting.unwrap_or_else(|| is_dashboard(route))
+}
+
+fn is_dashboard(route: &Target) -> bool {
+    route.service.name == host_api::DASHBOARD_SERVICE
 }
 
 fn split_port(host: &str) -> (&str, Option<u16>) {

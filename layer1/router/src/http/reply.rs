@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use super::ReplyBody;
 use super::request::X_REQUEST_ID;
 use super::request_log::RequestInfo;
+use crate::health::Readiness;
 use crate::table::MaintenancePage;
 
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -57,6 +58,17 @@ pub(super) fn maintenance(info: &RequestInfo, page: &MaintenancePage) -> Respons
     response.headers_mut().insert(RETRY_AFTER, MAINTENANCE_RETRY);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     identified(response, info)
+}
+
+/// The response to a health check.
+pub(super) fn health(readiness: Readiness) -> Response<ReplyBody> {
+    let mut response = match readiness {
+        Readiness::Ready => text(StatusCode::OK, "ok\n"),
+        Readiness::Starting => text(StatusCode::SERVICE_UNAVAILABLE, "starting\n"),
+        Readiness::Draining => text(StatusCode::SERVICE_UNAVAILABLE, "draining\n"),
+    };
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 /// The response if no route matches the request.

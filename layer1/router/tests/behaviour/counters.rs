@@ -50,9 +50,31 @@ async fn a_request_that_its_client_abandons_counts_as_4xx() {
     let mut client = Connection::open(router.http()).await;
     client.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
     eventually("the request to arrive", || async { backend.connections() > 0 }).await;
+    eventually("the request to hang", || async {
+        counters(&router, "").await.routes[0].hanging == 1
+    })
+    .await;
     drop(client);
     eventually("the request to be counted", || async {
         counters(&router, "").await.routes[0].requests.by_class == [0, 0, 0, 1, 0]
     })
     .await;
+    let route = counters(&router, "").await.routes.remove(0);
+    assert_eq!((route.incomplete, route.hanging), (1, 0));
+}
+
+#[tokio::test]
+async fn a_response_that_breaks_off_is_incomplete() {
+    let router = Router::start().await;
+    let backend = Backend::script(|mut connection| async move {
+        connection.read_request().await;
+        drop(connection.write(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf").await);
+    })
+    .await;
+    router.route_to(http_route(1, "h", "web"), &[backend.addr]).await;
+    let mut client = Connection::open(router.http()).await;
+    client.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
+    client.rest().await;
+    let route = counters(&router, "").await.routes.remove(0);
+    assert_eq!((route.requests.by_class, route.incomplete), ([0, 1, 0, 0, 0], 1));
 }

@@ -10,6 +10,7 @@ mod counters;
 mod forwarding;
 mod grpc;
 mod guards;
+mod health;
 mod limits;
 mod maintenance;
 mod prefixes;

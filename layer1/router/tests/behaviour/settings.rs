@@ -46,6 +46,22 @@ async fn http_is_redirected_once_the_domain_has_a_certificate() {
 }
 
 #[tokio::test]
+async fn the_dashboard_is_redirected_without_a_certificate() {
+    let router = Router::start().await;
+    let backend = Backend::echo().await;
+    let route = http_route(1, "h.x", "flynn-dashboard");
+    router.sources.set_addrs("flynn-dashboard", &[backend.addr]);
+    router.serve(std::slice::from_ref(&route)).await;
+    router.backends(1).await;
+    let location = ask(&router, "").await.header("location");
+    assert_eq!(location, Some(format!("https://h.x:{}/a?b", router.https().port())));
+
+    let off = HttpSettings { https_redirect: Some(false), ..HttpSettings::default() };
+    router.sources.set_routes(&[with(off, route)]);
+    eventually("no redirect", || async { ask(&router, "").await.status == 200 }).await;
+}
+
+#[tokio::test]
 async fn behind_a_trusted_proxy_its_clients_count() {
     let own = pair(&["h.x"]);
     let trusted = |config: &mut router::Config| {

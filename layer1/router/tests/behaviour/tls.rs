@@ -105,6 +105,40 @@ async fn the_server_name_decides_about_the_certificate() {
 }
 
 #[tokio::test]
+async fn the_domain_of_gitreceive_does_not_offer_http2() {
+    let own = pair(&["git.x", "app.x"]);
+    let router = Router::start().await;
+    let routes = [http_route(1, "git.x", "gitreceive"), http_route(2, "app.x", "web")];
+    router.serve(&routes.map(|route| with(&own, route))).await;
+    for (name, protocol) in [("git.x", "http/1.1"), ("app.x", "h2")] {
+        let stream = handshake(router.https(), name, &own.0, &[b"h2", b"http/1.1"]).await.unwrap();
+        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_former_domain_keeps_its_certificate() {
+    let (old, new, own) = (pair(&["*.old.x"]), pair(&["*.new.old.x"]), pair(&["own.old.x"]));
+    let pem = |(cert, key): &(String, String)| KeyPairPem {
+        cert: cert.clone(),
+        key: PrivateKeyPem::new(key),
+    };
+    let router = Router::start_with(|config| {
+        config.default_certificate = Some(pem(&new));
+        config.former_certificates = vec![("old.x".to_owned(), pem(&old))];
+    })
+    .await;
+    let backend = Backend::named("x").await;
+    router.sources.set_addrs("web", &[backend.addr]);
+    let routes = [http_route(1, "*.old.x", "web"), with(&own, http_route(2, "own.old.x", "web"))];
+    router.serve(&routes).await;
+    router.backends(1).await;
+    for (name, pair) in [("a.old.x", &old), ("a.new.old.x", &new), ("own.old.x", &own)] {
+        assert_eq!(ask(&router, name, &pair.0).await, Ok(200), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_broken_certificate_affects_no_other_route() {
     let cluster = pair(&["bad.x", "worse.x", "good.x"]);
     let (good, wrong) = (pair(&["good.x"]), pair(&["good.x"]));

@@ -199,6 +199,7 @@ pub(crate) fn config(data_dir: PathBuf) -> Config {
         proxy_protocol: false,
         trusted_proxies: Vec::new(),
         default_certificate: None,
+        former_certificates: Vec::new(),
         error_page_url: None,
         version: "test".to_owned(),
         limits: Limits::default(),
