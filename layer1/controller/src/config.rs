@@ -8,6 +8,7 @@ use kit_auth::Keys;
 use kit_pg::Settings;
 
 use crate::certificate_orders::{CertificateSettings, CertificateSettingsError};
+use crate::domain::variables;
 
 /// The port without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
@@ -31,7 +32,9 @@ pub struct Config {
     pub database: Settings,
     /// Each app gets a route below this domain; no route without it.
     pub default_route_domain: Option<String>,
-    /// The cluster's CA certificate as PEM.
+    /// The domains that the cluster had before, whose names stay reserved.
+    pub former_domains: Vec<String>,
+    /// The certificates of the cluster's CA and of those of its former domains, as PEM.
     pub ca_cert: String,
     /// Where hosts and providers are found. Without it one-off jobs are refused.
     pub discoverd: Option<Discoverd>,
@@ -43,6 +46,8 @@ pub struct Config {
     pub certificates: Option<CertificateSettings>,
     /// How long a backup's dump job may write nothing before it is killed.
     pub dump_idle_timeout: Duration,
+    /// Without it, `GET /hosts` and `GET /doctor` fail.
+    pub doctor: Option<crate::Doctor>,
     /// What `/.well-known/status` shows.
     pub version: String,
 }
@@ -112,11 +117,13 @@ impl Config {
             database: Settings::from_env(&get)?,
             default_route_domain,
             certificates,
-            ca_cert: given("CA_CERT").unwrap_or_default(),
+            former_domains: variables::former(given, "DOMAIN"),
+            ca_cert: variables::ca_bundle(given),
             discoverd,
             advertise: external.filter(|_| registers_itself).map(|ip| SocketAddr::new(ip, port)),
             history: Duration::from_secs(u64::from(days) * 24 * 3600),
             dump_idle_timeout: DUMP_IDLE_TIMEOUT,
+            doctor: None,
             version: given("FLYNN_VERSION").unwrap_or_else(|| "dev".to_owned()),
         })
     }

@@ -11,6 +11,7 @@ use kit_egress::{Egress, Network, Policy, Url};
 use kit_http::{ApiError, Json, Query};
 use kit_pg::GenericClient;
 
+use crate::domain::variables;
 use crate::error::{Error, Result};
 use crate::hosts::Hosts;
 use crate::state::Controller;
@@ -24,12 +25,14 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The current policy. Fails if discoverd is unavailable.
 pub(crate) async fn policy(db: &impl GenericClient, hosts: &Hosts) -> Result<Policy> {
-    let mut controller = store::egress::system_env(db, "controller").await?;
+    let controller = store::egress::system_env(db, "controller").await?;
+    let get = |name: &str| controller.get(name).filter(|value| !value.is_empty()).cloned();
     let mut policy = Policy {
         allowed: store::egress::networks(db).await?,
         router_ports: http_ports(&store::egress::system_env(db, "router").await?),
-        domain: controller.remove("DEFAULT_ROUTE_DOMAIN").unwrap_or_default().to_ascii_lowercase(),
-        ca: controller.remove("CA_CERT").unwrap_or_default(),
+        domain: get(variables::DOMAIN).unwrap_or_default().to_ascii_lowercase(),
+        former_domains: variables::former(get, "DOMAIN"),
+        ca: variables::ca_bundle(get),
         ..Policy::default()
     };
     let tcp_ports = store::egress::tcp_route_ports(db).await?;

@@ -24,7 +24,8 @@ pub(crate) async fn check(
     if team == new_team {
         return Ok(());
     }
-    let cluster = ClusterDomain::new(controller.config());
+    crate::forges::check_move(db, app).await?;
+    let cluster = ClusterDomain::load(controller.config(), db).await?;
     let remove_route = "remove one of the routes";
     for (kind, shared, remedy) in [
         ("domain", shared_domain(&cluster, db, &id, team).await?, remove_route),

@@ -13,6 +13,7 @@ const META_APP_JSON_SETTINGS: &str = "app.json.settings";
 pub(crate) fn release(release: &mut Release) {
     release.env.values_mut().for_each(String::clear);
     release.meta.remove(META_RELEASE_COMMAND);
+    release.meta.remove(controller_api::META_CRON);
     release.meta.remove(META_APP_JSON_SETTINGS);
     for process in release.processes.values_mut() {
         process.env.values_mut().for_each(String::clear);

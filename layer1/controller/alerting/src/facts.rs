@@ -18,6 +18,7 @@ pub struct Facts {
     /// Each replicated database that has had a failover, by service; `None` if its state is unknown.
     pub failovers: Option<Vec<(String, Option<Failover>)>>,
     pub backups: Option<Backups>,
+    pub bad_runs: Option<Vec<BadRun>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +56,24 @@ pub struct FailedDeployment {
     pub release: i64,
     pub at: Wall,
     pub reason: String,
+}
+
+/// A schedule's last failed run, or its last due time that did not run.
+#[derive(Clone, Debug, Default)]
+pub struct BadRun {
+    pub app: App,
+    /// The beginning of the schedule's ID.
+    pub schedule: String,
+    pub expression: String,
+    pub is_missed: bool,
+    pub id: String,
+    /// When it was recorded as failed or missed.
+    pub at: Wall,
+    pub reason: String,
+    /// How many runs of its kind the schedule's history has.
+    pub count: u64,
+    /// Whether a later run has succeeded, or has started after a missed one.
+    pub has_recovered: bool,
 }
 
 /// An app's requests within [`crate::TRAFFIC_WINDOW`].

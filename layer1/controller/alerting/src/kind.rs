@@ -16,10 +16,12 @@ pub enum Kind {
     Failover,
     BackupFailed,
     BackupMissing,
+    ScheduleFailed,
+    ScheduleMissed,
 }
 
 impl Kind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::CrashLoop,
         Self::OutOfMemory,
         Self::DeploymentFailed,
@@ -30,6 +32,8 @@ impl Kind {
         Self::Failover,
         Self::BackupFailed,
         Self::BackupMissing,
+        Self::ScheduleFailed,
+        Self::ScheduleMissed,
     ];
 
     /// The name in the database and in webhooks.
@@ -45,6 +49,8 @@ impl Kind {
             Self::Failover => "failover",
             Self::BackupFailed => "backup-failed",
             Self::BackupMissing => "backup-missing",
+            Self::ScheduleFailed => "schedule-failed",
+            Self::ScheduleMissed => "schedule-missed",
         }
     }
 
@@ -64,6 +70,8 @@ impl Kind {
             Self::HostLost => "the host responds again, or was removed",
             Self::Failover => "the database has recovered, or was removed",
             Self::BackupFailed | Self::BackupMissing => "backups succeed again, or were disabled",
+            Self::ScheduleFailed => "a later run succeeded, or the schedule was paused or removed",
+            Self::ScheduleMissed => "a later run started, or the schedule was paused or removed",
         }
     }
 
@@ -75,6 +83,8 @@ impl Kind {
             | Self::OutOfMemory
             | Self::DeploymentFailed
             | Self::CertificateExpiring
+            | Self::ScheduleFailed
+            | Self::ScheduleMissed
             | Self::Failover => (Duration::ZERO, Duration::ZERO),
             Self::ErrorRate => (Duration::ZERO, 5 * MINUTE),
             Self::HostLost => (MINUTE, MINUTE),

@@ -9,8 +9,8 @@ mod rules;
 mod state;
 
 pub use facts::{
-    App, Backups, Certificate, ContinuousBackup, Disk, Exit, Facts, FailedDeployment, Failover,
-    Host, Process, Traffic,
+    App, Backups, BadRun, Certificate, ContinuousBackup, Disk, Exit, Facts, FailedDeployment,
+    Failover, Host, Process, Traffic,
 };
 pub use kind::Kind;
 pub use retry::retry_delay;

@@ -6,8 +6,8 @@ use kit_clock::Wall;
 use kit_units::Bytes;
 
 use crate::facts::{
-    App, Backups, Certificate, ContinuousBackup, Disk, Facts, FailedDeployment, Failover, Host,
-    Process, Traffic,
+    App, Backups, BadRun, Certificate, ContinuousBackup, Disk, Facts, FailedDeployment, Failover,
+    Host, Process, Traffic,
 };
 use crate::state::Reading::{self, Bad, Good, Marginal, Unknown};
 use crate::{Key, Kind, Problem, Readings};
@@ -41,6 +41,8 @@ const DISK_RESERVE: u64 = 4 << 30;
 const FAILOVER_WINDOW: Duration = Duration::from_secs(10 * MINUTE);
 /// A nightly backup may be missed once.
 const MAX_BACKUP_AGE: Duration = Duration::from_secs(2 * DAY);
+/// How long a failed or missed run is reported even if the next one was fine.
+const BAD_RUN_WINDOW: Duration = Duration::from_secs(5 * MINUTE);
 /// The most characters in each text of a problem.
 const MAX_TEXT: usize = 500;
 
@@ -81,6 +83,10 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
     for (service, last) in readings.source(&facts.failovers, &[Kind::Failover]) {
         let reading = last.as_ref().map_or(Unknown, |last| failover(service, last, now));
         readings.add(Kind::Failover, None, service, reading);
+    }
+    for run in readings.source(&facts.bad_runs, &[Kind::ScheduleFailed, Kind::ScheduleMissed]) {
+        let kind = if run.is_missed { Kind::ScheduleMissed } else { Kind::ScheduleFailed };
+        readings.add(kind, Some(&run.app), &run.schedule, bad_run(run, now));
     }
     if let Some(backups) = &facts.backups {
         for (subject, [failed, missing]) in [
@@ -146,6 +152,22 @@ fn deployment(failed: &FailedDeployment, now: Wall) -> Reading {
         &format!("flynn -a {app} log -n 100"),
     );
     Bad(Problem { occurrence: failed.id.clone(), ..problem })
+}
+
+fn bad_run(run: &BadRun, now: Wall) -> Reading {
+    if run.has_recovered && age(run.at, now) >= BAD_RUN_WINDOW {
+        return Good;
+    }
+    let BadRun { schedule, expression, reason, count, .. } = run;
+    let (what, command) = match run.is_missed {
+        true => ("missed", format!("history {schedule}")),
+        false => ("failed", format!("output {}", run.id)),
+    };
+    Bad(problem(
+        &format!("{}: schedule {schedule} ({expression}) has a {what} run", run.app.name),
+        &format!("{reason}; {what} runs in its history: {count}"),
+        &format!("flynn -a {} cron {command}", run.app.name),
+    ))
 }
 
 fn error_rate(traffic: &Traffic) -> Reading {

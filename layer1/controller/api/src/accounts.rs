@@ -24,6 +24,7 @@ macro_rules! opaque_debug {
         }
     )*};
 }
+pub(crate) use opaque_debug;
 opaque_debug!(Login, PasswordChange, PasswordProof, TotpEnrollment, TotpCode, IssuedToken);
 opaque_debug!(IssuedInvitation, InvitationCode, InvitationAcceptance);
 
@@ -265,7 +266,7 @@ pub struct NewInvitation {
 pub struct IssuedInvitation {
     pub invitation: Invitation,
     pub code: String,
-    /// `https://controller.DOMAIN/invite#CODE`, if the controller knows the cluster's domain.
+    /// `DASHBOARD_URL/invite#CODE`. Without a dashboard, it is the controller's URL, if the cluster has a domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
 }

@@ -1,5 +1,6 @@
 //! Alerts, and the channels that they are sent to.
 
+use kit_ids::AppId;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -53,6 +54,9 @@ impl std::fmt::Debug for NewAlertChannel {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertChannel {
     pub id: String,
+    /// `None` for a channel of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<AppId>,
     #[serde(rename = "type")]
     pub kind: AlertChannelType,
     /// Without credentials, path and query.

@@ -11,6 +11,9 @@ use crate::wire::{absent, blank_as_none, lenient, texts};
 /// Metadata that marks an app of the platform itself: `"true"` means no default route, and jobs in
 /// the partition `system`.
 pub const META_SYSTEM_APP: &str = "flynn-system-app";
+/// Metadata of a system app: `"true"` if its jobs are [confined](host_api::Job::is_confined) instead. Browsers connect
+/// to such an app, so its routes get automatic certificates.
+pub const META_SYSTEM_CONFINED: &str = "flynn-system-confined";
 /// Metadata that keeps the scheduler from taking the last process of an app away: `"true"`.
 pub const META_SYSTEM_CRITICAL: &str = "flynn-system-critical";
 /// Meta of a system app: `"true"` while an update replaces its jobs. The scheduler starts and stops none of them.
@@ -30,6 +33,10 @@ pub const META_DATABASE_REMOVED: &str = "flynn-database-removed";
 pub const META_DEPLOY_BATCH_SIZE: &str = "flynn-deploy-batch-size";
 /// Metadata: how many inactive releases made by a push are kept, or `"false"`.
 pub const META_GC_MAX_INACTIVE: &str = "gc.max_inactive_slug_releases";
+/// Metadata of a pull request's preview: the ID of the app that it belongs to.
+pub const META_PREVIEW_OF: &str = "flynn-preview-of";
+/// Metadata of a preview: `"true"` if its code comes from a fork.
+pub const META_PREVIEW_FORK: &str = "flynn-preview-fork";
 /// The team that every cluster has. It owns the apps that were created without a team.
 pub const DEFAULT_TEAM: &str = "default";
 
@@ -74,6 +81,24 @@ impl App {
         if self.team.is_empty() { DEFAULT_TEAM } else { &self.team }
     }
 
+    /// The team that hosts know its jobs by. A preview has one of its own, with a name that no real team can have.
+    pub fn network_team(&self) -> String {
+        match self.id.as_ref().filter(|_| self.is_preview()) {
+            Some(id) => format!("preview.{id}"),
+            None => self.team_name().to_owned(),
+        }
+    }
+
+    /// Whether it is the preview of a pull request.
+    pub fn is_preview(&self) -> bool {
+        self.meta.contains_key(META_PREVIEW_OF)
+    }
+
+    /// Whether it runs the code of a fork, which must get no secrets.
+    pub fn is_fork_preview(&self) -> bool {
+        self.meta.contains_key(META_PREVIEW_FORK)
+    }
+
     /// Its current name, then its former ones.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.name).chain(&self.former_names).map(String::as_str)
@@ -87,6 +112,11 @@ impl App {
     /// Whether this is part of the platform itself.
     pub fn is_system(&self) -> bool {
         self.meta.get(META_SYSTEM_APP).is_some_and(|value| value == "true")
+    }
+
+    /// Whether it is part of the platform, but its jobs lack the rights of system jobs.
+    pub fn is_confined(&self) -> bool {
+        self.is_system() && self.meta.get(META_SYSTEM_CONFINED).is_some_and(|value| value == "true")
     }
 
     /// Whether the scheduler must not take its last process away.
@@ -103,6 +133,13 @@ impl App {
     pub fn is_updating(&self) -> bool {
         self.is_system() && self.meta.get(META_SYSTEM_UPDATING).is_some_and(|value| value == "true")
     }
+}
+
+/// The valid app name that is closest to a text. It is empty if the text has no letter or digit.
+pub fn valid_app_name(text: &str) -> String {
+    let lower = text.to_ascii_lowercase();
+    let words = lower.split(|letter: char| !letter.is_ascii_alphanumeric());
+    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")
 }
 
 /// A partial change of an app: what is `None` stays.

@@ -65,14 +65,22 @@ pub struct DeploymentRequests {
     pub total: u64,
     /// Responses with status 5xx, from the app or from a router.
     pub failed: u64,
+    /// Other requests without a complete response: their client gave up, the response broke off, or they were still
+    /// hanging at the end.
+    pub incomplete: u64,
 }
 
 impl DeploymentRequests {
     /// `4,120 requests during the deployment, 0 failed`; `None` without requests.
     pub fn sentence(&self) -> Option<String> {
         let noun = if self.total == 1 { "request" } else { "requests" };
-        let (total, failed) = (grouped(self.total), grouped(self.failed));
-        (self.total > 0).then(|| format!("{total} {noun} during the deployment, {failed} failed"))
+        let [total, failed, incomplete] = [self.total, self.failed, self.incomplete].map(grouped);
+        let problems = match (self.failed, self.incomplete) {
+            (_, 0) => format!("{failed} failed"),
+            (0, _) => format!("{incomplete} got no complete response"),
+            (_, _) => format!("{failed} failed, {incomplete} more got no complete response"),
+        };
+        (self.total > 0).then(|| format!("{total} {noun} during the deployment, {problems}"))
     }
 }
 
@@ -130,10 +138,17 @@ mod tests {
 
     #[test]
     fn requests_are_reported_unless_there_were_none() {
-        let sentence = |total, failed| DeploymentRequests { total, failed }.sentence();
+        let sentence =
+            |total, failed| DeploymentRequests { total, failed, incomplete: 0 }.sentence();
         assert_eq!(sentence(4120, 0).unwrap(), "4,120 requests during the deployment, 0 failed");
         assert_eq!(sentence(1, 1).unwrap(), "1 request during the deployment, 1 failed");
         assert_eq!(sentence(0, 0), None);
+        let hung = |failed| DeploymentRequests { total: 9, failed, incomplete: 3 }.sentence();
+        assert_eq!(
+            hung(0).unwrap(),
+            "9 requests during the deployment, 3 got no complete response"
+        );
+        assert!(hung(2).unwrap().ends_with(", 2 failed, 3 more got no complete response"));
         assert_eq!(grouped(1_002_003), "1,002,003");
     }
 }

@@ -16,7 +16,7 @@ pub const DRAIN_FORMATS: [&str; 5] = ["syslog", "logplex", "json", "loki", "otlp
 #[serde(default)]
 pub struct NewDrain {
     pub url: String,
-    /// One of [`DRAIN_FORMATS`]. The default is `syslog` or `logplex`, by the URL's scheme.
+    /// One of [`DRAIN_FORMATS`]. The default is `syslog`, `loki` or `logplex`, by the URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

@@ -228,6 +228,9 @@ pub struct NewJob {
     /// `NAME[:GROUP]` or numbers, in place of the image's user (ours).
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub user: String,
+    /// The seconds after which its host stops it (ours).
+    #[serde(skip_serializing_if = "absent")]
+    pub time_limit: Option<u32>,
     /// Deprecated: the end of `args`.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub cmd: Vec<String>,

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use host_api::{ContainerConfig, Job, META_TEAM, Mountspec, Profile, ResourceKind, VolumeBinding};
+use host_api::{
+    ContainerConfig, Job, META_CONFINED, META_TEAM, Mountspec, Profile, ResourceKind, VolumeBinding,
+};
 use kit_artifact::{Entrypoint, ImageManifest, Layer, entrypoint_for};
 use kit_ids::{AppId, JobId, ReleaseId};
 
@@ -128,11 +130,19 @@ impl<'a> JobBuilder<'a> {
         metadata.extend(self.metadata());
         metadata.insert(META_FORMATION.to_owned(), "true".to_owned());
         metadata.insert(META_TYPE.to_owned(), process_type.to_owned());
+        let partition = if self.app.is_confined() {
+            metadata.insert(META_CONFINED.to_owned(), "true".to_owned());
+            Partition::Background.as_str()
+        } else if self.app.is_system() {
+            Partition::System.as_str()
+        } else {
+            ""
+        };
         Ok(Job {
             mountspecs: self.mountspecs()?,
             metadata,
             resources: with_defaults(process.resources.clone()),
-            partition: if self.app.is_system() { "system".to_owned() } else { String::new() },
+            partition: partition.to_owned(),
             config,
             resurrect: process.resurrect,
             profiles: profiles(&process.profiles)?,
@@ -174,6 +184,8 @@ impl<'a> JobBuilder<'a> {
         let is_build = request.partition == Some(Partition::Background);
         let mut metadata = request.meta.clone();
         metadata.retain(|key, _| !is_platform_job_meta(key) || (is_build && is_build_meta(key)));
+        let limit = request.time_limit.map(|seconds| seconds.to_string());
+        metadata.extend(limit.map(|limit| (host_api::META_TIME_LIMIT.to_owned(), limit)));
         metadata.extend(self.metadata());
         Ok(Job {
             mountspecs: self.mountspecs()?,
@@ -217,14 +229,14 @@ impl<'a> JobBuilder<'a> {
     }
 
     fn metadata(&self) -> impl Iterator<Item = (String, String)> {
-        let team = Some(self.app.team_name()).filter(|team| *team != crate::DEFAULT_TEAM);
+        let team = Some(self.app.network_team()).filter(|team| team != crate::DEFAULT_TEAM);
         [
             (META_APP.to_owned(), self.app_id.to_string()),
             (META_APP_NAME.to_owned(), self.app.name.clone()),
             (META_RELEASE.to_owned(), self.release_id.to_string()),
         ]
         .into_iter()
-        .chain(team.map(|team| (META_TEAM.to_owned(), team.to_owned())))
+        .chain(team.map(|team| (META_TEAM.to_owned(), team)))
     }
 
     /// Image, release, process; what Flynn states wins always.

@@ -11,20 +11,30 @@ mod accounts;
 mod alert;
 mod app;
 mod app_info;
+mod app_status;
 mod artifact;
 mod audit;
 mod authorize;
 mod backup;
+mod blob_storage;
+mod build;
 mod client;
 mod cluster_key;
+mod dashboard;
 mod database;
+mod database_engine;
 mod deployment;
+mod doctor;
+mod domain;
 mod drain;
+pub mod env_file;
 mod event;
 mod exec;
+mod forge;
 mod formation;
 mod job;
 mod job_builder;
+mod limit_text;
 mod limits;
 mod log;
 mod maintenance;
@@ -34,11 +44,16 @@ mod process_settings;
 mod quota;
 mod release;
 mod resource;
+pub mod resource_variables;
 mod restart;
+mod schedule;
 mod service;
+mod ssh;
 mod transfer;
 pub mod tunnel;
+mod variable_name;
 mod volume;
+mod volume_name;
 mod wire;
 
 pub use accounts::{
@@ -54,28 +69,51 @@ pub use alert::{
 pub use app::{
     App, AppDeletion, AppDeletionEvent, AppGarbageCollection, AppGarbageCollectionEvent,
     AppRelease, AppUpdate, DEFAULT_TEAM, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED,
-    META_DEPLOY_BATCH_SIZE, META_GC_MAX_INACTIVE, META_PROVIDER, META_SYSTEM_APP,
-    META_SYSTEM_CRITICAL, META_SYSTEM_UPDATING, Strategy,
+    META_DEPLOY_BATCH_SIZE, META_GC_MAX_INACTIVE, META_PREVIEW_FORK, META_PREVIEW_OF,
+    META_PROVIDER, META_SYSTEM_APP, META_SYSTEM_CONFINED, META_SYSTEM_CRITICAL,
+    META_SYSTEM_UPDATING, Strategy, valid_app_name,
 };
 pub use app_info::{
     AppInfo, AppRename, DependentRoute, ProcessSummary, ResourceSummary, RouteSummary,
+};
+pub use app_status::{
+    AppProblem, AppState, AppStatus, AppStatusFilter, AppStatusList, ProblemKind,
 };
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
 pub use audit::{AuditEntry, AuditFilter, AuditVerification};
 pub use authorize::{Action, Authorization, AuthorizeRequest, Requester};
 pub use backup::{BackupStatus, ClusterBackup};
-pub use client::{Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream};
+pub use blob_storage::{BlobStorage, BlobStorageUpdate, BlobUsage};
+pub use build::{
+    Build, BuildClaim, BuildInput, BuildKind, BuildOutcome, BuildOutput, BuildReport, BuildState,
+    DeployKey, FetchedCommit, GitCredential, GitSource, MAX_BUILD_ARCHIVE, NewBuild,
+};
+pub use client::{
+    BuildOutputStream, Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream,
+};
 pub use cluster_key::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
+pub use dashboard::{
+    DASHBOARD_APP, DASHBOARD_URL_VARIABLE, Dashboard, FirstAdmin, REASON_ADMIN_EXISTS, SetupLink,
+};
 pub use database::{
     BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
     DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
 };
+pub use database_engine::DatabaseEngine;
 pub use deployment::{
     Deployment, DeploymentEvent, DeploymentRequests, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS,
 };
+pub use doctor::{ClusterHost, Diagnosis, Finding, HostState, Remedy, Severity};
+pub use domain::{ClusterCertificate, DomainMigration, DomainMigrationEvent, DomainStatus};
 pub use drain::{DRAIN_FORMATS, Drain, EgressNetwork, NewDrain, Sink};
 pub use event::{Event, EventFilter, EventType};
 pub use exec::{CopyDirection, NewCopy, NewExec};
+pub use forge::{
+    ConnectedForge, DeliveryOutcome, DisconnectedForge, ForgeAccess, ForgeDelivery, ForgeLink,
+    ForgeLinkUpdate, ForgeSetup, ForgeType, GitHubApp, GitHubAppCode, GitHubAppManifest,
+    GitHubRepository, MAX_WEBHOOK_BYTES, NewForgeLink, NewGitHubApp, Preview, PreviewApproval,
+    PreviewState,
+};
 pub use formation::{
     DeprecatedScale, ExpandedFormation, Formation, MAX_PROCESS_COUNT, ProcessCounts, ProcessTags,
     ScaleRequest, ScaleState,
@@ -87,6 +125,7 @@ pub use job_builder::{
     BuildJobError, JobBuilder, META_APP, META_APP_NAME, META_FORMATION, META_NAME, META_PREFIX,
     META_RELEASE, META_TYPE, is_platform_job_meta, reserved, with_defaults,
 };
+pub use limit_text::{Limit, LimitError, parse_limit};
 pub use limits::{LimitTooLow, limits_too_low};
 pub use log::{LogSearchEvent, RouterLog};
 pub use maintenance::{
@@ -102,14 +141,20 @@ pub use process_settings::{
 };
 pub use quota::{QuotaLimits, QuotaUsage, REASON_QUOTA_EXCEEDED, TeamQuota};
 pub use release::{
-    AUTHOR_HEADER, META_RELEASE_COMMAND, Port, ProcessType, Promotion, PromotionEvent, Release,
-    ReleaseDeletion, ReleaseDeletionEvent, VolumeReq, parse_release_number,
+    AUTHOR_HEADER, META_IMAGE, META_RELEASE_COMMAND, Port, ProcessType, Promotion, PromotionEvent,
+    Release, ReleaseDeletion, ReleaseDeletionEvent, SLUG_INIT, VolumeReq, parse_release_number,
 };
 pub use resource::{CopyRequest, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq};
 pub use restart::{Restart, RestartRequest, RestartStep};
+pub use schedule::{
+    Concurrency, META_CRON, NewRun, NewSchedule, Run, RunState, Schedule, short_id,
+};
 pub use service::{free_service_name, service_name, taken_service};
+pub use ssh::{NewSshKey, SSH_PORT, SSH_SERVICE, SshKey, SshLogin, SshSecret, SshServer};
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
+pub use variable_name::check_variable_name;
 pub use volume::{ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
+pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 
 pub use access::Role;
 pub use appliance_api::provider::{
@@ -117,7 +162,8 @@ pub use appliance_api::provider::{
 };
 pub use appliance_api::transfer::{Event as TransferEvent, Transfer};
 pub use host_api::{
-    Device, HealthCheck, LogLine, Mount, Nanoseconds, Profile, Resources, Service, Timestamp,
+    Capacity, Device, HealthCheck, LogLine, Mount, Nanoseconds, Profile, ResourceKind, Resources,
+    Service, Timestamp,
 };
 pub use kit_artifact::{
     DEFAULT_ENTRYPOINT, Entrypoint as ImageEntrypoint, ImageManifest, LAYER_TYPE,
@@ -129,6 +175,6 @@ pub use logaggregator_api::{
     RequestCounts, Series as MetricsSeries,
 };
 pub use router_api::{
-    AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, ManagedCertificate, Network,
-    Route, RouteKind, normal_path,
+    AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, MAX_FORMER_DOMAINS,
+    ManagedCertificate, Network, PrivateKeyPem, Route, RouteKind, normal_path,
 };

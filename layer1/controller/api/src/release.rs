@@ -54,7 +54,19 @@ pub const AUTHOR_HEADER: &str = "flynn-author";
 /// Metadata of releases: the release command in `app.json`, which applies if there is no process type `release`.
 pub const META_RELEASE_COMMAND: &str = "git.release_command";
 
+/// Metadata of a release: the container image that it runs.
+pub const META_IMAGE: &str = "image";
+/// The entry point of slugs. It loads the buildpack's profile before it runs a command.
+pub const SLUG_INIT: &str = "/runner/init";
+
 impl Release {
+    /// Whether a buildpack built it, as opposed to a Dockerfile or an uploaded image.
+    pub fn is_slug(&self) -> bool {
+        let meta = |key: &str| self.meta.get(key);
+        let is_pushed = meta("git").is_some_and(|git| git == "true");
+        meta("slugrunner.stack").is_some() || (is_pushed && meta(META_IMAGE).is_none())
+    }
+
     /// The number in the form `v12`, or the ID if the release has no number.
     pub fn label(&self) -> String {
         match (self.number, &self.id) {

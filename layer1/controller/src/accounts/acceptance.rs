@@ -1,7 +1,10 @@
 //! Accepts invitations and password resets. The code in the body is the caller's only credential.
 
 use access::{AppRef, Rights, Role, Scope};
+use axum::response::{IntoResponse as _, Response};
 use controller_api::{InvitationAcceptance, InvitationCode, InvitationDetails, IssuedToken};
+use http::StatusCode;
+use http::header::LOCATION;
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
 use serde_json::Value;
@@ -20,11 +23,17 @@ use crate::{audit, auth, store};
 /// How many accounts the admins of teams and apps can create.
 const MAX_UNVERIFIED_USERS: i64 = 10_000;
 
-/// `GET /invite`: what a browser shows for a link.
-pub(crate) async fn page() -> &'static str {
-    "This link is an invitation to a Flynn cluster, or resets your password there.\n\
+const INSTRUCTIONS: &str = "This link is an invitation to a Flynn cluster, or resets your password there.\n\
      Install the flynn command and run it with the complete link, in quotes:\n\n    \
-     flynn login 'LINK'\n"
+     flynn login 'LINK'\n";
+
+/// `GET /invite`: a link with the controller's URL in a browser, which keeps the fragment when it is redirected.
+pub(crate) async fn page(controller: Controller) -> Result<Response> {
+    let dashboard = store::dashboard::url(&controller.client().await?).await?;
+    Ok(match dashboard {
+        Some(url) => (StatusCode::FOUND, [(LOCATION, format!("{url}/invite"))]).into_response(),
+        None => INSTRUCTIONS.into_response(),
+    })
 }
 
 /// `POST /invite/inspect`
@@ -115,6 +124,7 @@ async fn set_password(
     }
     let account = store::users::create_or_reset(change, email, hash, origin).await?;
     store::tokens::delete_of_user(change, &account.id).await?;
+    store::ssh_keys::delete_of_user(change, &account.id).await?;
     store::invitations::delete_issued_by(change, &account.id).await?;
     Counters::new(email, address, true).clear(change.tx()).await?;
     Ok(account)

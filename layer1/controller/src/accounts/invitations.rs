@@ -97,10 +97,12 @@ async fn issue(
         return Err(ApiError::conflict(text).into());
     }
     audit::note("invitation", &invitation.id);
+    let dashboard = store::dashboard::url(change.tx()).await?;
     change.commit().await?;
-    // Browsers do not send the fragment, so the code reaches no access log.
     let domain = controller.config().default_route_domain.as_ref();
-    let url = domain.map(|domain| format!("https://controller.{domain}/invite#{code}"));
+    let origin = dashboard.or(domain.map(|domain| format!("https://controller.{domain}")));
+    // Browsers do not send the fragment, so the code reaches no access log.
+    let url = origin.map(|origin| format!("{origin}/invite#{code}"));
     Ok(Json(IssuedInvitation { invitation, code, url }))
 }
 

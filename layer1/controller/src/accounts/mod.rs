@@ -16,6 +16,7 @@ pub(crate) mod invitations;
 mod password;
 mod scope;
 pub(crate) mod sessions;
+pub(crate) mod setup;
 pub(crate) mod teams;
 pub(crate) mod tokens;
 mod totp;

@@ -73,6 +73,12 @@ impl Destination {
             if !["https", smtp::STARTTLS, smtp::TLS].contains(&url.scheme()) {
                 return Err(Error::field("ca", "requires a URL that uses TLS"));
             }
+            if ca.as_ref().is_some_and(|ca| ca.contains("PRIVATE KEY")) {
+                return Err(Error::field(
+                    "ca",
+                    "contains a private key: give only the certificate",
+                ));
+            }
             Tls::new(ca.as_deref()).map_err(|error| egress::refusal("ca", &error))?;
         }
         let destination = Self { kind, url, from, to, ca };
@@ -168,6 +174,7 @@ mod tests {
             (json!({"url": "secret"}), "invalid URL"),
             (json!({"url": "https://h.test", "type": "email"}), "does not match"),
             (json!({"url": "https://h.test", "ca": "text"}), "cannot verify"),
+            (json!({"url": "https://h.test", "ca": "BEGIN PRIVATE KEY"}), "a private key"),
             (json!({"url": "https://h.test", "channel": "x"}), "unknown field"),
             (json!({"url": "smtp://h.test"}), "1 to 10 addresses"),
             (mail("https://h.test", "o@b.test"), "require an SMTP URL"),

@@ -31,6 +31,7 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
         processes: known(alert_facts::processes(&db).await),
         deployments: known(alert_facts::failed_deployments(&db).await),
         certificates: known(alert_facts::certificates(&db).await),
+        bad_runs: known(crate::store::schedules::alert_facts(&db).await),
         ..Facts::default()
     };
     let mut apps = BTreeMap::new();

@@ -18,7 +18,7 @@ use chrono::Utc;
 use controller_api::{Alert, AlertChannel, AlertMessage, AlertStatus, Timestamp};
 use discoverd_api::Client as Discoverd;
 use kit_egress::Egress;
-use kit_http::{ApiError, Json};
+use kit_http::{ApiError, Json, Query};
 use kit_pg::{GenericClient, Pool};
 use kit_tasks::Tasks;
 use serde::Deserialize;
@@ -26,6 +26,7 @@ use serde_json::Value;
 use tokio::sync::Notify;
 
 pub(crate) use self::destination::Destination;
+use crate::drains::Listing;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::alert_channels::{self, Stored};
@@ -88,9 +89,13 @@ pub(crate) async fn list(
 pub(crate) async fn channels(
     controller: Controller,
     Path(target): Path<Target>,
+    Query(listing): Query<Listing>,
 ) -> Result<Json<Vec<AlertChannel>>> {
     let client = controller.client().await?;
-    let channels = alert_channels::list(&client, target.app_id(&client).await?.as_deref()).await?;
+    let channels = match target.app_id(&client).await? {
+        None if listing.with_apps => alert_channels::list_all(&client).await?,
+        app => alert_channels::list(&client, app.as_deref()).await?,
+    };
     Ok(Json(channels.into_iter().map(|stored| stored.channel).collect()))
 }
 
@@ -157,6 +162,9 @@ pub(crate) async fn test(controller: Controller, Path(target): Path<Target>) -> 
     let change = Change::begin(&mut client).await?;
     alert_channels::record_attempt(&change, &channel.id, error.as_deref()).await?;
     audit::note("delivered", error.is_none());
+    if error.is_some() {
+        audit::set_failed();
+    }
     change.commit().await?;
     let failed = |error| ApiError::conflict(format!("cannot send the test message: {error}"));
     error.map_or(Ok(()), |error| Err(failed(error).into()))

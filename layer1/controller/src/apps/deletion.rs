@@ -33,7 +33,7 @@ pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> R
     controller.finish("delete app", work).await
 }
 
-async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()> {
+pub(crate) async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()> {
     stop_all(controller, id).await?;
     let mut deleted_routes = routes::delete_all_of(controller, id).await?;
     let deleted_resources = resources::delete_all_of(controller, id).await?;

@@ -4,6 +4,7 @@ pub(crate) mod deletion;
 pub(crate) mod info;
 mod names;
 pub(crate) mod rename;
+pub(crate) mod status;
 mod team;
 
 use std::collections::BTreeMap;
@@ -49,17 +50,28 @@ pub(crate) async fn create(
     fill_in(&mut app, &client).await?;
     audit::note("team", app.team_name());
     let mut change = Change::begin(&mut client).await?;
-    let name = app.name.clone();
-    let app = store::apps::insert(&change, app).await.map_err(hide_owner(&caller, &name))?;
-    namespace::check_app_name(&change, &caller, &app).await?;
-    routes::check_default_domain(&controller, change.tx(), &caller, &app).await?;
-    change.announce(app.id.as_ref(), EventType::App, store::apps::id(&app)?, Op::Create, &app)?;
-    crate::quotas::check_new_app(&change, &app).await?;
+    let app = insert(&controller, &mut change, &caller, app).await?;
     change.commit().await?;
     // The route takes a connection of its own; two at a time could starve the pool.
     drop(client);
     add_default_route(&controller, &app).await;
     Ok(Json(app))
+}
+
+/// Stores a new app, unless its name or its team's quota forbids it.
+pub(crate) async fn insert(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: App,
+) -> Result<App> {
+    let name = app.name.clone();
+    let app = store::apps::insert(change, app).await.map_err(hide_owner(caller, &name))?;
+    namespace::check_app_name(change, caller, &app).await?;
+    routes::check_default_domain(controller, change.tx(), caller, &app).await?;
+    change.announce(app.id.as_ref(), EventType::App, store::apps::id(&app)?, Op::Create, &app)?;
+    crate::quotas::check_new_app(change, &app).await?;
+    Ok(app)
 }
 
 /// `GET /apps`
@@ -107,7 +119,7 @@ fn hide_owner<'a>(caller: &'a Caller, name: &'a str) -> impl FnOnce(Error) -> Er
     }
 }
 
-async fn fill_in(app: &mut App, db: &impl GenericClient) -> Result<()> {
+pub(crate) async fn fill_in(app: &mut App, db: &impl GenericClient) -> Result<()> {
     if app.name.is_empty() {
         app.name = names::unused(db).await?;
     }

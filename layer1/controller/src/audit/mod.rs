@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 pub(crate) use self::recorder::{
     Recorder, committed, in_request, note, pending_entry, record_read, set_action, set_actor,
-    set_app, set_app_id,
+    set_app, set_app_id, set_failed,
 };
 use crate::auth::Caller;
 use crate::error::{Error, Result};

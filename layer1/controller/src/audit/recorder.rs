@@ -52,6 +52,8 @@ struct State {
     /// Notes that no entry contains yet.
     notes: Map<String, Value>,
     is_recorded: bool,
+    /// Whether the handler has reported a failure, which its change records.
+    has_failed: bool,
     has_responded: bool,
 }
 
@@ -97,6 +99,14 @@ pub(crate) fn set_action(action: &'static str) {
     }
 }
 
+/// Makes the entry of the next change the request's only one, with the outcome `failed`. For a handler that stores
+/// its failure and then responds with a client error.
+pub(crate) fn set_failed() {
+    if let Some(recorder) = current() {
+        recorder.0.state.lock().has_failed = true;
+    }
+}
+
 /// Records a request that only reads, such as a dump. Nothing may be sent if this fails.
 pub(crate) async fn record_read(_: &Controller) -> Result<()> {
     let Some(recorder) = current() else { return Ok(()) };
@@ -111,11 +121,12 @@ pub(crate) fn in_request<F: Future>(work: F) -> impl Future<Output = F::Output> 
 /// The entry that a change must include in its transaction. `app` is the one that its events are about.
 pub(crate) fn pending_entry(app: Option<AppId>) -> Option<NewEntry> {
     let recorder = current().filter(Recorder::is_change)?;
-    let is_due = {
+    let (is_due, has_failed) = {
         let state = recorder.0.state.lock();
-        !state.is_recorded || !state.notes.is_empty()
+        (!state.is_recorded || !state.notes.is_empty(), state.has_failed)
     };
-    let entry = recorder.entry("succeeded").filter(|_| is_due)?;
+    let entry =
+        recorder.entry(if has_failed { "failed" } else { "succeeded" }).filter(|_| is_due)?;
     Some(NewEntry { app_id: entry.app_id.or(app), ..entry })
 }
 
@@ -243,7 +254,7 @@ fn outcome(status: StatusCode, state: &State) -> Option<&'static str> {
     match status.as_u16() {
         ..400 => (!state.is_recorded || !state.notes.is_empty()).then_some("succeeded"),
         401 | 403 => Some("refused"),
-        400..500 => state.is_recorded.then_some("failed"),
+        400..500 => (state.is_recorded && !state.has_failed).then_some("failed"),
         500.. => Some("failed"),
     }
 }
@@ -254,6 +265,10 @@ fn is_routine(method: &Method, route: &str, caller: &Caller) -> bool {
         ("POST", "/authorize") => true,
         ("PUT", "/apps/{app}/jobs/{id}" | "/volumes/{id}") | ("POST", "/scheduler-turns") => {
             caller.token().is_none()
+        }
+        ("POST", "/build-claims" | "/ssh/logins" | "/ssh/logouts")
+        | ("PUT", "/build-claims/{id}") => {
+            matches!(caller.identity, Identity::Component(_))
         }
         ("PUT", "/apps/{app}/scale/{release}") => matches!(caller.identity, Identity::Component(_)),
         _ => false,

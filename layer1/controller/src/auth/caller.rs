@@ -43,6 +43,8 @@ pub(crate) struct Token {
     /// None for a token that was created with a key.
     pub(crate) user: Option<User>,
     pub(crate) expires_at: Option<DateTime<Utc>>,
+    /// On whose behalf a component uses it, if it was delegated.
+    pub(crate) principal: Option<super::Principal>,
 }
 
 #[derive(Clone, Debug)]
@@ -83,6 +85,7 @@ impl Caller {
             Identity::ClusterKey => "cluster key".to_owned(),
             Identity::Component(name) => name.clone(),
             Identity::Build(_) => "build".to_owned(),
+            Identity::Token(token) if token.principal.is_some() => token.name.clone(),
             Identity::Token(token) => match &token.user {
                 Some(user) if token.is_session => user.email.clone(),
                 Some(user) => format!("{} (token {})", user.email, token.name),

@@ -5,6 +5,7 @@
 mod caller;
 mod guard;
 mod keys;
+mod principal;
 mod revocation;
 
 use axum::response::{IntoResponse, Response};
@@ -16,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::caller::{Caller, Identity, Token, User, Visible};
 pub(crate) use self::guard::{Guarded, Rule, authorized_app, guard};
+pub(crate) use self::principal::Principal;
 pub(crate) use self::revocation::{ACCESS, AccessChanges};
 use crate::error::{Error, Result};
 use crate::state::Controller;

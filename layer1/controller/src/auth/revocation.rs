@@ -72,6 +72,11 @@ impl Watch {
         Self { headers, changes: controller.access_changes().0.subscribe(), apps: Arc::default() }
     }
 
+    /// For a caller without a request, which nothing checks again.
+    pub(super) fn detached() -> Self {
+        Self { headers: HeaderMap::new(), changes: watch::channel(()).1, apps: Arc::default() }
+    }
+
     pub(super) fn depend_on(&self, app: &AppId, role: Role) {
         self.apps.lock().insert(app.clone(), role);
     }
@@ -143,6 +148,7 @@ impl Caller {
 
     fn is_revocable(&self) -> bool {
         matches!(self.identity, Identity::Token(_) | Identity::ClusterKey)
+            && !self.watch.headers.is_empty()
     }
 
     fn expires_at(&self) -> Option<DateTime<Utc>> {

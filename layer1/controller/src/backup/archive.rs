@@ -23,7 +23,7 @@ use crate::store;
 pub(super) const DATABASE: &str = "postgres";
 /// The longest list of databases that is read.
 const MAX_LIST: usize = 16 << 20;
-/// The width of the length that precedes the blob store's dump.
+/// The width of the lengths in the blob store's dump.
 const LENGTH_DIGITS: usize = 20;
 
 /// Why a backup failed.
@@ -46,7 +46,7 @@ pub(super) enum ArchiveError {
 /// What a finished backup has and lacks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summary {
-    /// A message for each app database or volume that could not be read.
+    /// A message for each app database, volume or bucket that could not be read.
     pub(super) failures: Vec<String>,
     /// A message for each provider whose data is not included.
     pub(super) warnings: Vec<String>,
@@ -123,9 +123,11 @@ impl Archive {
         let mut job = self.start("the controller's database", &["database", records]).await?;
         job.copy(&database_entry(records), usize::MAX, &mut writer, outlet).await?;
         listed.add_current(controller).await?;
-        self.add_blobstore(blobs, &mut writer, outlet).await?;
-        let (mut saved, failures) =
+        let in_bucket = self.add_blobstore(blobs, &mut writer, outlet).await?;
+        let missing = super::bucket::write(controller, &in_bucket, &mut writer, outlet).await?;
+        let (mut saved, mut failures) =
             self.add_app_databases([records, blobs], &mut writer, outlet).await?;
+        failures.extend(missing);
         saved.extend([records, blobs].map(str::to_owned));
         let mut summary = Summary { failures, ..Summary::default() };
         super::resources::write(controller, listed, &saved, &mut writer, outlet, &mut summary)
@@ -141,17 +143,20 @@ impl Archive {
         DumpJob::start(&self.client, release, what, args, self.idle_timeout).await
     }
 
+    /// Returns the IDs of the files whose contents are in a bucket.
     async fn add_blobstore(
         &self,
         database: &str,
         writer: &mut Writer<Vec<u8>>,
         outlet: &mut Outlet,
-    ) -> Result<(), ArchiveError> {
+    ) -> Result<Vec<u8>, ArchiveError> {
         let mut job = self.start("stored files", &["blobstore", database]).await?;
-        let length = job.read(LENGTH_DIGITS).await?;
-        let length = String::from_utf8_lossy(&length).parse().map_err(io::Error::other)?;
+        let length = read_length(&mut job).await?;
+        let in_bucket = hex::decode(job.read(length).await?).map_err(io::Error::other)?;
+        let length = read_length(&mut job).await?;
         job.copy(&database_entry(database), length, writer, outlet).await?;
-        job.copy("blobs.pgcopy", usize::MAX, writer, outlet).await
+        job.copy("blobs.pgcopy", usize::MAX, writer, outlet).await?;
+        Ok(in_bucket)
     }
 
     /// Adds the roles, the databases other than `platform`, and their list. A dump that fails does not stop the others.
@@ -193,6 +198,11 @@ impl Archive {
         let list = self.start("the list of databases", &["list"]).await?.read(MAX_LIST).await?;
         Ok(serde_json::from_slice(&list).map_err(io::Error::from)?)
     }
+}
+
+async fn read_length(job: &mut DumpJob) -> Result<usize, ArchiveError> {
+    let digits = job.read(LENGTH_DIGITS).await?;
+    Ok(String::from_utf8_lossy(&digits).parse().map_err(io::Error::other)?)
 }
 
 async fn apps(client: &Client) -> Result<BTreeMap<String, PlatformApp>, ClientError> {

@@ -25,11 +25,20 @@ database)
   dump
   ;;
 blobstore)
-  # The names and the contents of files must come from one snapshot, which this session holds. The output is the length
-  # of the dump in 20 digits, the dump, and the contents.
+  # The names and the contents of files must come from one snapshot, which this session holds. The output is the IDs of
+  # the files in buckets and the dump, each after its length in 20 digits, and then the contents in the database.
   coproc psql -qAtX -v ON_ERROR_STOP=1
   echo 'BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT pg_export_snapshot();' >&"${COPROC[1]}"
   read -r snapshot <&"${COPROC[0]}"
+  ids=$(
+    psql -qAtX -v ON_ERROR_STOP=1 -v "snapshot=$snapshot" <<'SQL'
+BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
+SET TRANSACTION SNAPSHOT :'snapshot';
+SELECT string_agg(replace(file_id::text, '-', ''), '') FROM public.files
+WHERE backend = 's3' AND name NOT LIKE '%-cache.tgz';
+SQL
+  )
+  printf '%020d%s' "${#ids}" "$ids"
   file=$(mktemp)
   dump --snapshot="$snapshot" --exclude-table-data=public.file_chunks >"$file"
   printf '%020d' "$(stat -c %s "$file")"
@@ -41,7 +50,8 @@ SET TRANSACTION SNAPSHOT :'snapshot';
 COPY (
   SELECT file_id, at, data, written_at FROM public.file_chunks
   -- Builds recreate their caches.
-  WHERE EXISTS (SELECT 1 FROM public.files WHERE files.file_id = file_chunks.file_id AND name NOT LIKE '%-cache.tgz')
+  WHERE EXISTS (SELECT 1 FROM public.files WHERE files.file_id = file_chunks.file_id AND name NOT LIKE '%-cache.tgz'
+    AND backend <> 's3')
 ) TO STDOUT (FORMAT binary);
 SQL
   ;;

@@ -2,6 +2,7 @@
 //! the result, because a client sees a failure only as a truncated tar.
 
 mod archive;
+mod bucket;
 mod dump_job;
 mod resources;
 mod volumes;

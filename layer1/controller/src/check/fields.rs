@@ -214,6 +214,7 @@ fn restricted_in_job(job: &NewJob, release: &Release) -> Option<String> {
         disable_log: _,
         data: _,
         user: _,
+        time_limit: _,
     } = job;
     if let Some(partition) = partition.filter(|partition| *partition != Partition::User) {
         return Some(format!("the partition {partition}"));

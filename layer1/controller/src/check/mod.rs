@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 pub(crate) use body::{Body, object, read};
 
 /// The longest name of a new app. Its service is called `NAME-web`, and a name in DNS has 63 characters.
-const MAX_APP_NAME: usize = 63 - "-web".len();
+pub(crate) const MAX_APP_NAME: usize = 63 - "-web".len();
 
 /// The field, if present, has one of these values.
 pub(crate) fn one_of(body: &Body, field: &str, allowed: &[&str]) -> Result<()> {

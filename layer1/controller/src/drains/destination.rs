@@ -20,7 +20,12 @@ pub(super) fn of_drain(body: Value) -> Result<Destination> {
     let NewDrain { url, format, headers, ca } = check::read(body)?;
     let url = parse_url(&url)?;
     let is_syslog = url.scheme().starts_with(SYSLOG);
-    let default = if is_syslog { SYSLOG } else { "logplex" };
+    let default = match url.path_and_query().path() {
+        _ if is_syslog => SYSLOG,
+        // Loki would reject every batch of another format, and the lines would be dropped.
+        path if path.trim_end_matches('/').ends_with("/loki/api/v1/push") => "loki",
+        _ => "logplex",
+    };
     let format = format.filter(|format| !format.is_empty()).unwrap_or_else(|| default.to_owned());
     if is_syslog != (format == SYSLOG) {
         let schemes = if is_syslog { "https or http" } else { "syslog or syslog+tls" };

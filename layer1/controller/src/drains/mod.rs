@@ -7,8 +7,9 @@ pub(crate) mod sinks;
 
 use axum::extract::Path;
 use controller_api::{Drain, EventType};
-use kit_http::{ApiError, Json};
+use kit_http::{ApiError, Json, Query};
 use kit_ids::AppId;
+use serde::Deserialize;
 use serde_json::Value;
 
 pub(crate) use self::distribution::{Distribution, keep_distributing};
@@ -23,18 +24,32 @@ const MAX_OF_ALL_APPS: usize = 10;
 /// With the size limit of each, this keeps the set of all drains within what a host accepts.
 const MAX_TOTAL: i64 = 1000;
 
+/// The query of a list of the cluster's drains or alert channels.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Listing {
+    /// Whether those of single apps are included.
+    #[serde(default)]
+    pub(crate) with_apps: bool,
+}
+
 /// `GET /apps/A/drains`
 pub(crate) async fn list_of_app(
     controller: Controller,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<Drain>>> {
     let app = store::apps::find_id(&controller.client().await?, &app).await?;
-    list(&controller, Some(&app)).await.map(Json)
+    let stored = store::drains::of_app(&controller.client().await?, Some(&app)).await?;
+    Ok(Json(with_status(&controller, &stored).await))
 }
 
 /// `GET /drains`
-pub(crate) async fn list_of_cluster(controller: Controller) -> Result<Json<Vec<Drain>>> {
-    list(&controller, None).await.map(Json)
+pub(crate) async fn list_of_cluster(
+    controller: Controller,
+    Query(listing): Query<Listing>,
+) -> Result<Json<Vec<Drain>>> {
+    let mut stored = store::drains::list(&controller.client().await?).await?;
+    stored.retain(|drain| listing.with_apps || drain.app.is_none());
+    Ok(Json(with_status(&controller, &stored).await))
 }
 
 /// `POST /apps/A/drains`
@@ -72,11 +87,10 @@ pub(crate) async fn delete_of_cluster(
     Ok(Json(shown(&remove(&controller, None, &id).await?)))
 }
 
-async fn list(controller: &Controller, app: Option<&AppId>) -> Result<Vec<Drain>> {
-    let stored = store::drains::of_app(&controller.client().await?, app).await?;
+async fn with_status(controller: &Controller, stored: &[StoredDrain]) -> Vec<Drain> {
     let mut drains: Vec<Drain> = stored.iter().map(shown).collect();
     distribution::add_status(controller, &mut drains).await;
-    Ok(drains)
+    drains
 }
 
 async fn create(controller: &Controller, app: Option<&AppId>, body: Value) -> Result<Drain> {

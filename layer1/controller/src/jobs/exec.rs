@@ -26,7 +26,7 @@ use crate::volumes::files::find_host;
 use crate::{audit, releases, store};
 
 /// The entry point of slugs. It loads the buildpack's profile before it runs a command.
-pub(super) const SLUG_INIT: &str = "/runner/init";
+pub(crate) const SLUG_INIT: &str = "/runner/init";
 /// How long a copy waits for a volume's last job to exit: longer than open requests and the exit may take by default.
 const VOLUME_WAIT: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

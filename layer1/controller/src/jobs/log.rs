@@ -75,7 +75,7 @@ fn query(pairs: &[(String, String)]) -> Result<String> {
         "stream_types={}",
         encode_component(last(pairs, "stream_types").unwrap_or(STREAMS))
     );
-    for name in ["follow", "job_id", "process_type", "source"] {
+    for name in ["follow", "job_id", "overflow", "process_type", "source"] {
         // An empty process type selects processes without a type; other empty parameters are ignored.
         if let Some(value) =
             last(pairs, name).filter(|value| name == "process_type" || !value.is_empty())

@@ -127,7 +127,7 @@ pub(crate) async fn list_active(controller: Controller, caller: Caller) -> Resul
 }
 
 /// Adds a command's name to the request's audit entry. Arguments and assignments of variables can be secrets.
-fn note_command(args: &[String]) {
+pub(crate) fn note_command(args: &[String]) {
     let program = args.iter().find(|arg| *arg != exec::SLUG_INIT);
     let name = program.and_then(|program| program.split_whitespace().next());
     if let Some(name) = name.filter(|name| !name.contains('=')) {

@@ -69,13 +69,14 @@ async fn place(
         };
         let job = spec.build(JobId::random(id), attach)?;
         let reservation =
-            quotas::reserve_job(controller, &spec.app, &spec.release, &spec.request, &job).await?;
+            quotas::reserve_job(controller.pool(), &spec.app, &spec.release, &spec.request, &job)
+                .await?;
         match start(host, job, spec, attach).await {
             Ok(started) => return Ok(started),
             Err(NotStarted::Failed(error)) => return Err(error),
             Err(NotStarted::Refused(error)) => {
                 tracing::info!(app = %spec.app.name, host = %id, ?error, "host refused a job");
-                quotas::cancel_job(controller, reservation).await;
+                quotas::cancel_job(controller.pool(), reservation).await;
                 candidates.remove(id);
                 refusal = Some(error);
             }
@@ -110,15 +111,15 @@ async fn start(
 }
 
 /// Everything a job is built from.
-struct JobSpec {
-    app: App,
-    release: Release,
-    artifacts: Vec<Artifact>,
-    request: NewJob,
+pub(crate) struct JobSpec {
+    pub(crate) app: App,
+    pub(crate) release: Release,
+    pub(crate) artifacts: Vec<Artifact>,
+    pub(crate) request: NewJob,
 }
 
 impl JobSpec {
-    async fn find(
+    pub(crate) async fn find(
         controller: &Controller,
         caller: &Caller,
         app: &str,
@@ -160,7 +161,7 @@ impl JobSpec {
         Ok(releases::image_only(release))
     }
 
-    async fn artifacts(
+    pub(crate) async fn artifacts(
         db: &impl GenericClient,
         request: &NewJob,
         release: &str,
@@ -180,7 +181,7 @@ impl JobSpec {
     }
 
     /// The resources that the job needs, in the form of `placement`.
-    fn process(&self) -> Result<placement::Process> {
+    pub(crate) fn process(&self) -> Result<placement::Process> {
         let any: kit_ids::HostId = "any".parse().map_err(|error| Error::internal(&error))?;
         let (memory, cpu) =
             controller_api::reserved(&self.build(JobId::random(&any), false)?.resources);
@@ -188,7 +189,7 @@ impl JobSpec {
         Ok(placement::Process { reservation, ..placement::Process::default() })
     }
 
-    fn build(&self, id: JobId, attached: bool) -> Result<host_api::Job> {
+    pub(crate) fn build(&self, id: JobId, attached: bool) -> Result<host_api::Job> {
         let built = JobBuilder::new(&self.app, &self.release, &self.artifacts)
             .and_then(|builder| builder.one_off_job(id, &self.request, attached));
         built.map_err(|error| Error::invalid(error.to_string()))
@@ -199,12 +200,15 @@ fn missing_artifact(id: &ArtifactId) -> Error {
     Error::field("artifacts", format!("{id} does not exist"))
 }
 
-fn read(body: Value) -> Result<NewJob> {
+pub(crate) fn read(body: Value) -> Result<NewJob> {
     let body = check::object(body)?;
     check::required(&body, "release")?;
     let partitions = check::names(Partition::ALL, Partition::as_str);
     check::one_of(&body, "partition", &partitions)?;
-    check::read(body)
+    let request: NewJob = check::read(body)?;
+    timetable::check_limits(request.time_limit, 0)
+        .map_err(|error| Error::invalid(error.to_string()))?;
+    Ok(request)
 }
 
 fn detached(job: &host_api::Job, spec: &JobSpec) -> Result<Response> {

@@ -75,8 +75,8 @@ impl Encoder {
         batches
     }
 
-    /// Call it when the receiver has accepted a batch, before the next call of [`Self::batches`].
-    pub(super) fn accept(&mut self, batch: &Batch) {
+    /// Call it when the receiver has accepted a batch or rejected it for good, before the next call of [`Self::batches`].
+    pub(super) fn advance(&mut self, batch: &Batch) {
         for series in &batch.deltas {
             if let Some(baseline) = self.baselines.get_mut(series) {
                 (baseline.sample, baseline.since) = (baseline.latest.clone(), baseline.seen_at);

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use controller_api::MetricsPushSettings;
+use http::StatusCode;
 use kit_egress::{Egress, HttpClient};
 
 use super::otlp::{Encoder, rejected_points};
@@ -98,17 +99,31 @@ impl Pusher {
         let samples = gather::gather(&readings, &Visible::ALL, now);
         let nanos = now.timestamp_nanos_opt().unwrap_or_default();
         let cluster = controller.config().default_route_domain.as_deref().unwrap_or("flynn");
-        let (mut sent, mut rejected) = (0, 0_u64);
+        let (mut sent, mut rejected, mut refusal) = (0, 0_u64, None);
         for batch in self.encoder.batches(&samples, settings.temporality, nanos) {
             let request = batch.request(cluster, settings.temporality);
-            let response = client.post("application/json", request).await?;
-            // OTLP forbids repeating a request that was partly accepted.
-            self.encoder.accept(&batch);
+            match client.post("application/json", request).await {
+                Ok(response) => rejected = rejected.saturating_add(rejected_points(&response)),
+                Err(error) if error.status().is_some_and(is_final) => refusal = Some(error),
+                Err(error) => return Err(error.into()),
+            }
+            // OTLP forbids repeating a request that was partly accepted, or rejected as bad data.
+            self.encoder.advance(&batch);
             sent += batch.points();
-            rejected = rejected.saturating_add(rejected_points(&response));
         }
-        if rejected > 0 { Err(PushError::Rejected { rejected, sent }) } else { Ok(sent) }
+        match refusal {
+            Some(error) => Err(error.into()),
+            None if rejected > 0 => Err(PushError::Rejected { rejected, sent }),
+            None => Ok(sent),
+        }
     }
+}
+
+/// Whether the receiver objects to the request's points. Sending them again would fail again, and block the requests
+/// after it.
+fn is_final(status: StatusCode) -> bool {
+    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
+        .contains(&status)
 }
 
 /// Fails for invalid settings.

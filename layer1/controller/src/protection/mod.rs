@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use controller_api::{
     App, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED, META_PROVIDER, META_SYSTEM_APP,
-    META_SYSTEM_CRITICAL, Strategy,
+    META_SYSTEM_CONFINED, META_SYSTEM_CRITICAL, Strategy,
 };
 
 use crate::error::{Error, Result};
@@ -37,6 +37,10 @@ const COMPONENTS: &[(&str, &[&str])] = &[
 fn required_types(app: &App) -> Option<Vec<&str>> {
     if !app.is_system() || is_removed_resource(app) {
         return None;
+    }
+    // An operator may turn the dashboard off.
+    if app.is_confined() {
+        return Some(Vec::new());
     }
     if let Some((_, types)) = COMPONENTS.iter().find(|(name, _)| *name == app.name) {
         return Some(types.to_vec());
@@ -88,9 +92,14 @@ pub(crate) fn check_app_update(
         return Ok(());
     }
     let name = &app.name;
-    for key in
-        [META_SYSTEM_APP, META_SYSTEM_CRITICAL, META_PROVIDER, META_DATABASE, META_DATABASE_OF]
-    {
+    for key in [
+        META_SYSTEM_APP,
+        META_SYSTEM_CONFINED,
+        META_SYSTEM_CRITICAL,
+        META_PROVIDER,
+        META_DATABASE,
+        META_DATABASE_OF,
+    ] {
         let Some(value) = app.meta.get(key).filter(|value| *value != "false") else { continue };
         if meta.is_some_and(|meta| meta.get(key) != Some(value)) {
             return Err(Error::invalid(format!(

@@ -1,6 +1,7 @@
 //! Keeps the routes through which clients reach the platform.
 
 use controller_api::{App, MaintenanceUpdate, Route, RouteKind};
+use host_api::DASHBOARD_SERVICE;
 use kit_pg::GenericClient;
 
 use crate::config::Config;
@@ -8,14 +9,17 @@ use crate::error::{Error, Result};
 use crate::store::routes::{self, normal};
 
 /// The platform's names below the cluster's domain, with their services.
-const SITES: [(&str, &str); 4] = [
+const SITES: [(&str, &str); 5] = [
     ("controller", "controller"),
+    ("dashboard", DASHBOARD_SERVICE),
     ("git", "gitreceive"),
     ("images", "registry"),
     ("status", STATUS),
 ];
-/// The service of `status.DOMAIN`. Older versions did not use the domain, so an app may have it.
+/// The service of `status.DOMAIN`.
 const STATUS: &str = "controller-worker";
+/// The services whose domains older versions did not use, so that an app may have them.
+const ADDED_LATER: [&str; 2] = [DASHBOARD_SERVICE, STATUS];
 
 /// The platform's service that serves the route's domain, if any.
 fn service_of(config: &Config, route: &Route) -> Option<&'static str> {
@@ -60,7 +64,9 @@ pub(crate) async fn check_new(
     let Some(service) = service_of(config, route).filter(|_| !is_root(route)) else {
         return Ok(());
     };
-    if service == STATUS && !routes::points_to(db, &normal(&route.domain), STATUS).await? {
+    if ADDED_LATER.contains(&service)
+        && !routes::points_to(db, &normal(&route.domain), service).await?
+    {
         return Ok(());
     }
     Err(Error::invalid(format!(

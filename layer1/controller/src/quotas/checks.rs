@@ -11,11 +11,10 @@ use controller_api::{
 use host_api::ResourceKind;
 use kit_http::ApiError;
 use kit_ids::AppId;
-use kit_pg::GenericClient;
+use kit_pg::{GenericClient, Pool};
 use kit_units::Bytes;
 
 use crate::error::{Error, Result};
-use crate::state::Controller;
 use crate::store::change::Change;
 use crate::store::{self, quotas};
 
@@ -135,13 +134,13 @@ async fn memory_quota(
 /// A team at its quota can still deploy: builds are not counted, and one release command may start beyond the quota.
 /// Neither may be larger than the whole quota.
 pub(crate) async fn reserve_job(
-    controller: &Controller,
+    pool: &Pool,
     app: &App,
     release: &Release,
     request: &NewJob,
     job: &host_api::Job,
 ) -> Result<Option<JobUuid>> {
-    let (mut client, app) = (controller.client().await?, store::apps::id(app)?);
+    let (mut client, app) = (pool.client().await?, store::apps::id(app)?);
     let Some((team, limits)) = memory_quota(&client, &app).await? else { return Ok(None) };
     let limit_of = |resources: &host_api::Resources| {
         resources.get(ResourceKind::Memory).limit.unwrap_or_default().max(0)
@@ -169,9 +168,9 @@ pub(crate) async fn reserve_job(
 }
 
 /// Frees the reservation of a job that a host has refused. If that fails, it expires within a minute.
-pub(crate) async fn cancel_job(controller: &Controller, reservation: Option<JobUuid>) {
+pub(crate) async fn cancel_job(pool: &Pool, reservation: Option<JobUuid>) {
     let Some(job) = reservation else { return };
-    let cancelled = async { quotas::cancel_reservation(&controller.client().await?, &job).await };
+    let cancelled = async { quotas::cancel_reservation(&pool.client().await?, &job).await };
     if let Err(error) = cancelled.await {
         tracing::warn!(%job, ?error, "cannot cancel the reservation of a job");
     }

@@ -15,7 +15,7 @@ const META_COMMIT: &str = "git.commit";
 /// The length of an abbreviated commit, digest or ID.
 const SHORT: usize = 7;
 
-pub(super) fn describe(old: &Release, new: &Release) -> String {
+pub(crate) fn describe(old: &Release, new: &Release) -> String {
     let mut parts = Vec::new();
     // A build brings its own commands and ports, which are not listed.
     let is_deploy = old.artifacts != new.artifacts && !new.artifacts.is_empty();

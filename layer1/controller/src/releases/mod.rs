@@ -103,6 +103,9 @@ async fn store_checked(
     audit::note("description", &release.description);
     description::note_names("variables", &current.env, &release.env);
     let id = release.id.clone().ok_or(Error::NotFound)?;
+    if let Some(token) = caller.token().filter(|token| token.principal.is_some()) {
+        store::builds::set_release(change, &token.id, &id).await?;
+    }
     change.announce(Some(app), EventType::Release, &id, Op::Create, &release)?;
     Ok(release)
 }
@@ -256,6 +259,12 @@ pub(crate) async fn named_in(
     app: &App,
     body: Value,
 ) -> Result<Release> {
+    // The token was valid when the request arrived, but its build may have been canceled since.
+    if let Some(token) = caller.token().filter(|token| token.principal.is_some())
+        && !store::builds::hold_token(change, &token.id).await?
+    {
+        return Err(kit_http::ApiError::unauthorized("the token was revoked").into());
+    }
     let body = check::object(body)?;
     let id = match body.get("id") {
         None | Some(Value::Null) => "",

@@ -7,6 +7,8 @@
 mod build;
 mod command;
 
+pub(crate) use self::build::is_slug;
+
 use axum::extract::Path;
 use axum::response::Response;
 use controller_api::{

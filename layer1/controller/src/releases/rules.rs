@@ -33,6 +33,7 @@ pub(crate) async fn check(
         limits(process_type, process, app.release.as_ref().map(|_| &current.processes))?;
     }
     namespace::check_release(change, caller, app, release, current).await?;
+    crate::schedules::app_json::check(change, release, current).await?;
     services::claim(change, caller, app, release).await
 }
 

@@ -3,24 +3,42 @@
 use std::net::Ipv4Addr;
 
 use controller_api::App;
+use kit_pg::GenericClient;
 
 use crate::config::Config;
+use crate::error::Result;
+use crate::store::domain_migrations;
 use crate::store::routes::normal;
 
 /// The platform's names below the cluster's domain, including those that it may use later.
-const RESERVED: [&str; 5] = ["controller", "dashboard", "git", "images", "status"];
+pub(super) const RESERVED: [&str; 5] = ["controller", "dashboard", "git", "images", "status"];
 
 /// The cluster's domain, if it has one.
-pub(crate) struct ClusterDomain(Option<String>);
+pub(crate) struct ClusterDomain {
+    current: Option<String>,
+    /// Its former domains, and the new one during a migration. Their names are reserved in the same way.
+    others: Vec<String>,
+}
 
 impl ClusterDomain {
-    pub(crate) fn new(config: &Config) -> Self {
-        Self(config.default_route_domain.as_deref().map(normal))
+    pub(crate) async fn load(config: &Config, db: &impl GenericClient) -> Result<Self> {
+        let mut others = config.former_domains.clone();
+        others.extend(domain_migrations::unfinished(db).await?.map(|it| it.migration.domain));
+        Ok(Self { current: config.default_route_domain.as_deref().map(normal), others })
+    }
+
+    /// The rules for a cluster that has this domain and no former ones.
+    pub(super) fn only(domain: &str) -> Self {
+        Self { current: Some(domain.to_owned()), others: Vec::new() }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &str> {
+        self.current.iter().chain(&self.others).map(String::as_str)
     }
 
     /// The domain of an app's default route.
     pub(super) fn of_app(&self, name: &str) -> Option<String> {
-        Some(format!("{name}.{}", self.0.as_ref()?))
+        Some(format!("{name}.{}", self.current.as_ref()?))
     }
 
     /// Why only cluster admins may give the domain to the app, as the subject of a sentence.
@@ -31,8 +49,9 @@ impl ClusterDomain {
         if domain.starts_with('[') || domain.parse::<Ipv4Addr>().is_ok() {
             return Some("a route for an IP address".to_owned());
         }
-        let cluster = self.0.as_deref().filter(|cluster| is_within(domain, cluster))?;
-        let is_domain_of = |name: &str| self.of_app(name).as_deref() == Some(domain);
+        let parents = self.all().filter(|cluster| is_within(domain, cluster));
+        let cluster = parents.max_by_key(|cluster| cluster.len())?;
+        let is_domain_of = |name: &str| format!("{name}.{cluster}") == domain;
         if RESERVED.into_iter().any(is_domain_of) {
             return Some(format!("the platform's domain {domain}"));
         }
@@ -45,7 +64,7 @@ impl ClusterDomain {
     pub(crate) fn is_owned_by(&self, domain: &str, wildcard: &str) -> bool {
         let Some(base) = wildcard.strip_prefix("*.") else { return false };
         let is_fallback = |cluster: &str| is_within(cluster, base) && is_within(domain, cluster);
-        is_within(domain, base) && !self.0.as_deref().is_some_and(is_fallback)
+        is_within(domain, base) && !self.all().any(is_fallback)
     }
 }
 
@@ -55,6 +74,6 @@ pub(super) fn wildcards(domain: &str) -> impl Iterator<Item = String> {
     parents.map(|name| format!("*.{name}"))
 }
 
-fn is_within(domain: &str, parent: &str) -> bool {
+pub(super) fn is_within(domain: &str, parent: &str) -> bool {
     domain.strip_suffix(parent).is_some_and(|labels| labels.is_empty() || labels.ends_with('.'))
 }

@@ -1,10 +1,11 @@
 //! Routes of apps: the domains, paths and ports that point to services. `router_api` checks a route by itself;
 //! this module checks it against other routes and the caller's rights, and stores it.
 
-mod certificates;
+pub(crate) mod certificates;
 mod domains;
 pub(crate) mod maintenance;
 mod managed;
+pub(crate) mod migration;
 mod redirects;
 mod rights;
 pub(crate) mod router_log;

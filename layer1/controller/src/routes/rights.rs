@@ -40,7 +40,7 @@ pub(super) async fn check(
     match (route.kind, stored) {
         (RouteKind::Http, Some(stored)) if stored.path == route.path => Ok(()),
         (RouteKind::Http, _) => {
-            let cluster = ClusterDomain::new(controller.config());
+            let cluster = ClusterDomain::load(controller.config(), change.tx()).await?;
             check_site(&cluster, change.tx(), caller, app, &route.domain, route.path == "/").await
         }
         (RouteKind::Tcp, Some(stored)) if stored.port == route.port => Ok(()),
@@ -59,7 +59,7 @@ pub(crate) async fn check_default_domain(
     caller: &Caller,
     app: &App,
 ) -> Result<()> {
-    let cluster = ClusterDomain::new(controller.config());
+    let cluster = ClusterDomain::load(controller.config(), db).await?;
     match cluster.of_app(&app.name).filter(|_| !caller.is_cluster_admin()) {
         Some(domain) => check_site(&cluster, db, caller, app, &domain, true).await,
         None => Ok(()),

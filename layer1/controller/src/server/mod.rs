@@ -62,6 +62,10 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     controller.tasks().spawn_until_stop("drains", drains);
     let push = crate::metrics::push::keep_pushing(controller.clone());
     controller.tasks().spawn_until_stop("metrics push", push);
+    let builds = crate::builds::recovery::keep_settling(controller.clone());
+    controller.tasks().spawn_until_stop("builds", builds);
+    let forges = crate::forges::sync::keep_syncing(controller.clone());
+    controller.tasks().spawn_until_stop("forges", forges);
     let deletions = retention::keep_deleting(controller.clone());
     controller.tasks().spawn_until_stop("retention", deletions);
 }

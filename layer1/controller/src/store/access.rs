@@ -27,7 +27,7 @@ impl AppOwner {
 
 /// The valid token with this digest, and its rights. Updates the time of its last use at most once a minute.
 pub(crate) async fn token(db: &impl Db, digest: &[u8]) -> Result<Option<(Token, Rights)>> {
-    let query = "SELECT t.id::text AS id, t.name, t.is_session, t.expires_at, t.user_id::text AS user_id, u.email, \
+    let query = "SELECT t.id::text AS id, t.name, t.is_session, t.expires_at, t.principal, t.user_id::text AS user_id, u.email, \
            t.team AS limit_team, t.app_id::text AS limit_app, t.role AS limit_role, \
            g.team, g.app_id::text AS app, g.role, \
            coalesce(t.last_used_at < now() - interval '1 minute', true) AS is_stale \
@@ -42,6 +42,7 @@ pub(crate) async fn token(db: &impl Db, digest: &[u8]) -> Result<Option<(Token, 
         is_session: row.try_get("is_session")?,
         user: user.map(|(id, email)| User { id, email }),
         expires_at: row.try_get("expires_at")?,
+        principal: rows::maybe_json(row, "principal")?,
     };
     let grants = if token.user.is_some() {
         let grants = found.iter().filter_map(|row| grant(row, ["team", "app", "role"]).transpose());

@@ -15,6 +15,10 @@ use crate::error::Result;
 const MAX_QUEUED: i64 = 200;
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
+const SELECT: &str = "SELECT id::text AS id, app_id::text AS app, destination, dropped, last_error, last_sent_at, \
+     created_at, (SELECT count(*) FROM alert_deliveries WHERE channel_id = alert_channels.id) AS queued \
+     FROM alert_channels";
+
 /// A channel with its secrets.
 #[derive(Debug)]
 pub(crate) struct Stored {
@@ -36,10 +40,18 @@ pub(crate) struct Claim {
 }
 
 pub(crate) async fn list(db: &impl Db, app: Option<&str>) -> Result<Vec<Stored>> {
-    let query = "SELECT id::text AS id, destination, dropped, last_error, last_sent_at, created_at, \
-           (SELECT count(*) FROM alert_deliveries WHERE channel_id = alert_channels.id) AS queued \
-         FROM alert_channels WHERE app_id IS NOT DISTINCT FROM $1::text::uuid ORDER BY created_at";
-    all(db, query, &[&app], stored).await
+    let query =
+        format!("{SELECT} WHERE app_id IS NOT DISTINCT FROM $1::text::uuid ORDER BY created_at");
+    all(db, &query, &[&app], stored).await
+}
+
+/// The channels of the cluster and of every app.
+pub(crate) async fn list_all(db: &impl Db) -> Result<Vec<Stored>> {
+    let query = format!(
+        "{SELECT} WHERE NOT EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND deleted_at IS NOT NULL) \
+         ORDER BY created_at"
+    );
+    all(db, &query, &[], stored).await
 }
 
 /// The apps that have channels, and `None` if the cluster has one.
@@ -147,6 +159,7 @@ fn stored(row: &Row) -> Result<Stored> {
     let Jsonb::<Destination>(destination) = row.try_get("destination")?;
     let channel = AlertChannel {
         id: row.try_get("id")?,
+        app: rows::maybe(row, "app")?,
         kind: destination.kind,
         url: destination.url.to_string(),
         to: destination.to.clone(),

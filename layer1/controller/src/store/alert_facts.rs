@@ -12,11 +12,15 @@ use super::{Db, all, first, rows};
 use crate::error::Result;
 
 /// Job records have no field for the kind of exit. Hosts of all versions write this text into the reason.
-const OUT_OF_MEMORY: &str = "out of memory (limit ";
+pub(super) const OUT_OF_MEMORY: &str = "out of memory (limit ";
 
 /// An exit is a crash unless the scheduler stopped the job, or it exited on the SIGTERM of `flynn kill`.
+pub(super) const IS_CRASH: &str = "(host_error IS NOT NULL OR exit_status <> 143) \
+     AND NOT EXISTS (SELECT 1 FROM events WHERE unique_id = uuid::text || '|stopping')";
+
 pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
-    let query = "WITH exits AS ( \
+    let query = format!(
+        "WITH exits AS ( \
            SELECT jobs.app_id, type, jobs.number, jobs.updated_at AS at, \
              coalesce(host_error, 'exited with status ' || exit_status, 'unknown') AS reason, \
              coalesce(strpos(host_error, $3) > 0, false) AS is_oom, \
@@ -25,9 +29,7 @@ pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
                AND formations.processes -> type > '0'::jsonb) AS is_wanted \
            FROM jobs JOIN releases ON releases.id = jobs.release_id \
            WHERE state IN ('down', 'crashed', 'failed') AND releases.processes ? type \
-             AND jobs.updated_at > now() - make_interval(secs => $2) \
-             AND (host_error IS NOT NULL OR exit_status <> 143) \
-             AND NOT EXISTS (SELECT 1 FROM events WHERE unique_id = uuid::text || '|stopping')), \
+             AND jobs.updated_at > now() - make_interval(secs => $2) AND {IS_CRASH}), \
          counts AS (SELECT app_id, type, max(count) AS crashes FROM ( \
            SELECT app_id, type, count(*) FROM exits \
            WHERE is_wanted AND NOT is_oom AND at > now() - make_interval(secs => $1) \
@@ -41,9 +43,10 @@ pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
          SELECT app_id::text AS app_id, apps.name AS app, type, coalesce(crashes, 0) AS crashes, crash_at, \
            crash_reason, oom_at, oom_reason, coalesce(is_waiting, false) AS is_waiting \
          FROM crash FULL JOIN oom USING (app_id, type) FULL JOIN waiting USING (app_id, type) \
-           LEFT JOIN counts USING (app_id, type) JOIN apps ON apps.id = app_id WHERE deleted_at IS NULL";
+           LEFT JOIN counts USING (app_id, type) JOIN apps ON apps.id = app_id WHERE deleted_at IS NULL"
+    );
     let (crashes, memory) = (CRASH_WINDOW.as_secs_f64(), MEMORY_WINDOW.as_secs_f64());
-    all(db, query, params! { crashes, memory, OUT_OF_MEMORY }, process).await
+    all(db, &query, params! { crashes, memory, OUT_OF_MEMORY }, process).await
 }
 
 fn process(row: &Row) -> Result<Process> {

@@ -159,6 +159,8 @@ pub(crate) async fn delete(change: &Change<'_>, id: &AppId) -> Result<()> {
         "UPDATE apps SET release_id = NULL, deleted_at = now() WHERE id = $1::text::uuid",
         "DELETE FROM app_resources WHERE app_id = $1::text::uuid",
         "DELETE FROM drains WHERE app_id = $1::text::uuid",
+        "DELETE FROM schedules WHERE app_id = $1::text::uuid",
+        "DELETE FROM runs WHERE app_id = $1::text::uuid",
     ] {
         change.tx().execute(query, &[&id.as_str()]).await?;
     }

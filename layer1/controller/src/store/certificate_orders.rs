@@ -18,7 +18,7 @@ pub(super) const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type 
      AND NOT routes.shadowed AND routes.certificate_id IS NULL \
      AND routes.settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
      AND NOT EXISTS (SELECT 1 FROM apps WHERE routes.parent_ref = 'controller/apps/' || apps.id::text \
-       AND apps.meta ->> $1 = 'true')";
+       AND apps.meta ->> $1 = 'true' AND apps.meta ->> 'flynn-system-confined' IS DISTINCT FROM 'true')";
 
 /// A domain that this worker has claimed.
 #[derive(Clone, Debug)]
@@ -29,8 +29,8 @@ pub(crate) struct Claim {
     pub(crate) failures: Failures,
 }
 
-/// Requests a certificate for a route, unless its app is a part of the platform: clients know those certificates by
-/// their pins. Returns whether one will be requested.
+/// Requests a certificate for a route, unless its app is a part of the platform other than the dashboard: clients know
+/// those certificates by their pins. Returns whether one will be requested.
 ///
 /// After a missing DNS record, which the CA never saw, the next attempt starts immediately. After other
 /// failures it does so only at a user's request, and never during the CA's rate limit.
@@ -41,7 +41,8 @@ pub(crate) async fn request(
     is_user_request: bool,
 ) -> Result<bool> {
     let query = "INSERT INTO managed_certificates AS known (domain) SELECT $1 WHERE NOT EXISTS ( \
-           SELECT 1 FROM apps WHERE id = $2::text::uuid AND meta ->> $3 = 'true') \
+           SELECT 1 FROM apps WHERE id = $2::text::uuid AND meta ->> $3 = 'true' \
+             AND meta ->> 'flynn-system-confined' IS DISTINCT FROM 'true') \
          ON CONFLICT (domain) DO UPDATE SET \
            due_at = CASE WHEN known.cause = ANY($4) THEN now() ELSE known.due_at END, \
            problem = CASE WHEN known.cause = ANY($4) THEN NULL ELSE known.problem END";

@@ -51,10 +51,13 @@ pub(crate) async fn in_progress(
     first(change.tx(), &query, &[&app.as_str(), &release.as_str()], from_row).await
 }
 
-pub(crate) async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Result<()> {
+pub(crate) async fn is_running(change: &Change<'_>, app: &App) -> Result<bool> {
     let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
-    let is_running = exists(change.tx(), query, &[&apps::id(app)?.as_str()]).await?;
-    if is_running { Err(already_in_progress()) } else { Ok(()) }
+    exists(change.tx(), query, &[&apps::id(app)?.as_str()]).await
+}
+
+pub(crate) async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Result<()> {
+    if is_running(change, app).await? { Err(already_in_progress()) } else { Ok(()) }
 }
 
 fn already_in_progress() -> Error {

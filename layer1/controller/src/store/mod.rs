@@ -15,19 +15,28 @@ pub(crate) mod alert_channels;
 pub(crate) mod alert_facts;
 pub(crate) mod alerts;
 pub(crate) mod app_info;
+pub(crate) mod app_status;
 pub(crate) mod apps;
 pub(crate) mod artifacts;
 pub(crate) mod audit;
+pub(crate) mod builds;
 pub(crate) mod certificate_orders;
 pub(crate) mod certificates;
 pub(crate) mod change;
 pub(crate) mod cluster_keys;
+pub(crate) mod dashboard;
+pub(crate) mod delegation;
 pub(crate) mod deployments;
 pub(crate) mod desired;
+pub(crate) mod domain_migrations;
 pub(crate) mod drains;
 pub(crate) mod egress;
 pub(crate) mod events;
+pub(crate) mod forge_deliveries;
+pub(crate) mod forge_statuses;
+pub(crate) mod forges;
 pub(crate) mod formations;
+pub(crate) mod github_apps;
 pub(crate) mod grants;
 pub(crate) mod invitations;
 mod job_names;
@@ -37,6 +46,7 @@ pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod metrics_push;
+pub(crate) mod previews;
 pub(crate) mod providers;
 pub(crate) mod provision_requests;
 pub(crate) mod queue;
@@ -47,9 +57,12 @@ pub(crate) mod restarts;
 pub(crate) mod retention;
 pub(crate) mod routes;
 pub(crate) mod rows;
+pub(crate) mod runs;
 pub(crate) mod scale_requests;
+pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod sharing;
+pub(crate) mod ssh_keys;
 pub(crate) mod teams;
 pub(crate) mod tokens;
 pub(crate) mod users;
@@ -94,6 +107,11 @@ pub(crate) const MIGRATIONS: Migrations = &[
     ("V23__metrics_push", include_str!("../../migrations/V23__metrics_push.sql")),
     ("V24__alerts", include_str!("../../migrations/V24__alerts.sql")),
     ("V25__forwarded_activity", include_str!("../../migrations/V25__forwarded_activity.sql")),
+    ("V26__builds", include_str!("../../migrations/V26__builds.sql")),
+    ("V27__forges", include_str!("../../migrations/V27__forges.sql")),
+    ("V28__schedules", include_str!("../../migrations/V28__schedules.sql")),
+    ("V29__first_admin", include_str!("../../migrations/V29__first_admin.sql")),
+    ("V30__domain_migrations", include_str!("../../migrations/V30__domain_migrations.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

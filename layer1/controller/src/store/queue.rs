@@ -30,6 +30,8 @@ pub(crate) enum Task {
     AppGarbageCollection { app: AppId },
     /// Delete files from the blob store, then announce the deletion of the release that they belonged to, if any.
     BlobCleanup { files: Vec<String>, deletion: Option<ReleaseDeletion> },
+    /// Carry out the unfinished domain migration.
+    DomainMigration,
 }
 
 /// A task that this worker has claimed.

@@ -37,6 +37,36 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
     (
+        "expired tokens of builds and SSH sessions",
+        Age::EventWait,
+        "DELETE FROM tokens WHERE id IN ( \
+           SELECT id FROM tokens WHERE principal IS NOT NULL AND expires_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    // An app's newest build stays, so that no number is used twice.
+    (
+        "builds",
+        Age::History,
+        "DELETE FROM builds WHERE id IN ( \
+           SELECT id FROM builds AS old WHERE finished_at < now() - make_interval(secs => $1) \
+           AND EXISTS (SELECT 1 FROM builds WHERE app_id = old.app_id AND number > old.number) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "builds of deleted apps",
+        Age::EventWait,
+        "DELETE FROM builds WHERE id IN ( \
+           SELECT builds.id FROM apps JOIN builds ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF builds SKIP LOCKED)",
+    ),
+    (
+        "deploy keys of deleted apps",
+        Age::EventWait,
+        "DELETE FROM deploy_keys WHERE app_id IN ( \
+           SELECT app_id FROM apps JOIN deploy_keys ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF deploy_keys SKIP LOCKED)",
+    ),
+    (
         "expired invitations",
         Age::EventWait,
         "DELETE FROM invitations WHERE id IN ( \
@@ -65,11 +95,32 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF tokens SKIP LOCKED)",
     ),
     (
+        "preview variables of deleted apps",
+        Age::EventWait,
+        "DELETE FROM preview_variables WHERE app_id IN ( \
+           SELECT app_id FROM apps JOIN preview_variables v ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF v SKIP LOCKED)",
+    ),
+    (
         "drains of deleted apps",
         Age::EventWait,
         "DELETE FROM drains WHERE id IN ( \
            SELECT drains.id FROM apps JOIN drains ON app_id = apps.id \
            WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF drains SKIP LOCKED)",
+    ),
+    (
+        "schedules of deleted apps",
+        Age::EventWait,
+        "DELETE FROM schedules WHERE id IN ( \
+           SELECT schedules.id FROM apps JOIN schedules ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF schedules SKIP LOCKED)",
+    ),
+    (
+        "runs without a schedule",
+        Age::History,
+        "DELETE FROM runs WHERE id IN ( \
+           SELECT id FROM runs WHERE schedule_id IS NULL AND finished_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
     (
         "invitations of deleted apps",

@@ -13,7 +13,7 @@ use crate::error::Result;
 const SELECT: &str = "SELECT tokens.id::text AS id, tokens.name, email, is_session, tokens.team, \
      apps.name AS app, role, tokens.created_at, expires_at, last_used_at FROM tokens \
      LEFT JOIN users ON users.id = user_id LEFT JOIN apps ON apps.id = app_id \
-     WHERE apps.deleted_at IS NULL";
+     WHERE apps.deleted_at IS NULL AND tokens.principal IS NULL";
 
 pub(crate) struct NewToken<'a> {
     pub(crate) name: &'a str,
@@ -76,7 +76,8 @@ pub(crate) async fn insert(
 
 /// Counts an owner's tokens, including expired ones but not sessions.
 pub(crate) async fn count(db: &impl Db, user: Option<&str>) -> Result<i64> {
-    let query = "SELECT count(*) FROM tokens WHERE user_id IS NOT DISTINCT FROM $1::text::uuid AND NOT is_session";
+    let query = "SELECT count(*) FROM tokens WHERE user_id IS NOT DISTINCT FROM $1::text::uuid AND NOT is_session \
+         AND principal IS NULL";
     scalar(db, query, &[&user]).await
 }
 

@@ -10,6 +10,7 @@ mod cleanup;
 mod config;
 mod deferred_scaling;
 mod deployment;
+mod domain_migration;
 mod finish;
 mod garbage;
 mod messages;
@@ -32,6 +33,7 @@ use crate::artifacts::layers;
 use crate::certificate_orders::{Orders, keep_ordering};
 use crate::error::{Error, Result};
 use crate::hosts::Hosts;
+use crate::schedules::runner::Runner;
 use crate::state::{EVENTS, StartError};
 use crate::store::queue::{self, Claim, Task};
 use crate::store::{self};
@@ -107,6 +109,7 @@ impl Worker {
         self.order_certificates(&tasks, &notifications);
         let (discoverd, interval) = (self.0.config.discoverd.clone(), self.0.config.alert_interval);
         Alerter { pool: self.0.pool.clone(), discoverd, interval }.start(&tasks);
+        Runner::start(self.0.pool.clone(), self.0.config.discoverd.clone(), &tasks);
         let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT));
         while !tasks.is_stopping() {
             let permit = tokio::select! {
@@ -183,6 +186,7 @@ impl Worker {
             Task::BlobCleanup { files, deletion } => {
                 cleanup::perform(self, claim, files, deletion.as_ref()).await
             }
+            Task::DomainMigration => domain_migration::perform(self, claim).await,
         }
     }
 

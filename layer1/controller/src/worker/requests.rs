@@ -11,7 +11,7 @@ use controller_api::DeploymentRequests;
 use discoverd_api::Client as Discoverd;
 use futures_util::future::join_all;
 use kit_ids::{AppId, DeploymentId};
-use router_api::{RequestCounts, RouterCounters};
+use router_api::{RouteCounters, RouterCounters};
 
 use super::Worker;
 use crate::store;
@@ -22,7 +22,7 @@ const ROUTER_SERVICE: &str = "router-api";
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The counts of an app by router process and route.
-type Reading = BTreeMap<String, BTreeMap<String, RequestCounts>>;
+type Reading = BTreeMap<String, BTreeMap<String, RouteCounters>>;
 
 /// The request count of one deployment. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -56,10 +56,10 @@ async fn read(discoverd: &Discoverd, app: &AppId) -> Option<Reading> {
     tokio::time::timeout(TIMEOUT, all).await.ok()?.filter(|routers| !routers.is_empty())
 }
 
-async fn read_router(addr: &str, app: &AppId) -> Option<(String, BTreeMap<String, RequestCounts>)> {
+async fn read_router(addr: &str, app: &AppId) -> Option<(String, BTreeMap<String, RouteCounters>)> {
     let router = kit_http::Client::new(&format!("http://{addr}")).ok()?;
     let counters: RouterCounters = router.get_json(&format!("/counters?app={app}")).await.ok()?;
-    let routes = counters.routes.into_iter().map(|route| (route.route, route.requests));
+    let routes = counters.routes.into_iter().map(|route| (route.route.clone(), route));
     Some((counters.instance, routes.collect()))
 }
 
@@ -74,9 +74,12 @@ fn difference(first: &Reading, last: &Reading) -> Option<DeploymentRequests> {
             return None;
         }
         for (route, after) in after {
-            let before = before.get(route).copied().unwrap_or_default();
-            requests.total += after.total().checked_sub(before.total())?;
-            requests.failed += after.failed().checked_sub(before.failed())?;
+            let before = before.get(route).cloned().unwrap_or_default();
+            requests.total += after.requests.total().checked_sub(before.requests.total())?;
+            requests.failed += after.requests.failed().checked_sub(before.requests.failed())?;
+            requests.incomplete += after.incomplete.checked_sub(before.incomplete)?;
+            requests.total += after.hanging;
+            requests.incomplete += after.hanging;
         }
     }
     Some(requests)
@@ -90,7 +93,8 @@ mod tests {
     fn reading(entries: &[(&str, &str, u64, u64)]) -> Reading {
         let mut reading = Reading::new();
         for &(router, route, ok, failed) in entries {
-            let counts = RequestCounts { by_class: [0, ok, 0, 0, failed], ..Default::default() };
+            let mut counts = RouteCounters::default();
+            counts.requests.by_class = [0, ok, 0, 0, failed];
             reading.entry(router.to_owned()).or_default().insert(route.to_owned(), counts);
         }
         reading
@@ -101,7 +105,12 @@ mod tests {
         let first = reading(&[("a", "r", 10, 1), ("b", "r", 20, 0)]);
         let last = [("a", "r", 15, 3), ("b", "r", 21, 0), ("b", "new", 4, 0)];
         let counted = difference(&first, &reading(&last));
-        assert_eq!(counted, Some(DeploymentRequests { total: 12, failed: 2 }));
+        assert_eq!(counted, Some(DeploymentRequests { total: 12, failed: 2, incomplete: 0 }));
+        let mut hung = reading(&last);
+        let route = hung.get_mut("a").unwrap().get_mut("r").unwrap();
+        (route.incomplete, route.hanging) = (1, 3);
+        let counted = difference(&first, &hung);
+        assert_eq!(counted, Some(DeploymentRequests { total: 15, failed: 2, incomplete: 4 }));
         for (what, last) in [
             ("lost router", &last[..1]),
             ("restarted router", &[last[0], ("c", "r", 50, 0)]),

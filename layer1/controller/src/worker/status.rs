@@ -26,21 +26,22 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_INSTANCES: usize = 3;
 
 /// The names in the response with their services, in the order of the response.
-const COMPONENTS: [(&str, &str); 11] = [
+const COMPONENTS: [(&str, &str); 12] = [
     ("blobstore", "blobstore"),
     ("controller", "controller"),
     ("controller-scheduler", "controller-scheduler"),
     ("controller-worker", "controller-worker"),
+    ("dashboard", host_api::DASHBOARD_SERVICE),
     ("discoverd", "discoverd"),
     ("flannel", "flannel"),
     ("gitreceive", "gitreceive"),
     ("logaggregator", logaggregator_api::SERVICE),
     ("postgres", "postgres"),
-    (OPTIONAL, "registry"),
+    ("registry", "registry"),
     ("router", "router-api"),
 ];
-/// It has one job, so it is down whenever that job moves.
-const OPTIONAL: &str = "registry";
+/// The dashboard can be turned off. The registry has one job, so it is down whenever that job moves.
+const OPTIONAL: [&str; 2] = ["dashboard", "registry"];
 
 type Check = Shared<oneshot::Receiver<Status>>;
 
@@ -94,7 +95,7 @@ impl PlatformStatus {
         for ((name, _), is_healthy) in COMPONENTS.into_iter().zip(results) {
             let health = if is_healthy { Health::Healthy } else { Health::Unhealthy };
             detail.insert(name.to_owned(), json!({"status": health}));
-            if !is_healthy && name != OPTIONAL {
+            if !is_healthy && !OPTIONAL.contains(&name) {
                 status = Health::Unhealthy;
             }
         }

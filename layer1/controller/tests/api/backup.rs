@@ -132,7 +132,10 @@ async fn dump(
             connection.write_all(&ServerFrame::Exit(137).encode()).await.unwrap();
             return signal.send(frame).await.unwrap();
         }
-        [.., "blobstore", "blobstore"] => format!("{:020}dumpblobs", 4),
+        [.., "blobstore", "blobstore"] if databases.contains(&"in-bucket") => {
+            format!("{:020}{}{:020}dumpblobs", 5 * 32, "ab".repeat(5 * 16), 4)
+        }
+        [.., "blobstore", "blobstore"] => format!("{:020}{:020}dumpblobs", 0, 4),
         [.., "list"] => {
             let entry = |name: &&str| json!({ "name": name, "owner": "user" });
             databases.iter().map(entry).collect::<Value>().to_string()
@@ -256,4 +259,16 @@ async fn the_newest_backup_is_described() {
         .await;
     assert_eq!(newest().await, (200, r#"{"id":"b","status":"complete","size":7}"#.to_owned()));
     server.stop().await;
+}
+
+#[tokio::test]
+async fn an_unavailable_bucket_makes_a_backup_incomplete() {
+    // The fake dump lists five files in a bucket, and there is no blob store.
+    let platform = Platform::start(&["in-bucket"], &[], Duration::from_secs(30)).await;
+    let (backup, report) = platform.back_up("/backup").await;
+    let missing = "5 of the 5 files in the blob store's bucket are not in the backup: ";
+    assert!(report.error.starts_with(missing), "{report:?}");
+    assert_eq!(content(&backup, "blobs.pgcopy").as_deref(), Some("blobs"));
+    assert_eq!(content(&backup, &database_entry("in-bucket")).as_deref(), Some("dump"));
+    platform.tasks.stop();
 }

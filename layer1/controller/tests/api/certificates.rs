@@ -241,6 +241,19 @@ async fn certificates_are_ordered_only_where_they_are_wanted() {
     let back = setting.server.put(&own, &back.to_string()).await.json();
     assert_eq!(back["managed_certificate"], Value::Null, "{back}");
     assert_eq!(back["certificate"]["cert"], pair["cert"].as_str().unwrap().trim());
+
+    // Of the platform's apps, only the dashboard gets one: clients pin the certificate of the others.
+    let mut routes = Vec::new();
+    for (name, confined) in [("controller", "false"), ("dashboard", "true")] {
+        let meta = json!({ "flynn-system-app": "true", "flynn-system-confined": confined });
+        setting.server.post("/apps", &json!({ "name": name, "meta": meta }).to_string()).await;
+        let route = json!({ "type": "http", "service": format!("flynn-{name}"), "domain": format!("{name}.test") });
+        let path = format!("/apps/{name}/routes");
+        let id = setting.server.post(&path, &route.to_string()).await.field("id");
+        routes.push(format!("{path}/http/{id}"));
+    }
+    setting.until(&routes[1], "issued", is_issued).await;
+    assert_eq!(setting.server.get(&routes[0]).await.json()["managed_certificate"], Value::Null);
     setting.stop().await;
 }
 
@@ -285,6 +298,7 @@ pub(crate) fn router_config(data: &Path) -> router::Config {
         proxy_protocol: false,
         trusted_proxies: Vec::new(),
         default_certificate: None,
+        former_certificates: Vec::new(),
         error_page_url: None,
         version: "test".to_owned(),
         limits: Limits::default(),

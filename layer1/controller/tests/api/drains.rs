@@ -134,6 +134,9 @@ async fn drains_reach_every_host_and_report_their_status() {
         let body = server.get(path).await.body;
         assert!(body.contains(&id) && !body.contains("SECRET"), "{body}");
     }
+    assert!(api.drains(None).await.unwrap().is_empty());
+    let [found] = &api.all_drains().await.unwrap()[..] else { panic!("expected one drain") };
+    assert_eq!((&found.app, found.status.failing), (&listed.app, true));
     assert!(api.drains(Some("other")).await.unwrap().is_empty());
     assert_eq!(server.delete(&format!("/apps/other/drains/{id}")).await.status, 404);
     assert_eq!(server.delete(&format!("/drains/{id}")).await.status, 404);
@@ -215,8 +218,13 @@ async fn allowed_networks_open_nothing_of_the_cluster_and_sinks_keep_their_api()
     ] {
         cluster.refused("/drains", &json!({"url": url}), text).await;
     }
-    for url in ["http://10.2.0.1", "http://10.1.0.1", "syslog://10.1.0.1:3001"] {
-        server.post("/drains", &json!({"url": url}).to_string()).await.field("id");
+    for (url, format) in [
+        ("http://10.2.0.1/loki/api/v1/push", "loki"),
+        ("http://10.1.0.1", "logplex"),
+        ("syslog://10.1.0.1:3001", "syslog"),
+    ] {
+        let created = server.post("/drains", &json!({"url": url}).to_string()).await;
+        assert_eq!(created.field("format"), format);
     }
     let set = cluster.set(|set| set.drains.len() == 3).await;
     assert_eq!(Vec::from_iter(set.egress.router_ports), [80, 3001, 8443, 9443]);

@@ -123,12 +123,14 @@ pub(crate) fn config(database: &TestDatabase) -> Config {
         component_keys: Keys::parse(""),
         database: database.settings().clone(),
         default_route_domain: None,
+        former_domains: Vec::new(),
         ca_cert: "-----BEGIN CERTIFICATE-----\n".to_owned(),
         discoverd: None,
         advertise: None,
         history: Duration::from_secs(30 * 24 * 3600),
         certificates: None,
         dump_idle_timeout: DEADLINE,
+        doctor: Some(crate::doctor::DOCTOR),
         version: "dev".to_owned(),
     }
 }

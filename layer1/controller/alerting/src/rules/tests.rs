@@ -44,6 +44,30 @@ fn processes_alert_until_they_are_stable() {
 }
 
 #[test]
+fn a_bad_run_alerts_until_a_later_one_is_fine_and_some_time_has_passed() {
+    let read = |seconds, has_recovered| {
+        let [schedule, id, expression, reason] =
+            ["s1", "r1", "@daily", "exited"].map(str::to_owned);
+        let (app, at) = (shop(), ago(seconds));
+        let run = BadRun {
+            app,
+            schedule,
+            id,
+            expression,
+            reason,
+            at,
+            count: 2,
+            has_recovered,
+            is_missed: false,
+        };
+        show(bad_run(&run, ago(0)))
+    };
+    let firing = "shop: schedule s1 (@daily) has a failed run | exited; failed runs in its history: 2 | \
+                  flynn -a shop cron output r1";
+    assert_eq!([read(299, true), read(DAY, false), read(300, true)], [firing, firing, "Good"]);
+}
+
+#[test]
 fn error_rates_need_enough_errors() {
     let read = |errors, requests| show(error_rate(&Traffic { app: shop(), requests, errors }));
     assert!(read(10, 200).contains("10 of 200 requests (5%) got a 5xx response in 5 minutes"));

@@ -5,9 +5,10 @@ use kit_http::{ClientError, Ignored, Request};
 
 use super::{Client, path};
 use crate::{
-    AppAccess, AppMove, Grant, GrantUpdate, Invitation, InvitationAcceptance, InvitationCode,
-    InvitationDetails, IssuedInvitation, IssuedToken, Login, MovedApp, NewInvitation, NewTeam,
-    NewToken, PasswordChange, PasswordProof, Team, Token, TotpCode, TotpEnrollment, User, Whoami,
+    AppAccess, AppMove, Dashboard, FirstAdmin, Grant, GrantUpdate, Invitation,
+    InvitationAcceptance, InvitationCode, InvitationDetails, IssuedInvitation, IssuedToken, Login,
+    MovedApp, NewInvitation, NewTeam, NewToken, PasswordChange, PasswordProof, SetupLink, Team,
+    Token, TotpCode, TotpEnrollment, User, Whoami,
 };
 
 type Result<T> = std::result::Result<T, ClientError>;
@@ -83,6 +84,26 @@ impl Client {
     /// Accepts an invitation and creates a session. Needs no credential.
     pub async fn accept_invitation(&self, body: &InvitationAcceptance) -> Result<IssuedToken> {
         self.http.post_json("/invite/accept", body).await
+    }
+
+    pub async fn dashboard(&self) -> Result<Dashboard> {
+        self.http.get_json("/dashboard").await
+    }
+
+    /// Creates the link for the first cluster admin, in place of an earlier one.
+    pub async fn create_setup_link(&self) -> Result<SetupLink> {
+        self.http.call(Request::new(Method::POST, "/setup/link")).await
+    }
+
+    /// Succeeds if the setup link with this code can be used. Needs no credential.
+    pub async fn inspect_setup_link(&self, code: &str) -> Result<()> {
+        let body = InvitationCode { code: code.to_owned() };
+        self.http.post_json::<_, Ignored>("/setup/inspect", &body).await.map(drop)
+    }
+
+    /// Uses a setup link and creates a session. Needs no credential.
+    pub async fn create_first_admin(&self, body: &FirstAdmin) -> Result<IssuedToken> {
+        self.http.post_json("/setup/accept", body).await
     }
 
     pub async fn teams(&self) -> Result<Vec<Team>> {

@@ -20,6 +20,11 @@ impl Client {
         self.http.get_json(&below(app, &[CHANNELS])).await
     }
 
+    /// The channels of the cluster and of every app. An older controller returns only the former.
+    pub async fn all_alert_channels(&self) -> Result<Vec<AlertChannel>, ClientError> {
+        self.http.get_json("/alert-channels?with_apps=true").await
+    }
+
     pub async fn add_alert_channel(
         &self,
         app: Option<&str>,

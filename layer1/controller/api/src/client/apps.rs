@@ -55,6 +55,25 @@ impl Client {
         self.http.get_json(&path(&["apps", app, "info"])).await
     }
 
+    /// The app's state and problems.
+    pub async fn app_status(&self, app: &str) -> Result<crate::AppStatus, ClientError> {
+        self.http.get_json(&path(&["apps", app, "status"])).await
+    }
+
+    /// The state and problems of many apps in one request.
+    pub async fn app_statuses(
+        &self,
+        filter: &crate::AppStatusFilter,
+    ) -> Result<crate::AppStatusList, ClientError> {
+        let mut query = vec![
+            ("search", filter.search.clone()),
+            ("system", filter.system.to_string()),
+            ("offset", filter.offset.to_string()),
+        ];
+        query.extend(filter.count.map(|count| ("count", count.to_string())));
+        self.http.get_json(&with_query("/app-statuses", &query)).await
+    }
+
     /// Renames an app. Controllers of 0d0a3d3 return 404.
     pub async fn rename_app(&self, app: &str, name: &str) -> Result<crate::AppRename, ClientError> {
         self.http

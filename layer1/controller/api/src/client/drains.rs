@@ -29,6 +29,11 @@ impl Client {
         self.http.call(Request::new(Method::DELETE, &(drains_path(app) + &path(&[id])))).await
     }
 
+    /// The drains of the cluster and of every app. An older controller returns only the former.
+    pub async fn all_drains(&self) -> Result<Vec<Drain>> {
+        self.http.get_json("/drains?with_apps=true").await
+    }
+
     pub async fn sinks(&self) -> Result<Vec<Sink>> {
         self.http.get_json("/sinks").await
     }

@@ -110,7 +110,7 @@ fn every_field_of_a_job_is_classified() {
             "release": ID, "release_env": true, "artifacts": [ID], "args": ["a"], "cmd": ["a"], "entrypoint": ["a"],
             "env": {"A": "1"}, "meta": {"a": "1"}, "tty": true, "tty_columns": 1, "tty_lines": 1, "disable_log": true,
             "resources": {"cpu": {"limit": 1}}, "data": true, "partition": "user", "mounts_from": "release",
-            "user": "root",
+            "user": "root", "time_limit": 1,
         }),
         &json!({
             "meta": {"flynn-host.predecessor": "a"}, "partition": "background", "profiles": ["build"],

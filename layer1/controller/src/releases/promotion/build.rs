@@ -14,7 +14,7 @@ const BUILD_META: [&str; 4] = ["git", "slugrunner", "image", "docker-receive"];
 const META_OF_PROCFILE: &str = "git.process_types";
 
 /// Whether a buildpack built the release.
-pub(super) fn is_slug(release: &Release) -> bool {
+pub(crate) fn is_slug(release: &Release) -> bool {
     let has = |key: &str| release.meta.contains_key(key);
     has("slugrunner.stack") || (has("git") && !has(META_IMAGE) && release.artifacts.len() > 1)
 }

@@ -25,6 +25,7 @@ pub(super) fn topic() -> Topic {
             .note(TEST),
         get("/alerts", ClusterAdmin, list, "List all firing alerts").returns("[Alert]"),
         get("/alert-channels", ClusterAdmin, channels, "List the cluster's alert channels")
+            .query("with_apps", "boolean", "Also list the channels of single apps.")
             .returns("[AlertChannel]"),
         post("/alert-channels", ClusterAdmin, add, "Add an alert channel to the cluster")
             .note("It gets the alerts of all apps, hosts, databases and backups.")
@@ -65,6 +66,7 @@ pub(super) fn topic() -> Topic {
             "A channel with the state of its deliveries.",
             &[
                 ("id!", "uuid", ""),
+                ("app", "uuid", "Absent for a channel of the cluster."),
                 ("type!", "AlertChannelType", ""),
                 ("url!", "string", "Without credentials, path and query."),
                 ("to!", "[string]", ""),

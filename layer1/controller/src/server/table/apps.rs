@@ -1,7 +1,7 @@
 //! Apps and their events.
 
 use controller_api::Role::{Admin, Deployer, Viewer};
-use controller_api::{EventType, Strategy};
+use controller_api::{AppState, EventType, ProblemKind, Strategy};
 
 use super::Topic;
 use super::row::{Row, delete, get, post};
@@ -29,6 +29,21 @@ fn rows() -> Vec<Row> {
         ),
         get("/apps/{app}/info", App(Viewer), apps::info::get, "Summarize an app")
             .returns("AppInfo"),
+        get(
+            "/apps/{app}/status",
+            App(Viewer),
+            apps::status::get,
+            "Get an app's state and problems",
+        )
+        .returns("AppStatus"),
+        get("/app-statuses", Authenticated, apps::status::list, "List the states of apps")
+            .note("Failed and degraded apps come first; otherwise they are sorted by name.")
+            .filtered()
+            .query("search", "string", "A part of the name of the app or its team.")
+            .query("system", "boolean", "List the platform's apps instead of the users'.")
+            .query("offset", "integer", "The number of apps to skip.")
+            .query("count", "integer", "The maximum number of apps.")
+            .returns("AppStatusList"),
         post("/apps/{app}/meta", App(Deployer), apps::update_meta, "Replace an app's metadata")
             .takes("AppUpdate")
             .returns("App"),
@@ -109,6 +124,40 @@ fn schemas() -> Vec<Schema> {
                 ("dependent_routes!", "[DependentRoute]", ""),
             ],
         ),
+        object(
+            "AppStatusList",
+            "One page of apps.",
+            &[
+                ("apps!", "[AppStatus]", ""),
+                ("total!", "count", "The apps on all pages."),
+                ("troubled!", "count", "The failed and degraded apps on all pages."),
+            ],
+        ),
+        object(
+            "AppStatus",
+            "An app's state and problems.",
+            &[
+                ("app!", "App", ""),
+                ("state!", "AppState", ""),
+                ("problems!", "[AppProblem]", "The most urgent first."),
+                ("jobs!", "ProcessSummary", "The sum of all process types."),
+                ("release_number!", "integer", "0 without a release."),
+                ("release_description!", "string", ""),
+                ("deployed_at!", "time?", "When the current release was last deployed."),
+                ("routes!", "[RouteSummary]", ""),
+            ],
+        ),
+        one_of("AppState", "An app's condition.", AppState::ALL),
+        object(
+            "AppProblem",
+            "Something that is wrong with an app.",
+            &[
+                ("kind!", "ProblemKind", ""),
+                ("subject!", "string", "A process type, build, release, domain or alert."),
+                ("cause!", "string", ""),
+            ],
+        ),
+        one_of("ProblemKind", "What is wrong with an app.", ProblemKind::ALL),
         object(
             "ProcessSummary",
             "The jobs of a process type.",

@@ -25,6 +25,7 @@ fn rows() -> Vec<Row> {
             .returns("Drain"),
         get("/drains", ClusterAdmin, drains::list_of_cluster, "List the cluster's drains")
             .note("They get the lines of all apps. The list includes sinks.")
+            .query("with_apps", "boolean", "Also list the drains of single apps.")
             .returns("[Drain]"),
         post("/drains", ClusterAdmin, drains::create_for_cluster, "Add a drain for all apps")
             .takes("NewDrain")
@@ -56,7 +57,11 @@ fn schemas() -> Vec<Schema> {
             "A receiver of log lines.",
             &[
                 ("url!", "string", "With the scheme `https`, `http`, `syslog+tls` or `syslog`."),
-                ("format", "DrainFormat", "The default is `logplex` or `syslog`, by the scheme."),
+                (
+                    "format",
+                    "DrainFormat",
+                    "The default is `syslog`, `loki` or `logplex`, by the URL.",
+                ),
                 ("headers", "{string}", "Sent with each HTTP request."),
                 ("ca", "string", "The PEM certificate to verify the receiver with."),
             ],

@@ -49,6 +49,11 @@ fn rows() -> Vec<Row> {
         get("/apps/{app}/log", App(Viewer), log::get, "Read an app's log")
             .note("Returns one JSON object per line, or events if the client accepts them.")
             .query("follow", "boolean", "Keep sending new lines.")
+            .query(
+                "overflow",
+                "string",
+                "`close` ends the response instead of skipping lines for a slow reader.",
+            )
             .query("lines", "integer", "Only this many of the last lines.")
             .query("job_id", "string", "A job's ID or name.")
             .query("process_type", "string", "Empty for one-off jobs.")
@@ -99,6 +104,7 @@ fn schemas() -> Vec<Schema> {
                 ("env", "{string}", ""),
                 ("meta", "{string}", ""),
                 ("user", "string", "`NAME[:GROUP]`, in place of the image's user."),
+                ("time_limit", "count", "The seconds after which its host stops it."),
                 ("tty", "boolean", ""),
                 ("tty_columns", "count", ""),
                 ("tty_lines", "count", ""),

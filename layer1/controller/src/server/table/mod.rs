@@ -9,10 +9,15 @@ mod alerts;
 mod apps;
 mod audit;
 mod authorize;
+mod blob_storage;
+mod builds;
 mod cluster;
 mod cluster_key;
 mod databases;
+mod domain;
 mod drains;
+mod forges;
+mod hosts;
 mod jobs;
 mod logs;
 mod metrics;
@@ -21,6 +26,7 @@ mod releases;
 mod resources;
 mod routes;
 mod scaling;
+mod schedules;
 mod teams;
 mod transfer;
 mod users;
@@ -41,8 +47,11 @@ pub(super) fn topics() -> Vec<Topic> {
     vec![
         apps::topic(),
         releases::topic(),
+        builds::topic(),
+        forges::topic(),
         scaling::topic(),
         jobs::topic(),
+        schedules::topic(),
         logs::topic(),
         routes::topic(),
         resources::topic(),
@@ -59,6 +68,9 @@ pub(super) fn topics() -> Vec<Topic> {
         authorize::topic(),
         audit::topic(),
         cluster_key::topic(),
+        blob_storage::topic(),
+        domain::topic(),
+        hosts::topic(),
         cluster::topic(),
     ]
 }

@@ -232,7 +232,15 @@ fn schemas() -> Vec<Schema> {
         object(
             "DeploymentRequests",
             "The HTTP requests that the app received during a deployment.",
-            &[("total", "integer", ""), ("failed", "integer", "Responses with status 5xx.")],
+            &[
+                ("total", "integer", ""),
+                ("failed", "integer", "Responses with status 5xx."),
+                (
+                    "incomplete",
+                    "integer",
+                    "Other requests that hung, were abandoned or were cut off.",
+                ),
+            ],
         ),
         one_of("DeploymentStatus", "The state of a deployment.", DeploymentStatus::ALL),
         object(

@@ -5,7 +5,7 @@ use controller_api::Role::Admin;
 use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object};
-use crate::accounts::{acceptance, invitations, users};
+use crate::accounts::{acceptance, invitations, setup, users};
 use crate::auth::Rule::{Authenticated, ClusterAdmin, Public};
 
 pub(super) fn topic() -> Topic {
@@ -35,6 +35,7 @@ fn rows() -> Vec<Row> {
             .checks(Admin, "the team or app")
             .returns("{any}"),
         get("/invite", Public, acceptance::page, "Explain how to use an invitation link")
+            .note("Redirects to the dashboard, if the cluster has one.")
             .downloads("text/plain"),
         post("/invite/inspect", Public, acceptance::inspect, "Inspect an invitation")
             .takes("InvitationCode")
@@ -42,6 +43,18 @@ fn rows() -> Vec<Row> {
         post("/invite/accept", Public, acceptance::accept, "Accept an invitation")
             .note("Also uses a reset link. Returns a session.")
             .takes("InvitationAcceptance")
+            .returns("IssuedToken"),
+        get("/dashboard", Authenticated, setup::dashboard, "Get the dashboard's URL")
+            .returns("Dashboard"),
+        post("/setup/link", ClusterAdmin, setup::create_link, "Create a setup link")
+            .note("Replaces the earlier link. The response is 409 once a user is a cluster admin.")
+            .returns("SetupLink"),
+        post("/setup/inspect", Public, setup::inspect, "Check a setup link")
+            .takes("InvitationCode")
+            .returns("{any}"),
+        post("/setup/accept", Public, setup::accept, "Create the first cluster admin")
+            .note("Returns a session.")
+            .takes("FirstAdmin")
             .returns("IssuedToken"),
     ]
 }
@@ -101,6 +114,30 @@ fn schemas() -> Vec<Schema> {
             ],
         ),
         object("InvitationCode", "The secret of a link.", &[code]),
+        object(
+            "Dashboard",
+            "The cluster's web interface.",
+            &[("url", "string", "Its origin. Absent if the cluster has no dashboard.")],
+        ),
+        object(
+            "SetupLink",
+            "A link that creates the first cluster admin.",
+            &[
+                ("code!", "string", "It cannot be retrieved again."),
+                ("url", "string", "The link, if the cluster has a dashboard."),
+                ("expires_at!", "time", ""),
+            ],
+        ),
+        object(
+            "FirstAdmin",
+            "A setup link's secret, with the credentials of the new account.",
+            &[
+                code,
+                ("email!", "string", ""),
+                ("password!", "string", ""),
+                ("name", "string?", "The session's name."),
+            ],
+        ),
         object(
             "InvitationDetails",
             "What accepting a link does.",

@@ -232,6 +232,11 @@ async fn messages_outlast_faults_in_order_and_keep_their_id() {
     // Tests report the receiver's response, and the address is checked again for each message.
     let test = format!("/apps/demo/alert-channels/{id}/test");
     assert!(it.server.post(&test, "").await.line().starts_with("409 "));
+    let outcomes = "SELECT string_agg(outcome, ' ') FROM audit_entries WHERE request LIKE '%/test'";
+    assert_eq!(it.value(outcomes).await, "failed");
+    let all = api.all_alert_channels().await.unwrap();
+    assert_eq!(all[0].app.as_ref().unwrap().as_str(), it.app);
+    assert!(all[0].last_error.is_some() && api.alert_channels(None).await.unwrap().is_empty());
     *it.receiver.fault.lock() = None;
     api.test_alert_channel(Some("demo"), &id).await.unwrap();
     assert_eq!(statuses(&it.settle().await), ["test", "test"]);

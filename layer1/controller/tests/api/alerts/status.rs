@@ -42,7 +42,8 @@ async fn the_status_page_is_cached_and_needs_no_database() {
     until("it is healthy", async || outside("/").await.status == 200).await;
     let (start, page) = (std::time::Instant::now(), outside(kit_http::STATUS_PATH).await);
     let data = &page.json()["data"];
-    assert_eq!(data["detail"].as_object().unwrap().len(), 11);
+    assert_eq!(data["detail"].as_object().unwrap().len(), 12);
+    assert_eq!(data["detail"]["dashboard"], json!({"status": "unhealthy"}));
     assert_eq!(data["detail"]["registry"], json!({"status": "unhealthy"}));
     assert!(!page.body.contains("shopapp") && !page.body.contains("version"), "{page:?}");
     fake.requests.lock().clear();

@@ -11,8 +11,8 @@ const JSON: &str = "application/json";
 
 pub(super) fn all() -> Vec<Case> {
     let topics = [
-        apps, releases, processes, routes, resources, volumes, drains, alerts, accounts, teams,
-        cluster,
+        apps, releases, builds, forges, processes, routes, resources, volumes, drains, alerts,
+        accounts, teams, cluster,
     ];
     topics.into_iter().flat_map(|topic: fn() -> Vec<Case>| topic()).collect()
 }
@@ -31,6 +31,8 @@ fn apps() -> Vec<Case> {
         case("DELETE /apps/$app", Admin),
         case("GET /apps/$app/info", Viewer),
         case("GET /apps/$app/role", Viewer),
+        case("GET /apps/$app/status", Viewer),
+        case("GET /app-statuses", Viewer),
         case("POST /apps/$app/meta", Deployer).body(r#"{"meta": {"a": "b"}}"#),
         case("POST /apps/$app/rename", Admin).body(r#"{"name": "renamed"}"#),
     ]
@@ -69,6 +71,31 @@ fn releases() -> Vec<Case> {
     ]
 }
 
+fn builds() -> Vec<Case> {
+    let key = r#"{"key": "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILM+rvN+ot98qgEN796jTiQfZfG1KaT0PtFDJ/XFSqti"}"#;
+    let unknown = "0e000000-0000-4000-8000-000000000000";
+    vec![
+        case("GET /apps/$app/builds", Viewer),
+        case("POST /apps/$app/builds", Deployer)
+            .body(r#"{"git": {"url": "https://me:SECRET-new@git.example.com/new.git"}}"#),
+        case("POST /apps/$app/builds/archive", Deployer).body("not an archive").status(400),
+        case("GET /apps/$app/builds/$build", Viewer),
+        case("GET /apps/$app/builds/$build/output", Viewer),
+        case("DELETE /apps/$app/builds/$build", Deployer),
+        case("GET /apps/$app/deploy-key", Deployer),
+        case("POST /apps/$app/deploy-key", Admin),
+        case("POST /build-claims", ClusterAdmin),
+        case(&format!("PUT /build-claims/{unknown}"), ClusterAdmin).body("{}").status(409),
+        case("GET /keys", Anybody),
+        case("POST /keys", Password).body(key),
+        case(&format!("DELETE /keys/{unknown}"), Password).status(404),
+        case("GET /ssh", Anybody),
+        case("GET /ssh/host-key", ClusterAdmin),
+        case("POST /ssh/logins", ClusterAdmin).body(r#"{"fingerprint": "unknown"}"#).status(404),
+        case("POST /ssh/logouts", ClusterAdmin).body(r#"{"secret": "SECRET-unknown"}"#),
+    ]
+}
+
 fn processes() -> Vec<Case> {
     let job = r#"{"uuid": "$job", "app": "$app_id", "release": "$release", "state": "down"}"#;
     vec![
@@ -102,6 +129,19 @@ fn processes() -> Vec<Case> {
         case("POST /apps/$app/jobs/$job/copy", Deployer)
             .body(r#"{"direction": "download", "path": "/data"}"#)
             .upgrade(),
+        case("GET /apps/$app/schedules", Viewer),
+        case("POST /apps/$app/schedules", Deployer)
+            .body(r#"{"schedule": "@daily", "command": "a"}"#),
+        case("DELETE /apps/$app/schedules/$schedule", Deployer),
+        case("POST /apps/$app/schedules/$schedule/pause", Deployer),
+        case("POST /apps/$app/schedules/$schedule/resume", Deployer),
+        case("GET /apps/$app/schedules/$schedule/runs", Viewer),
+        case("POST /apps/$app/schedules/$schedule/runs", Deployer),
+        case("GET /apps/$app/runs", Viewer),
+        case("POST /apps/$app/runs", Deployer).body(r#"{"release": "$release", "retries": 1}"#),
+        case("GET /apps/$app/runs/$run", Viewer),
+        case("GET /apps/$app/runs/$run/output", Viewer),
+        case("DELETE /apps/$app/runs/$run", Deployer),
         case("GET /apps/$app/log?job_id=$job", Viewer),
         case("GET /apps/$app/log", Viewer).stream_until("eof"),
         case("GET /apps/$app/log/search?source=app,flynn", Viewer).stream_until("eof"),
@@ -196,6 +236,34 @@ fn volumes() -> Vec<Case> {
     ]
 }
 
+fn forges() -> Vec<Case> {
+    let approval = format!(r#"{{"commit": "{}"}}"#, "a".repeat(40));
+    vec![
+        case("GET /apps/$app/forge", Viewer),
+        case("POST /apps/$app/forge", Admin)
+            .body(r#"{"url": "https://github.com/a/b"}"#)
+            .status(409),
+        case("PUT /apps/$app/forge", Admin).body(r#"{"preview_limit": 0}"#),
+        case("DELETE /apps/$app/forge", Admin),
+        case("POST /apps/$app/forge/builds", Deployer),
+        case("POST /hooks/$link", Nothing).body("{}").status(401),
+        case("GET /apps/$app/previews", Viewer),
+        case("POST /apps/$app/previews/1/approval", Deployer).body(&approval),
+        case("DELETE /apps/$app/previews/1", Deployer),
+        case("GET /apps/$app/preview-env", Deployer),
+        case("POST /apps/$app/preview-env", Deployer).body(r#"{"KEY": "SECRET-new"}"#),
+        case("GET /teams/$team/github-apps", TeamAdmin),
+        // The cluster has no dashboard.
+        case("POST /teams/$team/github-manifests", TeamAdmin).body("{}").status(409),
+        case("POST /teams/$team/github-apps", TeamAdmin)
+            .body(r#"{"code": "a", "state": "b"}"#)
+            .status(400),
+        case("DELETE /teams/$team/github-apps/$github", TeamAdmin),
+        // The App's key is invalid.
+        case("GET /teams/$team/github-apps/$github/repositories", TeamAdmin).status(409),
+    ]
+}
+
 fn alerts() -> Vec<Case> {
     let channel = r#"{"url": "https://198.51.100.7/SECRET-new"}"#;
     let existing = super::world::ALERT_CHANNEL;
@@ -255,6 +323,12 @@ fn accounts() -> Vec<Case> {
         case("POST /invite/inspect", Nothing).body(r#"{"code": "$app-code"}"#),
         case("POST /invite/accept", Nothing)
             .body(r#"{"code": "$app-code", "password": "SECRET-password"}"#),
+        case("GET /dashboard", Anybody),
+        case("POST /setup/link", ClusterAdmin).status(409),
+        case("POST /setup/inspect", Nothing).body(r#"{"code": "setup"}"#).status(409),
+        case("POST /setup/accept", Nothing)
+            .body(r#"{"code": "setup", "email": "new@example.com", "password": "SECRET-password"}"#)
+            .status(409),
     ]
 }
 
@@ -314,6 +388,8 @@ fn cluster() -> Vec<Case> {
         case("GET /audit/verify", ClusterAdmin),
         // No backup was made.
         case("GET /backup", ClusterAdmin).accept(JSON).status(404),
+        case("GET /hosts", ClusterAdmin),
+        case("GET /doctor", ClusterAdmin),
         case("GET /metrics", Viewer),
         case("GET /metrics/apps", Viewer),
         case("GET /apps/$app/metrics", Viewer),
@@ -328,6 +404,13 @@ fn cluster() -> Vec<Case> {
         case("GET /ping", Nothing),
         case("GET /.well-known/status", Anybody),
         case("GET /openapi.json", Anybody),
+        case("GET /domain", Anybody),
+        case("PUT /domain", ClusterAdmin)
+            .body(r#"{"old_domain": "other.test", "domain": "new.test"}"#)
+            .status(400),
+        // There is no blob store.
+        case("GET /blob-storage", ClusterAdmin).status(503),
+        case("PUT /blob-storage", ClusterAdmin).body(r#"{"location": "postgres"}"#).status(503),
         case("GET /cluster-key", ClusterAdmin),
         case("POST /cluster-key/rotate", ClusterAdmin).body(r#"{"grace_seconds": 60}"#),
         case("POST /cluster-key/disable", ClusterAdmin),

@@ -71,7 +71,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("member", format!("{team}-member@example.com")),
         ("event", "987654321".to_owned()),
     ]);
-    let with_ids = "artifact release old_release deployment volume route resource source token invitation channel drain";
+    let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source token invitation channel drain";
     objects.extend(with_ids.split(' ').map(|name| (name, uuid())));
     objects
 }
@@ -140,6 +140,8 @@ impl World {
             create_app(&world.server, objects, &certificate).await;
             create_accounts(&world.server, objects).await;
             create_alerts(&world.server, objects).await;
+            create_forge(&world.server, objects).await;
+            create_build(&world.server, objects).await;
         }
         // The team of system apps is not hidden.
         for name in ["team", "member"] {
@@ -297,6 +299,12 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
          VALUES ('$drain', '$app_id', 'json', 'https://198.51.100.8/{PROVIDER_PASSWORD}')"
     );
     server.sql(&fill_with(&drain, objects)).await;
+    let schedule = r#"
+        INSERT INTO schedules (id, app_id, settings, from_app_json, is_paused) VALUES ('$schedule', '$app_id',
+            '{"schedule": "@daily", "command": "report SECRET-$app-cron", "concurrency_policy": "allow"}', false, true);
+        INSERT INTO runs (id, app_id, schedule_id, command, request, policy, retries, state, start_by)
+            VALUES ('$run', '$app_id', '$schedule', 'SECRET-$app-cron', '{}', 'allow', 0, 'pending', now())"#;
+    server.sql(&fill_with(schedule, objects)).await;
     let client = server.database.pool().client().await.unwrap();
     let event = "SELECT max(id)::text FROM events WHERE object_type = 'release'";
     objects.insert("event", client.query_one(event, &[]).await.unwrap().get(0));
@@ -317,6 +325,26 @@ async fn create_accounts(server: &Server, objects: &Objects) {
     server.sql(&fill_with(sql, objects)).await;
 }
 
+/// A link that no controller syncs, a fork's pull request, preview variables, and a GitHub App of the team.
+async fn create_forge(server: &Server, objects: &Objects) {
+    let url = "https://git.example.com";
+    let repository = json!({"kind": "gitea", "server": url, "path": "a/b", "fetch_url": format!("{url}/a/b.git")});
+    let settings = json!({"repository": repository, "branch": "main", "preview_limit": 3, "access": "manual", "secret": PROVIDER_PASSWORD});
+    let time = "2026-01-01T00:00:00Z";
+    let request = json!({"title": "", "author": "", "commit": "a".repeat(40), "is_open": true, "is_removed": false,
+        "replaced": [], "updated_at": time, "active_at": time});
+    let app = json!({"id": 1, "slug": "flynn", "pem": PROVIDER_PASSWORD, "webhook_secret": PROVIDER_PASSWORD});
+    let sql = format!(
+        r#"INSERT INTO forge_links (id, app_id, settings, requester, claimed_until)
+            VALUES ('$link', '$app_id', '{settings}', '{{"kind": "key", "name": "cluster key"}}', 'infinity');
+        INSERT INTO previews (link_id, number, request) VALUES ('$link', 1, '{request}');
+        INSERT INTO preview_variables VALUES ('$app_id', '{{"KEY": "SECRET-$app"}}');
+        INSERT INTO github_apps (id, team, server, registration) SELECT '$github', '$team', '{url}', '{app}'
+            WHERE NOT EXISTS (SELECT 1 FROM github_apps WHERE team = '$team');"#
+    );
+    server.sql(&fill_with(&sql, objects)).await;
+}
+
 /// A firing alert, a channel of the app and that of the cluster.
 async fn create_alerts(server: &Server, objects: &Objects) {
     let url = format!("http://127.0.0.1/{PROVIDER_PASSWORD}");
@@ -325,6 +353,17 @@ async fn create_alerts(server: &Server, objects: &Objects) {
         "INSERT INTO alert_channels (id, app_id, destination)
             VALUES ('$channel', '$app_id', '{to}'), ('{ALERT_CHANNEL}', NULL, '{to}') ON CONFLICT DO NOTHING;
         INSERT INTO alerts VALUES ('crash-loop', '$app_id', 'web', '$app crashes', '', '', '', now(), true);"
+    );
+    server.sql(&fill_with(&sql, objects)).await;
+}
+
+/// A queued build with a password for its repository.
+async fn create_build(server: &Server, objects: &Objects) {
+    let credential = json!({"username": "user", "password": PROVIDER_PASSWORD});
+    let input = json!({"kind": "git", "git": {"url": "https://git.example.com/a"}, "credential": credential});
+    let sql = format!(
+        r#"INSERT INTO builds (id, app_id, key_app_id, number, kind, source, input, requester)
+            VALUES ('$build', '$app_id', '$app_id', 1, 'git', '', '{input}', '{{"kind": "key", "name": "key"}}')"#
     );
     server.sql(&fill_with(&sql, objects)).await;
 }

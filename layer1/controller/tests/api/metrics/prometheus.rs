@@ -89,7 +89,7 @@ fn dashboard_queries() -> Vec<String> {
 async fn prometheus_scrapes_with_a_token_and_runs_the_dashboard() {
     let Some(root) = std::env::var_os("FLYNN_TEST_PROMETHEUS_ROOT").map(PathBuf::from) else {
         return eprintln!(
-            "skipped: FLYNN_TEST_PROMETHEUS_ROOT is not set; see script/test-prometheus"
+            "skipped: FLYNN_TEST_PROMETHEUS_ROOT is not set; see script/test-package prometheus"
         );
     };
     let (cluster, directory) = (Cluster::start(true).await, tempfile::tempdir().unwrap());

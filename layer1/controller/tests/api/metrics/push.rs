@@ -157,7 +157,12 @@ async fn one_controller_pushes_each_increase_once() {
         (&json!(11.0), &point["timeUnixNano"])
     );
     assert!(fixture.state.last_error.as_ref().unwrap().contains("rejected 2 of"));
+    // Points that are rejected as bad data are not sent again.
+    fixture.receiver.lock().response = (StatusCode::BAD_REQUEST, "");
+    fixture.push_after(3).await;
+    assert!(fixture.state.last_error.as_ref().unwrap().contains("400"));
     fixture.receiver.lock().response = (StatusCode::OK, "");
+    assert_eq!(successes(&fixture.push_after(4).await)["asDouble"], 4.0);
     assert_eq!(
         successes(&fixture.push_after(-100).await),
         Value::Null,
@@ -192,6 +197,8 @@ async fn one_controller_pushes_each_increase_once() {
         .flat_map(|it| ["gauge", "sum", "histogram"].map(|kind| &it[kind]));
     let points: usize = data.filter_map(|it| it["dataPoints"].as_array()).map(Vec::len).sum();
     assert!(batches.len() > 1 && points > 3000 && points as u64 == fixture.state.points);
+    fixture.receiver.lock().response = (StatusCode::BAD_REQUEST, "");
+    assert!(fixture.push_after(0).await.len() > 1, "a rejected request blocks the others");
 
     let server = &fixture.cluster.server;
     assert!(!server.get("/metrics/push").await.body.contains(SECRET));

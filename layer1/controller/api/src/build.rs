@@ -1,0 +1,230 @@
+//! Builds that no terminal watches: from a git URL, an image reference or an uploaded archive
+//! (docs/adr/0030-unattended-builds.md).
+
+use std::fmt;
+
+use kit_ids::{AppId, ReleaseId};
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+use crate::names::text_enum;
+
+/// The largest archive that `POST /apps/A/builds/archive` accepts, in bytes.
+pub const MAX_BUILD_ARCHIVE: usize = 2 << 20;
+
+text_enum! {
+    /// The state of a build. All but the first two are final.
+    BuildState {
+        Queued = "queued",
+        Running = "running",
+        /// The release is deployed.
+        Succeeded = "succeeded",
+        Failed = "failed",
+        Canceled = "canceled",
+        /// A newer build replaced it in the queue.
+        Superseded = "superseded",
+    }
+}
+
+impl BuildState {
+    pub fn is_finished(self) -> bool {
+        !matches!(self, Self::Queued | Self::Running)
+    }
+}
+
+text_enum! {
+    /// What a build is made from.
+    BuildKind {
+        Git = "git",
+        Image = "image",
+        Archive = "archive",
+    }
+}
+
+/// A repository, and the branch, tag or commit to build.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GitSource {
+    pub url: String,
+    /// Empty for the repository's default branch.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reference: String,
+}
+
+impl GitSource {
+    /// Splits `URL[#REF]`. The controller validates the parts.
+    pub fn parse(text: &str) -> Self {
+        let (url, reference) = text.trim().split_once('#').unwrap_or((text.trim(), ""));
+        Self { url: url.to_owned(), reference: reference.to_owned() }
+    }
+}
+
+/// Leaves out the URL, which may contain a password.
+impl fmt::Debug for GitSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GitSource").field("reference", &self.reference).finish_non_exhaustive()
+    }
+}
+
+/// The body of `POST /apps/A/builds`: either `git` or `image`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NewBuild {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub git: Option<GitSource>,
+    /// Such as `nginx:1.27`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The port that the image's server listens on. It becomes the app's variable `PORT`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    pub id: String,
+    pub app: AppId,
+    /// Counts the app's builds from 1. Paths accept it in place of the ID.
+    pub number: i64,
+    pub state: BuildState,
+    pub kind: BuildKind,
+    /// `URL[#REF]` without credentials, an image reference, or `archive`.
+    pub source: String,
+    /// This and the next two fields are empty until the repository has been fetched.
+    pub commit: String,
+    /// The first line of the commit message.
+    pub message: String,
+    pub author: String,
+    pub requested_by: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseId>,
+    /// Why the build did not succeed.
+    pub error: String,
+    pub created_at: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_at: Option<Timestamp>,
+}
+
+/// One event of a build's output.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BuildOutput {
+    /// The number of bytes up to the end of this text. It is the event's ID, after which a stream resumes.
+    pub position: i64,
+    /// Whole lines, without escape sequences.
+    pub text: String,
+    /// The finished build, in the last event only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<Build>,
+}
+
+/// The key with which an app's builds fetch over SSH.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployKey {
+    /// A line of an `authorized_keys` file.
+    pub public_key: String,
+    pub fingerprint: String,
+    /// The host keys that earlier builds have seen, as lines of a `known_hosts` file.
+    pub known_hosts: String,
+    pub created_at: Timestamp,
+}
+
+/// A user name and password for fetching over HTTP. Debug output contains neither.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitCredential {
+    pub username: String,
+    pub password: String,
+}
+
+impl fmt::Debug for GitCredential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GitCredential").finish_non_exhaustive()
+    }
+}
+
+/// The source of a build, as the controller stores it and gitreceive gets it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub enum BuildInput {
+    Git {
+        git: GitSource,
+        /// Exactly this commit is built, even if the reference has moved.
+        commit: Option<String>,
+        credential: Option<GitCredential>,
+    },
+    Image {
+        image: String,
+        port: Option<u16>,
+    },
+    Archive {
+        /// A tar archive in hexadecimal.
+        hex: String,
+    },
+}
+
+/// A build that one gitreceive job runs. It keeps the claim by sending a [`BuildReport`] every few seconds.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct BuildClaim {
+    pub id: String,
+    pub app: AppId,
+    pub input: BuildInput,
+    /// Has the requester's role on the app until the build finishes. It also identifies the claim.
+    pub token: String,
+    /// The length of the output so far.
+    pub position: i64,
+    /// The private deploy key in OpenSSH's format. Empty unless the URL is an SSH URL.
+    pub private_key: String,
+    pub known_hosts: String,
+}
+
+impl fmt::Debug for BuildClaim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BuildClaim").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// The progress of a claimed build. Sending a report twice has the effect of sending it once.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BuildReport {
+    /// The token of the claim.
+    pub token: String,
+    /// Where `output` begins.
+    pub position: i64,
+    pub output: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fetched: Option<FetchedCommit>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<BuildOutcome>,
+    /// Why the build failed.
+    pub error: String,
+}
+
+impl fmt::Debug for BuildReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BuildReport").field("outcome", &self.outcome).finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FetchedCommit {
+    pub commit: String,
+    pub message: String,
+    pub author: String,
+    /// The `known_hosts` line of a server that was contacted for the first time.
+    pub new_host: String,
+}
+
+text_enum! {
+    /// How gitreceive's work on a build ended.
+    BuildOutcome {
+        Succeeded = "succeeded",
+        Failed = "failed",
+        /// gitreceive is shutting down. The controller decides what becomes of the build.
+        Interrupted = "interrupted",
+    }
+}

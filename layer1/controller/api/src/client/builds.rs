@@ -1,0 +1,126 @@
+//! Builds, deploy keys and SSH keys. A build is identified by its ID or its number.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use kit_http::{ClientError, Ignored, Request, SseError};
+
+use super::{Client, path};
+use crate::{
+    Build, BuildClaim, BuildOutput, BuildReport, DeployKey, NewBuild, NewSshKey, SshKey, SshLogin,
+    SshSecret, SshServer,
+};
+
+type Result<T> = std::result::Result<T, ClientError>;
+
+/// Longer than the controller waits for a queued build.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The output of a build as it is written.
+#[derive(Debug)]
+pub struct BuildOutputStream(kit_http::EventStream);
+
+impl BuildOutputStream {
+    /// The next event. If `None` comes before an event with the finished build, resume after the last position.
+    pub async fn next_output(&mut self) -> Option<std::result::Result<BuildOutput, SseError>> {
+        self.0.next_json().await
+    }
+}
+
+impl Client {
+    /// Queues a build. It replaces the app's queued build, if there is one.
+    pub async fn create_build(&self, app: &str, build: &NewBuild) -> Result<Build> {
+        self.http.post_json(&path(&["apps", app, "builds"]), build).await
+    }
+
+    /// Queues a build of an uncompressed tar archive of at most [`crate::MAX_BUILD_ARCHIVE`] bytes.
+    pub async fn create_build_from_archive(&self, app: &str, tar: Bytes) -> Result<Build> {
+        let request = Request::new(Method::POST, &path(&["apps", app, "builds", "archive"]));
+        let request = request.header(http::header::CONTENT_TYPE, "application/x-tar")?;
+        self.http.call(request.body(tar)).await
+    }
+
+    /// The app's builds, newest first.
+    pub async fn builds(&self, app: &str) -> Result<Vec<Build>> {
+        self.http.get_json(&path(&["apps", app, "builds"])).await
+    }
+
+    pub async fn build(&self, app: &str, build: &str) -> Result<Build> {
+        self.http.get_json(&path(&["apps", app, "builds", build])).await
+    }
+
+    pub async fn cancel_build(&self, app: &str, build: &str) -> Result<Build> {
+        self.delete_json(&path(&["apps", app, "builds", build])).await
+    }
+
+    /// The output so far.
+    pub async fn build_output(&self, app: &str, build: &str) -> Result<String> {
+        let request = Request::get(&path(&["apps", app, "builds", build, "output"]));
+        let bytes = self.http.send(request).await?.bytes().await?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// The output after the position `after`, which is 0 for all of it, until the build finishes.
+    pub async fn follow_build(
+        &self,
+        app: &str,
+        build: &str,
+        after: i64,
+    ) -> Result<BuildOutputStream> {
+        let url = path(&["apps", app, "builds", build, "output"]);
+        self.http.events(&url, Some(&after.to_string())).await.map(BuildOutputStream)
+    }
+
+    /// The app's deploy key, which is created at first use.
+    pub async fn deploy_key(&self, app: &str) -> Result<DeployKey> {
+        self.http.get_json(&path(&["apps", app, "deploy-key"])).await
+    }
+
+    /// Creates a new deploy key, and forgets the host keys that builds have seen.
+    pub async fn replace_deploy_key(&self, app: &str) -> Result<DeployKey> {
+        self.http.call(Request::new(Method::POST, &path(&["apps", app, "deploy-key"]))).await
+    }
+
+    /// For gitreceive: waits some seconds for a queued build.
+    pub async fn claim_build(&self) -> Result<Option<BuildClaim>> {
+        self.http.call(Request::new(Method::POST, "/build-claims").timeout(CLAIM_TIMEOUT)).await
+    }
+
+    /// For gitreceive. Fails with a conflict if the build was canceled or its claim has expired.
+    pub async fn report_build(&self, id: &str, report: &BuildReport) -> Result<()> {
+        self.http.put_json::<_, Ignored>(&path(&["build-claims", id]), report).await.map(drop)
+    }
+
+    /// The caller's SSH keys. A cluster admin gets those of all users.
+    pub async fn ssh_keys(&self) -> Result<Vec<SshKey>> {
+        self.http.get_json("/keys").await
+    }
+
+    pub async fn add_ssh_key(&self, key: &str) -> Result<SshKey> {
+        self.http.post_json("/keys", &NewSshKey { key: key.to_owned() }).await
+    }
+
+    pub async fn remove_ssh_key(&self, id: &str) -> Result<SshKey> {
+        self.delete_json(&path(&["keys", id])).await
+    }
+
+    pub async fn ssh_server(&self) -> Result<SshServer> {
+        self.http.get_json("/ssh").await
+    }
+
+    /// For gitreceive: the private host key in OpenSSH's format.
+    pub async fn ssh_host_key(&self) -> Result<SshSecret> {
+        self.http.get_json("/ssh/host-key").await
+    }
+
+    /// For gitreceive: checks that a key belongs to a user. With an app, returns a token with the user's role on it.
+    pub async fn ssh_login(&self, login: &SshLogin) -> Result<SshSecret> {
+        self.http.post_json("/ssh/logins", login).await
+    }
+
+    /// For gitreceive: revokes a token of [`ssh_login`](Self::ssh_login).
+    pub async fn ssh_logout(&self, token: &SshSecret) -> Result<()> {
+        self.http.post_json::<_, Ignored>("/ssh/logouts", token).await.map(drop)
+    }
+}

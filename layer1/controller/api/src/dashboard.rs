@@ -1,0 +1,44 @@
+//! Where the dashboard is, and the link with which its first visitor becomes a cluster admin.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// The name of the dashboard's system app.
+pub const DASHBOARD_APP: &str = "dashboard";
+/// The variable of that app with its public origin.
+pub const DASHBOARD_URL_VARIABLE: &str = "DASHBOARD_URL";
+/// The reason of a 409: setup links cannot be created or used, because a user is a cluster admin.
+pub const REASON_ADMIN_EXISTS: &str = "admin_exists";
+
+crate::accounts::opaque_debug!(SetupLink, FirstAdmin);
+
+/// The response of `GET /dashboard`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dashboard {
+    /// Its origin. `None` if the cluster has no dashboard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+}
+
+/// A link that creates the first cluster admin. No other response contains the code.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetupLink {
+    pub code: String,
+    /// `DASHBOARD_URL/setup#CODE`, if the cluster has a dashboard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    pub expires_at: Timestamp,
+}
+
+/// The body of `POST /setup/accept`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FirstAdmin {
+    pub code: String,
+    pub email: String,
+    pub password: String,
+    /// The name of the new session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}

@@ -1,0 +1,236 @@
+//! Parses environment files (`.env`) as other tools and `flynn env` write them. Lines that tools
+//! interpret differently are rejected with their line number.
+//!
+//! A line is `NAME=VALUE`, optionally after `export`. Quotes preserve whitespace, `#` and newlines.
+//! Inside `"`, a backslash escapes `"`, `\` and `$`, and `\n` is a newline. Variables are never
+//! expanded.
+
+use crate::check_variable_name;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {reason}")]
+pub struct ParseError {
+    line: usize,
+    reason: String,
+}
+
+/// The variables in the order of the file.
+pub fn parse(text: &str) -> Result<Vec<(String, String)>, ParseError> {
+    let mut text = text.replace("\r\n", "\n");
+    if !text.contains('\n') {
+        text = text.replace('\r', "\n");
+    }
+    let mut lines = Lines { text: &text, at: 0 };
+    let mut vars = Vec::new();
+    while let Some(line) = lines.next_with_content() {
+        let found = variable(line, lines.text);
+        let (name, value, rest) =
+            found.map_err(|reason| ParseError { line: lines.number(), reason })?;
+        vars.push((name, value));
+        lines.at = rest;
+    }
+    Ok(vars)
+}
+
+/// A cursor over lines. One variable may span several.
+struct Lines<'a> {
+    text: &'a str,
+    at: usize,
+}
+
+impl Lines<'_> {
+    /// Where the next line begins that is neither blank nor a comment.
+    fn next_with_content(&mut self) -> Option<usize> {
+        while self.at < self.text.len() {
+            let line = line_of(&self.text[self.at..]);
+            if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
+                return Some(self.at);
+            }
+            self.at += line.len() + 1;
+        }
+        None
+    }
+
+    fn number(&self) -> usize {
+        1 + self.text[..self.at].matches('\n').count()
+    }
+}
+
+fn line_of(text: &str) -> &str {
+    text.split('\n').next().unwrap_or_default()
+}
+
+/// The variable that begins at `at`, and where the rest of the text begins.
+fn variable(at: usize, text: &str) -> Result<(String, String, usize), String> {
+    let line = line_of(&text[at..]);
+    let Some((name, _)) = line.split_once('=') else {
+        return Err(format!("{:?} has no value: expected NAME=VALUE", line.trim()));
+    };
+    let begin = at + name.len() + 1;
+    let name = name.trim();
+    let name = match name.strip_prefix("export") {
+        Some(rest) if rest.starts_with([' ', '\t']) => rest.trim_start(),
+        Some(_) | None => name,
+    };
+    check_variable_name(name)?;
+    let after = text[begin..].trim_start_matches([' ', '\t']);
+    let (value, length) = match after.chars().next() {
+        Some(quote @ ('"' | '\'' | '`')) => quoted(after, quote, name)?,
+        Some(_) | None => {
+            let line = line_of(after);
+            (plain(line, after.len() < text.len() - begin, name)?, line.len())
+        }
+    };
+    let rest = text.len() - after.len() + length + 1;
+    Ok((name.to_owned(), value, rest.min(text.len())))
+}
+
+/// A value without quotes: up to a comment, without trailing whitespace.
+fn plain(line: &str, follows_blank: bool, name: &str) -> Result<String, String> {
+    if let Some(comment) = line.strip_prefix('#').filter(|_| follows_blank) {
+        if comment.starts_with([' ', '\t']) || comment.is_empty() {
+            return Ok(String::new());
+        }
+        return Err(format!(
+            "{:?} could be the value of {name} or a comment\nhint: quote the value: {name}='{}'",
+            line,
+            line.trim_end()
+        ));
+    }
+    let Some(comment) = line.find(" #").into_iter().chain(line.find("\t#")).min() else {
+        return Ok(line.trim_end().to_owned());
+    };
+    let value = &line[..comment];
+    if value.matches('"').count() % 2 == 1 {
+        let rest = line[comment..].trim();
+        return Err(format!(
+            "{rest:?} could be part of {name} or a comment\nhint: put the value in single quotes"
+        ));
+    }
+    Ok(value.trim_end().to_owned())
+}
+
+/// A quoted value, and the bytes consumed up to the end of its last line. As in a shell, adjacent
+/// quoted parts are concatenated: `'it'\''s'`.
+fn quoted(text: &str, first: char, name: &str) -> Result<(String, usize), String> {
+    let mut value = String::new();
+    let mut rest = text;
+    loop {
+        let mut chars = rest.chars();
+        rest = match chars.next() {
+            Some('"') => double(chars.as_str(), &mut value),
+            Some(quote @ ('\'' | '`')) if quote == '\'' || first == '`' => {
+                let inside = chars.as_str().split_once(quote);
+                inside.map(|(inside, rest)| {
+                    value.push_str(inside);
+                    rest
+                })
+            }
+            Some('\\') => {
+                value.extend(chars.next());
+                Some(chars.as_str())
+            }
+            Some(_) | None => break,
+        }
+        .ok_or_else(|| format!("unterminated quote in the value of {name}"))?;
+    }
+    let line = line_of(rest);
+    let after = line.trim_start();
+    if !after.is_empty() && !after.starts_with('#') {
+        return Err(format!("unexpected {after:?} after the closing quote of {name}"));
+    }
+    Ok((value, text.len() - rest.len() + line.len()))
+}
+
+/// Appends the text up to the closing `"` and returns the rest.
+fn double<'a>(text: &'a str, value: &mut String) -> Option<&'a str> {
+    let mut chars = text.chars();
+    loop {
+        match chars.next()? {
+            '"' => return Some(chars.as_str()),
+            '\\' => match chars.next()? {
+                'n' => value.push('\n'),
+                'r' => value.push('\r'),
+                c @ ('"' | '\\' | '$' | '`') => value.push(c),
+                other => value.extend(['\\', other]),
+            },
+            c => value.push(c),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(line: &str) -> Result<String, String> {
+        let vars = parse(line).map_err(|error| error.to_string())?;
+        assert_eq!(vars.len(), 1, "{line}");
+        Ok(vars[0].1.clone())
+    }
+
+    #[test]
+    fn values_parse_as_in_other_tools() {
+        for (line, want) in [
+            ("A=1", "1"),
+            ("  export A=1  ", "1"),
+            ("export\tA = spaced out \r\n", "spaced out"),
+            ("A=", ""),
+            ("A=\"\"", ""),
+            ("A= # nothing", ""),
+            ("A=x # why", "x"),
+            ("A=x#y", "x#y"),
+            ("A=#c0ffee", "#c0ffee"),
+            ("A=https://a.test/#/page?x=1&y=2", "https://a.test/#/page?x=1&y=2"),
+            ("A=it's fine", "it's fine"),
+            ("A=pa$$w0rd", "pa$$w0rd"),
+            ("A=\"$HOME ${B} \\$C\"", "$HOME ${B} $C"),
+            ("A='$HOME \\n'", "$HOME \\n"),
+            ("A=\"a b\" # why", "a b"),
+            ("A='a # b'#why", "a # b"),
+            ("A=\"say \\\"hi\\\"\"", "say \"hi\""),
+            ("A=\"one\\ntwo\"", "one\ntwo"),
+            ("A=\"one\r\ntwo\r\n\"\r\n", "one\ntwo\n"),
+            ("A='it'\\''s'", "it's"),
+            ("A=`both ' and \"`", "both ' and \""),
+            ("A=C:\\new\\table", "C:\\new\\table"),
+            ("A=\"C:\\table\"", "C:\\table"),
+            ("A={\"a\": [1, 2]}", "{\"a\": [1, 2]}"),
+            ("A=b=c==", "b=c=="),
+        ] {
+            assert_eq!(value(line).as_deref(), Ok(want), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_file_has_comments_and_empty_lines() {
+        let text = "# settings\n\nA=1\n  # more\nKEY='-----BEGIN-----\nabc\n-----END-----'\n\nB=2";
+        let names: Vec<_> = parse(text).unwrap().into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["A", "KEY", "B"]);
+        assert_eq!(parse("").unwrap(), []);
+        assert_eq!(parse("# old\rA=1\rB=2\r").unwrap().len(), 2);
+    }
+
+    #[test]
+    fn errors_include_the_line_number() {
+        for (text, want) in [
+            ("A=1\nexport MODE\n", "line 2: \"export MODE\" has no value: expected NAME=VALUE"),
+            (
+                "A=\"1\n2\"\n2X=1",
+                "line 3: invalid variable name \"2X\": must not start with a digit",
+            ),
+            ("A='x\nB=1", "line 1: unterminated quote in the value of A"),
+            ("A=\"x\" y", "line 1: unexpected \"y\" after the closing quote of A"),
+            (
+                "\nA= #fff",
+                "line 2: \"#fff\" could be the value of A or a comment\nhint: quote the value: A='#fff'",
+            ),
+            (
+                "A={\"a\":\"x # y\"}",
+                "line 1: \"# y\\\"}\" could be part of A or a comment\nhint: put the value in single quotes",
+            ),
+        ] {
+            assert_eq!(parse(text).unwrap_err().to_string(), want, "{text}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The connection of an app to a repository on GitHub, GitLab or Gitea, and the previews of its pull requests.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// The largest body of a webhook.
+pub const MAX_WEBHOOK_BYTES: usize = 5 << 20;
+
+crate::names::text_enum! {
+    ForgeType {
+        GitHub = "github",
+        GitLab = "gitlab",
+        Gitea = "gitea",
+    }
+}
+
+impl ForgeType {
+    /// The name as its makers write it.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::GitHub => "GitHub",
+            Self::GitLab => "GitLab",
+            Self::Gitea => "Gitea",
+        }
+    }
+}
+
+crate::names::text_enum! {
+    /// How Flynn calls a forge's API.
+    ForgeAccess {
+        /// Not at all, so commits get no status.
+        Manual = "manual",
+        Token = "token",
+        GitHubApp = "github-app",
+    }
+}
+
+/// The body that connects an app to a repository. `Debug` hides it, because of the token.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewForgeLink {
+    /// The repository's HTTP or SSH URL.
+    pub url: String,
+    /// By default the repository's default branch, or `main` without access to the API.
+    pub branch: Option<String>,
+    /// Required unless it follows from the host name.
+    #[serde(rename = "type")]
+    pub kind: Option<ForgeType>,
+    /// The forge's web URL, if it does not follow from `url`.
+    pub server: Option<String>,
+    pub token: Option<String>,
+    /// The ID of one of the team's GitHub Apps, in place of a token.
+    pub github_app: Option<String>,
+    /// PEM certificates to trust instead of the system's.
+    pub ca: Option<String>,
+    pub preview_limit: Option<u16>,
+}
+
+/// A change of a connection: what is `None` stays. Later builds run with the sender's rights.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ForgeLinkUpdate {
+    pub branch: Option<String>,
+    pub token: Option<String>,
+    pub preview_limit: Option<u16>,
+}
+
+/// A connection, without its secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgeLink {
+    #[serde(rename = "type")]
+    pub kind: ForgeType,
+    /// Such as `acme/shop`.
+    pub repository: String,
+    /// The repository's web page.
+    pub url: String,
+    pub branch: String,
+    pub access: ForgeAccess,
+    /// 0 if pull requests get no previews.
+    pub preview_limit: u16,
+    /// Whose rights builds run with.
+    pub connected_by: String,
+    /// Only admins get it.
+    pub webhook_url: Option<String>,
+    /// Why the last build was not queued, or the last call to the forge failed.
+    pub last_error: Option<String>,
+    /// The latest webhooks, newest first.
+    pub deliveries: Vec<ForgeDelivery>,
+    pub created_at: Timestamp,
+}
+
+crate::names::text_enum! {
+    DeliveryOutcome {
+        Accepted = "accepted",
+        /// It came from the forge, and changed nothing.
+        Ignored = "ignored",
+        /// It was unsigned, forged, too large or malformed.
+        Rejected = "rejected",
+    }
+}
+
+/// A webhook that was received.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgeDelivery {
+    /// Empty for a rejected delivery.
+    pub event: String,
+    pub outcome: DeliveryOutcome,
+    pub detail: String,
+    pub received_at: Timestamp,
+}
+
+/// The response to a new connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectedForge {
+    pub link: ForgeLink,
+    /// Present if Flynn cannot register the webhook itself.
+    pub setup: Option<ForgeSetup>,
+    pub warnings: Vec<String>,
+}
+
+/// What to enter in the repository's settings. The secret cannot be read again.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgeSetup {
+    pub webhook_url: String,
+    pub secret: String,
+    /// Present if the repository is fetched over SSH.
+    pub deploy_key: Option<String>,
+}
+
+/// The response to the removal of a connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DisconnectedForge {
+    /// What is left to remove on the forge.
+    pub warnings: Vec<String>,
+}
+
+crate::names::text_enum! {
+    PreviewState {
+        AwaitingApproval = "awaiting-approval",
+        /// It has no build yet, for example because of the limit.
+        Waiting = "waiting",
+        Building = "building",
+        Deployed = "deployed",
+        Failed = "failed",
+        /// It has expired or was removed. A new commit or an approval creates it again.
+        Removed = "removed",
+    }
+}
+
+/// An open pull request and its app.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preview {
+    pub number: u32,
+    pub title: String,
+    pub author: String,
+    /// The pull request's web page.
+    pub url: String,
+    /// The pull request's head.
+    pub commit: String,
+    pub fork: bool,
+    pub state: PreviewState,
+    /// The name of the preview's app.
+    pub app: Option<String>,
+    pub domain: Option<String>,
+    /// The ID of the app's latest build.
+    pub build: Option<String>,
+    pub error: Option<String>,
+    pub expires_at: Timestamp,
+}
+
+/// The body that lets a commit of a pull request be built.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewApproval {
+    /// The full ID of the commit that was reviewed.
+    pub commit: String,
+}
+
+/// A GitHub App that a team has registered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitHubApp {
+    pub id: String,
+    pub team: String,
+    pub name: String,
+    /// The page on which its owner chooses its repositories.
+    pub install_url: String,
+    pub created_at: Timestamp,
+}
+
+/// The body that starts the registration of a GitHub App.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewGitHubApp {
+    /// The GitHub organization that will own it; by default the personal account.
+    pub organization: Option<String>,
+    /// The URL of a GitHub Enterprise Server.
+    pub server: Option<String>,
+}
+
+/// The form that a browser must send to GitHub.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitHubAppManifest {
+    pub action: String,
+    /// The value of the field `manifest`.
+    pub manifest: String,
+}
+
+/// The parameters with which GitHub has sent the browser back.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitHubAppCode {
+    pub code: String,
+    pub state: String,
+}
+
+/// A repository on which a GitHub App is installed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GitHubRepository {
+    pub name: String,
+    pub url: String,
+    pub private: bool,
+}
+
+macro_rules! hide_in_debug {
+    ($($name:ident),*) => {$(
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($name)).finish_non_exhaustive()
+            }
+        }
+    )*};
+}
+hide_in_debug!(NewForgeLink, ForgeLinkUpdate, ForgeSetup, GitHubAppCode);

@@ -1,0 +1,194 @@
+//! Volume names such as `web:/data`, and their declarations in releases.
+
+use kit_units::parse_binary_size;
+
+use crate::{Release, Volume, VolumeReq};
+
+/// System and app directories whose contents a volume would hide.
+const SYSTEM: [&str; 12] = [
+    "/", "/app", "/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/runner", "/sbin", "/sys",
+    "/usr",
+];
+/// Mount points of the kernel's virtual file systems.
+const KERNEL: [&str; 3] = ["/dev/", "/proc/", "/sys/"];
+/// The smallest size that holds a file system.
+const MIN_SIZE: i64 = 16 << 20;
+
+/// Why a volume's name or size is not acceptable.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct VolumeError {
+    pub message: String,
+    pub hint: Option<String>,
+}
+
+impl VolumeError {
+    fn msg(message: String) -> Self {
+        Self { message, hint: None }
+    }
+
+    fn hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: Some(hint.into()), ..self }
+    }
+}
+
+/// All volumes that jobs of a type have at a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeName {
+    pub process_type: String,
+    pub path: String,
+}
+
+impl std::fmt::Display for VolumeName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.process_type, self.path)
+    }
+}
+
+impl VolumeName {
+    /// Parses `TYPE:PATH`.
+    pub fn parse(text: &str) -> Result<Self, VolumeError> {
+        let invalid = |why: &str| VolumeError::msg(format!("invalid volume {text:?}: {why}"));
+        let Some((process_type, path)) = text.split_once(':') else {
+            return Err(invalid("expected TYPE:PATH, for example web:/data"));
+        };
+        let is_known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        if process_type.is_empty() || !process_type.chars().all(is_known) {
+            return Err(invalid("expected a process type before the colon, for example web:/data"));
+        }
+        let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+        let is_plain = |part: &&str| *part != "." && *part != "..";
+        if !path.starts_with('/') || !parts.iter().all(is_plain) {
+            return Err(invalid("the path must be absolute and must not contain . or .."));
+        }
+        let path = format!("/{}", parts.join("/"));
+        if SYSTEM.contains(&path.as_str()) || KERNEL.iter().any(|kernel| path.starts_with(kernel)) {
+            return Err(invalid("it would hide files that the app needs")
+                .hint("use a separate directory, such as web:/data"));
+        }
+        Ok(Self { process_type: process_type.to_owned(), path })
+    }
+
+    pub fn is_of(&self, volume: &Volume) -> bool {
+        volume.job_type == self.process_type && volume.path == self.path
+    }
+
+    /// Whether the release declares this volume.
+    pub fn is_in(&self, release: &Release) -> bool {
+        let process = release.processes.get(&self.process_type);
+        process.is_some_and(|process| process.volumes.iter().any(|known| known.path == self.path))
+    }
+
+    /// Declares this volume in the release. Before the first deploy, any process type is accepted.
+    pub fn add_to(&self, release: &mut Release, size: i64) -> Result<(), VolumeError> {
+        let Self { process_type, path } = self;
+        if !release.artifacts.is_empty() && !release.processes.contains_key(process_type) {
+            let types: Vec<&str> = release.processes.keys().map(String::as_str).collect();
+            let types = types.join(", ");
+            return Err(VolumeError::msg(format!(
+                "unknown process type {process_type:?} (available: {types})"
+            )));
+        }
+        let volumes = &mut release.processes.entry(process_type.clone()).or_default().volumes;
+        if let Some(known) = volumes.iter().find(|known| overlap(&known.path, path)) {
+            let message = format!("{process_type} already has a volume at {}", known.path);
+            return Err(match (known.path == *path, size) {
+                (false, _) => VolumeError::msg(format!("{message}, and volumes cannot be nested")),
+                (true, 0) => VolumeError::msg(message),
+                (true, _) => VolumeError::msg(message)
+                    .hint(format!("to grow it: flynn volume resize --size SIZE {self}")),
+            });
+        }
+        volumes.push(VolumeReq { path: path.clone(), size, delete_on_stop: false });
+        Ok(())
+    }
+
+    pub fn remove_from(&self, release: &mut Release) {
+        if let Some(process) = release.processes.get_mut(&self.process_type) {
+            process.volumes.retain(|known| known.path != self.path);
+        }
+    }
+}
+
+/// Whether the paths are equal or one contains the other.
+fn overlap(a: &str, b: &str) -> bool {
+    let is_in = |inner: &str, outer: &str| {
+        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    is_in(a, b) || is_in(b, a)
+}
+
+/// Parses a size such as `5GB`.
+pub fn parse_volume_size(text: &str) -> Result<i64, VolumeError> {
+    match parse_binary_size(text) {
+        Some(size) if size >= MIN_SIZE => Ok(size),
+        Some(_) => Err(VolumeError::msg(format!(
+            "invalid size {text:?}: expected at least 16MB, for example 5GB"
+        ))),
+        None => Err(VolumeError::msg(format!(
+            "invalid size {text:?}: expected a number and a unit, for example 5GB"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_normalized_and_validated() {
+        for (text, want) in [
+            ("web:/data", "web:/data"),
+            ("web:/data/", "web:/data"),
+            ("my-worker_2:/var//lib/x", "my-worker_2:/var/lib/x"),
+            ("web:/app/storage", "web:/app/storage"),
+        ] {
+            assert_eq!(VolumeName::parse(text).unwrap().to_string(), want);
+        }
+        for (text, want) in [
+            ("/data", "expected TYPE:PATH, for example web:/data"),
+            (":/data", "expected a process type"),
+            ("web:data", "must be absolute"),
+            ("web:/a/../etc", "must not contain . or .."),
+            ("web:/", "would hide files"),
+            ("web:/app", "would hide files"),
+            ("web:/proc/x", "would hide files"),
+        ] {
+            let error = VolumeName::parse(text).unwrap_err().to_string();
+            assert!(error.contains(want), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn duplicate_and_nested_paths_are_rejected() {
+        let mut release: Release = serde_json::from_str(
+            r#"{"artifacts":["0c000000-0000-4000-8000-000000000001"],"processes":{"web":{},"worker":{}}}"#,
+        )
+        .unwrap();
+        let mut add = |text: &str| {
+            let added = VolumeName::parse(text).unwrap().add_to(&mut release, 0);
+            added.map_err(|error| error.to_string())
+        };
+        assert_eq!(add("web:/data"), Ok(()));
+        assert_eq!(add("web:/database"), Ok(()));
+        assert_eq!(add("web:/data").unwrap_err(), "web already has a volume at /data");
+        let nested = "web already has a volume at /data, and volumes cannot be nested";
+        assert_eq!(add("web:/data/inner").unwrap_err(), nested);
+        let unknown = r#"unknown process type "wbe" (available: web, worker)"#;
+        assert_eq!(add("wbe:/data").unwrap_err(), unknown);
+        let mut empty = Release::default();
+        VolumeName::parse("web:/data").unwrap().add_to(&mut empty, 5).unwrap();
+        assert_eq!(empty.processes["web"].volumes[0].size, 5);
+    }
+
+    #[test]
+    fn invalid_sizes_are_rejected() {
+        assert_eq!(parse_volume_size("5GB").unwrap(), 5 << 30);
+        for text in ["5", "big", "", "1MB"] {
+            assert!(
+                parse_volume_size(text).unwrap_err().to_string().ends_with("for example 5GB"),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The stored form of a caller, for work that runs after the request: builds, webhooks and schedules.
+
+use std::time::Duration;
+
+use access::{Rights, Role};
+use chrono::Utc;
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+use serde::{Deserialize, Serialize};
+
+use super::revocation::Watch;
+use super::{Caller, Identity, TOKEN_PREFIX, Token, User, digest, new_secret};
+use crate::error::Result;
+use crate::store;
+use crate::store::change::Change;
+
+/// The token ID of a caller that stands for a user without being one of the user's tokens.
+const NO_TOKEN: &str = "00000000-0000-0000-0000-000000000000";
+
+/// On whose behalf work runs. It stores no rights: they are read again at each use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Principal {
+    /// As in the audit log.
+    pub(crate) name: String,
+    #[serde(flatten)]
+    holder: Holder,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+enum Holder {
+    /// The cluster key or a component.
+    Key,
+    /// A user who has logged in or used an SSH key. It outlives the session.
+    User {
+        id: String,
+    },
+    Token {
+        id: String,
+    },
+    Nobody,
+}
+
+impl Principal {
+    pub(crate) fn new(caller: &Caller) -> Self {
+        let holder = match &caller.identity {
+            Identity::Token(Token { principal: Some(principal), .. }) => return principal.clone(),
+            Identity::Token(Token { is_session: true, user: Some(user), .. }) => {
+                Holder::User { id: user.id.clone() }
+            }
+            Identity::Token(token) => Holder::Token { id: token.id.clone() },
+            Identity::ClusterKey | Identity::Component(_) => Holder::Key,
+            Identity::Anonymous | Identity::Build(_) => Holder::Nobody,
+        };
+        Self { name: caller.name(), holder }
+    }
+
+    pub(crate) fn of_user(user: User) -> Self {
+        Self { name: user.email, holder: Holder::User { id: user.id } }
+    }
+
+    /// The caller with the current rights. None if the user was deleted, or the token was revoked or has expired.
+    pub(crate) async fn caller(&self, db: &impl GenericClient) -> Result<Option<Caller>> {
+        let found = match &self.holder {
+            Holder::Key => {
+                return Ok(Some(Caller::without_token(Identity::ClusterKey, Watch::detached())));
+            }
+            Holder::Nobody => None,
+            Holder::Token { id } => store::delegation::token(db, id).await?,
+            Holder::User { id } => store::delegation::user(db, id).await?.map(|(user, grants)| {
+                let token = Token {
+                    id: NO_TOKEN.to_owned(),
+                    name: String::new(),
+                    is_session: true,
+                    user: Some(user),
+                    expires_at: None,
+                    principal: None,
+                };
+                (token, Rights { grants, limit: None })
+            }),
+        };
+        Ok(found
+            .map(|(token, rights)| Caller::new(Identity::Token(token), rights, Watch::detached())))
+    }
+
+    /// Creates an unlisted token with the principal's role on one app, and returns its secret. The token loses the role
+    /// when the principal does. None if the principal has no role on the app.
+    pub(crate) async fn delegate(
+        &self,
+        change: &Change<'_>,
+        app: &AppId,
+        purpose: &str,
+        lifetime: Duration,
+    ) -> Result<Option<String>> {
+        let Some(caller) = self.caller(change.tx()).await? else { return Ok(None) };
+        let Some(role) = caller.role_on_app_id(change.tx(), app).await? else { return Ok(None) };
+        let own = caller.token().filter(|token| !token.is_session);
+        let expires_at = Utc::now() + lifetime;
+        let token = store::delegation::NewToken {
+            name: &format!("{} ({purpose})", self.name),
+            principal: self,
+            user: caller.user().map(|user| user.id.as_str()),
+            creator: own.map(|token| token.id.as_str()),
+            app,
+            role: role.min(Role::Admin),
+            expires_at: own
+                .and_then(|own| own.expires_at)
+                .map_or(expires_at, |at| at.min(expires_at)),
+        };
+        let secret = new_secret(TOKEN_PREFIX);
+        store::delegation::insert(change, &token, &digest(&secret)).await?;
+        Ok(Some(secret))
+    }
+}

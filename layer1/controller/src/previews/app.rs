@@ -1,0 +1,89 @@
+//! Creates the app of a preview. Of the parent it gets only the team, the preview variables and the route's access rules.
+
+use std::collections::BTreeMap;
+
+use access::{Grant, Role, Scope};
+use controller_api::{App, HttpSettings, META_PREVIEW_FORK, META_PREVIEW_OF, Release, Route};
+use kit_http::ApiError;
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+
+use crate::auth::Caller;
+use crate::error::Result;
+use crate::releases::{self, Author, services};
+use crate::state::Controller;
+use crate::store::change::Change;
+use crate::{apps, check, routes, store};
+
+pub(super) async fn create(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    mut caller: Caller,
+    parent: &App,
+    number: u32,
+    is_fork: bool,
+) -> Result<App> {
+    let (team, parent_id) = (parent.team_name().to_owned(), store::apps::id(parent)?);
+    if caller.rights.role_on_team(&team) < Some(Role::Admin) {
+        let text = format!(
+            "{} is no longer an admin of the team: one must run `flynn forge update`",
+            caller.name()
+        );
+        return Err(ApiError::conflict(text).into());
+    }
+    // Cluster admins are exempt from the checks of names, but nobody has chosen this one.
+    caller.rights.limit = Some(Grant { scope: Scope::Team(team.clone()), role: Role::Admin });
+    // Changes of routes take this lock before that of service names.
+    store::routes::lock(change).await?;
+    let mut app = App { team, ..App::named(&name(change.tx(), &parent.name, number).await?) };
+    app.meta.insert(META_PREVIEW_OF.to_owned(), parent_id.to_string());
+    app.meta.extend(is_fork.then(|| (META_PREVIEW_FORK.to_owned(), "true".to_owned())));
+    apps::fill_in(&mut app, change.tx()).await?;
+    let app = apps::insert(controller, change, &caller, app).await?;
+    let id = store::apps::id(&app)?;
+
+    let mut env = if is_fork {
+        BTreeMap::new()
+    } else {
+        store::previews::env(change.tx(), &parent_id).await?
+    };
+    env.insert("FLYNN_PULL_REQUEST".to_owned(), number.to_string());
+    if let Some(domain) = &controller.config().default_route_domain {
+        let service = services::of_new_app(change.tx(), &app).await?;
+        let mut route = Route::http(&format!("{}.{domain}", app.name), &service);
+        route.drain_backends = true;
+        route.settings = access_rules(change.tx(), &parent_id).await?;
+        env.insert("FLYNN_PREVIEW_DOMAIN".to_owned(), route.domain.clone());
+        routes::create_in(controller, change, &id, route).await?;
+    }
+    let release = Release { app_id: Some(id.clone()), env, ..Release::default() };
+    let release = releases::create_in(change, &caller, &id, release, &Author::default()).await?;
+    store::releases::make_current(change, &app, &release).await?;
+    Ok(app)
+}
+
+/// `PARENT-pr-N`, with a random suffix if that is taken.
+async fn name(db: &impl GenericClient, parent: &str, number: u32) -> Result<String> {
+    let with = |suffix: String| {
+        let stem: String = parent.chars().take(check::MAX_APP_NAME - suffix.len()).collect();
+        format!("{}{suffix}", stem.trim_end_matches('-'))
+    };
+    let name = with(format!("-pr-{number}"));
+    if !store::apps::is_name_taken(db, &name).await? {
+        return Ok(name);
+    }
+    Ok(with(format!("-pr-{number}-{:04x}", rand::random::<u16>())))
+}
+
+/// A preview of an app that is not public is not public either.
+async fn access_rules(db: &impl GenericClient, parent: &AppId) -> Result<Option<HttpSettings>> {
+    let roots =
+        store::routes::of_app(db, parent).await?.into_iter().filter(|route| route.path == "/");
+    let mut all = roots.filter_map(|route| route.settings);
+    let restricted = all.find(|settings| !settings.allow.is_empty() || !settings.users.is_empty());
+    Ok(restricted.map(|HttpSettings { allow, users, .. }| HttpSettings {
+        allow,
+        users,
+        ..HttpSettings::default()
+    }))
+}

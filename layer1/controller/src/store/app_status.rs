@@ -1,0 +1,139 @@
+//! Queries for the status of apps. Each covers any number of apps.
+
+use alerting::{CRASH_WINDOW, MEMORY_WINDOW};
+use controller_api::{AppProblem, ProcessSummary, Timestamp};
+use kit_ids::AppId;
+use kit_pg::Row;
+
+use super::alert_facts::{IS_CRASH, OUT_OF_MEMORY};
+use super::{Db, all, rows};
+use crate::error::Result;
+
+/// The selected apps, and the process types of their current releases that should have jobs.
+const SELECTED: &str = "selected AS (SELECT id AS app_id, release_id FROM apps WHERE id = ANY($1::text[]::uuid[])), \
+     wanted AS (SELECT app_id, release_id, key AS type, value::int AS count \
+       FROM selected JOIN formations USING (app_id, release_id), jsonb_each_text(nullif(processes, 'null')) \
+       WHERE deleted_at IS NULL AND value::int > 0)";
+
+#[derive(Default)]
+pub(crate) struct Facts {
+    pub(crate) jobs: ProcessSummary,
+    pub(crate) has_code: bool,
+    pub(crate) is_deploying: bool,
+    pub(crate) in_maintenance: bool,
+    pub(crate) release_number: i64,
+    pub(crate) release_description: String,
+    pub(crate) deployed_at: Option<Timestamp>,
+}
+
+pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, Facts)>> {
+    let query = format!(
+        "WITH {SELECTED} SELECT app_id::text AS app_id, coalesce(desired, 0) AS desired, coalesce(up, 0) AS up, \
+           coalesce(releases.number, 0)::int8 AS number, coalesce(releases.description, '') AS description, \
+           EXISTS (SELECT 1 FROM release_artifacts WHERE release_id = selected.release_id) AS has_code, \
+           app_id IN (SELECT app_id FROM builds WHERE finished_at IS NULL \
+             UNION ALL SELECT app_id FROM deployments WHERE finished_at IS NULL) AS is_deploying, \
+           app_id IN (SELECT app_id FROM maintenance WHERE since IS NOT NULL) AS in_maintenance, \
+           coalesce((SELECT max(finished_at) FROM deployments WHERE new_release_id = selected.release_id \
+             AND status = 'complete' AND restart IS NULL), releases.created_at) AS deployed_at \
+         FROM selected \
+         LEFT JOIN (SELECT app_id, sum(count)::int AS desired FROM wanted GROUP BY app_id) AS sums USING (app_id) \
+         LEFT JOIN (SELECT app_id, count(*)::int AS up FROM jobs WHERE state = 'up' AND number IS NOT NULL \
+           AND type <> 'slugbuilder' GROUP BY app_id) AS running USING (app_id) \
+         LEFT JOIN (SELECT id, number, description, created_at FROM releases) AS releases \
+           ON releases.id = selected.release_id"
+    );
+    let read = |row: &Row| {
+        let count = |column| row.try_get(column).map(i32::unsigned_abs);
+        let facts = Facts {
+            jobs: ProcessSummary { desired: count("desired")?, up: count("up")? },
+            has_code: row.try_get("has_code")?,
+            is_deploying: row.try_get("is_deploying")?,
+            in_maintenance: row.try_get("in_maintenance")?,
+            release_number: row.try_get("number")?,
+            release_description: row.try_get("description")?,
+            deployed_at: rows::maybe_time(row, "deployed_at")?,
+        };
+        Ok((rows::parsed(row, "app_id")?, facts))
+    };
+    all(db, &query, &[&apps], read).await
+}
+
+/// Unlike alerts, these need no channel, and those of jobs end as soon as another release is current.
+pub(crate) async fn job_problems(
+    db: &impl Db,
+    apps: &[String],
+) -> Result<Vec<(AppId, AppProblem)>> {
+    let query = format!(
+        "WITH {SELECTED}, exits AS (SELECT app_id, type, number, updated_at AS at, \
+             coalesce(host_error, 'exited with status ' || exit_status) AS cause, \
+             coalesce(strpos(host_error, $4) > 0, false) AS is_oom \
+           FROM jobs JOIN wanted USING (app_id, release_id, type) \
+           WHERE state IN ('down', 'crashed', 'failed') AND updated_at > now() - make_interval(secs => $3) \
+             AND {IS_CRASH}), \
+         found AS (SELECT app_id, 'out-of-memory' AS kind, type, cause, at FROM exits WHERE is_oom \
+           UNION ALL SELECT app_id, 'crash-loop', type, (array_agg(cause ORDER BY at DESC))[1], max(at) FROM exits \
+             WHERE NOT is_oom AND at > now() - make_interval(secs => $2) GROUP BY app_id, type, number \
+             HAVING count(*) >= 3 AND max(at) > now() - make_interval(secs => $2) / 2 \
+           UNION ALL SELECT app_id, CASE state WHEN 'pending' THEN 'unplaced' ELSE 'not-ready' END, type, \
+               host_error, updated_at FROM jobs JOIN wanted USING (app_id, release_id, type) \
+             WHERE host_error <> '' AND (state = 'pending' AND coalesce(run_at < now() - interval '10 seconds', true) \
+               OR state = 'starting' AND created_at < now() - interval '30 seconds')) \
+         SELECT DISTINCT ON (app_id, kind, type) app_id::text AS app_id, kind, type AS subject, cause \
+         FROM found ORDER BY app_id, kind, type, at DESC"
+    );
+    let (crashes, memory) = (CRASH_WINDOW.as_secs_f64(), MEMORY_WINDOW.as_secs_f64());
+    all(db, &query, params! { apps, crashes, memory, OUT_OF_MEMORY }, problem).await
+}
+
+/// A failed build or deployment counts until a newer one begins. If the app has code to run, it counts for a day at most.
+pub(crate) async fn other_problems(
+    db: &impl Db,
+    apps: &[String],
+) -> Result<Vec<(AppId, AppProblem)>> {
+    let query = format!(
+        "WITH {SELECTED}, attempts AS (SELECT app_id, release_id, last.* FROM selected, LATERAL ( \
+             (SELECT 'build-failed' AS kind, number::text AS subject, error AS cause, state = 'failed' AS is_failed, \
+               coalesce(finished_at, 'infinity') AS at FROM builds WHERE app_id = selected.app_id \
+               AND state NOT IN ('canceled', 'superseded') ORDER BY number DESC LIMIT 1) \
+             UNION ALL (SELECT 'deployment-failed', \
+               'v' || (SELECT coalesce(number, 0) FROM releases WHERE id = new_release_id), coalesce(failure, ''), \
+               status = 'failed', created_at FROM deployments WHERE app_id = selected.app_id \
+               AND EXISTS (SELECT 1 FROM release_artifacts WHERE release_id = new_release_id) \
+               ORDER BY created_at DESC LIMIT 1) \
+             ORDER BY at DESC LIMIT 1) AS last) \
+         SELECT app_id::text AS app_id, kind, subject, cause FROM attempts \
+           WHERE is_failed AND (at > now() - interval '1 day' \
+             OR NOT EXISTS (SELECT 1 FROM release_artifacts WHERE release_id = attempts.release_id)) \
+         UNION ALL SELECT app_id::text, 'alert', summary, cause FROM alerts JOIN selected USING (app_id) \
+           WHERE is_firing AND kind NOT IN ('crash-loop', 'out-of-memory', 'deployment-failed', 'certificate-expiring') \
+         UNION ALL SELECT selected.app_id::text, 'certificate', routes.domain, problem \
+           FROM managed_certificates AS managed JOIN routes USING (domain) \
+             JOIN selected ON parent_ref = 'controller/apps/' || selected.app_id::text \
+           WHERE problem IS NOT NULL AND routes.deleted_at IS NULL AND path = '/' AND NOT shadowed \
+             AND routes.certificate_id IS NULL AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false'"
+    );
+    all(db, &query, &[&apps], problem).await
+}
+
+/// The app, the domain and the PEM text of each certificate that a user has uploaded.
+pub(crate) async fn own_certificates(
+    db: &impl Db,
+    apps: &[String],
+) -> Result<Vec<(AppId, String, String)>> {
+    let query = "SELECT app_id, domain, cert FROM unnest($1::text[]) AS app_id \
+         JOIN routes ON parent_ref = 'controller/apps/' || app_id JOIN certificates ON certificates.id = certificate_id \
+         WHERE routes.deleted_at IS NULL AND path = '/' AND NOT shadowed";
+    let read = |row: &Row| {
+        Ok((rows::parsed(row, "app_id")?, rows::text(row, "domain")?, rows::text(row, "cert")?))
+    };
+    all(db, query, &[&apps], read).await
+}
+
+fn problem(row: &Row) -> Result<(AppId, AppProblem)> {
+    let (subject, cause) = (rows::text(row, "subject")?, rows::text(row, "cause")?);
+    Ok((
+        rows::parsed(row, "app_id")?,
+        AppProblem { kind: rows::parsed(row, "kind")?, subject, cause },
+    ))
+}

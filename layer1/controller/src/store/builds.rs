@@ -1,0 +1,238 @@
+//! Queries of builds and their output. A change of a build's state takes [`lock`] first.
+
+use std::time::Duration;
+
+use controller_api::{
+    Build, BuildInput, BuildKind, BuildOutput, BuildState, DeploymentStatus, FetchedCommit,
+};
+use kit_ids::{AppId, ReleaseId};
+use kit_pg::{Json, Row};
+
+use super::change::Change;
+use super::{Db, all, execute, exists, first, one, rows, scalar};
+use crate::auth::Principal;
+use crate::error::{Error, Result};
+
+const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, number, state, kind, source, commit_id, message, \
+     author, requester ->> 'name' AS requested_by, release_id::text AS release_id, error, created_at, started_at, \
+     finished_at";
+const LOCK: i64 = 0x6275_696c_6473;
+/// The queued builds of apps that have no running one.
+const STARTABLE: &str = "builds AS build WHERE state = 'queued' AND finished_at IS NULL AND NOT EXISTS ( \
+     SELECT 1 FROM builds WHERE app_id = build.app_id AND state = 'running' AND finished_at IS NULL)";
+
+pub(crate) struct NewBuild<'a> {
+    pub(crate) app: &'a AppId,
+    pub(crate) key_app: &'a AppId,
+    pub(crate) kind: BuildKind,
+    pub(crate) source: &'a str,
+    pub(crate) commit: &'a str,
+    pub(crate) input: &'a BuildInput,
+    pub(crate) requester: &'a Principal,
+}
+
+/// An unfinished build with what only the controller sees of it.
+pub(crate) struct Unfinished {
+    pub(crate) build: Build,
+    pub(crate) key_app: AppId,
+    pub(crate) requester: Principal,
+    /// The digest of the claim's token. None once the claim has ended.
+    pub(crate) claim: Option<Vec<u8>>,
+    pub(crate) attempts: i32,
+    pub(crate) output_length: i64,
+}
+
+/// Serializes the changes of all builds until the transaction ends.
+pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
+    execute(change.tx(), "SELECT pg_advisory_xact_lock($1)", &[&LOCK]).await
+}
+
+pub(crate) async fn list(db: &impl Db, app: &AppId) -> Result<Vec<Build>> {
+    let query =
+        format!("SELECT {COLUMNS} FROM builds WHERE app_id = $1::text::uuid ORDER BY number DESC");
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+pub(crate) async fn find(db: &impl Db, app: &AppId, id_or_number: &str) -> Result<Build> {
+    let (id, number) = (rows::uuid_form(id_or_number), id_or_number.parse::<i64>().ok());
+    let query = format!(
+        "SELECT {COLUMNS} FROM builds WHERE app_id = $1::text::uuid AND (id = $2::text::uuid OR number = $3)"
+    );
+    one(db, &query, params! { app.as_str(), id, number }, from_row).await
+}
+
+/// Adds a queued build, and deletes the finished ones before the newest `kept`.
+pub(crate) async fn insert(change: &Change<'_>, new: &NewBuild<'_>, kept: i64) -> Result<Build> {
+    let query = format!(
+        "INSERT INTO builds (app_id, number, key_app_id, kind, source, commit_id, input, requester) \
+         VALUES ($1::text::uuid, (SELECT coalesce(max(number), 0) + 1 FROM builds WHERE app_id = $1::text::uuid), \
+           $2::text::uuid, $3, $4, $5, $6, $7) RETURNING {COLUMNS}"
+    );
+    let (app, key_app, kind) = (new.app.as_str(), new.key_app.as_str(), new.kind.as_str());
+    let (input, requester) = (Json(new.input), Json(new.requester));
+    let values = params! { app, key_app, kind, new.source, new.commit, input, requester };
+    let build = one(change.tx(), &query, values, from_row).await?;
+    let query = "DELETE FROM builds WHERE app_id = $1::text::uuid AND number <= $2 AND finished_at IS NOT NULL";
+    execute(change.tx(), query, params! { app, build.number - kept }).await?;
+    Ok(build)
+}
+
+/// The ID of the app's queued build.
+pub(crate) async fn queued(db: &impl Db, app: &AppId) -> Result<Option<String>> {
+    let query =
+        "SELECT id::text AS id FROM builds WHERE app_id = $1::text::uuid AND state = 'queued'";
+    first(db, query, &[&app.as_str()], |row| rows::text(row, "id")).await
+}
+
+pub(crate) async fn has_startable(db: &impl Db) -> Result<bool> {
+    exists(db, &format!("SELECT 1 FROM {STARTABLE} LIMIT 1"), &[]).await
+}
+
+/// The ID of the build to start next: the oldest of the team that runs the fewest.
+pub(crate) async fn next(db: &impl Db) -> Result<Option<String>> {
+    let query = format!(
+        "SELECT id::text AS id FROM {STARTABLE} ORDER BY ( \
+           SELECT count(*) FROM builds JOIN apps ON apps.id = app_id WHERE state = 'running' AND finished_at IS NULL \
+           AND team = (SELECT team FROM apps WHERE id = build.app_id)), created_at LIMIT 1"
+    );
+    first(db, &query, &[], |row| rows::text(row, "id")).await
+}
+
+/// The IDs of running builds whose claim has expired, and of builds that were queued or started `limit` ago.
+pub(crate) async fn overdue(db: &impl Db, limit: Duration) -> Result<Vec<String>> {
+    let query = "SELECT id::text AS id FROM builds WHERE finished_at IS NULL \
+         AND (claimed_until < clock_timestamp() OR coalesce(started_at, created_at) < now() - make_interval(secs => $1))";
+    all(db, query, &[&limit.as_secs_f64()], |row| rows::text(row, "id")).await
+}
+
+/// Locks the build's row, unless it has finished.
+pub(crate) async fn unfinished(change: &Change<'_>, id: &str) -> Result<Option<Unfinished>> {
+    let query = format!(
+        "SELECT {COLUMNS}, key_app_id::text AS key_app_id, requester, claim, attempts, output_length \
+         FROM builds WHERE id = $1::text::uuid AND finished_at IS NULL FOR NO KEY UPDATE"
+    );
+    let read = |row: &Row| {
+        Ok(Unfinished {
+            build: from_row(row)?,
+            key_app: rows::parsed(row, "key_app_id")?,
+            requester: rows::maybe_json(row, "requester")?.ok_or(Error::NotFound)?,
+            claim: row.try_get("claim")?,
+            attempts: row.try_get("attempts")?,
+            output_length: row.try_get("output_length")?,
+        })
+    };
+    first(change.tx(), &query, &[&id], read).await
+}
+
+/// Marks the build as running under this claim, and returns its input.
+pub(crate) async fn start(change: &Change<'_>, id: &str, claim: &[u8]) -> Result<BuildInput> {
+    let query = "UPDATE builds SET state = 'running', claim = $2, started_at = now(), attempts = attempts + 1 \
+         WHERE id = $1::text::uuid RETURNING input";
+    let Json(input) = scalar(change.tx(), query, params! { id, claim }).await?;
+    Ok(input)
+}
+
+pub(crate) async fn renew(change: &Change<'_>, id: &str, lease: Duration) -> Result<()> {
+    let query = "UPDATE builds SET claimed_until = clock_timestamp() + make_interval(secs => $2) \
+         WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, lease.as_secs_f64() }).await
+}
+
+/// Revokes the claim's token, so that its holder can no longer change the app.
+pub(crate) async fn end_claim(change: &Change<'_>, id: &str) -> Result<()> {
+    let query =
+        "DELETE FROM tokens WHERE digest = (SELECT claim FROM builds WHERE id = $1::text::uuid)";
+    execute(change.tx(), query, &[&id]).await?;
+    execute(change.tx(), "UPDATE builds SET claim = NULL WHERE id = $1::text::uuid", &[&id]).await
+}
+
+/// Keeps a token from being revoked until the transaction ends. False if it has been revoked.
+pub(crate) async fn hold_token(change: &Change<'_>, token: &str) -> Result<bool> {
+    exists(change.tx(), "SELECT 1 FROM tokens WHERE id = $1::text::uuid FOR KEY SHARE", &[&token])
+        .await
+}
+
+pub(crate) async fn requeue(change: &Change<'_>, id: &str) -> Result<()> {
+    let query =
+        "UPDATE builds SET state = 'queued', claimed_until = NULL WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&id]).await
+}
+
+/// Gives the build a final state, and erases its secrets.
+pub(crate) async fn finish(
+    change: &Change<'_>,
+    id: &str,
+    state: BuildState,
+    error: &str,
+) -> Result<Build> {
+    end_claim(change, id).await?;
+    let query = format!(
+        "UPDATE builds SET state = $2, error = $3, input = NULL, finished_at = now() \
+         WHERE id = $1::text::uuid RETURNING {COLUMNS}"
+    );
+    one(change.tx(), &query, params! { id, state.as_str(), error }, from_row).await
+}
+
+pub(crate) async fn set_commit(change: &Change<'_>, id: &str, to: &FetchedCommit) -> Result<()> {
+    let query =
+        "UPDATE builds SET commit_id = $2, message = $3, author = $4 WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, to.commit, to.message, to.author }).await
+}
+
+/// Records the release for the build whose claim is the token with this ID, if there is one.
+pub(crate) async fn set_release(change: &Change<'_>, token: &str, id: &ReleaseId) -> Result<()> {
+    let query = "UPDATE builds SET release_id = $2::text::uuid WHERE finished_at IS NULL \
+         AND claim = (SELECT digest FROM tokens WHERE id = $1::text::uuid)";
+    execute(change.tx(), query, params! { token, id.as_str() }).await
+}
+
+/// The status of the deployment of the build's release. None if it has not begun.
+pub(crate) async fn deployment(db: &impl Db, build: &Build) -> Result<Option<DeploymentStatus>> {
+    let Some(release) = &build.release else { return Ok(None) };
+    let query = "SELECT coalesce( \
+           (SELECT status FROM deployments WHERE app_id = $1::text::uuid AND new_release_id = $2::text::uuid \
+             ORDER BY created_at DESC LIMIT 1), \
+           (SELECT 'complete' FROM apps WHERE id = $1::text::uuid AND release_id = $2::text::uuid)) AS status";
+    let values = params! { build.app.as_str(), release.as_str() };
+    one(db, query, values, |row| rows::maybe(row, "status")).await
+}
+
+/// Appends to the output, and deletes what precedes its last `kept` bytes.
+pub(crate) async fn append(change: &Change<'_>, id: &str, text: &str, kept: i64) -> Result<()> {
+    let query = "WITH build AS (UPDATE builds SET output_length = output_length + octet_length($2::text) \
+           WHERE id = $1::text::uuid RETURNING id, output_length), \
+         old AS (DELETE FROM build_output USING build WHERE build_id = id AND position <= output_length - $3) \
+         INSERT INTO build_output SELECT id, output_length, $2::text FROM build";
+    execute(change.tx(), query, params! { id, text, kept }).await
+}
+
+/// The pieces of output that end after this position.
+pub(crate) async fn output(db: &impl Db, id: &str, after: i64) -> Result<Vec<BuildOutput>> {
+    let query = "SELECT position, text FROM build_output WHERE build_id = $1::text::uuid AND position > $2 \
+         ORDER BY position";
+    let read = |row: &Row| {
+        let position = row.try_get("position")?;
+        Ok(BuildOutput { position, text: rows::text(row, "text")?, build: None })
+    };
+    all(db, query, params! { id, after }, read).await
+}
+
+fn from_row(row: &Row) -> Result<Build> {
+    Ok(Build {
+        id: rows::text(row, "id")?,
+        app: rows::parsed(row, "app_id")?,
+        number: row.try_get("number")?,
+        state: rows::parsed(row, "state")?,
+        kind: rows::parsed(row, "kind")?,
+        source: rows::text(row, "source")?,
+        commit: rows::text(row, "commit_id")?,
+        message: rows::text(row, "message")?,
+        author: rows::text(row, "author")?,
+        requested_by: rows::text(row, "requested_by")?,
+        release: rows::maybe(row, "release_id")?,
+        error: rows::text(row, "error")?,
+        created_at: rows::time(row, "created_at")?,
+        started_at: rows::maybe_time(row, "started_at")?,
+        finished_at: rows::maybe_time(row, "finished_at")?,
+    })
+}

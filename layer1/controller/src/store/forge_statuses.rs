@@ -1,0 +1,83 @@
+//! Queries of the builds that a forge has yet to be told about.
+
+use std::time::Duration;
+
+use controller_api::{BuildState, META_PREVIEW_OF};
+use kit_ids::AppId;
+
+use super::change::Change;
+use super::{Db, all, execute, first, rows};
+use crate::error::Result;
+
+pub(crate) struct Unreported {
+    pub(crate) id: String,
+    /// The name of the app that is built.
+    pub(crate) app: String,
+    pub(crate) is_preview: bool,
+    pub(crate) state: BuildState,
+    pub(crate) reported: Option<BuildState>,
+    /// `None` while it is not known.
+    pub(crate) commit: Option<String>,
+    /// The ref that is built.
+    pub(crate) reference: String,
+}
+
+pub(crate) async fn insert(
+    change: &Change<'_>,
+    link: &str,
+    build: &str,
+    expected: &str,
+) -> Result<()> {
+    let query = "INSERT INTO forge_statuses (link_id, build_id, expected_commit) \
+         VALUES ($1::text::uuid, $2::text::uuid, $3)";
+    execute(change.tx(), query, &[&link, &build, &expected]).await
+}
+
+/// The oldest first. Gives up on those of more than a day ago.
+pub(crate) async fn list(db: &impl Db, link: &str) -> Result<Vec<Unreported>> {
+    let query = "WITH expired AS ( \
+           DELETE FROM forge_statuses WHERE link_id = $1::text::uuid AND created_at < now() - interval '1 day') \
+         SELECT b.id::text AS id, a.name, a.meta ? $2::text AS is_preview, b.commit_id, b.source, \
+           CASE WHEN a.deleted_at IS NOT NULL AND b.finished_at IS NULL THEN 'canceled' ELSE b.state END AS state, \
+           s.expected_commit, s.reported_state \
+         FROM forge_statuses s JOIN builds b ON b.id = s.build_id JOIN apps a ON a.id = b.app_id \
+         WHERE s.link_id = $1::text::uuid ORDER BY s.created_at";
+    all(db, query, &[&link, &META_PREVIEW_OF], |row| {
+        let state: BuildState = rows::parsed(row, "state")?;
+        let expected = rows::maybe(row, "expected_commit")?.filter(|_| state.is_finished());
+        Ok(Unreported {
+            id: rows::text(row, "id")?,
+            app: rows::text(row, "name")?,
+            is_preview: row.try_get("is_preview")?,
+            state,
+            reported: rows::maybe(row, "reported_state")?,
+            commit: rows::maybe(row, "commit_id")?.or(expected),
+            reference: rows::text(row, "source")?.split_once('#').unwrap_or_default().1.to_owned(),
+        })
+    })
+    .await
+}
+
+/// The connected app whose link has queued the build, if that was longer ago than `age`.
+pub(crate) async fn app_of_old_build(
+    db: &impl Db,
+    build: &str,
+    age: Duration,
+) -> Result<Option<AppId>> {
+    let query = "SELECT l.app_id::text AS app_id FROM forge_statuses s JOIN forge_links l ON l.id = s.link_id \
+         WHERE s.build_id = $1::text::uuid AND l.is_connected AND s.created_at < now() - make_interval(secs => $2)";
+    first(db, query, params! { build, age.as_secs_f64() }, |row| rows::parsed(row, "app_id")).await
+}
+
+pub(crate) async fn record(db: &impl Db, build: &str, state: BuildState) -> Result<()> {
+    if state.is_finished() {
+        return execute(
+            db,
+            "DELETE FROM forge_statuses WHERE build_id = $1::text::uuid",
+            &[&build],
+        )
+        .await;
+    }
+    let query = "UPDATE forge_statuses SET reported_state = $2 WHERE build_id = $1::text::uuid";
+    execute(db, query, &[&build, &state.as_str()]).await
+}

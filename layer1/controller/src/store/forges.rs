@@ -1,0 +1,145 @@
+//! Queries of the links from apps to repositories. A link's lock also covers its deliveries and previews.
+
+use std::time::Duration;
+
+use kit_ids::AppId;
+use kit_pg::{Json, Row};
+
+use super::change::Change;
+use super::{Db, all, execute, first, one, rows};
+use crate::error::Result;
+use crate::forges::{Link, Progress, Settings};
+
+const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, github_app::text AS github_app, settings, requester, \
+     is_connected, pushes, handled_pushes, pushed_commit, extract(epoch FROM now() - pushed_at)::float8 AS since_push, \
+     built_commit, coalesce(build_error, status_error) AS last_error, created_at";
+
+pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Option<Link>> {
+    let query =
+        format!("SELECT {COLUMNS} FROM forge_links WHERE app_id = $1::text::uuid AND is_connected");
+    first(db, &query, &[&app.as_str()], from_row).await
+}
+
+/// The link with this ID, or the links of the GitHub App with this ID.
+pub(crate) async fn of_hook(db: &impl Db, id: &str) -> Result<Vec<Link>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM forge_links WHERE coalesce(github_app, id) = $1::text::uuid AND is_connected"
+    );
+    all(db, &query, &[&id], from_row).await
+}
+
+/// Fails with `NotFound` if it was disconnected.
+pub(crate) async fn lock(change: &Change<'_>, id: &str) -> Result<Link> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM forge_links WHERE id = $1::text::uuid AND is_connected FOR NO KEY UPDATE"
+    );
+    one(change.tx(), &query, &[&id], from_row).await
+}
+
+pub(crate) async fn insert(change: &Change<'_>, link: &Link) -> Result<()> {
+    let query = "INSERT INTO forge_links (id, app_id, github_app, settings, requester) \
+         VALUES ($1::text::uuid, $2::text::uuid, $3::text::uuid, $4, $5)";
+    let values = params! { link.id, link.app.as_str(), link.github_app, Json(&link.settings), Json(&link.requester) };
+    execute(change.tx(), query, values).await
+}
+
+/// Stores the settings and the requester. Pushes to a former branch are dropped, and so are the commits that it has had,
+/// which would make a push of one of them to the new branch look late.
+pub(crate) async fn update(change: &Change<'_>, link: &Link) -> Result<()> {
+    let query = "WITH forgotten AS (UPDATE forge_deliveries SET replaced_commit = NULL WHERE link_id = ( \
+           SELECT id FROM forge_links WHERE id = $1::text::uuid AND settings ->> 'branch' <> $4)) \
+         UPDATE forge_links SET settings = $2, requester = $3, build_error = NULL, status_error = NULL, \
+         handled_pushes = CASE WHEN settings ->> 'branch' = $4 THEN handled_pushes ELSE pushes END, \
+         pushed_commit = CASE WHEN settings ->> 'branch' = $4 THEN pushed_commit ELSE '' END \
+         WHERE id = $1::text::uuid";
+    let values =
+        params! { link.id, Json(&link.settings), Json(&link.requester), link.settings.branch };
+    execute(change.tx(), query, values).await
+}
+
+pub(crate) async fn disconnect(change: &Change<'_>, id: &str, settings: &Settings) -> Result<()> {
+    let query = "UPDATE forge_links SET is_connected = false, settings = $2, due_at = now() WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, Json(settings) }).await
+}
+
+pub(crate) async fn delete(db: &impl Db, id: &str) -> Result<()> {
+    execute(db, "DELETE FROM forge_links WHERE id = $1::text::uuid", &[&id]).await
+}
+
+pub(crate) async fn record_push(change: &Change<'_>, id: &str, commit: &str) -> Result<()> {
+    let query = "UPDATE forge_links SET pushes = pushes + 1, pushed_commit = $2, pushed_at = now() \
+         WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&id, &commit]).await
+}
+
+/// Records that the first `pushes` pushes need no further build.
+pub(crate) async fn record_build(
+    change: &Change<'_>,
+    id: &str,
+    pushes: i64,
+    commit: Option<&str>,
+) -> Result<()> {
+    let query = "UPDATE forge_links SET handled_pushes = greatest(handled_pushes, $2), built_commit = $3, \
+         build_error = NULL WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, pushes, commit }).await
+}
+
+pub(crate) async fn set_build_error(db: &impl Db, id: &str, error: &str) -> Result<()> {
+    execute(db, "UPDATE forge_links SET build_error = $2 WHERE id = $1::text::uuid", &[&id, &error])
+        .await
+}
+
+pub(crate) async fn set_status_error(db: &impl Db, id: &str, error: Option<&str>) -> Result<()> {
+    execute(
+        db,
+        "UPDATE forge_links SET status_error = $2 WHERE id = $1::text::uuid",
+        params! { id, error },
+    )
+    .await
+}
+
+/// Makes the link due, also if it is claimed at the moment.
+pub(crate) async fn wake(change: &Change<'_>, id: &str) -> Result<()> {
+    execute(change.tx(), "UPDATE forge_links SET due_at = now() WHERE id = $1::text::uuid", &[&id])
+        .await
+}
+
+/// Claims a link that is due, whose claim has expired, or whose app was deleted.
+pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Link>> {
+    let query = format!(
+        "UPDATE forge_links SET due_at = 'infinity', claimed_until = now() + make_interval(secs => $1) \
+         WHERE id = (SELECT l.id FROM forge_links l JOIN apps a ON a.id = l.app_id \
+           WHERE l.claimed_until < now() OR (l.claimed_until IS NULL \
+             AND (l.due_at <= now() OR (l.is_connected AND a.deleted_at IS NOT NULL))) \
+           ORDER BY l.due_at LIMIT 1 FOR NO KEY UPDATE OF l SKIP LOCKED) \
+         RETURNING {COLUMNS}"
+    );
+    first(db, &query, &[&lease.as_secs_f64()], from_row).await
+}
+
+pub(crate) async fn release(db: &impl Db, id: &str, next: Duration) -> Result<()> {
+    let query = "UPDATE forge_links SET claimed_until = NULL, \
+         due_at = least(due_at, now() + make_interval(secs => $2)) WHERE id = $1::text::uuid";
+    execute(db, query, params! { id, next.as_secs_f64() }).await
+}
+
+fn from_row(row: &Row) -> Result<Link> {
+    let (Json(settings), Json(requester)) = (row.try_get("settings")?, row.try_get("requester")?);
+    Ok(Link {
+        id: rows::text(row, "id")?,
+        app: rows::parsed(row, "app_id")?,
+        github_app: row.try_get("github_app")?,
+        settings,
+        requester,
+        is_connected: row.try_get("is_connected")?,
+        progress: Progress {
+            pushes: row.try_get("pushes")?,
+            handled_pushes: row.try_get("handled_pushes")?,
+            pushed_commit: rows::text(row, "pushed_commit")?,
+            since_push: Duration::try_from_secs_f64(row.try_get("since_push")?).unwrap_or_default(),
+            built_commit: row.try_get("built_commit")?,
+            last_error: row.try_get("last_error")?,
+        },
+        created_at: rows::time(row, "created_at")?,
+    })
+}

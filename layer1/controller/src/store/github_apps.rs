@@ -1,0 +1,87 @@
+//! Queries of GitHub Apps. A pending one is not found by its ID or its team.
+
+use controller_api::Timestamp;
+use kit_pg::{Json, Row};
+
+use super::change::Change;
+use super::{Db, all, execute, first, one, rows};
+use crate::error::Result;
+use crate::forges::Registration;
+
+const COLUMNS: &str = "id::text AS id, team, server, registration, created_at";
+/// Registrations that one team can have started.
+const MAX_PENDING: i64 = 10;
+
+pub(crate) struct Stored {
+    pub(crate) id: String,
+    pub(crate) team: String,
+    pub(crate) server: String,
+    pub(crate) registration: Registration,
+    pub(crate) created_at: Timestamp,
+}
+
+pub(crate) async fn of_team(db: &impl Db, team: &str) -> Result<Vec<Stored>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM github_apps WHERE team = $1 AND registration IS NOT NULL ORDER BY created_at"
+    );
+    all(db, &query, &[&team], from_row).await
+}
+
+pub(crate) async fn find(db: &impl Db, id: &str) -> Result<Option<Stored>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM github_apps WHERE id = $1::text::uuid AND registration IS NOT NULL"
+    );
+    first(db, &query, &[&id], from_row).await
+}
+
+pub(crate) async fn insert_pending(
+    change: &Change<'_>,
+    id: &str,
+    team: &str,
+    server: &str,
+    digest: &[u8],
+) -> Result<()> {
+    let insert = "INSERT INTO github_apps (id, team, server, state_digest) VALUES ($1::text::uuid, $2, $3, $4)";
+    execute(change.tx(), insert, params! { id, team, server, digest }).await?;
+    let prune = "DELETE FROM github_apps WHERE id IN ( \
+         SELECT id FROM github_apps WHERE team = $1 AND registration IS NULL ORDER BY created_at DESC OFFSET $2)";
+    execute(change.tx(), prune, params! { team, MAX_PENDING }).await
+}
+
+/// The ID and server of a registration that was started within GitHub's time limit.
+pub(crate) async fn pending(
+    db: &impl Db,
+    team: &str,
+    digest: &[u8],
+) -> Result<Option<(String, String)>> {
+    let query = "SELECT id::text, server FROM github_apps \
+         WHERE team = $1 AND state_digest = $2 AND created_at > now() - interval '1 hour'";
+    first(db, query, params! { team, digest }, |row| Ok((row.try_get(0)?, row.try_get(1)?))).await
+}
+
+pub(crate) async fn register(
+    change: &Change<'_>,
+    id: &str,
+    registration: &Registration,
+) -> Result<Stored> {
+    let query = format!(
+        "UPDATE github_apps SET registration = $2, state_digest = NULL \
+         WHERE id = $1::text::uuid AND registration IS NULL RETURNING {COLUMNS}"
+    );
+    one(change.tx(), &query, params! { id, Json(registration) }, from_row).await
+}
+
+pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
+    execute(change.tx(), "DELETE FROM github_apps WHERE id = $1::text::uuid", &[&id]).await
+}
+
+fn from_row(row: &Row) -> Result<Stored> {
+    let Json(registration) = row.try_get("registration")?;
+    Ok(Stored {
+        id: rows::text(row, "id")?,
+        team: rows::text(row, "team")?,
+        server: rows::text(row, "server")?,
+        registration,
+        created_at: rows::time(row, "created_at")?,
+    })
+}

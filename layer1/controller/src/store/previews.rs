@@ -1,0 +1,157 @@
+//! Queries of pull requests and their previews. Whoever changes a request holds its link's lock.
+
+use std::collections::BTreeMap;
+
+use controller_api::{BuildState, META_PREVIEW_FORK, PreviewState};
+use kit_ids::AppId;
+use kit_pg::{Json, Row};
+
+use super::change::Change;
+use super::{Db, all, execute, first, rows};
+use crate::error::{Error, Result};
+use crate::previews::Request;
+
+/// Requests that are kept besides those that have or want an app. Strangers can open them.
+const MAX_INACTIVE: i64 = 200;
+
+pub(crate) struct Stored {
+    pub(crate) number: u32,
+    pub(crate) request: Request,
+    pub(crate) app: Option<PreviewApp>,
+    /// The commit for which a build was queued.
+    pub(crate) built_commit: Option<String>,
+    /// The app's latest build: its ID, state and error.
+    pub(crate) build: Option<(String, BuildState, String)>,
+    /// Why the app was not created, built or deleted.
+    pub(crate) error: Option<String>,
+    /// The last commit status that was not about a build.
+    pub(crate) notice: Option<String>,
+}
+
+pub(crate) struct PreviewApp {
+    pub(crate) id: AppId,
+    pub(crate) name: String,
+    pub(crate) is_fork: bool,
+    pub(crate) is_deleted: bool,
+}
+
+impl Stored {
+    /// `None` for a closed request.
+    pub(crate) fn state(&self) -> Option<PreviewState> {
+        let is_queued = self.built_commit.is_some() && self.built_commit == self.request.wanted;
+        let is_deleted = self.app.as_ref().is_some_and(|app| app.is_deleted);
+        let build = self.build.as_ref().map(|(_, state, _)| *state).filter(|_| is_queued);
+        self.request.state(build, is_deleted && is_queued)
+    }
+}
+
+pub(crate) async fn list(db: &impl Db, link: &str) -> Result<Vec<Stored>> {
+    select(db, link, None).await
+}
+
+pub(crate) async fn find(db: &impl Db, link: &str, number: u32) -> Result<Option<Stored>> {
+    Ok(select(db, link, Some(number.into())).await?.pop())
+}
+
+async fn select(db: &impl Db, link: &str, number: Option<i64>) -> Result<Vec<Stored>> {
+    let query = "SELECT p.number, p.request, p.built_commit, p.error, p.notice, p.app_id::text AS app_id, a.name, \
+           a.meta ? $3::text AS is_fork, a.deleted_at IS NOT NULL AS is_deleted, \
+           b.id::text AS build_id, b.state, b.error AS build_error \
+         FROM previews p LEFT JOIN apps a ON a.id = p.app_id \
+         LEFT JOIN LATERAL (SELECT id, state, error FROM builds WHERE app_id = p.app_id ORDER BY number DESC LIMIT 1) b ON true \
+         WHERE p.link_id = $1::text::uuid AND ($2::bigint IS NULL OR p.number = $2) ORDER BY p.number";
+    all(db, query, params! { link, number, META_PREVIEW_FORK }, from_row).await
+}
+
+/// Stores a request, and deletes the oldest of those that neither have nor want an app.
+pub(crate) async fn put(
+    change: &Change<'_>,
+    link: &str,
+    number: u32,
+    request: &Request,
+) -> Result<()> {
+    let upsert = "INSERT INTO previews (link_id, number, request) VALUES ($1::text::uuid, $2, $3) \
+         ON CONFLICT (link_id, number) DO UPDATE SET request = $3, changed_at = now(), error = NULL";
+    execute(change.tx(), upsert, params! { link, i64::from(number), Json(request) }).await?;
+    let prune = "DELETE FROM previews WHERE link_id = $1::text::uuid AND number IN (SELECT number FROM previews \
+         WHERE link_id = $1::text::uuid AND app_id IS NULL AND request ->> 'wanted' IS NULL \
+         ORDER BY changed_at DESC OFFSET $2)";
+    execute(change.tx(), prune, params! { link, MAX_INACTIVE }).await
+}
+
+/// Records the preview's app, and the commit for which a build of it was queued.
+pub(crate) async fn set_app(
+    db: &impl Db,
+    link: &str,
+    number: u32,
+    app: Option<&AppId>,
+    built_commit: Option<&str>,
+) -> Result<()> {
+    let query = "UPDATE previews SET app_id = $3::text::uuid, built_commit = $4, error = NULL \
+         WHERE link_id = $1::text::uuid AND number = $2";
+    execute(db, query, params! { link, i64::from(number), rows::text_of(app), built_commit }).await
+}
+
+/// Forgets an app that was deleted, unless the preview has another one by now.
+pub(crate) async fn clear_app(db: &impl Db, app: &AppId) -> Result<()> {
+    let query = "UPDATE previews SET app_id = NULL, built_commit = NULL, error = NULL WHERE app_id = $1::text::uuid";
+    execute(db, query, &[&app.as_str()]).await
+}
+
+pub(crate) async fn set_error(db: &impl Db, link: &str, number: u32, error: &str) -> Result<()> {
+    let query = "UPDATE previews SET error = $3 WHERE link_id = $1::text::uuid AND number = $2 \
+         AND error IS DISTINCT FROM $3";
+    execute(db, query, params! { link, i64::from(number), error }).await
+}
+
+pub(crate) async fn set_notice(db: &impl Db, link: &str, number: u32, notice: &str) -> Result<()> {
+    let query = "UPDATE previews SET notice = $3 WHERE link_id = $1::text::uuid AND number = $2";
+    execute(db, query, params! { link, i64::from(number), notice }).await
+}
+
+pub(crate) async fn env(db: &impl Db, app: &AppId) -> Result<BTreeMap<String, String>> {
+    let query = "SELECT env FROM preview_variables WHERE app_id = $1::text::uuid";
+    let env: Option<BTreeMap<String, String>> =
+        first(db, query, &[&app.as_str()], |row| rows::json(row, "env")).await?;
+    Ok(env.unwrap_or_default())
+}
+
+pub(crate) async fn set_env(
+    change: &Change<'_>,
+    app: &AppId,
+    env: &BTreeMap<String, String>,
+) -> Result<()> {
+    let query = "INSERT INTO preview_variables VALUES ($1::text::uuid, $2) ON CONFLICT (app_id) DO UPDATE SET env = $2";
+    execute(change.tx(), query, params! { app.as_str(), Json(env) }).await
+}
+
+fn from_row(row: &Row) -> Result<Stored> {
+    let Json(request) = row.try_get("request")?;
+    let app = match rows::maybe(row, "app_id")? {
+        Some(id) => Some(PreviewApp {
+            id,
+            name: rows::text(row, "name")?,
+            is_fork: row.try_get("is_fork")?,
+            is_deleted: row.try_get("is_deleted")?,
+        }),
+        None => None,
+    };
+    let build = match rows::maybe(row, "build_id")? {
+        Some(id) => Some((
+            id,
+            rows::parsed(row, "state")?,
+            rows::maybe(row, "build_error")?.unwrap_or_default(),
+        )),
+        None => None,
+    };
+    Ok(Stored {
+        number: u32::try_from(row.try_get::<_, i64>("number")?)
+            .map_err(|error| Error::internal(&error))?,
+        request,
+        app,
+        built_commit: row.try_get("built_commit")?,
+        build,
+        error: row.try_get("error")?,
+        notice: row.try_get("notice")?,
+    })
+}
