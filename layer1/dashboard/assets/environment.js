@@ -1,0 +1,66 @@
+// Requests the value of a variable when the visitor reveals or edits it, and warns before undeployed changes are lost.
+
+const MASK = "••••••••••••";
+
+/**
+ * The value among the undeployed changes, or else the stored one.
+ * @param {HTMLElement} row
+ */
+async function valueOf(row) {
+  if (row.dataset.value !== undefined) return row.dataset.value;
+  const response = await fetch(`${document.getElementById("variables")?.dataset.url}?${row.dataset.key}`);
+  if (!response.ok) throw new Error(await response.text());
+  return response.text();
+}
+
+/**
+ * Shows a text in place of the mask, or the mask again. Live updates leave the text alone.
+ * @param {HTMLElement} row
+ * @param {string} [text]
+ */
+function show(row, text) {
+  const [value, button] = [row.querySelector(".variable-value"), row.querySelector("[data-reveal]")];
+  if (!value || !button) return;
+  value.textContent = text ?? MASK;
+  value.toggleAttribute("data-keep", text !== undefined);
+  button.textContent = text === undefined ? "Reveal" : "Hide";
+}
+
+/** @param {Record<string, string>} values */
+function openEditor(values) {
+  const dialog = document.querySelector("#add-variable + dialog");
+  if (!(dialog instanceof HTMLDialogElement)) return;
+  for (const name of ["name", "process", "value"]) {
+    const field = /** @type {HTMLInputElement} */ (dialog.querySelector(`[name="${name}"]`));
+    field.value = values[name] ?? "";
+  }
+  if (!dialog.open) dialog.showModal();
+  if (values.name) dialog.querySelector("textarea")?.focus();
+}
+
+document.addEventListener("click", async ({ target }) => {
+  if (!(target instanceof HTMLElement)) return;
+  if (target.matches("#add-variable > button")) return openEditor({});
+  const row = target.closest("[data-key]");
+  if (!(row instanceof HTMLElement) || !target.matches("[data-reveal], [data-edit]")) return;
+  if (target.matches("[data-reveal]") && row.querySelector("[data-keep]")) return show(row);
+  try {
+    const value = await valueOf(row);
+    if (target.matches("[data-reveal]")) show(row, value || "(empty)");
+    else openEditor({ ...Object.fromEntries(new URLSearchParams(row.dataset.key)), value });
+  } catch (error) {
+    show(row, `The value cannot be loaded. ${error instanceof Error ? error.message : ""}`);
+  }
+});
+
+document.addEventListener("htmx:afterSwap", () => {
+  for (const button of document.querySelectorAll("[data-key]:has([data-keep]) [data-reveal]")) button.textContent = "Hide";
+});
+
+let isSubmitting = false;
+document.addEventListener("submit", () => {
+  isSubmitting = true;
+});
+addEventListener("beforeunload", (event) => {
+  if (!isSubmitting && document.getElementById("review")) event.preventDefault();
+});

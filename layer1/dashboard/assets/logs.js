@@ -1,0 +1,180 @@
+// The log page. It draws lines in batches and keeps a fixed number of them.
+//
+// Every connection starts with a replay of recent lines. Lines of one key are ordered, so the time of its last line,
+// and the number of its lines with that time, tell which ones are new. If the replay begins after the newest line that
+// was received, lines may be missing, and a notice links to a search for them.
+
+import { follow } from "./live.js";
+
+/** @typedef {{ time: string, key: string, origin: string, kind: string, text: string }} Line */
+/** @typedef {{ lines: Line[], covers: [string, string] | null, warnings: string[], is_last: boolean }} Batch */
+/** @typedef {{ time: string, count: number }} Position */
+
+const DRAW_MS = 200;
+/** How long the first lines may take before the log is said to be empty. */
+const EMPTY_MS = 700;
+/** No replay has more lines than this. */
+const MAX_KEYS = 10_000;
+const HUES = 5;
+/** With the time, it fills the indentation of console.css. */
+const ORIGIN_WIDTH = 15;
+const MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
+
+const byId = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const panel = byId("log");
+const rows = byId("log-lines");
+const maxRows = Number(panel.dataset.rows);
+const isSearch = "search" in panel.dataset;
+
+/** @type {Map<string, Position>} The last line of each key, the least recent first. */
+const positions = new Map();
+/** @type {Map<string, Position>} What the current connection still has to skip. */
+let replayed = new Map();
+/** @type {(Line | HTMLElement)[]} */
+let pending = [];
+let newest = "";
+let isResuming = false;
+let isAtEnd = true;
+let timer = 0;
+/** @type {(() => void) | undefined} */
+let disconnect;
+
+/** @param {Line} line */
+function isNew({ key, time }) {
+  const known = replayed.get(key);
+  if (known && (time < known.time || (time === known.time && known.count-- > 0))) return false;
+  const last = positions.get(key) ?? { time, count: 0 };
+  if (time > last.time) Object.assign(last, { time, count: 0 });
+  if (time === last.time) last.count++;
+  positions.delete(key);
+  positions.set(key, last);
+  if (positions.size > MAX_KEYS) positions.delete(positions.keys().next().value ?? "");
+  return true;
+}
+
+/** @param {Record<string, string>} period */
+function searchUrl(period) {
+  return `?${new URLSearchParams({ ...Object.fromEntries(new URLSearchParams(location.search)), ...period })}`;
+}
+
+/** @param {(Node | string)[]} content */
+function notice(...content) {
+  const element = document.createElement("p");
+  element.append(...content);
+  return element;
+}
+
+/** @param {Line} line */
+function row({ time, origin, kind, text }) {
+  const at = new Date(time);
+  const local = new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toISOString();
+  const textContent = `${MONTHS[at.getMonth()]} ${local.slice(8, 10)} ${local.slice(11, 23)} `;
+  const hue = [...origin].reduce((sum, character) => sum + character.charCodeAt(0), 0) % HUES;
+  const element = Object.assign(document.createElement("div"), { className: `${kind} hue-${hue}` });
+  element.append(
+    Object.assign(document.createElement("time"), { dateTime: time, textContent }),
+    Object.assign(document.createElement("span"), { textContent: `${origin.padEnd(ORIGIN_WIDTH)} ` }),
+    text,
+  );
+  return element;
+}
+
+function draw() {
+  clearTimeout(timer);
+  timer = 0;
+  rows.append(...pending.slice(-maxRows).map((item) => (item instanceof HTMLElement ? item : row(item))));
+  pending = [];
+  for (let excess = rows.childElementCount - maxRows; excess > 0; excess--) rows.firstElementChild?.remove();
+  if (isAtEnd) rows.scrollTop = rows.scrollHeight;
+
+  const count = rows.getElementsByTagName("time").length;
+  const isFull = rows.childElementCount === maxRows;
+  byId("log-count").textContent = `${isFull ? "Last " : ""}${count.toLocaleString("en")} ${count === 1 ? "line" : "lines"}`;
+  byId("log-empty").hidden = count > 0 || (isSearch && disconnect !== undefined);
+  const until = rows.querySelector("time")?.dateTime;
+  byId("log-older").hidden = !until || !isFull;
+  const since = new URLSearchParams(location.search).get("since") || "all";
+  if (until) byId("log-older").setAttribute("href", searchUrl({ since, until }));
+}
+
+/**
+ * @param {string} tone
+ * @param {string} text
+ */
+function showState(tone, text) {
+  Object.assign(byId("log-state"), { className: `badge ${tone}`, textContent: text });
+}
+
+function stop() {
+  disconnect?.();
+  disconnect = undefined;
+  draw();
+}
+
+/** @param {MessageEvent<string>} event */
+function receive(event) {
+  const { lines, covers, warnings, is_last: isLast } = /** @type {Batch} */ (JSON.parse(event.data));
+  if (covers) {
+    if (isResuming && covers[0] > newest) {
+      const link = { href: searchUrl({ since: newest, until: covers[0] }), textContent: "Search that period" };
+      pending.push(notice("Lines may be missing here. ", Object.assign(document.createElement("a"), link)));
+    }
+    isResuming = false;
+    if (covers[1] > newest) newest = covers[1];
+  }
+  pending.push(...(isSearch ? lines : lines.filter(isNew)), ...warnings.map((text) => notice(text)));
+  if (pending.length > 2 * maxRows) pending = pending.slice(-maxRows);
+  timer ||= setTimeout(draw, DRAW_MS);
+  if (!isLast) return;
+  stop();
+  showState(warnings.length > 0 ? "warning" : "neutral", isSearch ? "Search finished" : "Stopped");
+}
+
+function start() {
+  let hasFailed = false;
+  const url = () => `${panel.dataset.stream}${location.search}`;
+  disconnect = follow(url, receive, (isConnected) => {
+    // The page's own request tells why the connection fails, and leads to the login if the session has ended.
+    if (hasFailed) document.dispatchEvent(new Event("flynn:refresh"));
+    hasFailed = !isConnected;
+    if (!isConnected) return showState("warning", "Reconnecting");
+    if (isSearch) {
+      pending = [];
+      rows.replaceChildren();
+      return showState("busy", "Searching");
+    }
+    replayed = structuredClone(positions);
+    isResuming = newest !== "";
+    showState("success", "Live");
+    setTimeout(draw, EMPTY_MS);
+  });
+}
+
+document.getElementById("log-pause")?.addEventListener("click", () => {
+  const isPausing = disconnect !== undefined;
+  if (isPausing) stop();
+  else start();
+  showState(isPausing ? "neutral" : "busy", isPausing ? "Paused" : "Connecting");
+  byId("log-pause").textContent = isPausing ? "Resume" : "Pause";
+});
+
+rows.addEventListener("scroll", () => {
+  isAtEnd = rows.scrollHeight - rows.scrollTop - rows.clientHeight < 30;
+  byId("log-end").hidden = isAtEnd;
+});
+
+new ResizeObserver(() => isAtEnd && rows.scrollTo(0, rows.scrollHeight)).observe(rows);
+
+byId("log-end").addEventListener("click", () => {
+  isAtEnd = true;
+  rows.focus();
+  draw();
+});
+
+byId("log-filter").addEventListener("change", ({ target }) => {
+  if (!(target instanceof HTMLSelectElement)) return;
+  target.form?.querySelector(target.name === "since" ? "[name=until]" : "[name=job]")?.remove();
+  target.form?.requestSubmit();
+});
+
+start();

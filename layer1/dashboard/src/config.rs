@@ -1,0 +1,103 @@
+//! The dashboard's configuration. It contains no credential.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use http::Uri;
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub listen: SocketAddr,
+    pub controller_url: String,
+    /// The public origin as browsers serialize it: lowercase, and without a default port or a trailing slash.
+    pub origin: String,
+    /// The origins below the cluster's former domains, whose forms keep working.
+    pub former_origins: Vec<String>,
+    /// The routers' ports, for links to apps.
+    pub http_port: u16,
+    pub https_port: u16,
+}
+
+/// An invalid environment variable.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("invalid {0} {1:?}: expected a number from 0 to 65535")]
+    Port(&'static str, String),
+    #[error("invalid DASHBOARD_URL {0:?}: expected https://HOST[:PORT]")]
+    Url(String),
+}
+
+impl Config {
+    /// From DASHBOARD_URL, PORT, CONTROLLER_URL, HTTP_PORT and HTTPS_PORT.
+    pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+        let set = |name: &str| get(name).filter(|value| !value.is_empty());
+        let port = |name, default: u16| match set(name) {
+            Some(text) => text.parse().map_err(|_| ConfigError::Port(name, text)),
+            None => Ok(default),
+        };
+        let url = set("DASHBOARD_URL").unwrap_or_default();
+        Ok(Self {
+            listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port("PORT", 3000)?)),
+            controller_url: set("CONTROLLER_URL")
+                .unwrap_or_else(|| "http://controller.discoverd".to_owned()),
+            origin: origin(&url).ok_or(ConfigError::Url(url))?,
+            former_origins: (1..=controller_api::MAX_FORMER_DOMAINS)
+                .filter(|n| set(&format!("FORMER_DOMAIN_{n}")).is_some())
+                .filter_map(|n| origin(&set(&format!("FORMER_DASHBOARD_URL_{n}"))?))
+                .collect(),
+            http_port: port("HTTP_PORT", 80)?,
+            https_port: port("HTTPS_PORT", 443)?,
+        })
+    }
+
+    /// The only origin that may send forms to this host, so that a former one has no say at the current one.
+    pub(crate) fn origin_at(&self, host: &str) -> &str {
+        let is_at_host = |it: &&String| it.split_once("://").is_some_and(|(_, own)| own == host);
+        self.former_origins.iter().find(is_at_host).unwrap_or(&self.origin)
+    }
+}
+
+fn origin(url: &str) -> Option<String> {
+    let url: Uri = url.to_ascii_lowercase().parse().ok()?;
+    let (scheme, host) = (url.scheme_str()?, url.host()?);
+    let default_port = match scheme {
+        "https" => 443,
+        "http" => 80,
+        _ => return None,
+    };
+    (url.path() == "/").then(|| match url.port_u16().filter(|port| *port != default_port) {
+        Some(port) => format!("{scheme}://{host}:{port}"),
+        None => format!("{scheme}://{host}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_former_origin_counts_only_at_its_own_host() {
+        let config = super::Config::from_env(|name| match name {
+            "DASHBOARD_URL" => Some("https://d.new.test".to_owned()),
+            "FORMER_DOMAIN_2" => Some("old.test".to_owned()),
+            "FORMER_DASHBOARD_URL_2" => Some("https://d.old.test:8443/".to_owned()),
+            "FORMER_DASHBOARD_URL_3" => Some("https://d.retired.test".to_owned()),
+            _ => None,
+        });
+        let config = config.unwrap();
+        assert_eq!(config.origin_at("d.old.test:8443"), "https://d.old.test:8443");
+        for host in ["d.new.test", "d.old.test", "d.retired.test", ""] {
+            assert_eq!(config.origin_at(host), "https://d.new.test");
+        }
+    }
+
+    #[test]
+    fn the_origin_is_written_as_browsers_send_it() {
+        for (url, want) in [
+            ("https://Dashboard.Example.com:443/", Some("https://dashboard.example.com")),
+            ("https://dashboard.example.com:8443", Some("https://dashboard.example.com:8443")),
+            ("https://example.com/dashboard", None),
+            ("dashboard.example.com", None),
+            ("", None),
+        ] {
+            assert_eq!(super::origin(url).as_deref(), want, "{url}");
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! What every template gets as `page`: the visitor, the navigation, and the result of the form that was posted.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use askama::Template;
+use axum::extract::{FromRequestParts, Path};
+use axum::response::Html;
+use controller_api::{App, Client, Role, Whoami};
+use http::request::Parts;
+
+use crate::action::{Fields, Secret};
+use crate::error::{Error, Result};
+use crate::navigation::{self, Group};
+use crate::ui::{Command, Confirmation, Form};
+use crate::visitor::Api;
+use crate::{Site, cookies, dispatch, security};
+
+pub(crate) type View = Result<Html<String>>;
+
+pub(crate) fn render(template: &impl Template) -> View {
+    Ok(Html(template.render()?))
+}
+
+/// The result of a POST, as an extension of the request that renders its page again.
+#[derive(Clone)]
+pub(crate) enum Posted {
+    Failure(Failure),
+    Secret(Secret),
+    Draft(String),
+}
+
+#[derive(Clone)]
+pub(crate) struct Failure {
+    /// The path that the form was posted to.
+    pub(crate) action: String,
+    pub(crate) fields: Fields,
+    pub(crate) error: Error,
+}
+
+/// A page that needs no login.
+pub(crate) struct PublicPage {
+    pub(crate) site: Arc<Site>,
+    /// The path with its query.
+    pub(crate) url: String,
+    pub(crate) form_token: String,
+    pub(crate) notice: Option<String>,
+    posted: Option<Posted>,
+    is_failure_shown: AtomicBool,
+}
+
+impl PublicPage {
+    pub(crate) fn path(&self) -> &str {
+        self.url.split('?').next().unwrap_or_default()
+    }
+
+    /// The form that posts to this path. No two forms of a page may share a path.
+    pub(crate) fn form(&self, action: impl Display) -> Form<'_> {
+        let action = action.to_string();
+        let failure = self.failure().filter(|failure| failure.action == action);
+        self.is_failure_shown.fetch_or(failure.is_some(), Ordering::Relaxed);
+        Form::new(self, action, failure)
+    }
+
+    /// A button that posts to this path after a confirmation.
+    pub(crate) fn action(&self, action: impl Display, label: impl Display) -> Confirmation<'_> {
+        Confirmation::new(self.form(action), label.to_string())
+    }
+
+    pub(crate) fn command(&self, words: impl Display) -> Command {
+        Command::new("flynn").words(words)
+    }
+
+    pub(crate) fn failure(&self) -> Option<&Failure> {
+        if let Some(Posted::Failure(failure)) = &self.posted { Some(failure) } else { None }
+    }
+
+    /// The message of a failure whose form is no longer on the page. Call it after all forms.
+    pub(crate) fn unshown_failure(&self) -> Option<String> {
+        let failure = self.failure().filter(|_| !self.is_failure_shown.load(Ordering::Relaxed));
+        failure.map(|failure| failure.error.message())
+    }
+
+    pub(crate) fn draft(&self) -> Option<&str> {
+        if let Some(Posted::Draft(draft)) = &self.posted { Some(draft) } else { None }
+    }
+
+    pub(crate) fn secret(&self) -> Option<&Secret> {
+        if let Some(Posted::Secret(secret)) = &self.posted { Some(secret) } else { None }
+    }
+}
+
+impl FromRequestParts<Arc<Site>> for PublicPage {
+    type Rejection = Error;
+
+    async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self> {
+        let posted = request.extensions.get::<Posted>().cloned();
+        let shows_notice = posted.is_none() && dispatch::is_navigation(&request.headers);
+        Ok(Self {
+            site: site.clone(),
+            url: request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned(),
+            form_token: security::form_token(&request.headers),
+            notice: cookies::NOTICE.get(&request.headers).filter(|_| shows_notice),
+            posted,
+            is_failure_shown: AtomicBool::new(false),
+        })
+    }
+}
+
+/// A page for a visitor who is logged in.
+pub(crate) struct Page {
+    public: PublicPage,
+    pub(crate) api: Client,
+    pub(crate) who: Whoami,
+}
+
+impl Page {
+    pub(crate) fn navigation(&self) -> Vec<Group> {
+        navigation::global(self)
+    }
+
+    /// Whether this is the visitor's email address.
+    pub(crate) fn is_user(&self, email: &str) -> bool {
+        self.who.user.as_ref().is_some_and(|user| user.email == email)
+    }
+
+    pub(crate) fn require_cluster_admin(&self) -> Result<()> {
+        let refusal = || Error::Refused("This page requires the role cluster-admin.".to_owned());
+        self.who.cluster_admin.then_some(()).ok_or_else(refusal)
+    }
+}
+
+impl Deref for Page {
+    type Target = PublicPage;
+
+    fn deref(&self) -> &PublicPage {
+        &self.public
+    }
+}
+
+impl FromRequestParts<Arc<Site>> for Page {
+    type Rejection = Error;
+
+    async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self> {
+        let Api(api) = Api::from_request_parts(request, site).await?;
+        let who = api.whoami().await?;
+        Ok(Self { public: PublicPage::from_request_parts(request, site).await?, api, who })
+    }
+}
+
+/// A page below `/apps/{app}`. The role only selects what is shown: the controller checks each action.
+pub(crate) struct AppPage {
+    page: Page,
+    pub(crate) app: App,
+    pub(crate) role: Role,
+}
+
+impl AppPage {
+    pub(crate) fn can_deploy(&self) -> bool {
+        self.role >= Role::Deployer
+    }
+
+    pub(crate) fn is_admin(&self) -> bool {
+        self.role >= Role::Admin
+    }
+
+    pub(crate) fn require(&self, role: Role) -> Result<()> {
+        let refusal = || Error::Refused(format!("This page requires the role {role} on the app."));
+        (self.role >= role).then_some(()).ok_or_else(refusal)
+    }
+
+    /// A path below the app's, for example `link("/logs")`.
+    pub(crate) fn link(&self, rest: impl Display) -> String {
+        format!("/apps/{}{rest}", kit_http::encode_component(&self.app.name))
+    }
+
+    pub(crate) fn command(&self, words: impl Display) -> Command {
+        Command::new("flynn -a").arg(&self.app.name).words(words)
+    }
+
+    pub(crate) fn navigation(&self) -> Vec<Group> {
+        navigation::app(self)
+    }
+}
+
+impl Deref for AppPage {
+    type Target = Page;
+
+    fn deref(&self) -> &Page {
+        &self.page
+    }
+}
+
+impl FromRequestParts<Arc<Site>> for AppPage {
+    type Rejection = Error;
+
+    async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self> {
+        let Api(api) = Api::from_request_parts(request, site).await?;
+        let path = Path::<HashMap<String, String>>::from_request_parts(request, site).await;
+        let name = path.ok().and_then(|mut path| path.0.remove("app")).ok_or(Error::NotFound)?;
+        let (who, app, role) =
+            tokio::try_join!(api.whoami(), api.app(&name), api.role_on_app(&name))?;
+        let public = PublicPage::from_request_parts(request, site).await?;
+        Ok(Self { page: Page { public, api, who }, app, role })
+    }
+}

@@ -1,0 +1,93 @@
+//! The password, the second factor and the sign-ins.
+
+use askama::Template;
+use axum::Router;
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use axum::routing::{get, post};
+use controller_api::{MIN_PASSWORD_LENGTH, PasswordChange, PasswordProof, Token, TotpEnrollment};
+
+use super::{credential_error, one_time_code};
+use crate::action::{Done, Fields};
+use crate::error::{Error, Result, sentence};
+use crate::page::{Page, View, render};
+use crate::pages::access::TokenExt as _;
+use crate::visitor::Api;
+use crate::{Routes, ui};
+
+pub(super) fn routes() -> Routes {
+    Router::new()
+        .route("/account", get(show))
+        .route("/account/password", post(change_password))
+        .route("/account/totp", get(show_enrollment).post(enroll))
+        .route("/account/totp/confirm", post(confirm))
+        .route("/account/totp/disable", post(disable))
+}
+
+#[derive(Template)]
+#[template(path = "account/security.html")]
+struct SecurityPage {
+    page: Page,
+    has_totp: bool,
+    sessions: Vec<Token>,
+}
+
+async fn show(page: Page) -> View {
+    let mut sessions = page.api.tokens().await?;
+    sessions.retain(|token| token.session && token.is_owned_by(&page) && !token.is_expired());
+    sessions.sort_by_key(|session| !session.is_used_by(&page));
+    let has_totp = page.who.user.as_ref().is_some_and(|user| user.totp == Some(true));
+    render(&SecurityPage { page, has_totp, sessions })
+}
+
+fn proof(fields: &Fields) -> PasswordProof {
+    PasswordProof { password: fields.raw("password").to_owned(), totp: one_time_code(fields) }
+}
+
+async fn change_password(Api(api): Api, fields: Fields) -> Result<Done> {
+    let PasswordProof { password, totp } = proof(&fields);
+    let new_password = fields.raw("new_password").to_owned();
+    if new_password != fields.raw("repeated") {
+        return Err(Error::field("repeated", "The new passwords do not match."));
+    }
+    let changed = api.change_password(&PasswordChange { password, totp, new_password }).await;
+    changed.map_err(|error| credential_error(error, &fields))?;
+    Ok(Done::notice("Your password was changed, and your other sign-ins were revoked."))
+}
+
+#[derive(Template)]
+#[template(path = "account/totp.html")]
+struct EnrollmentPage {
+    page: Page,
+    enrollment: TotpEnrollment,
+}
+
+async fn enroll(page: Page, fields: Fields) -> View {
+    let enrollment = page.api.enroll_totp(&proof(&fields)).await;
+    let enrollment = enrollment.map_err(|error| credential_error(error, &fields))?;
+    render(&EnrollmentPage { page, enrollment })
+}
+
+/// The controller returns the secret only once, so after a wrong code it is taken from the posted fields.
+async fn show_enrollment(page: Page) -> Result<Response> {
+    let enrollment = page.failure().map(|failure| TotpEnrollment {
+        secret: failure.fields.text("secret").to_owned(),
+        url: failure.fields.text("url").to_owned(),
+    });
+    match enrollment.filter(|enrollment| enrollment.url.starts_with("otpauth://")) {
+        Some(enrollment) => render(&EnrollmentPage { page, enrollment }).map(Html::into_response),
+        None => Ok(Redirect::to("/account").into_response()),
+    }
+}
+
+async fn confirm(Api(api): Api, fields: Fields) -> Result<Done> {
+    api.confirm_totp(fields.required("totp")?).await.map_err(|error| match error.api() {
+        Some(api) if api.status() == 403 => Error::field("totp", sentence(&api.message)),
+        Some(_) | None => error.into(),
+    })?;
+    Ok(Done::notice("The second factor is enabled.").go_to("/account"))
+}
+
+async fn disable(Api(api): Api, fields: Fields) -> Result<Done> {
+    api.disable_totp(&proof(&fields)).await.map_err(|error| credential_error(error, &fields))?;
+    Ok(Done::notice("The second factor is disabled."))
+}

@@ -1,0 +1,156 @@
+//! The history of deployments, and the ways to start one: a build, a rollback or a promotion.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::{Path, Query};
+use axum::routing::{get, post};
+use controller_api::{DeployKey, ProcessCounts, Promotion, PromotionEvent, Role};
+use serde::Deserialize;
+
+use super::history::{self, Entry, History};
+use super::source::{self, Selection, Source};
+use super::{app_path, capitalized, examples, links, release};
+use crate::Routes;
+use crate::action::{Done, Fields};
+use crate::error::{Error, Result};
+use crate::page::{AppPage, View, render};
+use crate::ui::{self, Command};
+use crate::visitor::Api;
+
+const PAGE_SIZE: usize = 20;
+/// How much of a failed release command's output is shown, in bytes.
+const OUTPUT_TAIL: usize = 2000;
+/// Stands in a path for the base of an app without a release.
+const NO_RELEASE: &str = "none";
+
+pub(super) fn routes() -> Routes {
+    Router::new()
+        .route("/apps/{app}/deployments", get(show))
+        .route("/apps/{app}/deployments/new", get(choose).post(build))
+        .route("/apps/{app}/deployments/promote", post(promote))
+        .route("/apps/{app}/releases/{release}/replace/{base}", post(replace))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Paging {
+    offset: usize,
+}
+
+#[derive(Template)]
+#[template(path = "apps/deployments.html")]
+struct HistoryPage {
+    page: AppPage,
+    entries: Vec<Entry>,
+    newer: Option<usize>,
+    older: Option<usize>,
+}
+
+impl HistoryPage {
+    /// The path names the release that the visitor saw as current.
+    fn replace_path(&self, entry: &Entry) -> String {
+        let base = self.page.app.release.as_ref().map_or(NO_RELEASE, |id| id.as_str());
+        self.page.link(format!("/releases/{}/replace/{base}", entry.label))
+    }
+}
+
+async fn show(page: AppPage, Query(Paging { offset }): Query<Paging>) -> View {
+    let all = History::load(&page).await?.entries;
+    let (total, end) = (all.len(), offset.saturating_add(PAGE_SIZE));
+    let mut entries: Vec<_> = all.into_iter().skip(offset).take(PAGE_SIZE).collect();
+    history::add_details(&page, &mut entries).await;
+    let newer = (offset > 0).then(|| offset.min(total).saturating_sub(PAGE_SIZE));
+    render(&HistoryPage { page, entries, newer, older: (end < total).then_some(end) })
+}
+
+#[derive(Template)]
+#[template(path = "apps/deploy.html")]
+struct DeployPage {
+    page: AppPage,
+    selection: Selection,
+    key: Option<DeployKey>,
+    /// The apps that may have a build to promote.
+    others: Vec<String>,
+}
+
+impl DeployPage {
+    fn command(&self) -> Command {
+        self.selection.command(self.selection.program("flynn -a").arg(&self.page.app.name))
+    }
+
+    fn login_command(&self) -> Command {
+        Command::new("flynn login").arg(links::cluster_authority(&self.page.site.config))
+    }
+}
+
+async fn choose(page: AppPage, Query(selection): Query<Selection>) -> View {
+    page.require(Role::Deployer)?;
+    let (selection, mut key, mut others) = (selection.checked(true), None, Vec::new());
+    if selection.from == "git" {
+        key = page.api.deploy_key(&page.app.name).await.ok();
+    } else if selection.from == "app" {
+        let apps = page.api.apps().await?.into_iter();
+        let apps =
+            apps.filter(|app| app.release.is_some() && !app.is_system() && app.id != page.app.id);
+        others = apps.map(|app| app.name).collect();
+        others.sort();
+    }
+    render(&DeployPage { page, selection, key, others })
+}
+
+async fn build(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let build = Source::read(&fields)?.build(&api, &app).await?;
+    Ok(Done::default().go_to(app_path(&app, &format!("/builds/{}", build.number))))
+}
+
+/// Deploys an existing release, unless `base` is no longer the current one.
+async fn replace(
+    Api(api): Api,
+    Path((app, reference, base)): Path<(String, String, String)>,
+) -> Result<Done> {
+    let target = api.app_release_by(&app, &reference).await?;
+    let id = target.id.as_ref().ok_or(Error::NotFound)?;
+    let base =
+        (base != NO_RELEASE).then(|| base.parse()).transpose().map_err(|_| Error::NotFound)?;
+    // A failed first deployment has left no counts behind.
+    let deployments = api.deployments(&app).await?.into_iter();
+    let mut attempts =
+        deployments.filter(|it| it.new_release == target.id && it.old_release == base);
+    let failed =
+        attempts.next().filter(|it| it.status == Some(controller_api::DeploymentStatus::Failed));
+    let mut counts: ProcessCounts = failed.map(|it| it.processes).unwrap_or_default();
+    let is_scaled = api.formations(&app).await?.iter().any(|it| it.release == base);
+    counts.retain(|name, _| !is_scaled && target.processes.contains_key(name));
+    let started =
+        api.deploy_from(&app, id, base.as_ref(), &counts).await.map_err(release::refusal)?;
+    Ok(release::notice(&started, &target.label()).go_to(app_path(&app, "/deployments")))
+}
+
+/// Waits for the release command, because the controller cancels a promotion whose client has left.
+async fn promote(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let from = fields.required("source")?.to_owned();
+    let promotion = Promotion { from, release: fields.text("release").to_owned() };
+    let mut events = api.promote(&app, &promotion).await.map_err(release::refusal)?;
+    let (mut label, mut warnings, mut output) = (String::new(), String::new(), String::new());
+    let reason = loop {
+        match events.next_json().await {
+            Some(Ok(PromotionEvent::Release(release))) => label = release.label(),
+            Some(Ok(PromotionEvent::Command)) => {}
+            Some(Ok(PromotionEvent::Warning(text))) => warnings += &format!(" Warning: {text}."),
+            Some(Ok(PromotionEvent::Output(text))) => {
+                output += &text;
+                output
+                    .drain(..output.floor_char_boundary(output.len().saturating_sub(OUTPUT_TAIL)));
+            }
+            Some(Ok(PromotionEvent::Deployment(deployment))) => {
+                let notice = release::notice(&deployment, &label).notice + &warnings;
+                return Ok(Done::notice(notice).go_to(app_path(&app, "/deployments")));
+            }
+            Some(Err(kit_http::SseError::Server(reason))) => break reason,
+            Some(Err(_)) | None => {
+                break "the connection to the controller was lost. Check the deployments before you try again.".to_owned();
+            }
+        }
+    };
+    Err(Error::invalid(capitalized(&format!("{reason}\n\n{output}"))))
+}

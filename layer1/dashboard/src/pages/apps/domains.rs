@@ -1,0 +1,267 @@
+//! An app's routes, with the DNS record that each needs and the state of its certificate.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{get, post};
+use chrono::{DateTime, Utc};
+use controller_api::{Certificate, Client, Route, RouteKind, RouteSummary, Timestamp};
+use kit_tls::Leaf;
+
+use super::links::{self, Link};
+use super::{capitalized, release};
+use crate::action::{Done, Fields};
+use crate::error::{Error, Result};
+use crate::page::{AppPage, View, render};
+use crate::ui::{self, Badge, Tone};
+use crate::visitor::Api;
+use crate::{Config, Routes};
+
+pub(super) fn routes() -> Routes {
+    Router::new()
+        .route("/apps/{app}/domains", get(show).post(add))
+        .route("/apps/{app}/domains/tcp", post(add_tcp))
+        .route("/apps/{app}/domains/{id}/update", post(update))
+        .route("/apps/{app}/domains/{id}/certificate", post(upload_certificate))
+        .route("/apps/{app}/domains/{id}/automatic", post(use_automatic))
+        .route("/apps/{app}/domains/{id}/remove", post(remove))
+}
+
+struct Row {
+    route: Route,
+    name: String,
+    /// How `flynn route` identifies it.
+    reference: String,
+    link: Option<Link>,
+    /// The process type that gets its requests, or else its service.
+    target: String,
+    /// Whether its owner must create a DNS record.
+    needs_record: bool,
+    certificate: Option<CertificateState>,
+}
+
+impl Row {
+    fn action(&self, name: &str) -> String {
+        format!("/domains/{}/{name}", self.route.id.as_ref().map_or("", |id| id.as_str()))
+    }
+
+    fn is_http(&self) -> bool {
+        self.route.kind == RouteKind::Http
+    }
+
+    fn redirect_to(&self) -> &str {
+        self.route.redirect_to.as_deref().unwrap_or_default()
+    }
+
+    fn redirects_to_https(&self) -> bool {
+        self.route.settings.as_ref().is_some_and(|it| it.https_redirect == Some(true))
+    }
+
+    /// The root of a zone cannot have a CNAME record. With suffixes such as `co.uk`, this misses some roots.
+    fn is_apex(&self) -> bool {
+        self.route.domain.split('.').count() <= 2
+    }
+}
+
+struct CertificateState {
+    badge: Badge,
+    text: String,
+    next_attempt: Option<Timestamp>,
+    is_automatic: bool,
+}
+
+#[derive(Template)]
+#[template(path = "apps/domains.html")]
+struct DomainsPage {
+    page: AppPage,
+    rows: Vec<Row>,
+    /// Services with their process types, the default first.
+    services: Vec<(String, String)>,
+    cluster: String,
+}
+
+impl DomainsPage {
+    /// The services to choose from, including the route's own.
+    fn services_for(&self, row: &Row) -> Vec<(String, String)> {
+        let others = self.services.iter().filter(|(service, _)| *service != row.route.service);
+        [(row.route.service.clone(), row.target.clone())]
+            .into_iter()
+            .chain(others.cloned())
+            .collect()
+    }
+}
+
+async fn show(page: AppPage) -> View {
+    let (routes, release) =
+        tokio::join!(page.api.app_routes(&page.app.name), release::current(&page.api, &page.app));
+    let (release, config) = (release?, &page.site.config);
+    let mut services = vec![(release.web_service(&page.app.name), "web".to_owned())];
+    for (name, process) in &release.processes {
+        for service in process.services() {
+            if services.iter().all(|(known, _)| known != service) {
+                services.push((service.to_owned(), name.clone()));
+            }
+        }
+    }
+    let rows = routes?.into_iter().rev().map(|route| row(config, &services, route)).collect();
+    let cluster = links::cluster_domain(config).to_owned();
+    render(&DomainsPage { page, rows, services, cluster })
+}
+
+fn row(config: &Config, services: &[(String, String)], route: Route) -> Row {
+    let summary = RouteSummary::from(&route);
+    let is_whole = route.kind == RouteKind::Http && summary.path.is_empty();
+    let rest = route.domain.strip_suffix(links::cluster_domain(config));
+    let is_covered = rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_name = route.domain.contains(char::is_alphabetic) && !route.domain.starts_with('[');
+    let process = services.iter().find(|(service, _)| *service == route.service);
+    Row {
+        name: ui::plain(&summary),
+        reference: match route.kind == RouteKind::Http && !route.shadowed {
+            true => summary.to_string(),
+            false => route.full_id().unwrap_or_default(),
+        },
+        link: links::of_route(config, &summary),
+        target: process.map_or(&route.service, |(_, process)| process).clone(),
+        needs_record: is_whole && is_name && !is_covered,
+        certificate: is_whole.then(|| certificate_state(&route)),
+        route: route.without_secrets(),
+    }
+}
+
+fn certificate_state(route: &Route) -> CertificateState {
+    let leaf = route.certificate.as_ref().and_then(|it| Leaf::from_pem(&it.cert).ok());
+    let seconds =
+        leaf.as_ref().and_then(|leaf| i64::try_from(leaf.not_after.since_epoch().as_secs()).ok());
+    let end = seconds.and_then(|seconds| DateTime::from_timestamp(seconds, 0));
+    let date = end.map(|end| end.format("%Y-%m-%d").to_string()).unwrap_or_default();
+    let managed = route.managed_certificate.as_ref();
+    let problem = managed.and_then(|managed| managed.problem.as_deref());
+    let (badge, text) = match (problem, &leaf) {
+        (Some(problem), Some(_)) => (Tone::Warning.badge("Renewal failed"), capitalized(problem)),
+        (Some(problem), None) => (Tone::Danger.badge("No certificate"), capitalized(problem)),
+        (None, None) if managed.is_some() => (
+            Tone::Busy.badge("Requesting"),
+            "It is issued once the domain points to the cluster.".to_owned(),
+        ),
+        (None, None) => (
+            Tone::Neutral.badge("Cluster certificate"),
+            "It has none of its own, so browsers may warn about HTTPS.".to_owned(),
+        ),
+        (None, Some(_)) if end < Some(Utc::now()) => {
+            (Tone::Danger.badge("Expired"), format!("It expired on {date}."))
+        }
+        (None, Some(leaf)) if !leaf.covers(&route.domain) => (
+            Tone::Danger.badge("Wrong name"),
+            ui::plain(format!("It is for {}.", leaf.names.join(", "))),
+        ),
+        (None, Some(_)) if managed.is_some() => (
+            Tone::Success.badge("Valid"),
+            format!("Valid until {date}, and renewed automatically."),
+        ),
+        (None, Some(_)) => {
+            (Tone::Success.badge("Valid"), format!("Your own. Replace it before {date}."))
+        }
+    };
+    let next_attempt = problem.and(managed).map(|managed| Timestamp(managed.next_order));
+    CertificateState { badge, text, next_attempt, is_automatic: managed.is_some() }
+}
+
+type RoutePath = Path<(String, String)>;
+
+/// The route in the form that an update takes: without a certificate, it keeps the stored one.
+async fn find(api: &Client, app: &str, id: &str) -> Result<Route> {
+    let mut routes = api.app_routes(app).await?.into_iter();
+    let route = routes.find(|route| route.id.as_ref().is_some_and(|it| it.as_str() == id));
+    Ok(Route { certificate: None, ..route.ok_or(Error::NotFound)? })
+}
+
+/// Reports a change once the routers have applied it, or says that they have not.
+async fn applied(api: &Client, app: &str, change: String) -> Result<Done> {
+    let is_applied = api.wait_for_routers(app).await.is_ok_and(|it| it.unconfirmed.is_empty());
+    let rest = if is_applied { "" } else { ", but not all routers have confirmed it yet" };
+    Ok(Done::notice(format!("{change}{rest}.")))
+}
+
+/// Validates the redirect's target first, so that its error appears at its field.
+fn set_redirect(route: &mut Route, fields: &Fields) -> Result<()> {
+    route.redirect_to = Some(fields.text("redirect_to").to_owned());
+    route
+        .redirect_domain()
+        .map(drop)
+        .map_err(|_| Error::field("redirect_to", "Enter only a domain, such as www.example.com."))
+}
+
+async fn add(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let text = fields.required("domain")?;
+    let text = text.strip_prefix("https://").or(text.strip_prefix("http://")).unwrap_or(text);
+    let (domain, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+    let mut route = Route {
+        path: path.to_owned(),
+        drain_backends: true,
+        ..Route::http(domain, fields.required("service")?)
+    };
+    set_redirect(&mut route, &fields)?;
+    let route = api.create_route(&app, &route).await.map_err(Error::at("domain"))?;
+    applied(&api, &app, format!("{} was added", RouteSummary::from(&route))).await
+}
+
+async fn add_tcp(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let port = fields
+        .optional("port")
+        .map(|_| fields.parse("port", "a port from 1 to 65534"))
+        .transpose()?;
+    let route = Route {
+        drain_backends: true,
+        ..Route::tcp(port.unwrap_or(0), fields.required("service")?)
+    };
+    let route = api.create_route(&app, &route).await.map_err(Error::at("port"))?;
+    applied(&api, &app, format!("TCP port {} was added", route.port)).await
+}
+
+async fn update(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Result<Done> {
+    let mut route = find(&api, &app, &id).await?;
+    route.service = fields.required("service")?.to_owned();
+    set_redirect(&mut route, &fields)?;
+    route.settings.get_or_insert_default().https_redirect = Some(fields.has("https_redirect"));
+    api.update_route(&app, &route).await?;
+    applied(&api, &app, format!("{} was updated", RouteSummary::from(&route))).await
+}
+
+async fn upload_certificate(
+    Api(api): Api,
+    Path((app, id)): RoutePath,
+    fields: Fields,
+) -> Result<Done> {
+    let pem = |name| fields.required(name).map(|text| text.replace("\r\n", "\n"));
+    let (chain, key) = (pem("chain")?, pem("key")?);
+    if Leaf::from_pem(&chain).is_err() {
+        return Err(Error::field(
+            "chain",
+            "Enter a certificate in PEM format. It begins with -----BEGIN CERTIFICATE-----.",
+        ));
+    }
+    let route =
+        Route { certificate: Some(Certificate::new(&chain, &key)), ..find(&api, &app, &id).await? };
+    api.update_route(&app, &route).await.map_err(Error::at("key"))?;
+    applied(&api, &app, format!("The certificate of {} was saved", route.domain)).await
+}
+
+async fn use_automatic(Api(api): Api, Path((app, id)): RoutePath) -> Result<Done> {
+    let mut route = find(&api, &app, &id).await?;
+    route.settings.get_or_insert_default().auto_certificate = Some(true);
+    let domain = &route.domain;
+    Ok(Done::notice(match api.update_route(&app, &route).await?.managed_certificate {
+        Some(_) => format!("A certificate for {domain} is being requested."),
+        None => format!(
+            "{domain} uses the cluster's certificate: its name is not public, or automatic certificates are off."
+        ),
+    }))
+}
+
+async fn remove(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Result<Done> {
+    fields.confirm(&api.app(&app).await?.name)?;
+    let route = find(&api, &app, &id).await?;
+    api.delete_route(&app, route.kind, route.id.as_ref().ok_or(Error::NotFound)?).await?;
+    applied(&api, &app, format!("{} was removed", RouteSummary::from(&route))).await
+}

@@ -1,0 +1,267 @@
+//! An app's variables. Stored values enter the page only on request, and edits are deployed together after a review.
+
+mod draft;
+
+use std::collections::BTreeSet;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::{Path, Query};
+use axum::routing::{get, post};
+use controller_api::{Client, Release, Role, check_variable_name, env_file};
+
+use self::draft::{Draft, Key};
+use super::history::{self, Entry, History};
+use super::release;
+use crate::Routes;
+use crate::action::{Done, Fields};
+use crate::error::{Error, Result};
+use crate::page::{AppPage, View, render};
+use crate::ui::{self, Badge, Command, Tone};
+use crate::visitor::Api;
+
+/// Forms are limited to 1 MiB, and encoding can triple a draft.
+const MAX_DRAFT: usize = 256 << 10;
+
+pub(super) fn routes() -> Routes {
+    Router::new()
+        .route("/apps/{app}/environment", get(show))
+        .route("/apps/{app}/environment/value", get(value))
+        .route("/apps/{app}/environment/set", post(set))
+        .route("/apps/{app}/environment/import", post(import))
+        .route("/apps/{app}/environment/edit", post(edit))
+        .route("/apps/{app}/environment/deploy", post(deploy))
+}
+
+struct Row {
+    key: Key,
+    /// The key as a query, which identifies the row in requests.
+    query: String,
+    /// The value in the draft.
+    new_value: Option<String>,
+    is_stored: bool,
+    is_edited: bool,
+    badge: Option<Badge>,
+}
+
+#[derive(Template)]
+#[template(path = "apps/environment.html")]
+struct EnvironmentPage {
+    page: AppPage,
+    current: Release,
+    rows: Vec<Row>,
+    draft: Draft,
+    conflicts: Vec<Key>,
+    /// The latest deployment, if it changes variables and has not succeeded.
+    unapplied: Option<Entry>,
+    /// `None` if it is unknown.
+    jobs_up: Option<u32>,
+}
+
+impl EnvironmentPage {
+    fn current_id(&self) -> String {
+        id(&self.current)
+    }
+
+    fn edited(&self) -> Vec<&Row> {
+        self.rows.iter().filter(|row| row.is_edited).collect()
+    }
+
+    fn summary(&self) -> String {
+        let label = self.current.label();
+        match self.jobs_up {
+            _ if self.current.id.is_none() => {
+                "The first release will get these variables.".to_owned()
+            }
+            Some(0) => {
+                format!("Saved in {label}. No job is running; jobs get them when they start.")
+            }
+            Some(_) => format!("The app runs with these variables, from release {label}."),
+            None => format!("From the current release, {label}."),
+        }
+    }
+
+    fn command(&self) -> Command {
+        let mut edits: Vec<_> = self
+            .draft
+            .edits
+            .iter()
+            .map(|(key, value)| ((&key.process, value.is_none()), &key.name))
+            .collect();
+        edits.sort();
+        let mut command = Command::new("flynn");
+        for (at, group) in edits.chunk_by(|a, b| a.0 == b.0).enumerate() {
+            let (process, is_removal) = group[0].0;
+            command =
+                command.words(if at == 0 { "-a" } else { "&& flynn -a" }).arg(&self.page.app.name);
+            command = command.words(if is_removal { "env unset" } else { "env set" });
+            if !process.is_empty() {
+                command = command.words("-t").arg(process);
+            }
+            let suffix = if is_removal { "" } else { "=VALUE" };
+            command = group
+                .iter()
+                .fold(command, |command, (_, name)| command.arg(format!("{name}{suffix}")));
+        }
+        command
+    }
+}
+
+fn id(release: &Release) -> String {
+    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+async fn show(page: AppPage) -> View {
+    let (api, app) = (&page.api, &page.app);
+    let (current, history, status) =
+        tokio::join!(release::current(api, app), History::load(&page), api.app_status(&app.name));
+    let (current, mut history) = (current?, history?);
+    let posted = page.draft().or_else(|| Some(page.failure()?.fields.raw("draft")));
+    let draft =
+        posted.and_then(|text| Draft::decode(text).ok()).filter(|draft| !draft.edits.is_empty());
+    let mut draft = draft.unwrap_or_else(|| Draft { base: id(&current), edits: Vec::new() });
+    let conflicts = conflicts(api, &app.name, &draft, &current).await?;
+    if conflicts.is_empty() {
+        // Further edits are made in view of this release.
+        draft.base = id(&current);
+    }
+
+    let mut unapplied = history.take_unapplied();
+    let deployment = unapplied.as_ref().and_then(|entry| entry.deployment.as_ref());
+    let saved = deployment.and_then(|it| history.release(it.new_release.as_ref()));
+    let pending = saved.map(|saved| draft::difference(&current, saved)).unwrap_or_default();
+    // Viewers get no values, so they cannot tell whether a deployment changes one.
+    unapplied.take_if(|entry| pending.is_empty() && (page.can_deploy() || entry.build.is_some()));
+    history::add_details(&page, unapplied.as_mut_slice()).await;
+
+    let mut keys: BTreeSet<_> = draft::variables(&current).into_keys().collect();
+    keys.extend(draft.edits.iter().map(|(key, _)| key.clone()));
+    keys.extend(pending.keys().filter(|_| unapplied.as_ref().is_some_and(Entry::is_busy)).cloned());
+    let row = |key: Key| {
+        let (edit, is_stored) = (draft.get(&key), key.value_in(&current).is_some());
+        let badge = match (edit, unapplied.as_ref().filter(|_| pending.contains_key(&key))) {
+            _ if conflicts.contains(&key) => Some(Tone::Danger.badge("Conflict")),
+            (Some(None), _) => Some(Tone::Danger.badge("Removed")),
+            (Some(Some(_)), _) if is_stored => Some(Tone::Warning.badge("Changed")),
+            (Some(Some(_)), _) => Some(Tone::Success.badge("New")),
+            (None, Some(entry)) if entry.is_busy() => Some(Tone::Busy.badge("Deploying")),
+            (None, Some(entry)) => Some(Tone::Warning.badge(format!("Differs in {}", entry.label))),
+            (None, None) => None,
+        };
+        let query =
+            format!("name={}&process={}", ui::segment(&key.name), ui::segment(&key.process));
+        Row {
+            query,
+            new_value: edit.flatten().map(str::to_owned),
+            is_stored,
+            is_edited: edit.is_some(),
+            badge,
+            key,
+        }
+    };
+    let rows = keys.into_iter().map(row).collect();
+    let jobs_up = status.ok().map(|status| status.jobs.up);
+    render(&EnvironmentPage { page, current, rows, draft, conflicts, unapplied, jobs_up })
+}
+
+async fn conflicts(api: &Client, app: &str, draft: &Draft, current: &Release) -> Result<Vec<Key>> {
+    let base = match draft.base.as_str() {
+        base if base == id(current) => return Ok(Vec::new()),
+        "" => Some(Release::default()),
+        base => match api.app_release_by(app, base).await {
+            Err(error) if error.is_not_found() => None,
+            found => Some(found?),
+        },
+    };
+    Ok(draft.conflicts(base.as_ref(), current))
+}
+
+/// One value as plain text. The controller would give a viewer an empty one.
+async fn value(page: AppPage, Query(key): Query<Key>) -> Result<String> {
+    page.require(Role::Deployer)?;
+    let current = release::current(&page.api, &page.app).await?;
+    key.value_in(&current).map(str::to_owned).ok_or(Error::NotFound)
+}
+
+/// Adds edits to the form's draft, and shows the page with it.
+async fn stage(
+    api: &Client,
+    app: &str,
+    fields: &Fields,
+    edits: Vec<(Key, Option<String>)>,
+) -> Result<Done> {
+    let mut draft = Draft::decode(fields.raw("draft"))?;
+    let current = release::current(api, &api.app(app).await?).await?;
+    if let Some((key, _)) =
+        edits.iter().find(|(_, value)| value.as_ref().is_some_and(|it| it.contains('\0')))
+    {
+        return Err(Error::invalid(format!("The value of {} contains a NUL character.", key.name)));
+    }
+    let had_edits = !draft.edits.is_empty();
+    edits.into_iter().for_each(|(key, value)| draft.edit(&current, key, value));
+    match draft.encode() {
+        _ if draft.edits.is_empty() && !had_edits => {
+            Ok(Done::notice("Nothing differs from the current release."))
+        }
+        text if text.len() > MAX_DRAFT => {
+            Err(Error::invalid("The changes exceed 256 KiB. Deploy them in parts."))
+        }
+        text => Ok(Done::draft(text)),
+    }
+}
+
+async fn set(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let key = Key {
+        name: fields.required("name")?.to_owned(),
+        process: fields.raw("process").to_owned(),
+    };
+    check_variable_name(&key.name).map_err(|reason| Error::field("name", reason))?;
+    stage(&api, &app, &fields, vec![(key, Some(draft::unix_lines(fields.raw("value"))))]).await
+}
+
+async fn import(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let pairs = env_file::parse(fields.raw("file").trim_start_matches('\u{feff}'))
+        .map_err(|error| Error::field("file", error.to_string()))?;
+    if pairs.is_empty() {
+        return Err(Error::field("file", "Enter at least one line of the form NAME=VALUE."));
+    }
+    let edits =
+        pairs.into_iter().map(|(name, value)| (Key { name, process: String::new() }, Some(value)));
+    stage(&api, &app, &fields, edits.collect()).await
+}
+
+/// The buttons that change only the draft: `remove`, `undo`, `restore` and `discard`.
+async fn edit(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let key = |query: &str| serde_urlencoded::from_str::<Key>(query).map_err(|_| Error::NotFound);
+    if let Some(query) = fields.optional("remove") {
+        stage(&api, &app, &fields, vec![(key(query)?, None)]).await
+    } else if let Some(query) = fields.optional("undo") {
+        let mut draft = Draft::decode(fields.raw("draft"))?;
+        draft.undo(&key(query)?);
+        Ok(Done::draft(draft.encode()))
+    } else if let Some(label) = fields.optional("restore") {
+        let failed = api.app_release_by(&app, label).await?;
+        let current = release::current(&api, &api.app(&app).await?).await?;
+        stage(&api, &app, &fields, draft::difference(&current, &failed).into_iter().collect()).await
+    } else {
+        Ok(Done::notice("The changes were discarded."))
+    }
+}
+
+async fn deploy(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+    let (draft, app) = (Draft::decode(fields.raw("draft"))?, api.app(&app).await?);
+    let current = release::current(&api, &app).await?;
+    // The consent names the release whose values the visitor has agreed to overwrite.
+    let may_overwrite = fields.optional("overwrite").is_some_and(|release| release == id(&current));
+    if !may_overwrite && !conflicts(&api, &app.name, &draft, &current).await?.is_empty() {
+        return Err(Error::invalid(
+            "Nothing was deployed, because somebody else has changed some of these variables.",
+        ));
+    }
+    let mut edited = current.clone();
+    draft.apply(&mut edited)?;
+    if edited == current {
+        return Ok(Done::notice("The current release already has these values."));
+    }
+    release::deploy_edited(&api, &app, edited).await
+}

@@ -1,0 +1,68 @@
+//! The central pages: the list of apps, creating and deploying one, and its overview and configuration.
+
+mod build;
+mod create;
+mod deployments;
+mod domains;
+mod environment;
+mod examples;
+mod history;
+mod links;
+mod list;
+mod overview;
+mod problems;
+mod processes;
+mod release;
+mod settings;
+mod source;
+
+use axum::Router;
+use controller_api::AppState;
+
+use crate::Routes;
+use crate::ui::{self, Badge, Tone};
+
+pub(super) fn routes() -> Routes {
+    let routes = [
+        build::routes(),
+        create::routes(),
+        deployments::routes(),
+        domains::routes(),
+        environment::routes(),
+        list::routes(),
+        overview::routes(),
+        processes::routes(),
+        settings::routes(),
+    ];
+    routes.into_iter().fold(Router::new(), Router::merge)
+}
+
+/// A path below the app's.
+fn app_path(app: &str, rest: &str) -> String {
+    format!("/apps/{}{rest}", ui::segment(app))
+}
+
+fn state_badge(state: AppState) -> Badge {
+    match state {
+        AppState::Deploying => Tone::Busy.badge("Deploying"),
+        AppState::Failed => Tone::Danger.badge("Down"),
+        AppState::Degraded => Tone::Warning.badge("Needs attention"),
+        AppState::Maintenance => Tone::Warning.badge("Maintenance"),
+        AppState::Empty => Tone::Neutral.badge("Not deployed"),
+        AppState::Stopped => Tone::Neutral.badge("Stopped"),
+        AppState::Starting => Tone::Busy.badge("Starting"),
+        AppState::Running => Tone::Success.badge("Running"),
+    }
+}
+
+/// Prepares one of the platform's messages to stand alone.
+fn capitalized(message: &str) -> String {
+    let mut text = ui::plain(message.trim());
+    // The first word may be a name, such as `web.1` or a domain.
+    let is_word =
+        |word: &str| ["it", "the", "no", "out", "exited", "cannot", "nothing"].contains(&word);
+    if text.split(' ').next().is_some_and(is_word) {
+        text[..1].make_ascii_uppercase();
+    }
+    text
+}

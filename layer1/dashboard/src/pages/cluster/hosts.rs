@@ -1,0 +1,156 @@
+//! The hosts with their usage, the platform's version and the last backup.
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use axum::Router;
+use axum::extract::Query;
+use axum::routing::get;
+use controller_api::{
+    BackupStatus, ClusterBackup, ClusterHost, HostMetrics, HostState, MetricsHistory,
+};
+
+use crate::error::Error;
+use crate::page::{Page, View, render};
+use crate::ui::{Badge, Chart, Range, Tone, Unit};
+use crate::{Routes, ui};
+
+/// The dashboard is part of the same executable as the controller.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) fn routes() -> Routes {
+    Router::new().route("/cluster/hosts", get(show))
+}
+
+#[derive(Template)]
+#[template(path = "cluster/hosts.html")]
+struct HostsPage {
+    page: Page,
+    rows: Result<Vec<Row>, String>,
+    range: Range,
+    /// Empty if the history is unavailable.
+    charts: Vec<Chart>,
+    backup: Result<Option<ClusterBackup>, String>,
+}
+
+struct Row {
+    host: ClusterHost,
+    cpu: Option<Usage>,
+    memory: Option<Usage>,
+    disk: Option<Usage>,
+}
+
+/// A bar for one resource of a host.
+#[derive(Template)]
+#[template(path = "cluster/usage.html")]
+struct Usage {
+    label: &'static str,
+    unit: Unit,
+    used: f64,
+    total: f64,
+}
+
+impl HtmlSafe for Usage {}
+
+impl Usage {
+    fn percent(&self) -> f64 {
+        (100.0 * self.used / self.total).round()
+    }
+
+    fn tone(&self) -> Tone {
+        match self.percent() {
+            95.0.. => Tone::Danger,
+            85.0.. => Tone::Warning,
+            _ => Tone::Busy,
+        }
+    }
+
+    fn text(&self) -> String {
+        format!("{} of {}", self.unit.format(self.used), self.unit.format(self.total))
+    }
+}
+
+impl Row {
+    fn new(host: ClusterHost, metrics: &[HostMetrics]) -> Self {
+        let own = metrics.iter().find(|it| host.id.as_ref() == Some(&it.id));
+        // The last sample of a host that does not respond is out of date.
+        let own = own.filter(|_| host.version.is_some());
+        let usage = |label, unit, used, total| {
+            (total > 0.0).then_some(Usage { label, unit, used: f64::min(used, total), total })
+        };
+        let bytes = |label, free: u64, total: u64| {
+            usage(label, Unit::Bytes, total.saturating_sub(free) as f64, total as f64)
+        };
+        Self {
+            cpu: own.and_then(|it| usage("CPU", Unit::Cores, it.cpu_cores, it.cpus.into())),
+            memory: own.and_then(|it| bytes("Memory", it.memory.free, it.memory.total)),
+            disk: own.and_then(|it| bytes("Disk", it.disk.free, it.disk.total)),
+            host,
+        }
+    }
+
+    fn state(&self) -> Badge {
+        match self.host.state {
+            HostState::Ready => Tone::Success.badge("Ready"),
+            HostState::Draining => Tone::Neutral.badge("Draining"),
+            HostState::Unregistered => Tone::Warning.badge("Unregistered"),
+            HostState::Stopped => Tone::Danger.badge("Daemon stopped"),
+            HostState::Unreachable => Tone::Danger.badge("Unreachable"),
+        }
+    }
+
+    fn reservations(&self) -> Option<String> {
+        let (memory, cpu) = self.host.memory.zip(self.host.cpu)?;
+        let bytes = |amount: u64| Unit::Bytes.format(amount as f64);
+        let cpus = |amount: u64| Unit::Cores.format(amount as f64 / 1000.0);
+        let memory = format!("{} of {} memory", bytes(memory.reserved), bytes(memory.total));
+        Some(format!("{memory}, {} of {} CPUs", cpus(cpu.reserved), cpus(cpu.total)))
+    }
+}
+
+impl HostsPage {
+    /// The addresses that a new host contacts.
+    fn peers(&self) -> String {
+        let ready = self.rows.iter().flatten().filter(|row| row.host.state == HostState::Ready);
+        let peers: Vec<_> = ready.take(3).map(|row| row.host.address.to_string()).collect();
+        if peers.is_empty() { "EXISTING_ADDRESSES".to_owned() } else { peers.join(",") }
+    }
+}
+
+fn backup_state(backup: &ClusterBackup) -> Badge {
+    match backup.status {
+        Some(BackupStatus::Running) => Tone::Busy.badge("Running"),
+        Some(BackupStatus::Complete) if backup.error.is_empty() => Tone::Success.badge("Complete"),
+        Some(BackupStatus::Complete) => Tone::Warning.badge("Incomplete"),
+        Some(BackupStatus::Error) | None => Tone::Danger.badge("Failed"),
+    }
+}
+
+fn charts(range: &Range, history: &MetricsHistory) -> Vec<Chart> {
+    vec![
+        Chart::new("CPU", Unit::Cores, range, history, |it| Some(it.cpu_cores.into()))
+            .note("cores in use"),
+        Chart::new("Memory", Unit::Bytes, range, history, |it| Some(it.memory_bytes as f64))
+            .note("in use"),
+    ]
+}
+
+async fn show(page: Page, Query(range): Query<Range>) -> View {
+    page.require_cluster_admin()?;
+    let api = &page.api;
+    let (hosts, metrics, history, backup) = tokio::join!(
+        api.hosts(),
+        api.host_metrics(),
+        api.host_metrics_history(range.span()),
+        super::backup::record(api, None),
+    );
+    let message = |error| Error::from(error).message();
+    let metrics = metrics.unwrap_or_default();
+    let rows = hosts.map(|hosts| hosts.into_iter().map(|host| Row::new(host, &metrics)).collect());
+    render(&HostsPage {
+        rows: rows.map_err(message),
+        charts: history.map(|history| charts(&range, &history)).unwrap_or_default(),
+        backup: backup.map_err(message),
+        range,
+        page,
+    })
+}

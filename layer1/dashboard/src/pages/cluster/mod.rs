@@ -1,0 +1,11 @@
+//! The state of the whole cluster, for its admins.
+
+mod backup;
+mod findings;
+mod hosts;
+
+use crate::Routes;
+
+pub(super) fn routes() -> Routes {
+    hosts::routes().merge(findings::routes()).merge(backup::routes())
+}

@@ -1,0 +1,163 @@
+//! The page of one database: its state, its backups and its actions.
+
+use askama::Template;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use controller_api::{
+    Client, Connections, DatabaseBackups, DatabaseEngine, Resource, ResourceSummary,
+};
+use kit_ids::ResourceId;
+
+use super::{Database, if_available};
+use crate::Routes;
+use crate::error::{Error, Result};
+use crate::page::{AppPage, View, render};
+use crate::ui::{self, Command};
+
+pub(super) fn routes() -> Routes {
+    Router::new().route("/apps/{app}/data/databases/{id}", get(show))
+}
+
+/// A resource that is attached to the app. Its variables are secrets.
+pub(super) struct Attached {
+    pub(super) id: ResourceId,
+    /// The provider's name, not its ID.
+    pub(super) provider: String,
+    pub(super) resource: Resource,
+    pub(super) others: Vec<Resource>,
+}
+
+impl Attached {
+    pub(super) async fn find(page: &AppPage, id: &str) -> Result<Self> {
+        let id: ResourceId = id.parse().map_err(|_| Error::NotFound)?;
+        let mut others = page.api.app_resources(&page.app.name).await?;
+        let index = others.iter().position(|resource| resource.id.as_ref() == Some(&id));
+        let resource = others.remove(index.ok_or(Error::NotFound)?);
+        let provider = resource.provider.as_ref().ok_or(Error::NotFound)?;
+        let provider = page.api.provider(provider.as_str()).await?.name;
+        Ok(Self { id, provider, resource, others })
+    }
+}
+
+/// The continuous backup of PostgreSQL; `None` if it is off or unavailable.
+pub(super) async fn backups(api: &Client) -> Option<DatabaseBackups> {
+    // The typed method retries, which would delay every page while backups are off.
+    let request = kit_http::Request::get("/databases/postgres/backups");
+    if_available(async { api.http().send(request).await?.json().await }).await
+}
+
+/// The first and the last time that can be restored, as a `datetime-local` field writes them.
+pub(super) fn restorable(backups: &DatabaseBackups) -> Option<(String, String)> {
+    let first = backups.bases.first()?.finished_at.0 + chrono::TimeDelta::seconds(1);
+    let last = backups.archived_until?.0.max(first);
+    Some([first, last].map(|time| time.format("%Y-%m-%dT%H:%M:%S").to_string()).into())
+}
+
+#[derive(Template)]
+#[template(path = "data/database.html")]
+struct DatabasePage {
+    page: AppPage,
+    can_manage: bool,
+    database: Database,
+    engine: Option<DatabaseEngine>,
+    /// The value of `--db`, unless it is the app's default database of its engine.
+    name: Option<String>,
+    /// A line that users must see, such as a license.
+    notice: Option<String>,
+    backups: Option<DatabaseBackups>,
+}
+
+impl DatabasePage {
+    fn path(&self, action: &str) -> String {
+        self.page.link(format!("/data/databases/{}/{action}", self.database.id))
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let command = self.page.command(self.engine.map_or("", |engine| engine.command));
+        self.name.iter().fold(command, |command, name| command.words("--db").arg(name)).words(words)
+    }
+
+    fn is_postgres(&self) -> bool {
+        self.engine == Some(DatabaseEngine::POSTGRES)
+    }
+
+    fn console_command(&self) -> Command {
+        self.command(match self.database.provider.as_str() {
+            "postgres" => "psql",
+            "redis" => "redis-cli",
+            "mongodb" => "mongo",
+            _ => "console",
+        })
+    }
+
+    fn dump_command(&self) -> Command {
+        let extension = super::contents::dump_extension(&self.database.provider);
+        self.command("dump -f").arg(format!("{}.{extension}", self.page.app.name))
+    }
+
+    fn restore_command(&self) -> Command {
+        self.command(if self.is_postgres() { "restore --clean -f FILE" } else { "restore -f FILE" })
+    }
+
+    fn connections(&self) -> String {
+        match self.database.info.as_ref().and_then(|info| info.usage.connections) {
+            None => "–".to_owned(),
+            Some(Connections { open, limit: Some(limit), is_limit_shared: false }) => {
+                format!("{open} of {limit}")
+            }
+            Some(Connections { open, .. }) => open.to_string(),
+        }
+    }
+
+    /// A sentence for destructive actions, if other apps are affected.
+    fn others(&self) -> String {
+        match self.database.info.as_ref().map(|info| info.shared_with.as_slice()) {
+            None | Some([]) => String::new(),
+            Some(apps) => format!(" These apps also use it: {}.", apps.join(", ")),
+        }
+    }
+
+    /// What happens to the data of a removed database.
+    fn fate(&self) -> &'static str {
+        match self.engine {
+            Some(_) => "You can restore it for a limited time, which the Data page then shows.",
+            None => "Its provider may delete the data at once.",
+        }
+    }
+
+    fn restorable(&self) -> Option<(String, String)> {
+        restorable(self.backups.as_ref()?)
+    }
+}
+
+async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
+    let Attached { id, provider, resource, .. } = Attached::find(&page, &id).await?;
+    let engine = DatabaseEngine::find(&provider);
+    let summary = ResourceSummary { id: Some(id), provider, ..ResourceSummary::default() };
+    let backups = async {
+        if engine == Some(DatabaseEngine::POSTGRES) { backups(&page.api).await } else { None }
+    };
+    let status = if_available(page.api.provider_status(&summary.provider));
+    let (database, backups, status) =
+        tokio::join!(Database::read(&page, &summary), backups, status);
+    let variables = database.info.as_ref().map_or(&[][..], |info| &info.variables);
+    let is_default = variables.iter().any(|name| resource.env.contains_key(name));
+    let name = variables
+        .iter()
+        .find_map(|name| name.strip_suffix("_URL"))
+        .filter(|_| !is_default)
+        .map(str::to_owned);
+    // Without a variable, a command would select the app's default database instead of this one.
+    let name = name.or_else(|| (!is_default).then(|| "NAME".to_owned()));
+    let notice = status.and_then(|status| status.description?.notice);
+    render(&DatabasePage {
+        can_manage: super::can_manage(&page),
+        page,
+        database,
+        engine,
+        name,
+        notice,
+        backups,
+    })
+}

@@ -1,0 +1,197 @@
+//! The cluster's database servers: their roles and lag, the continuous backup, and failovers.
+
+use std::time::Duration;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::{Path, Query};
+use axum::routing::{get, post};
+use controller_api::{
+    App, DatabaseBackups, DatabaseCluster, DatabaseEngine, DatabaseServer, Resource,
+};
+use futures_util::future::join_all;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::{database, if_available};
+use crate::Routes;
+use crate::action::Done;
+use crate::error::{Error, Result};
+use crate::page::{Page, View, render};
+use crate::ui::{self, Badge, Command, Tone, Unit};
+use crate::visitor::Api;
+
+/// Each Redis database has its own servers, so they are paged.
+const PER_PAGE: usize = 10;
+/// Promoting an asynchronous replica takes two failovers.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) fn routes() -> Routes {
+    Router::new()
+        .route("/cluster/databases", get(show))
+        .route("/cluster/databases/{service}/servers/{id}/promote", post(promote))
+}
+
+/// The servers of all databases of an engine, or of one that has its own.
+struct Servers {
+    engine: DatabaseEngine,
+    service: String,
+    /// The app whose database they serve, if they serve only one.
+    app: Option<String>,
+    is_started: bool,
+    cluster: Option<DatabaseCluster>,
+}
+
+impl Servers {
+    async fn read(
+        page: &Page,
+        engine: DatabaseEngine,
+        service: String,
+        app: Option<String>,
+    ) -> Self {
+        let cluster = if_available(page.api.database_cluster(&service)).await;
+        let is_started = cluster.is_some()
+            || if_available(page.api.provider_status(engine.provider))
+                .await
+                .is_none_or(|status| status.started);
+        Self { engine, service, app, is_started, cluster }
+    }
+
+    fn accepts_writes(&self) -> bool {
+        self.cluster.iter().flat_map(|cluster| &cluster.servers).any(|server| server.read_write)
+    }
+
+    fn state(&self) -> Badge {
+        match &self.cluster {
+            None if self.is_started => Tone::Danger.badge("No servers found"),
+            None => Tone::Neutral.badge("Not started"),
+            Some(_) if !self.accepts_writes() => Tone::Danger.badge("No writes"),
+            Some(cluster) if cluster.servers.iter().any(|it| it.problem.is_some()) => {
+                Tone::Warning.badge("Degraded")
+            }
+            Some(_) => Tone::Success.badge("Available"),
+        }
+    }
+
+    fn role<'a>(&self, server: &'a DatabaseServer) -> &'a str {
+        match server.role.as_str() {
+            "primary" => "Primary",
+            "sync" => "Synchronous replica",
+            "async" => "Asynchronous replica",
+            "deposed" => "Former primary",
+            "unassigned" => "Unassigned",
+            other => other,
+        }
+    }
+
+    fn lag(&self, server: &DatabaseServer) -> String {
+        let unit = self.cluster.as_ref().map_or("", |cluster| &cluster.lag_unit);
+        match server.behind.filter(|_| server.role != "primary") {
+            None => "–".to_owned(),
+            Some(0) => "None".to_owned(),
+            Some(bytes) if unit.is_empty() => Unit::Bytes.format(bytes as f64),
+            Some(amount) => format!("{amount} {unit}"),
+        }
+    }
+
+    /// The reason of the last change, with hosts in place of the servers' IDs.
+    fn reason(&self, reason: &str) -> String {
+        let servers = self
+            .cluster
+            .iter()
+            .flat_map(|cluster| &cluster.servers)
+            .filter(|it| !it.host.is_empty());
+        servers.fold(reason.to_owned(), |reason, server| reason.replace(&server.id, &server.host))
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let command = self
+            .app
+            .iter()
+            .fold(Command::new("flynn"), |command, app| command.words("-a").arg(app));
+        command.words(self.engine.command).words(words)
+    }
+}
+
+#[derive(Deserialize)]
+struct Paging {
+    #[serde(default)]
+    skip: usize,
+}
+
+#[derive(Template)]
+#[template(path = "data/servers.html")]
+struct ServersPage {
+    page: Page,
+    groups: Vec<Servers>,
+    backups: Option<DatabaseBackups>,
+    are_backups_enabled: bool,
+    /// The values of `skip` for the neighbouring pages.
+    previous: Option<usize>,
+    next: Option<usize>,
+}
+
+impl ServersPage {
+    fn stored(&self, backups: &DatabaseBackups) -> String {
+        let bases: u64 = backups.bases.iter().map(|base| base.bytes).sum();
+        let [bases, wal] = [bases, backups.wal_bytes].map(|bytes| Unit::Bytes.format(bytes as f64));
+        format!(
+            "{} ({bases}) and the WAL archive ({wal})",
+            ui::plural(backups.bases.len(), "base backup")
+        )
+    }
+}
+
+async fn owner(page: &Page, resource: &Resource) -> Option<String> {
+    page.api.app(resource.apps.first()?.as_str()).await.ok().map(|app: App| app.name)
+}
+
+async fn read_redis(page: &Page, resource: &Resource) -> Servers {
+    let service = resource.database_service().unwrap_or_default().to_owned();
+    Servers::read(page, DatabaseEngine::REDIS, service, owner(page, resource).await).await
+}
+
+async fn show(page: Page, Query(Paging { skip }): Query<Paging>) -> View {
+    page.require_cluster_admin()?;
+    let shared = DatabaseEngine::ALL.into_iter().filter(|_| skip == 0);
+    let shared = shared
+        .filter_map(|engine| Some(Servers::read(&page, engine, engine.service?.to_owned(), None)));
+    let shared = join_all(shared.collect::<Vec<_>>());
+    let own = async {
+        let resources =
+            page.api.provider_resources(DatabaseEngine::REDIS.provider).await.unwrap_or_default();
+        let shown: Vec<_> = resources
+            .iter()
+            .skip(skip)
+            .take(PER_PAGE)
+            .map(|resource| read_redis(&page, resource))
+            .collect();
+        (join_all(shown).await, resources.len())
+    };
+    let service = page.api.app_info("postgres-backup");
+    let (mut groups, (own, count), backups, service) =
+        tokio::join!(shared, own, database::backups(&page.api), service);
+    groups.extend(own);
+    let are_backups_enabled =
+        service.is_ok_and(|info| info.processes.values().any(|process| process.desired > 0));
+    let previous = (skip > 0).then(|| skip.saturating_sub(PER_PAGE));
+    let next = Some(skip.saturating_add(PER_PAGE)).filter(|next| *next < count);
+    render(&ServersPage { page, groups, backups, are_backups_enabled, previous, next })
+}
+
+async fn promote(Api(api): Api, Path((service, id)): Path<(String, String)>) -> Result<Done> {
+    api.fail_over_database(&service, Some(&id)).await?;
+    let deadline = Instant::now() + FAILOVER_TIMEOUT;
+    while Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        // The controller is unavailable during a failover of its own database.
+        let servers = api.database_cluster(&service).await.unwrap_or_default().servers;
+        if let Some(server) = servers.iter().find(|server| server.id == id && server.read_write) {
+            return Ok(Done::notice(format!("{} is the primary and accepts writes.", server.host)));
+        }
+    }
+    Err(Error::invalid(
+        "The failover has started, but this server does not accept writes yet. The table shows its progress.",
+    ))
+}

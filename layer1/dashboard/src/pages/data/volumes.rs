@@ -1,0 +1,198 @@
+//! An app's volumes. Adding and removing one deploys a release; the data of a removed one is deleted later.
+
+use std::collections::BTreeMap;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::response::Response;
+use axum::routing::{get, post};
+use controller_api::{
+    Release, Timestamp, Volume, VolumeError, VolumeName, VolumeState, parse_volume_size,
+};
+
+use super::steps::{self, leaving};
+use crate::Routes;
+use crate::action::{Done, Fields};
+use crate::error::{Error, Result};
+use crate::page::AppPage;
+use crate::ui::{self, Badge, Tone};
+
+/// How long a host may send nothing of an archive.
+const SILENCE: std::time::Duration = std::time::Duration::from_secs(120);
+
+pub(super) fn routes() -> Routes {
+    Router::new()
+        .route("/apps/{app}/data/volumes", post(add))
+        .route("/apps/{app}/data/volumes/{volume}/files", get(download))
+        .route("/apps/{app}/data/volumes/{volume}/resize", post(resize))
+        .route("/apps/{app}/data/volumes/{volume}/remove", post(remove))
+        .route("/apps/{app}/data/volumes/{volume}/restore", post(restore))
+}
+
+/// The current or the removed volumes of one name.
+#[derive(Default)]
+pub(super) struct Row {
+    pub(super) name: String,
+    bytes: i64,
+    is_declared: bool,
+    /// The ID and the host of each job's volume.
+    pub(super) copies: Vec<(String, String)>,
+    /// Set if it was removed.
+    pub(super) kept_until: Option<Timestamp>,
+}
+
+impl Row {
+    pub(super) fn path(&self, action: &str) -> String {
+        format!("/data/volumes/{}/{action}", ui::segment(&self.name))
+    }
+
+    pub(super) fn size(&self) -> String {
+        if self.bytes > 0 { super::size(self.bytes) } else { "No limit".to_owned() }
+    }
+
+    pub(super) fn state(&self) -> Badge {
+        match (self.kept_until, self.is_declared, self.copies.is_empty()) {
+            (Some(_), ..) => Tone::Warning.badge("Removed"),
+            (None, false, _) => Tone::Warning.badge("Not in the release"),
+            (None, true, true) => Tone::Neutral.badge("Waiting for a job"),
+            (None, true, false) => Tone::Success.badge("Attached"),
+        }
+    }
+}
+
+fn has_data(volume: &Volume) -> bool {
+    volume.state != Some(VolumeState::Destroyed) && !volume.delete_on_stop
+}
+
+/// The current volumes, including those that no job has created yet, and then the removed ones.
+pub(super) fn rows(release: &Release, mut volumes: Vec<Volume>) -> Vec<Row> {
+    let mut rows = BTreeMap::<(bool, String), Row>::new();
+    for (process_type, process) in &release.processes {
+        for volume in process.volumes.iter().filter(|volume| !volume.delete_on_stop) {
+            let row = Row { bytes: volume.size, is_declared: true, ..Row::default() };
+            rows.insert((false, format!("{process_type}:{}", volume.path)), row);
+        }
+    }
+    volumes.retain(|volume| {
+        has_data(volume) && (volume.decommissioned_at.is_none() || volume.kept_until.is_some())
+    });
+    for volume in volumes {
+        let row = rows
+            .entry((volume.kept_until.is_some(), format!("{}:{}", volume.job_type, volume.path)))
+            .or_default();
+        // A resize changes the volumes, and not the release.
+        (row.bytes, row.kept_until) = (volume.size, row.kept_until.max(volume.kept_until));
+        row.copies.extend(
+            volume.id.zip(volume.host_id).map(|(id, host)| (id.to_string(), host.to_string())),
+        );
+    }
+    rows.into_iter().map(|((_, name), row)| Row { name, ..row }).collect()
+}
+
+/// For `map_err`. The hints of these errors name commands, so they are left out.
+fn at(field: &'static str) -> impl Fn(VolumeError) -> Error {
+    move |error| Error::field(field, error.message)
+}
+
+/// The name in a path. It is not validated, because releases may have volumes that could not be added here.
+fn name(text: &str) -> Result<VolumeName> {
+    let (process_type, path) = text.split_once(':').ok_or(Error::NotFound)?;
+    Ok(VolumeName { process_type: process_type.to_owned(), path: path.to_owned() })
+}
+
+async fn add(page: AppPage, fields: Fields) -> Result<Done> {
+    let name =
+        VolumeName::parse(&format!("{}:{}", fields.required("type")?, fields.required("path")?))
+            .map_err(at("path"))?;
+    let size = fields
+        .optional("size")
+        .map(parse_volume_size)
+        .transpose()
+        .map_err(at("size"))?
+        .unwrap_or(0);
+    steps::run(page, |page| async move {
+        steps::deploy(&page.api, &page.app.name, |release| {
+            name.add_to(release, size).map_err(at("path"))
+        })
+        .await?;
+        Ok(Done::notice(format!("The volume {name} was added.")))
+    })
+    .await
+}
+
+async fn resize(
+    page: AppPage,
+    Path((_, volume)): Path<(String, String)>,
+    fields: Fields,
+) -> Result<Done> {
+    let (name, size) =
+        (name(&volume)?, parse_volume_size(fields.required("size")?).map_err(at("size"))?);
+    steps::run(page, |page| async move {
+        let (api, app, shown) = (&page.api, &page.app.name, super::size(size));
+        let volumes = api.app_volumes(app).await?;
+        if volumes.iter().any(|it| name.is_of(it) && has_data(it) && it.decommissioned_at.is_none()) {
+            let resized = api.resize_volumes(app, &name.process_type, &name.path, size.unsigned_abs()).await;
+            if resized.map_err(Error::at("size"))?.iter().any(|volume| volume.needs_restart) {
+                return Ok(Done::notice(format!(
+                    "{shown} are reserved. The host cannot grow a mounted volume, so restart {} to use them.",
+                    name.process_type
+                )));
+            }
+        } else {
+            // No job has created the volume yet, so its size exists only in the release.
+            steps::deploy(api, app, |release| {
+                let process = release.processes.get_mut(&name.process_type);
+                let declared = process.and_then(|it| it.volumes.iter_mut().find(|it| it.path == name.path));
+                declared.ok_or(Error::NotFound)?.size = size;
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(Done::notice(format!("The volume {name} now has {shown}.")))
+    })
+    .await
+}
+
+async fn remove(
+    page: AppPage,
+    Path((_, volume)): Path<(String, String)>,
+    fields: Fields,
+) -> Result<Done> {
+    fields.confirm(&page.app.name)?;
+    let name = name(&volume)?;
+    steps::run(page, |page| async move {
+        let deployed = steps::deploy(&page.api, &page.app.name, |release| {
+            name.remove_from(release);
+            Ok(())
+        });
+        deployed.await.map_err(leaving("The volume and its files were kept."))?;
+        page.api.remove_volumes(&page.app.name, &name.process_type, &name.path).await?;
+        Ok(Done::notice(format!("The volume {name} was removed.")))
+    })
+    .await
+}
+
+async fn restore(page: AppPage, Path((_, volume)): Path<(String, String)>) -> Result<Done> {
+    let name = name(&volume)?;
+    steps::run(page, |page| async move {
+        let (api, app) = (&page.api, &page.app.name);
+        if name.is_in(&steps::current_release(api, app).await?) {
+            return Err(Error::invalid("The app already uses another volume at this path."));
+        }
+        let restored = api.restore_volumes(app, &name.process_type, &name.path).await?;
+        let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
+        let deployed =
+            steps::deploy(api, app, |release| name.add_to(release, size).map_err(at("path"))).await;
+        deployed.map_err(leaving(
+            "The files were restored, but the app does not use them yet. Add the volume again.",
+        ))?;
+        Ok(Done::notice(format!("The volume {name} was restored.")))
+    })
+    .await
+}
+
+async fn download(page: AppPage, Path((_, id)): Path<(String, String)>) -> Result<Response> {
+    let archive = page.api.download_volume(&page.app.name, &id).await?.into_stream(Some(SILENCE));
+    let name = format!("{}-volume-{}", page.app.name, id.split('-').next().unwrap_or_default());
+    super::contents::download(&name, "tar.gz", archive).await
+}

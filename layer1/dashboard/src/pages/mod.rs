@@ -1,0 +1,44 @@
+//! The pages and their actions, one module per topic.
+
+mod access;
+mod account;
+mod apps;
+mod cluster;
+mod data;
+mod events;
+mod forges;
+mod login;
+mod logs;
+mod metrics;
+mod receivers;
+mod schedules;
+mod terminal;
+
+use axum::Router;
+
+use crate::Routes;
+
+/// The routes that use the session cookie. `dispatch` checks their requests first.
+pub(crate) fn routes() -> Routes {
+    let routes = [
+        access::routes(),
+        account::routes(),
+        apps::routes(),
+        cluster::routes(),
+        data::routes(),
+        events::routes(),
+        forges::routes(),
+        login::routes(),
+        logs::routes(),
+        metrics::routes(),
+        receivers::routes(),
+        schedules::routes(),
+        terminal::routes(),
+    ];
+    routes.into_iter().fold(Router::new(), Router::merge)
+}
+
+/// The routes that other servers call. They must not read the session cookie.
+pub(crate) fn routes_without_session() -> Routes {
+    forges::hooks::routes()
+}

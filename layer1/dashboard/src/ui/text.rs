@@ -1,0 +1,112 @@
+//! Times, counts and users' text as pages show them.
+
+use std::fmt::Display;
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+use chrono::{SecondsFormat, Utc};
+use controller_api::Timestamp;
+
+/// A time that may be missing, however a template borrows it.
+pub(crate) trait MaybeTime {
+    fn get(&self) -> Option<Timestamp>;
+}
+
+impl MaybeTime for Timestamp {
+    fn get(&self) -> Option<Timestamp> {
+        Some(*self).filter(|time| !time.is_zero())
+    }
+}
+
+impl<T: MaybeTime> MaybeTime for Option<T> {
+    fn get(&self) -> Option<Timestamp> {
+        self.as_ref()?.get()
+    }
+}
+
+impl<T: MaybeTime> MaybeTime for &T {
+    fn get(&self) -> Option<Timestamp> {
+        T::get(self)
+    }
+}
+
+#[derive(Template)]
+#[template(
+    ext = "html",
+    source = r#"{% if let Some((exact, relative)) = texts %}<time datetime="{{ exact }}" title="{{ exact }}">{{ relative }}</time>{% else %}–{% endif %}"#
+)]
+pub(crate) struct Time {
+    texts: Option<(String, String)>,
+}
+
+impl HtmlSafe for Time {}
+
+/// `5 min ago` or `in 2 days`, with the exact time as its tooltip.
+pub(crate) fn time(time: impl MaybeTime) -> Time {
+    let texts = time.get().map(|Timestamp(time)| {
+        let relative = match (Utc::now() - time).num_seconds() {
+            -4..5 => "just now".to_owned(),
+            seconds @ 5.. => format!("{} ago", duration(seconds.unsigned_abs())),
+            // A lifetime of 7 days that has just begun is not "in 6 days".
+            seconds @ ..-172_800 => format!("in {}", duration(seconds.unsigned_abs() + 43_200)),
+            seconds => format!("in {}", duration(seconds.unsigned_abs())),
+        };
+        (time.to_rfc3339_opts(SecondsFormat::Secs, true), relative)
+    });
+    Time { texts }
+}
+
+/// A number of seconds in its largest unit, rounded down.
+pub(crate) fn duration(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..3600 => format!("{} min", seconds / 60),
+        3600..172_800 => format!("{} h", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// `1 job` or `2 jobs`.
+pub(crate) fn plural(count: impl Display, noun: impl Display) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Encodes a name or ID as one segment of a path, or one value of a query.
+pub(crate) fn segment(text: impl Display) -> String {
+    kit_http::encode_component(&text.to_string())
+}
+
+/// Removes terminal colours, and replaces other control characters and those that reorder text with U+FFFD.
+pub(crate) fn plain(text: impl Display) -> String {
+    let text = text.to_string();
+    let (mut rest, mut plain) = (text.as_str(), String::with_capacity(text.len()));
+    while let Some(character) = rest.chars().next() {
+        rest = &rest[character.len_utf8()..];
+        let is_parameter = |c: char| c.is_ascii_digit() || c == ';' || c == ':';
+        let after_parameters = rest.strip_prefix('[').map(|r| r.trim_start_matches(is_parameter));
+        match (character, after_parameters.and_then(|r| r.strip_prefix(['m', 'K', 'G']))) {
+            ('\x1b', Some(after)) => rest = after,
+            ('\r', _) if rest.is_empty() || rest.starts_with('\n') => {}
+            ('\n' | '\t', _) => plain.push(character),
+            ('\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}', _) => plain.push('\u{fffd}'),
+            _ if character.is_control() => plain.push('\u{fffd}'),
+            _ => plain.push(character),
+        }
+    }
+    plain
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn escape_sequences_have_no_effect() {
+        for (text, want) in [
+            ("\x1b[1;31mred\x1b[0m\r\n", "red\n"),
+            ("\x1b]8;;http://example.com\x07link", "\u{fffd}]8;;http://example.com\u{fffd}link"),
+            ("a\u{202e}b\0\tü\x1b[", "a\u{fffd}b\u{fffd}\tü\u{fffd}["),
+        ] {
+            assert_eq!(super::plain(text), want);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+// The list of apps with 1,000 apps.
+
+import assert from "node:assert/strict";
+
+import { see } from "../harness.js";
+
+const APPS = 1000;
+const CONCURRENCY = 8;
+/** It holds on a busy machine with a development build. */
+const MAX_LOAD_MS = 5000;
+
+/**
+ * @param {import("../harness.js").Tester} tester
+ * @param {import("playwright-core").Page} page
+ */
+export default async function (tester, page) {
+  await page.goto("about:blank");
+  let next = 0;
+  const create = async () => {
+    while (next < APPS) await tester.api("POST", "/apps", { name: `many-${String(next++).padStart(3, "0")}` });
+  };
+  await Promise.all(Array.from({ length: CONCURRENCY }, create));
+
+  const loads = [];
+  for (let attempt = 0; attempt < 5; attempt++) {
+    await page.goto("/");
+    loads.push(await page.evaluate(() => {
+      const [timing] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType("navigation"));
+      return { server: timing.responseStart - timing.requestStart, total: timing.domComplete, bytes: timing.transferSize };
+    }));
+  }
+  const { server, total, bytes } = loads.sort((a, b) => a.total - b.total)[2];
+  console.log(`list of ${APPS} apps: first byte after ${server.toFixed(0)} ms, loaded after ${total.toFixed(0)} ms, ${bytes} bytes`);
+  assert(total < MAX_LOAD_MS && bytes < 100_000);
+
+  await page.getByRole("searchbox").fill("many-999");
+  await page.getByRole("searchbox").press("Enter");
+  await see(page.locator("main").getByRole("link"), "many-999");
+}
