@@ -36,6 +36,9 @@ pub async fn build(
     source: impl Read + Send + 'static,
     output: &Output,
 ) -> Result<(), BuildError> {
+    if config.is_fetch {
+        return crate::repository::fetch(config, source, output).await;
+    }
     let stage = BuildStage::default();
     let steps = async {
         match &config.dockerfile {

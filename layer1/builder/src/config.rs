@@ -61,6 +61,10 @@ pub struct Config {
     pub buildpack_url: Option<String>,
     /// Set to build the source's Dockerfile instead of a slug.
     pub dockerfile: Option<Dockerfile>,
+    /// With `dockerfile`: the image to pull instead of building one.
+    pub image: Option<String>,
+    /// Whether the job only fetches a commit.
+    pub is_fetch: bool,
     pub ssh: Option<Ssh>,
     /// The submodules to fetch before building.
     pub submodules: slug::Submodules,
@@ -149,9 +153,12 @@ impl Config {
         let mounted = get(slug::MOUNTED_LAYERS_VARIABLE).unwrap_or_default();
         let dockerfile = get("DOCKERFILE_PATH").zip(get("IMAGE_DESTINATION"));
         let dockerfile = dockerfile.map(|(path, to)| Dockerfile::for_job(path, to));
+        let is_fetch = get(slug::FETCH_VARIABLE).is_some();
         Ok(Self {
+            image: get("IMAGE_SOURCE"),
+            is_fetch,
             slug: need("SLUG_IMAGE_ID")?.parse().map_err(ConfigError::Slug)?,
-            key: need("CONTROLLER_KEY")?,
+            key: if is_fetch { String::new() } else { need("CONTROLLER_KEY")? },
             cache_url: get("BUILD_CACHE_URL"),
             blobstore_url: get("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned()),
             controller_url: get("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()),

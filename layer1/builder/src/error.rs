@@ -30,6 +30,8 @@ pub enum BuildError {
     NoDockerfile { path: String, contents: String },
     #[error("cannot build {path}:\n{problems}")]
     Dockerfile { path: String, problems: String },
+    #[error("cannot pull {image}: {reason}")]
+    Pull { image: String, reason: String },
     #[error("cannot fetch the buildpack {url}: cannot connect to {host}: {reason}")]
     Unreachable {
         /// The URL without credentials.

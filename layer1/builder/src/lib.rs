@@ -24,6 +24,7 @@ mod memory_budget;
 mod output;
 mod pack;
 mod process;
+mod repository;
 mod runtime;
 mod select;
 mod slugignore;

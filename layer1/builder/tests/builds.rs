@@ -5,6 +5,7 @@ mod builds {
     mod buildpacks;
     mod dockerfiles;
     mod fakes;
+    mod fetches;
     mod fixture;
     mod isolation;
     mod packs;

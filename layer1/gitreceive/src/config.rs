@@ -14,6 +14,8 @@ const PORT: u16 = 3000;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub listen: SocketAddr,
+    /// Where to serve git over SSH, if at all.
+    pub listen_ssh: Option<SocketAddr>,
     /// What the receiver needs.
     pub settings: Settings,
     /// Where working copies are made; emptied at the start.
@@ -34,6 +36,12 @@ pub struct Config {
 pub struct Limits {
     /// Pushes at one time; each holds a repository on disk and waits for a build.
     pub pushes: usize,
+    /// Unattended builds at one time.
+    pub builds: usize,
+    /// SSH connections that are authenticating, and as many that run a command.
+    pub ssh_connections: usize,
+    /// The time for an SSH client to authenticate and send its command.
+    pub ssh_handshake: Duration,
     /// Reading requests at one time.
     pub reads: usize,
     /// How long a request waits for one of these places, or for another push to its app.
@@ -55,6 +63,9 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             pushes: 8,
+            builds: 4,
+            ssh_connections: 64,
+            ssh_handshake: Duration::from_secs(60),
             reads: 16,
             queue: Duration::from_secs(60),
             body: Bytes::gib(2),
@@ -81,7 +92,7 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// From PORT, TMPDIR, GIT_ALLOW_PROTOCOL, PATH and what [`Settings`] reads.
+    /// From PORT, PORT_1 (SSH), TMPDIR, GIT_ALLOW_PROTOCOL, PATH and what [`Settings`] reads.
     pub fn from_env(
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
@@ -91,9 +102,12 @@ impl Config {
             Some(port) => port.parse().map_err(|_| ConfigError::Port(port))?,
             None => PORT,
         };
+        let ssh_port =
+            set("PORT_1").map(|port| port.parse::<u16>().map_err(|_| ConfigError::Port(port)));
         let directory = PathBuf::from(set("TMPDIR").unwrap_or_else(|| "/tmp".to_owned()));
         Ok(Self {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
+            listen_ssh: ssh_port.transpose()?.map(|port| (Ipv4Addr::UNSPECIFIED, port).into()),
             directory: directory.join("gitreceive"),
             hook_program: std::env::current_exe().map_err(ConfigError::Program)?,
             protocols: set("GIT_ALLOW_PROTOCOL").unwrap_or_else(|| "http:https:ssh:git".to_owned()),

@@ -77,6 +77,11 @@ const TOLERATED: [&str; 11] = [
     "zeroPaddedFilemode",
 ];
 
+/// The option with which `git index-pack` checks objects like those of a push.
+pub(crate) fn strict_option() -> String {
+    format!("--strict={}", TOLERATED.map(|id| format!("{id}=ignore")).join(","))
+}
+
 /// The hooks of the stored repository are never looked at: `core.hooksPath` is ours. Shallow clones may push,
 /// because the hook refuses what is incomplete.
 /// The objects of a push stay in their pack, so that they can be stored as one file.

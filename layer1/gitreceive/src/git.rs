@@ -23,7 +23,7 @@ pub(crate) enum GitError {
 }
 
 /// How git is run for one working copy.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Git {
     pub(crate) directory: PathBuf,
     /// The configuration file in place of the machine's and the person's.

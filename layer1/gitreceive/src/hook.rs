@@ -43,7 +43,7 @@ impl From<ReceiveError> for Rejected {
     }
 }
 
-fn refused(error: &(dyn std::error::Error + 'static)) -> Rejected {
+pub(crate) fn refused(error: &(dyn std::error::Error + 'static)) -> Rejected {
     Rejected::Because(crate::outage::explain(error))
 }
 
@@ -134,7 +134,7 @@ fn git_of_hook() -> Result<Git, Rejected> {
 }
 
 /// Puts the revision into the working copy; gives the time of the commit.
-async fn check_out(git: &Git, revision: &str) -> Result<u64, Rejected> {
+pub(crate) async fn check_out(git: &Git, revision: &str) -> Result<u64, Rejected> {
     let of_git = |error: GitError| refused(&error);
     git.output(&["read-tree", "-u", "--reset", revision]).await.map_err(of_git)?;
     let time = git.output(&["show", "-s", "--format=%ct", revision]).await.map_err(of_git)?;

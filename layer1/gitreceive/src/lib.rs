@@ -12,6 +12,7 @@
 
 mod archive;
 mod blobs;
+mod builds;
 mod config;
 mod directories;
 mod git;
@@ -31,6 +32,7 @@ mod server;
 mod session;
 mod settings;
 mod source;
+mod ssh;
 mod staged;
 mod submodules;
 mod terminal;

@@ -128,10 +128,16 @@ pub(crate) enum Refusal {
     DumbProtocol,
     NotGzip,
     Busy,
+    /// The blob store's message for a repository that it cannot read.
+    Storage(String),
     Internal,
 }
 
 impl Refusal {
+    pub(crate) fn text(self) -> String {
+        self.status_and_text().1
+    }
+
     fn status_and_text(self) -> (StatusCode, String) {
         let (status, text) = match self {
             Self::Unauthorized => (
@@ -139,6 +145,7 @@ impl Refusal {
                 "Authentication required\nRun `flynn login`, or use a token as the password\n",
             ),
             Self::Role(message) => return (StatusCode::FORBIDDEN, message + "\n"),
+            Self::Storage(message) => return (StatusCode::SERVICE_UNAVAILABLE, message + "\n"),
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden\n"),
             Self::UnknownApp => (StatusCode::NOT_FOUND, "unknown app\n"),
             Self::RenamedApp => (

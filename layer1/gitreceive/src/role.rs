@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use crate::hook;
 use crate::push_context::PushContext;
 use crate::receiver::{self, Order};
 use crate::settings::Settings;
 use crate::source::Source;
 use crate::terminal::Terminal;
+use crate::{builds, hook};
 
 /// What a process of this program does besides being a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub enum Role {
     PreReceive,
     /// `flynn-receiver APP REV`: an archive on standard input becomes a release.
     Receiver,
+    /// An unattended build, which the server starts.
+    Build,
 }
 
 /// The role of a program started under this name, if it is one of these.
@@ -25,6 +27,7 @@ pub fn role(program: &str) -> Option<Role> {
     match Path::new(program).file_name()?.to_str()? {
         "pre-receive" => Some(Role::PreReceive),
         "flynn-receiver" => Some(Role::Receiver),
+        builds::process::NAME => Some(Role::Build),
         _ => None,
     }
 }
@@ -34,12 +37,13 @@ pub fn role(program: &str) -> Option<Role> {
 pub async fn play(role: Role, args: impl IntoIterator<Item = OsString>) -> u8 {
     let context = match role {
         Role::PreReceive => PushContext::read(|name| std::env::var(name).ok()),
-        Role::Receiver => None,
+        Role::Receiver | Role::Build => None,
     };
     let mut terminal = match (role, &context) {
         (Role::PreReceive, Some(PushContext { has_terminal: true, .. })) => Terminal::of_hook(),
         (Role::PreReceive, _) => Terminal::of_hook_without_terminal(),
         (Role::Receiver, _) => Terminal::plain(),
+        (Role::Build, _) => Terminal::of_build(),
     };
     let settings = match Settings::from_env(variables()) {
         Ok(settings) => settings,
@@ -52,6 +56,7 @@ pub async fn play(role: Role, args: impl IntoIterator<Item = OsString>) -> u8 {
                 Err(hook::Rejected::Because("this hook was not started by gitreceive".to_owned()))
             }
         },
+        Role::Build => builds::process::run(&settings, &mut terminal).await,
         Role::Receiver => {
             let args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
             by_hand(&settings, args.collect(), &mut terminal).await

@@ -22,12 +22,13 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::config::Config;
+use crate::builds::Builds;
+use crate::config::{Config, Limits};
 use crate::directories::Directories;
 use crate::lfs::Files;
 use crate::orphans::{self, Pushes};
 use crate::push_context::PushContext;
-use crate::repository::{Repositories, Repository};
+use crate::repository::{Repositories, Repository, RepositoryError};
 use crate::request::{GitRequest, Operation, Refusal, Service};
 use crate::session::{self, Ending, Input, OUTPUT_BOUND, Output};
 use crate::settings::SettingsError;
@@ -46,7 +47,8 @@ pub enum StartError {
     Settings(#[from] SettingsError),
 }
 
-/// Starts the server. It listens at once, whether or not controller and blob store are there.
+/// Starts the server. It listens at once, whether or not controller and blob store are there. Its second
+/// address is that of SSH.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let node = tasks.child("gitreceive");
     let prepared = Directories::prepare(&config);
@@ -59,6 +61,18 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let blobs = config.settings.blobs()?;
     let pushes = Pushes::default();
     orphans::start(controller.clone(), &config.settings, pushes.clone(), &node);
+    let ssh_listener = match config.listen_ssh {
+        Some(addr) => Some(TcpListener::bind(addr).await.map_err(StartError::Listen)?),
+        None => None,
+    };
+    let builds = Builds {
+        config: config.clone(),
+        directories: directories.clone(),
+        controller: controller.clone(),
+        pushes: pushes.clone(),
+        tasks: node.clone(),
+    };
+    builds.start();
     let server = Server(Arc::new(Inner {
         repositories: Repositories {
             directories,
@@ -75,15 +89,20 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
         config,
     }));
     let version = server.0.config.version.clone();
-    let router = Router::new().fallback(answer).with_state(server);
+    let router = Router::new().fallback(answer).with_state(server.clone());
     // Nothing it depends on being away makes this server useless for long, so it is well while it runs.
     let router = status_router(&version, async || Status::healthy()).merge(router);
-    let running = kit_http::serve(&node, listener, router).map_err(StartError::Listen)?;
+    let mut running = kit_http::serve(&node, listener, router).map_err(StartError::Listen)?;
+    if let Some(listener) = ssh_listener {
+        running.addrs.push(listener.local_addr().map_err(StartError::Listen)?);
+        let (controller, limits) = (server.0.controller.clone(), server.0.config.limits);
+        crate::ssh::start(listener, server, controller, limits, &node);
+    }
     Ok(Running { addrs: running.addrs, tasks: node })
 }
 
 #[derive(Clone, Debug)]
-struct Server(Arc<Inner>);
+pub(crate) struct Server(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -151,9 +170,7 @@ impl Server {
         let _slot = self.slot(&self.0.read_slots).await?;
         let repository = self.open(app).await?;
         let service = service.ok_or(Refusal::DumbProtocol)?;
-        let args = [service.command(), "--stateless-rpc", "--advertise-refs", "."];
-        let refs = repository.git.output(&args).await;
-        let refs = refs.map_err(|error| internal("list refs", &error))?;
+        let refs = list_refs(&repository, service).await?;
         let mut bytes = packet(&format!("# service={}\n", service.name())).into_bytes();
         bytes.extend_from_slice(b"0000");
         bytes.extend_from_slice(&refs);
@@ -185,11 +202,51 @@ impl Server {
         // The task's end, not the request's, is the end of a push: a client that goes away is noticed
         // in it, and what began comes to an orderly end although nobody listens any more.
         self.0.tasks.spawn("session", async move {
-            server.session(repository, context, input, &output).await;
+            server.session(repository, context, input, &output, Transport::Http).await;
             drop(claim);
         });
         let body = Body::from_stream(tokio_stream(pieces));
         Ok(respond(&format!("application/x-{}-result", service.name()), body))
+    }
+
+    /// Authorizes and starts a command of an SSH client. Returns the app's ID and git's output.
+    pub(crate) async fn serve_ssh(
+        &self,
+        app: &str,
+        service: Service,
+        requester: Requester,
+        body: Body,
+    ) -> Result<(AppId, mpsc::Receiver<std::io::Result<bytes::Bytes>>), Refusal> {
+        let controller = self.0.controller.on_behalf_of(&requester);
+        let app = authorize(&controller, Operation::Rpc(service).action(), Some(app)).await?;
+        let app = app.ok_or(Refusal::Internal)?;
+        let claim = self.claim(&app, service).await?;
+        let repository = self.open(&app).await?;
+        let limits = self.0.config.limits;
+        let mut input = Input::open(body, false, limits).await.ok_or(Refusal::Internal)?;
+        let (output, pieces) = mpsc::channel(OUTPUT_BOUND);
+        if service == Service::ReceivePack {
+            // The hook needs the client's capabilities, which follow the refs, so a push has two steps as over HTTP.
+            drop(output.send(Ok(list_refs(&repository, service).await?.into())).await);
+        }
+        let server = self.clone();
+        self.0.tasks.spawn("session", async move {
+            let _claim = claim;
+            let mut context = None;
+            if service == Service::ReceivePack {
+                let capabilities = tokio::select! {
+                    capabilities = input.capabilities(limits.silence) => capabilities,
+                    () = output.closed() => return,
+                };
+                // The client has nothing to push.
+                if capabilities.is_empty() {
+                    return;
+                }
+                context = Some(server.push_context(&repository, requester, &capabilities));
+            }
+            server.session(repository, context, input, &output, Transport::Ssh).await;
+        });
+        Ok((app, pieces))
     }
 
     /// git's capability `quiet` says that its output does not go to a terminal.
@@ -216,14 +273,22 @@ impl Server {
         context: Option<PushContext>,
         input: Input,
         output: &Output,
+        transport: Transport,
     ) {
         let service = if context.is_some() { Service::ReceivePack } else { Service::UploadPack };
-        let mut command = repository.git.command([service.command(), "--stateless-rpc", "."]);
+        let mut command = repository.git.command([service.command()]);
+        let is_stateless = transport == Transport::Http || service == Service::ReceivePack;
+        command.args(is_stateless.then_some("--stateless-rpc")).arg(".");
         let _active = context.map(|context| {
             command.envs(self.0.config.settings.variables()).envs(context.variables());
             self.0.pushes.enter(context.push)
         });
         let limits = self.0.config.limits;
+        // An SSH client keeps its input open while it waits. Keepalives detect one that is gone.
+        let limits = match transport {
+            Transport::Http => limits,
+            Transport::Ssh => Limits { silence: limits.request, ..limits },
+        };
         let ending = session::run(command, input, output, limits, self.0.tasks.stopping()).await;
         let app = &repository.app;
         match ending {
@@ -263,7 +328,12 @@ impl Server {
 
     async fn open(&self, app: &AppId) -> Result<Repository, Refusal> {
         let opened = self.0.repositories.open(app).await;
-        opened.map_err(|error| internal("open the repository", &error))
+        opened.map_err(|error| {
+            let refusal = internal("open the repository", &error);
+            // The blob store explains failures of its bucket.
+            let RepositoryError::Blobs(cause) = &error else { return refusal };
+            cause.api().map_or(refusal, |api| Refusal::Storage(api.message.clone()))
+        })
     }
 }
 
@@ -289,6 +359,17 @@ async fn authorize(
         }
         None => internal("authorize the request", &error),
     })
+}
+
+async fn list_refs(repository: &Repository, service: Service) -> Result<Vec<u8>, Refusal> {
+    let args = [service.command(), "--stateless-rpc", "--advertise-refs", "."];
+    repository.git.output(&args).await.map_err(|error| internal("list refs", &error))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Transport {
+    Http,
+    Ssh,
 }
 
 /// Held while a service works.

@@ -244,7 +244,7 @@ async fn log(stderr: ChildStderr) {
 }
 
 /// Asks a process group to end, waits, and ends what is left.
-async fn end(group: Pid, child: &mut Child, grace: Duration) {
+pub(crate) async fn end(group: Pid, child: &mut Child, grace: Duration) {
     // A group that has ended meanwhile is what was wanted.
     let _ = kill_process_group(group, Signal::TERM);
     let gone = async {

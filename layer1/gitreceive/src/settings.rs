@@ -19,7 +19,7 @@ use crate::blobs::Blobs;
 const CONTROLLER: &str = "http://controller.discoverd";
 const BLOBSTORE: &str = "http://blobstore.discoverd";
 /// Variables for builds only: the builder makes `PIP_INDEX_URL` of `BUILD_ENV_PIP_INDEX_URL`.
-const BUILD_ENV: &str = "BUILD_ENV_";
+pub(crate) const BUILD_ENV: &str = "BUILD_ENV_";
 /// Certificates (PEM) that builds trust beside those of their image.
 const CA_BUNDLE: &str = "BUILD_CA_BUNDLE";
 /// Seconds that a build may take.

@@ -49,6 +49,8 @@ pub(crate) enum Source {
         submodules: slug::Submodules,
     },
     Archive(Box<dyn Read + Send>),
+    /// A reference to an image, which the build job pulls. It has no files.
+    Image(String),
 }
 
 impl Source {
@@ -112,7 +114,7 @@ impl Source {
             Self::Tree { directory, .. } => {
                 Some(std::fs::symlink_metadata(directory.join(app_folder(env)).join(path)))
             }
-            Self::Archive(_) => None,
+            Self::Archive(_) | Self::Image(_) => None,
         }
     }
 
@@ -137,6 +139,7 @@ impl Source {
                 archive.add_archive(from)?;
                 0
             }
+            Self::Image(_) => 0,
         };
         for (name, value) in env.iter().filter(|(name, _)| is_file_name(name)) {
             archive.add_file(format!("{ENV_DIR}{name}").as_bytes(), value.as_bytes(), time)?;

@@ -48,6 +48,16 @@ impl Terminal {
         Self::standard(Style::Raw)
     }
 
+    /// Of an unattended build, whose output is one stream.
+    pub(crate) fn of_build() -> Self {
+        Self::new(Box::new(tokio::io::stdout()), Box::new(tokio::io::stdout()), Style::Text)
+    }
+
+    /// For a job of an unattended build whose standard output is data.
+    pub(crate) fn with_data_to(out: impl AsyncWrite + Send + Unpin + 'static) -> Self {
+        Self::new(Box::new(out), Box::new(tokio::io::stdout()), Style::Raw)
+    }
+
     fn standard(style: Style) -> Self {
         Self::new(Box::new(tokio::io::stdout()), Box::new(tokio::io::stderr()), style)
     }

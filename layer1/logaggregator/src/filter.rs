@@ -12,6 +12,8 @@ pub(crate) struct Query {
     pub(crate) filter: Filter,
     /// Whether the answer continues with new lines.
     pub(crate) is_following: bool,
+    /// Whether the response ends, instead of skipping lines, if the follower reads too slowly.
+    pub(crate) closes_on_overflow: bool,
     /// How many of the newest buffered lines are wanted. The API treats `None` and zero differently for
     /// followers.
     pub(crate) lines: Option<usize>,
@@ -65,6 +67,7 @@ impl Query {
                 sources: set("source").map(sources).transpose()?,
             },
             is_following: named("follow").next() == Some("true"),
+            closes_on_overflow: set("overflow") == Some("close"),
             lines: set("lines").map(lines).transpose()?,
         })
     }

@@ -13,7 +13,7 @@ use crate::buffer::{Buffer, CAPACITY};
 use crate::filter::{Filter, Query};
 use crate::line::Line;
 
-/// Lines queued for one follower. One that reads too slowly loses lines, so that nothing else waits.
+/// Lines queued for one follower. One that reads too slowly loses lines or is disconnected, so that nothing waits.
 const FOLLOWER_QUEUE: usize = 1000;
 
 /// Most hosts with a cursor. Their names come from the network, so their number has to be bounded.
@@ -42,6 +42,7 @@ struct AppLog {
 #[derive(Debug)]
 struct Follower {
     filter: Filter,
+    closes_on_overflow: bool,
     queue: mpsc::Sender<Arc<Line>>,
 }
 
@@ -88,7 +89,8 @@ impl Store {
         let mut state = self.lock();
         state.remove_unused();
         let log = state.logs.entry(app.to_owned()).or_insert_with(AppLog::new);
-        log.followers.push(Follower { filter: query.filter.clone(), queue });
+        let (filter, closes_on_overflow) = (query.filter.clone(), query.closes_on_overflow);
+        log.followers.push(Follower { filter, closes_on_overflow, queue });
         (log.newest(&query.filter, query.lines.unwrap_or(0)), lines)
     }
 
@@ -180,7 +182,8 @@ impl AppLog {
                 return true;
             }
             match follower.queue.try_send(line.clone()) {
-                Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => true,
+                Ok(()) => true,
+                Err(mpsc::error::TrySendError::Full(_)) => !follower.closes_on_overflow,
                 Err(mpsc::error::TrySendError::Closed(_)) => false,
             }
         });
@@ -262,6 +265,17 @@ mod tests {
         }
         assert_eq!(seen, FOLLOWER_QUEUE);
         assert_eq!(store.read("a", &query(None)).len(), 1500);
+    }
+
+    #[test]
+    fn a_slow_follower_can_be_disconnected_instead() {
+        let store = Store::new(16 << 20);
+        let (_, mut slow) = store.follow("a", &Query { closes_on_overflow: true, ..query(None) });
+        for second in 0..1500 {
+            store.insert(line("a", "h", second, u64::from(second), ""));
+        }
+        assert_eq!(std::iter::from_fn(|| slow.try_recv().ok()).count(), FOLLOWER_QUEUE);
+        assert!(slow.is_closed());
     }
 
     #[test]

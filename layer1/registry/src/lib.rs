@@ -25,4 +25,5 @@ mod transfer;
 mod uploads;
 
 pub use config::{Config, ConfigError, Limits};
+pub use layer::{ConversionError, convert_layer};
 pub use server::{StartError, start};

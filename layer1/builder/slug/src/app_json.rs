@@ -7,6 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::cron::{self, CronEntry};
 use crate::healthchecks::{self, HttpCheck};
 
 /// Each add-on may be a database server.
@@ -47,6 +48,8 @@ pub struct AppJson {
     pub stack: Option<String>,
     /// Services that the first push creates.
     pub addons: Vec<Addon>,
+    /// Commands that run on a schedule.
+    pub cron: Vec<CronEntry>,
     /// Keys of the file that have no effect.
     pub ignored: Vec<String>,
 }
@@ -152,6 +155,7 @@ impl AppJson {
             invalid.extend(unknown.map(|key| format!("formation.{name}.{key}")));
         }
         let checks = healthchecks::parse(&raw.healthchecks, &mut invalid);
+        let cron = cron::parse(raw.cron.unwrap_or_default(), &mut invalid);
         Ok(Self {
             env,
             formation: by_type(|raw| raw.quantity),
@@ -162,6 +166,7 @@ impl AppJson {
             release,
             buildpacks,
             stack: raw.stack,
+            cron,
             addons,
             ignored: unknown.chain(scripts).chain(invalid).collect(),
         })
@@ -203,6 +208,7 @@ struct Raw<'a> {
     #[serde(default)]
     healthchecks: Value,
     deployment_strategy: Option<String>,
+    cron: Option<Vec<cron::RawEntry>>,
     #[serde(flatten)]
     rest: BTreeMap<String, IgnoredAny>,
 }

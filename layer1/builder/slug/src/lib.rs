@@ -4,6 +4,8 @@
 #![forbid(unsafe_code)]
 
 mod app_json;
+mod cron;
+mod fetch;
 mod healthchecks;
 mod heroku_yml;
 mod info;
@@ -13,6 +15,8 @@ mod submodules;
 mod text;
 
 pub use app_json::{Addon, AppJson, AppJsonError, Variable};
+pub use cron::CronEntry;
+pub use fetch::{FETCH_VARIABLE, FetchRequest, FetchResult};
 pub use healthchecks::HttpCheck;
 pub use heroku_yml::{HerokuYml, HerokuYmlError};
 pub use info::SlugInfo;

@@ -129,6 +129,44 @@ impl<'a> Buildah<'a> {
         Ok(words)
     }
 
+    /// Pulls an image into the job's local storage, in place of a built one.
+    pub(super) async fn pull(&self, image: &str, logins: &Logins) -> Result<(), BuildError> {
+        let step = "pulling the image";
+        self.build.stage.set(step);
+        let run = async |words: &[OsString]| {
+            let done = self.program(words, self.env.clone()).output().await;
+            let (status, text) = done.map_err(BuildError::io(step))?;
+            let last =
+                String::from_utf8_lossy(&text).trim().lines().last().unwrap_or_default().to_owned();
+            if status.success() {
+                return Ok(last);
+            }
+            let hint = match last.contains("x509: ") {
+                true => "To trust a private CA, a cluster admin sets BUILD_CA_BUNDLE".to_owned(),
+                false => {
+                    format!(
+                        "Check its name; for a private registry, set {}",
+                        super::logins::VARIABLE
+                    )
+                }
+            };
+            let reason = format!("{}. {hint}", last.trim_start_matches("Error: "));
+            Err(BuildError::Pull { image: image.to_owned(), reason })
+        };
+        let id = run(&[
+            "pull".into(),
+            "--quiet".into(),
+            "--signature-policy".into(),
+            self.file("policy.json").into(),
+            "--authfile".into(),
+            self.write("base-logins.json", &logins.file())?.into(),
+            // Without a transport, a name such as dir:x would be a local path.
+            format!("docker://{image}").into(),
+        ])
+        .await?;
+        run(&["tag".into(), id.into(), IMAGE.into()]).await.map(drop)
+    }
+
     /// Pushes the image with the build's token, which is on disk only while no command of the Dockerfile
     /// runs.
     pub(super) async fn push(&self) -> Result<(), BuildError> {

@@ -103,6 +103,9 @@ pub(crate) async fn build(
     let layout = Layout::prepare(config)?;
     let build = Build::new(config, &layout, output, stage)?;
     source::unpack(&build, source).await?;
+    if let Some(image) = &config.image {
+        return copy_image(&build, dockerfile, image).await;
+    }
     if !config.submodules.modules.is_empty() {
         // The agent stops before the Dockerfile's commands run.
         let (env, _agent) = crate::agent::start_with_environment(&build).await?;
@@ -127,4 +130,15 @@ pub(crate) async fn build(
     build.output.title("Storing the image");
     buildah.push().await?;
     cache::save(&build, &dockerfile.storage).await
+}
+
+/// Copies an image from another registry to the platform's. None of its code runs.
+async fn copy_image(build: &Build<'_>, to: &Dockerfile, image: &str) -> Result<(), BuildError> {
+    build.output.title(&format!("Pulling {image}"));
+    let failed = |reason| BuildError::Pull { image: image.to_owned(), reason };
+    let logins = Logins::parse(&build.layout.variable(logins::VARIABLE).unwrap_or_default());
+    let buildah = Buildah::new(build, to)?;
+    buildah.pull(image, &logins.map_err(failed)?).await?;
+    build.output.title("Storing the image");
+    buildah.push().await
 }

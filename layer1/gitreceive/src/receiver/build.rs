@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use controller_api::{NewJob, Partition, Resources};
+use controller_api::{Client, NewJob, Partition, Release, Resources};
 use futures_util::StreamExt as _;
 use host_api::ResourceKind;
 use host_api::frame::ClientFrame;
@@ -21,6 +21,8 @@ use super::attached::{JobError, TERM, listen, send};
 use super::{StageContext, runtimes};
 use crate::pipe;
 use crate::push_context;
+use crate::settings::BUILD_ENV;
+use crate::settings::Settings;
 use crate::source::{Source, is_file_name};
 use crate::terminal::Terminal;
 
@@ -42,7 +44,7 @@ const FILLED_IN_SCRATCH: i64 = 100 << 20;
 /// How long a build job has to end by itself.
 const GRACE: Duration = Duration::from_secs(3);
 /// How long stopping it through the controller may take.
-const STOPPING: Duration = Duration::from_secs(8);
+pub(super) const STOPPING: Duration = Duration::from_secs(8);
 
 /// How long git waits in a build for a host that sends nothing; what the platform's operator states wins.
 const GIT_TIMEOUTS: [(&str, &str); 2] =
@@ -116,7 +118,7 @@ pub(super) async fn run(
     if let Err(error) = &outcome
         && may_still_run(error)
     {
-        drop(timeout(STOPPING, stop(context, slug)).await);
+        drop(timeout(STOPPING, stop(&context.platform, app, slug)).await);
     }
     outcome
 }
@@ -144,29 +146,40 @@ fn request(
 ) -> Result<NewJob, BuildError> {
     let image =
         context.method.builder(context.stack, context.settings).map_err(BuildError::Image)?;
-    let release = context.old_release().cloned().or_else(|| context.settings.own_release());
+    Ok(NewJob {
+        // The builder's image is on top, so that no layer of an earlier build replaces its files.
+        artifacts: runtimes.into_iter().chain([image]).collect(),
+        env: env(context, slug)?,
+        profiles: context.method.profiles(),
+        ..job(context.settings, context.target.release.as_ref(), slug)?
+    })
+}
+
+/// A build job without its images and variables. Its limits come from the app's current release.
+pub(super) fn job(
+    settings: &Settings,
+    current: Option<&Release>,
+    slug: &ArtifactId,
+) -> Result<NewJob, BuildError> {
+    let release = current.and_then(|release| release.id.clone()).or_else(|| settings.own_release());
     let mut meta = BTreeMap::from([
         (controller_api::META_TYPE.to_owned(), BUILD_TYPE.to_owned()),
         (META_SLUG.to_owned(), slug.to_string()),
     ]);
-    let own = context.settings.own_job().map(|job| (META_JOB.to_owned(), job.to_owned()));
+    let own = settings.own_job().map(|job| (META_JOB.to_owned(), job.to_owned()));
     let push = std::env::var(push_context::PUSH).ok().map(|push| (META_PUSH.to_owned(), push));
     meta.extend(own.into_iter().chain(push));
-    let resources = resources(context);
+    let resources = resources(settings, current);
     if resources.get(ResourceKind::Memory).limit.is_none() {
         meta.insert(META_MEMORY.to_owned(), "auto".to_owned());
     }
     Ok(NewJob {
         release: Some(release.ok_or(BuildError::NoRelease)?),
-        // The builder's image is on top, so that no layer of an earlier build replaces its files.
-        artifacts: runtimes.into_iter().chain([image]).collect(),
         args: vec!["/builder/build.sh".to_owned()],
-        env: env(context, slug)?,
         meta,
         disable_log: true,
         partition: Some(Partition::Background),
         resources,
-        profiles: context.method.profiles(),
         ..NewJob::default()
     })
 }
@@ -179,7 +192,10 @@ fn env(
     let mut env = BTreeMap::new();
     let mut set = |name: &str, value: &str| drop(env.insert(name.to_owned(), value.to_owned()));
     GIT_TIMEOUTS.iter().for_each(|(name, value)| set(name, value));
-    settings.build_env().for_each(|(name, value)| set(name, value));
+    // The cluster's variables may contain the passwords of mirrors and proxies.
+    let is_fork = context.target.app.is_fork_preview();
+    let is_given = |(name, _): &(&str, &str)| !is_fork || !name.starts_with(BUILD_ENV);
+    settings.build_env().filter(is_given).for_each(|(name, value)| set(name, value));
     if let Some(url) = context.env().get("BUILDPACK_URL") {
         set("BUILDPACK_URL", url);
     }
@@ -210,12 +226,11 @@ pub(super) fn token(context: &StageContext<'_>, slug: &ArtifactId) -> Result<Str
 }
 
 /// What the release states for builds, else the platform's default.
-fn resources(context: &StageContext<'_>) -> Resources {
-    let release = context.target.release.as_ref();
+fn resources(settings: &Settings, release: Option<&Release>) -> Resources {
     let stated = release.and_then(|release| release.processes.get(BUILD_TYPE));
     let mut resources = stated.map(|process| process.resources.clone()).unwrap_or_default();
     if resources.get(ResourceKind::Memory).limit.is_none()
-        && let Some(memory) = context.settings.default_memory()
+        && let Some(memory) = settings.default_memory()
         && let Ok(memory) = i64::try_from(memory.0)
     {
         resources.set(ResourceKind::Memory, Some(memory), Some(memory));
@@ -268,10 +283,9 @@ async fn send_source(
 }
 
 /// Stops the job through the controller, which knows it as soon as the scheduler heard of it.
-async fn stop(context: &StageContext<'_>, slug: &ArtifactId) {
-    let app = context.target.id.as_str();
+pub(super) async fn stop(platform: &Client, app: &str, slug: &ArtifactId) {
     loop {
-        match context.platform.jobs(app).await {
+        match platform.jobs(app).await {
             Ok(jobs) => {
                 let ours = jobs
                     .iter()
@@ -280,7 +294,7 @@ async fn stop(context: &StageContext<'_>, slug: &ArtifactId) {
                     Some(job) if job.state.is_some_and(|state| !state.is_active()) => return,
                     Some(job) => {
                         let id = job.uuid.as_ref().map_or("", |uuid| uuid.as_str());
-                        if context.platform.kill_job(app, id).await.is_ok() {
+                        if platform.kill_job(app, id).await.is_ok() {
                             return;
                         }
                     }

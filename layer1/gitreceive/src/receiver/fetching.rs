@@ -12,7 +12,7 @@ use crate::terminal::Terminal;
 
 /// The app's variables with its deploy key and its `known_hosts` lines.
 const KEY: &str = "BUILD_SSH_KEY";
-const HOSTS: &str = "BUILD_SSH_HOSTS";
+pub(super) const HOSTS: &str = "BUILD_SSH_HOSTS";
 
 /// The variables for the build job.
 pub(super) async fn variables(
@@ -23,6 +23,7 @@ pub(super) async fn variables(
     let (env, app) = (context.env(), &context.target.app.name);
     let own = |name: &str| env.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let (shared_key, shared_hosts) = context.settings.ssh();
+    let shared_key = shared_key.filter(|_| !context.target.app.is_fork_preview());
     // Any team can create an app under a free name, so the list names the team too.
     let listed = |name: &str| match context.target.app.team_name() {
         DEFAULT_TEAM => name.to_owned(),

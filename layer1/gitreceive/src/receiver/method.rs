@@ -25,6 +25,8 @@ pub(super) enum Method {
     Buildpack,
     /// The Dockerfile, by its path in the app's folder.
     Dockerfile(String),
+    /// No build: the image with this reference is pulled.
+    Image(String),
 }
 
 /// The platform's registry as jobs reach it. Without a port, clients would try port 443 first, where nothing answers.
@@ -37,7 +39,7 @@ impl Method {
     pub(super) fn builder(&self, stack: Stack, settings: &Settings) -> Result<ArtifactId, String> {
         match self {
             Self::Buildpack => stack.builder(settings),
-            Self::Dockerfile(_) => settings.dockerfile_image(),
+            Self::Dockerfile(_) | Self::Image(_) => settings.dockerfile_image(),
         }
     }
 
@@ -49,7 +51,9 @@ impl Method {
     ) -> Vec<(&'static str, Result<ArtifactId, String>)> {
         match self {
             Self::Buildpack => stack.images(settings).into(),
-            Self::Dockerfile(_) => vec![("dockerbuilder", self.builder(stack, settings))],
+            Self::Dockerfile(_) | Self::Image(_) => {
+                vec![("dockerbuilder", self.builder(stack, settings))]
+            }
         }
     }
 
@@ -57,7 +61,7 @@ impl Method {
     pub(super) fn profiles(&self) -> Vec<String> {
         match self {
             Self::Buildpack => Vec::new(),
-            Self::Dockerfile(_) => vec![PROFILE.to_owned()],
+            Self::Dockerfile(_) | Self::Image(_) => vec![PROFILE.to_owned()],
         }
     }
 
@@ -69,6 +73,12 @@ impl Method {
                 let tag = if is_tag(revision) { revision } else { "latest" };
                 let destination = format!("{REGISTRY}/{app}:{tag}");
                 vec![(PATH, path.clone()), ("IMAGE_DESTINATION", destination)]
+            }
+            Self::Image(image) => {
+                let mut variables =
+                    Self::Dockerfile(DOCKERFILE.to_owned()).variables(app, revision);
+                variables.push(("IMAGE_SOURCE", image.clone()));
+                variables
             }
         }
     }
@@ -99,6 +109,9 @@ pub(super) fn choose(
     is_buildpack_app: bool,
     is_possible: bool,
 ) -> Result<(Method, Option<&'static str>), ReceiveError> {
+    if let Source::Image(image) = source {
+        return Ok((Method::Image(image.clone()), None));
+    }
     let path = dockerfile_path(env, source)?;
     let facts = Facts {
         has_dockerfile: source.has_file(env, Path::new(&path)),

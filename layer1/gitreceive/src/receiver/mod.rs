@@ -6,7 +6,9 @@ mod addons;
 mod app_json;
 mod attached;
 mod build;
+mod cron;
 mod deploy;
+pub(crate) mod fetch_job;
 mod fetching;
 mod follow;
 mod image_files;
@@ -26,7 +28,7 @@ use std::time::SystemTime;
 
 use controller_api::{App, Client, Release, Requester};
 use kit_http::ClientError;
-use kit_ids::{AppId, ArtifactId, ReleaseId};
+use kit_ids::{AppId, ArtifactId};
 use slug::AppJson;
 
 use crate::record::Record;
@@ -102,6 +104,8 @@ pub(crate) enum ReceiveError {
     ReadAppJson(#[source] std::io::Error),
     #[error("Error getting {image} image: {reason}")]
     Image { image: &'static str, reason: String },
+    #[error("cannot fetch {url}: {reason}")]
+    Fetch { url: String, reason: String },
     #[error("Build failed")]
     Build(#[from] BuildError),
     #[error("Error getting slug image")]
@@ -198,6 +202,21 @@ pub(crate) async fn receive(
     }
 }
 
+/// Like [`receive`], for a source that was not pushed.
+pub(crate) async fn receive_for(
+    settings: &Settings,
+    requester: &Requester,
+    order: Order,
+    source: Source,
+    terminal: &mut Terminal,
+) -> Result<(), ReceiveError> {
+    let access = Access::new(settings.controller()?, Some(requester), &order.app);
+    match stages(settings, &access, order, source, None, terminal).await {
+        Ok(()) => Ok(()),
+        Err(error) => Err(access.explain(error).await),
+    }
+}
+
 async fn stages(
     settings: &Settings,
     access: &Access,
@@ -226,7 +245,7 @@ async fn stages(
     rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await
 }
 
-async fn shutdown() {
+pub(crate) async fn shutdown() {
     if let Err(error) = kit_tasks::terminate_signal().await {
         tracing::warn!(%error, "cannot install signal handlers");
         std::future::pending::<()>().await;
@@ -259,6 +278,7 @@ async fn prepare<'a>(
     let is_possible = settings.dockerfile_image().is_ok();
     let app_json = app_json::read(source, &order.env_on(release))?;
     let process_settings = process_settings::Settings::new(&app_json)?;
+    let schedules = cron::apply(&app_json, &mut order)?;
     addons::create(access, &app_json.addons, &target, &mut order, terminal).await?;
     let lines = app_json::apply(&app_json, &mut order, release, &target.app.name);
     let mut env = order.env_on(release);
@@ -280,7 +300,7 @@ async fn prepare<'a>(
     if let Some(note) = note {
         terminal.print_line(note).await;
     }
-    for line in image_files.notes.iter().chain(&lines) {
+    for line in image_files.notes.iter().chain(&lines).chain(&schedules) {
         terminal.print_line(line).await;
     }
     Ok(StageContext {
@@ -322,11 +342,6 @@ async fn current_release(
 }
 
 impl StageContext<'_> {
-    /// The release that the build's limits and environment come from.
-    fn old_release(&self) -> Option<&ReleaseId> {
-        self.target.release.as_ref()?.id.as_ref()
-    }
-
     /// The app's environment with what the order adds.
     fn env(&self) -> BTreeMap<String, String> {
         self.order.env_on(self.target.release.as_ref())

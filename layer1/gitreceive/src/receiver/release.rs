@@ -16,6 +16,8 @@ const META_TYPES: &str = "slugbuilder.process_types";
 const META_STACK: &str = "slugrunner.stack";
 /// Metadata of images' releases: the process types that a Procfile or `heroku.yml` added, a comma list.
 const META_OF_PROCFILE: &str = "git.process_types";
+/// Metadata that describes the commit of one build. Not every kind of source has all of it.
+const META_OF_COMMIT: [&str; 3] = ["git.commit", "git.author", "git.message"];
 const WEB: &str = "web";
 const WEB_PORT: u16 = 8080;
 
@@ -33,7 +35,7 @@ pub(super) fn of_artifact(
 ) -> Result<Release, ReceiveError> {
     match &context.method {
         Method::Buildpack => of_slug(context, current, artifact),
-        Method::Dockerfile(_) => Ok(of_image(context, current, artifact)),
+        Method::Dockerfile(_) | Method::Image(_) => Ok(of_image(context, current, artifact)),
     }
 }
 
@@ -57,6 +59,11 @@ fn of_image(context: &StageContext<'_>, current: Option<&Release>, image: &Artif
         add_types(&app.name, &context.image_files.commands, &entrypoint, &old, release);
         release.env = context.order.env_on(Some(release));
         release.meta.extend(context.order.meta.clone());
+        if matches!(context.method, Method::Image(_)) && context.order.env.contains_key("PORT") {
+            // A process type's own variable would override the requested port.
+            let main = registry_api::main_type(&release.processes);
+            release.processes.entry(main.to_owned()).or_default().env.remove("PORT");
+        }
     })
 }
 
@@ -120,6 +127,10 @@ fn of_slug(
     let of_image = [META_IMAGE, META_DIGEST, META_SERVER, META_OF_PROCFILE, META_WEB_COMMAND];
     meta.retain(|name, _| !of_image.contains(&name.as_str()));
     meta.remove(controller_api::META_RELEASE_COMMAND);
+    if context.order.meta.contains_key("git") {
+        meta.retain(|name, _| !META_OF_COMMIT.contains(&name.as_str()));
+    }
+    meta.remove(controller_api::META_CRON);
     meta.extend(context.order.meta.clone());
     meta.insert(META_STACK.to_owned(), context.stack.meta().to_owned());
     Ok(Release {

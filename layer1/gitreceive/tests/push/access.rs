@@ -22,9 +22,9 @@ use crate::world::{KEY, World, noise, said};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Accounts {
     /// Each token's role on the app.
-    tokens: BTreeMap<&'static str, Option<Role>>,
+    pub(crate) tokens: BTreeMap<&'static str, Option<Role>>,
     /// `METHOD PATH CREDENTIAL` of each request.
-    calls: Vec<String>,
+    pub(crate) calls: Vec<String>,
 }
 
 pub(crate) async fn guard(
@@ -33,7 +33,9 @@ pub(crate) async fn guard(
     next: Next,
 ) -> Response {
     let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let Some(Credentials::Basic { password, .. }) = header.and_then(Credentials::parse) else {
+    let Some(Credentials::Basic { password, .. } | Credentials::Bearer(password)) =
+        header.and_then(Credentials::parse)
+    else {
         return StatusCode::UNAUTHORIZED.into_response();
     };
     let call = format!("{} {} {password}", request.method(), request.uri().path());
@@ -65,7 +67,7 @@ pub(crate) async fn guard(
     }
 }
 
-fn add_tokens(world: &World) {
+pub(crate) fn add_tokens(world: &World) {
     world.controller.state().accounts.tokens = BTreeMap::from([
         ("stranger-token", None),
         ("viewer-token", Some(Role::Viewer)),

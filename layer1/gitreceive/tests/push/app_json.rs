@@ -74,6 +74,25 @@ async fn process_settings_outlive_a_push_and_a_release_command_is_warned_of_volu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_push_replaces_the_cron_entries_of_the_release() {
+    let (world, work) = World::with_repository().await;
+    let push = async |cron: serde_json::Value| {
+        work.write("app.json", &json!({ "cron": cron }).to_string());
+        work.commit("next").await;
+        work.push(&world.url(), &["master"]).await
+    };
+    let meta = || world.controller.state().releases.last().unwrap()["meta"]["git.cron"].clone();
+    let (accepted, said) = push(json!([{"command": "a", "schedule": "0 0 30 2 *"}])).await;
+    assert!(!accepted && said.contains("app.json: cron[0]: the cron expression"), "{said}");
+    assert!(world.controller.state().builds.is_empty());
+    let (accepted, said) = push(json!([{"command": "report", "schedule": "@daily"}])).await;
+    assert!(accepted && meta().as_str().unwrap().contains(r#""command":"report""#), "{said}");
+    let (accepted, said) = push(json!([])).await;
+    assert!(accepted && meta().is_null(), "{said}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_app_json_ends_the_push_before_the_build() {
     let (world, work) = World::with_repository().await;
     work.write("app.json", "{\n  \"env\": {},\n}");

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{broadcast, watch};
 
-use crate::access;
+use crate::{access, builds, ssh};
 
 pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 pub(crate) const NAME: &str = "demo";
@@ -50,8 +50,11 @@ pub(crate) struct Inner {
     pub(crate) builds: Vec<Build>,
     pub(crate) plan: Plan,
     pub(crate) accounts: access::Accounts,
+    pub(crate) ssh: ssh::Keys,
+    pub(crate) queue: builds::Queue,
     /// The team that owns the app.
     pub(crate) team: &'static str,
+    pub(crate) app_meta: Value,
     /// Requests for release commands.
     pub(crate) commands: Vec<Value>,
     /// The resources that were created, all of one provider.
@@ -158,6 +161,11 @@ impl Controller {
             .route("/providers/redis", get(Json(json!({"id": RUNNER}))))
             .route("/providers/redis/status", get(Json(json!({"started": true}))))
             .route("/providers/redis/resources", post(create_resource))
+            .route("/build-claims", post(builds::claim))
+            .route("/build-claims/{id}", axum::routing::put(builds::report))
+            .route("/ssh/host-key", get(ssh::host_key))
+            .route("/ssh/logins", post(ssh::login))
+            .route("/ssh/logouts", post(ssh::logout))
             .layer(axum::middleware::from_fn_with_state(self.clone(), access::guard))
             .with_state(self.clone())
     }
@@ -192,7 +200,8 @@ async fn app(State(controller): World, Path(app): Path<String>) -> Response {
     }
     let release = controller.state().releases.last().map(|release| release["id"].clone());
     let team = controller.state().team;
-    Json(json!({"id": APP, "name": NAME, "team": team, "release": release, "deploy_timeout": 30}))
+    let meta = controller.state().app_meta.clone();
+    Json(json!({"id": APP, "name": NAME, "team": team, "meta": meta, "release": release, "deploy_timeout": 30}))
         .into_response()
 }
 

@@ -4,6 +4,7 @@
 mod access;
 mod app_json;
 mod blobs;
+mod builds;
 mod contents;
 mod controller;
 mod dockerfiles;
@@ -14,4 +15,5 @@ mod lfs;
 mod pushes;
 mod refusals;
 mod releases;
+mod ssh;
 mod world;

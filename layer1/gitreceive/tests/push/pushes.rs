@@ -50,6 +50,23 @@ async fn a_first_push_builds_releases_and_scales() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_build_of_a_fork_gets_no_secret_of_the_cluster() {
+    let more = [
+        ("BUILD_ENV_PIP_INDEX_URL", "http://u:shared-secret@pip"),
+        ("SSH_CLIENT_KEY", "shared-secret"),
+        ("SSH_CLIENT_KEY_APPS", crate::controller::NAME),
+    ];
+    for (meta, secrets) in [(json!({}), 2), (json!({"flynn-preview-fork": "true"}), 0)] {
+        let world = World::start_with(&more, |_| {}).await;
+        world.controller.state().app_meta = meta;
+        world.repository("work").await.push_ok(&world.url(), &["master"]).await;
+        let request = world.controller.snapshot().builds[0].request.to_string();
+        assert_eq!(request.matches("shared-secret").count(), secrets, "{request}");
+        world.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_build_job_gets_what_it_needs_and_no_key() {
     let more = [
         ("SLUGBUILDER_DEFAULT_MEMORY_LIMIT", "2GB"),

@@ -112,13 +112,14 @@ async fn start(
 ) -> Running {
     let mut config = Config {
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        listen_ssh: Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
         settings: Settings::from_env(variables.iter().cloned()).unwrap(),
         directory: directory.to_owned(),
         hook_program: hook_program(),
         protocols: "http:https:ssh:file".to_owned(),
         path: std::env::var("PATH").unwrap(),
         // What hangs fails its test instead of holding all up.
-        limits: Limits { request: Duration::from_secs(120), ..Limits::default() },
+        limits: Limits { request: Duration::from_secs(120), builds: 0, ..Limits::default() },
         version: "test".to_owned(),
     };
     change(&mut config);

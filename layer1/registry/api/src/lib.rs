@@ -25,7 +25,7 @@ const BUILDER: &str = "slugbuilder";
 /// The entrypoint of slug processes, which images do not have.
 const SLUG_PROGRAM: &str = "/runner/init";
 /// Metadata of artifacts and releases: the image name, such as `nginx:1.27`.
-pub const META_IMAGE: &str = "image";
+pub const META_IMAGE: &str = controller_api::META_IMAGE;
 /// Metadata of artifacts and releases: the digest of the image's manifest in the registry.
 pub const META_DIGEST: &str = "image.digest";
 /// Metadata of releases: the web command came from the repository, so it does not apply to another image.

@@ -47,6 +47,26 @@ pub(crate) enum MakeError {
     Task(#[from] tokio::task::JoinError),
 }
 
+/// Why an archive cannot be converted.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct ConversionError(LayerError);
+
+/// Converts an archive to a squashfs file in `dir`, for hosts without a registry. `tar` is the expected digest of the
+/// uncompressed archive. Blocking.
+pub fn convert_layer(
+    archive: &mut File,
+    tar: &Digest,
+    dir: &Path,
+) -> Result<tempfile::TempPath, ConversionError> {
+    let limits = Limits::default();
+    let made = squash(archive, dir, limits.layer(), limits.conversion).map_err(ConversionError)?;
+    if made.tar != *tar {
+        return Err(ConversionError(LayerError::Digest { want: tar.to_string() }));
+    }
+    Ok(made.file)
+}
+
 impl Layers {
     /// `dir` holds the temporary files.
     pub(crate) fn new(store: Store, dir: &Path, limits: Limits) -> Self {

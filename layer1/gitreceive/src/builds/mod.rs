@@ -1,0 +1,152 @@
+//! Runs the builds that the controller has queued (docs/adr/0030-unattended-builds.md). Like a push, each one is a
+//! process of its own (`process`). This module claims builds, starts those processes and passes their output to
+//! `reporter`.
+
+pub(crate) mod process;
+mod reporter;
+
+use std::io;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controller_api::{BuildClaim, BuildOutcome, Client};
+use kit_tasks::Tasks;
+use rustix::process::Pid;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
+};
+use tokio::process::{Child, Command};
+use tokio::sync::{Semaphore, mpsc};
+use uuid::Uuid;
+
+use self::process::{Assignment, Message};
+use self::reporter::Event;
+use crate::config::Config;
+use crate::directories::Directories;
+use crate::orphans::Pushes;
+use crate::{push_context, session};
+
+/// The pause after a failed request for a build.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// A longer line is split.
+const MAX_LINE: u64 = 16 << 10;
+/// Lines that wait for the controller. Beyond them, the build waits.
+const QUEUE: usize = 256;
+
+#[derive(Debug)]
+pub(crate) struct Builds {
+    pub(crate) config: Config,
+    pub(crate) directories: Directories,
+    pub(crate) controller: Client,
+    pub(crate) pushes: Pushes,
+    pub(crate) tasks: Tasks,
+}
+
+impl Builds {
+    pub(crate) fn start(self) {
+        self.tasks.clone().spawn_until_stop("build claims", Arc::new(self).keep_claiming());
+    }
+
+    async fn keep_claiming(self: Arc<Self>) {
+        let slots = Arc::new(Semaphore::new(self.config.limits.builds));
+        while let Ok(slot) = slots.clone().acquire_owned().await {
+            match self.controller.claim_build().await {
+                Ok(None) => {}
+                Ok(Some(claim)) => {
+                    let builds = self.clone();
+                    self.tasks.spawn("build", async move {
+                        builds.run(claim).await;
+                        drop(slot);
+                    });
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot claim a build");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn run(&self, claim: BuildClaim) {
+        tracing::info!(app = %claim.app, build = claim.id, "starting a build");
+        let (events, received) = mpsc::channel(QUEUE);
+        let building = async {
+            let (outcome, error) = self.supervise(&claim, &events).await.unwrap_or_else(|error| {
+                (BuildOutcome::Failed, format!("gitreceive cannot run the build: {error}"))
+            });
+            // The reporter is gone if the claim was lost.
+            drop(events.send(Event::Ended(outcome, error)).await);
+        };
+        tokio::join!(building, reporter::run(&self.controller, &claim, received));
+    }
+
+    /// Runs the build's process until it exits, the claim is lost or the server stops.
+    async fn supervise(
+        &self,
+        claim: &BuildClaim,
+        events: &mpsc::Sender<Event>,
+    ) -> io::Result<(BuildOutcome, String)> {
+        let (directory, push) = (self.directories.working_copy()?, Uuid::new_v4().to_string());
+        let git = self.directories.git(directory.path());
+        let assignment = Assignment { claim: claim.clone(), git, limit: self.config.limits.body.0 };
+        let assignment = serde_json::to_vec(&assignment)?;
+        let mut command = Command::new(&self.config.hook_program);
+        command.arg0(process::NAME).env_clear().envs(self.config.settings.variables());
+        command.env(push_context::PUSH, &push).process_group(0).kill_on_drop(true);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let _active = self.pushes.enter(push);
+        let mut child = command.spawn()?;
+        let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        tokio::select! {
+            ended = converse(&mut child, &assignment, events) => return ended,
+            () = events.closed() => {}
+            () = self.tasks.stopping() => {}
+        }
+        if let Some(group) = group {
+            session::end(group, &mut child, self.config.limits.grace).await;
+        }
+        Ok((BuildOutcome::Interrupted, String::new()))
+    }
+}
+
+async fn converse(
+    child: &mut Child,
+    assignment: &[u8],
+    events: &mpsc::Sender<Event>,
+) -> io::Result<(BuildOutcome, String)> {
+    let missing = || io::Error::other("a pipe is missing");
+    let mut stdout = BufReader::new(child.stdout.take().ok_or_else(missing)?);
+    let mut stderr = BufReader::new(child.stderr.take().ok_or_else(missing)?);
+    child.stdin.take().ok_or_else(missing)?.write_all(assignment).await?;
+    let output = async {
+        while let Some(line) = next_line(&mut stdout).await {
+            let text = line.chars().filter(|c| !c.is_control() || *c == '\t').chain(['\n']);
+            drop(events.send(Event::Line(text.collect())).await);
+        }
+    };
+    let messages = async {
+        let mut failure = None;
+        while let Some(line) = next_line(&mut stderr).await {
+            match serde_json::from_str(&line) {
+                Ok(Message::Fetched(commit)) => drop(events.send(Event::Fetched(commit)).await),
+                Ok(Message::Failed(error)) => failure = Some(error),
+                Err(_) => tracing::warn!(line, "unexpected output of a build's process"),
+            }
+        }
+        failure
+    };
+    let failure = tokio::join!(output, messages).1;
+    Ok(match (child.wait().await?.success(), failure) {
+        (true, _) => (BuildOutcome::Succeeded, String::new()),
+        (false, Some(error)) => (BuildOutcome::Failed, error),
+        // A process that was killed sends no message.
+        (false, None) => (BuildOutcome::Interrupted, String::new()),
+    })
+}
+
+async fn next_line(reader: &mut BufReader<impl AsyncRead + Unpin>) -> Option<String> {
+    let mut line = Vec::new();
+    let length = reader.take(MAX_LINE).read_until(b'\n', &mut line).await.ok()?;
+    (length > 0).then(|| String::from_utf8_lossy(&line).into_owned())
+}

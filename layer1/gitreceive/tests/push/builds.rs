@@ -1,0 +1,109 @@
+//! Unattended builds, as the fake controller hands them out.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use controller_api::{BuildClaim, BuildInput, BuildOutcome, BuildReport};
+use kit_http::ApiError;
+
+use crate::access::add_tokens;
+use crate::controller::{APP, Controller, until};
+use crate::world::World;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Queue {
+    next: Option<BuildClaim>,
+    reports: Vec<BuildReport>,
+    is_canceled: bool,
+}
+
+pub(crate) async fn claim(State(controller): State<Controller>) -> Json<Option<BuildClaim>> {
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    let next = controller.state().queue.next.take();
+    Json(next)
+}
+
+pub(crate) async fn report(
+    State(controller): State<Controller>,
+    Json(report): Json<BuildReport>,
+) -> Response {
+    let mut state = controller.state();
+    if state.queue.is_canceled {
+        return ApiError::conflict("the build has finished").into_response();
+    }
+    state.queue.reports.push(report);
+    Json(serde_json::json!({})).into_response()
+}
+
+/// Queues an archive with one entry.
+fn queue(world: &World, name: &str, kind: tar::EntryType, text: &str) {
+    let mut header = tar::Header::new_gnu();
+    header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+    header.set_entry_type(kind);
+    header.set_size(text.len() as u64);
+    header.set_mode(0o644);
+    header.set_cksum();
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append(&header, text.as_bytes()).unwrap();
+    let claim = BuildClaim {
+        id: "build".to_owned(),
+        app: APP.parse().unwrap(),
+        input: BuildInput::Archive { hex: hex::encode(archive.into_inner().unwrap()) },
+        token: "deployer-token".to_owned(),
+        position: 0,
+        private_key: String::new(),
+        known_hosts: String::new(),
+    };
+    world.controller.state().queue = Queue { next: Some(claim), ..Queue::default() };
+}
+
+/// The outcome, and the output followed by the error.
+async fn finished(world: &World) -> (BuildOutcome, String) {
+    let outcome = || world.controller.state().queue.reports.last().and_then(|it| it.outcome);
+    until("the build has finished", || outcome().is_some()).await;
+    let mut text = String::new();
+    for report in world.controller.snapshot().queue.reports {
+        assert_eq!(usize::try_from(report.position).unwrap(), text.len());
+        text = text + &report.output + &report.error;
+    }
+    (outcome().unwrap(), text)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_is_deployed_like_a_push_and_stops_with_its_claim() {
+    let world = World::start_with(&[], |config| config.limits.builds = 1).await;
+    add_tokens(&world);
+    let file = tar::EntryType::Regular;
+    for (name, kind) in
+        [("../outside", file), ("/outside", file), ("link", tar::EntryType::Symlink)]
+    {
+        queue(&world, name, kind, "");
+        let (outcome, text) = finished(&world).await;
+        assert!(outcome == BuildOutcome::Failed && text.contains("cannot unpack"), "{text}");
+    }
+
+    world.controller.state().plan.output = "\x1b[31mred\0\n".to_owned();
+    queue(&world, "app.json", file, r#"{"scripts": {"release": "migrate"}}"#);
+    let (outcome, text) = finished(&world).await;
+    assert!(outcome == BuildOutcome::Succeeded, "{text}");
+    assert!(text.contains("\nred\n") && text.contains("\nmigrated\n"), "{text:?}");
+    let calls = world.controller.snapshot().accounts.calls;
+    assert!(calls.contains(&"POST /releases deployer-token".to_owned()), "{calls:?}");
+
+    world.controller.hold.send_replace(true);
+    let state = || world.controller.state();
+    queue(&world, "index.html", file, "");
+    until("the job runs", || state().builds.get(1).is_some_and(|job| job.is_fed)).await;
+    state().queue.is_canceled = true;
+    until("the job is stopped", || !state().builds[1].signals.is_empty()).await;
+
+    queue(&world, "index.html", file, "");
+    until("the job runs", || state().builds.get(2).is_some_and(|job| job.is_fed)).await;
+    world.server.stop(Duration::from_secs(60)).await;
+    assert_eq!(finished(&world).await.0, BuildOutcome::Interrupted);
+    assert!(!state().builds[2].signals.is_empty());
+    assert_eq!((state().releases.len(), world.working_copies()), (1, 0));
+    world.stop().await;
+}
