@@ -231,6 +231,8 @@ impl OldApp {
     pub(crate) fn merge(self, env: BTreeMap<String, String>) -> BTreeMap<String, String> {
         let keys = self.env.get("AUTH_KEY").cloned();
         let mut merged = self.env;
+        // The old cluster may still use its prefix in etcd.
+        merged.retain(|name, _| !crate::store::is_setting(name));
         merged.extend(env);
         // Clients may have any of the old keys.
         merged.extend(keys.map(|keys| ("AUTH_KEY".to_owned(), keys)));
@@ -307,6 +309,13 @@ mod tests {
             (&*env["AUTH_KEY"], &*env["CA_CERT"], &*env["HISTORY_DAYS"]),
             ("new,old", "b", "90")
         );
+    }
+
+    #[test]
+    fn a_restore_does_not_inherit_the_old_store() {
+        let names = ["DEBUG", "DISCOVERD_STORE", "DISCOVERD_STORE_CLUSTER", "DISCOVERD_STORE_KEY"];
+        let env = names.map(|name| (name.to_owned(), "old".to_owned())).into();
+        assert!(OldApp { id: AppId::random(), env }.merge(BTreeMap::new()).keys().eq(["DEBUG"]));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::record;
 use crate::{ActionError, BootstrapError};
 
 const SERVICE: &str = "flynn-update";
-const DISCOVERD_PORT: u16 = 1111;
+pub(crate) const DISCOVERD_PORT: u16 = 1111;
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Longer than the registration of a killed update lasts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(25);

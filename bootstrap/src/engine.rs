@@ -1,5 +1,6 @@
 //! Runs the steps in order and reports progress. Completed steps are not repeated.
 
+mod layer0;
 mod update;
 
 use chrono::Utc;
@@ -16,6 +17,7 @@ use crate::platform::{CLUSTER_KEY, COMPONENT_KEY};
 use crate::record::{Record, RecordError};
 use crate::steps::{self, Step};
 
+pub use self::layer0::{is_layer0, join_layer0};
 pub use self::update::{UpdateMode, Updated, has_platform, update};
 
 /// The result of a successful run.
@@ -39,6 +41,8 @@ pub enum BootstrapError {
     #[error(transparent)]
     FromBackup(#[from] FromBackupError),
     #[error(transparent)]
+    Store(#[from] crate::StoreError),
+    #[error(transparent)]
     Hosts(#[from] HostsMissing),
     #[error("another update is running on host {0}: wait until it has finished")]
     UpdateRunning(String),
@@ -52,9 +56,16 @@ const ONLINE_HOSTS: &str = "online-hosts";
 const BACKUP: &str = "backup";
 
 /// Runs all steps, or those selected in the options.
-pub async fn run(options: Options, sink: &mut dyn Sink) -> Result<Outcome, BootstrapError> {
+pub async fn run(mut options: Options, sink: &mut dyn Sink) -> Result<Outcome, BootstrapError> {
+    if let Some(url) = Box::pin(crate::store::prepare(&mut options)).await? {
+        emit(sink, "store", "check", StepState::Done, Some(url.into()));
+    }
+    if options.layer0 {
+        return Box::pin(layer0::run(&options, sink)).await;
+    }
     check(&steps::from_backup(), &options)?;
     let mut record = Record::open(&options.data_dir)?;
+    Box::pin(layer0::take_over(&mut options, &mut record, sink)).await?;
     let Some(source) = find_backup(&options, &mut record, sink)? else {
         let options = crate::defaults::apply(options, false);
         return run_recorded(&steps::all(), &options, &mut record, None, sink).await;
@@ -167,8 +178,11 @@ async fn run_step(
 fn cluster_add(record: &Record, options: &Options) -> Option<String> {
     let pin = record.field("controller-cert", "Pin")?;
     let key = record.field(CLUSTER_KEY, "Data")?;
-    let domain = options.env.get("CLUSTER_DOMAIN")?;
-    Some(format!("flynn cluster add -p {pin} default {domain} {key}"))
+    let given = options.env.get("CLUSTER_DOMAIN")?;
+    let (name, port) = given.split_at(given.find(':').unwrap_or(given.len()));
+    // An update records the domain that the pin belongs to.
+    let domain = record.field("controller-cert", "Domain").unwrap_or(name);
+    Some(format!("flynn cluster add -p {pin} default {domain}{port} {key}"))
 }
 
 fn emit(sink: &mut dyn Sink, id: &str, action: &str, state: StepState, what: Option<Json>) {

@@ -9,6 +9,7 @@ mod actions;
 mod backup;
 mod cluster;
 mod coordination;
+mod dashboard;
 mod defaults;
 mod engine;
 mod engines;
@@ -19,18 +20,21 @@ mod output;
 mod platform;
 mod record;
 mod steps;
+mod store;
 #[cfg(test)]
 mod test_host;
 mod values;
 
 pub use actions::ActionError;
 pub use actions::keys::controller_key;
+pub use actions::layer0::META_LAYER0;
 pub use backup::{FromBackupError, RestoreProblems};
 pub use cluster::{Host, HostsMissing};
 pub use coordination::Members;
 pub use defaults::{NETWORK_VARIABLE, job_network};
 pub use engine::{
-    BootstrapError, Outcome, UpdateMode, Updated, has_platform, run, run_steps, update,
+    BootstrapError, Outcome, UpdateMode, Updated, has_platform, is_layer0, join_layer0, run,
+    run_steps, update,
 };
 pub use options::{Options, OptionsError};
 pub use output::{Sink, StepEvent, StepState};
@@ -39,4 +43,5 @@ pub use steps::{
     Action, AppSpec, CertificateSpec, Count, Encoding, ProcessSpec, RandomSpec, ResourceSpec,
     RouteSpec, Step, WaitSpec, WaitTarget, all as all_steps,
 };
+pub use store::StoreError;
 pub use values::{Value, ValueError};

@@ -23,6 +23,8 @@ pub struct Options {
     pub job_timeout: Duration,
     /// How long the target of a wait step may take.
     pub wait_timeout: Duration,
+    /// Whether to start only discoverd and the overlay.
+    pub layer0: bool,
     /// Run these steps only; all if empty.
     pub steps: Vec<String>,
     /// The environment: `CLUSTER_DOMAIN` and the others of the documentation.
@@ -35,6 +37,8 @@ pub struct Options {
     pub restart_database: bool,
     /// Whether an update gives the components a new component key and build key.
     pub replace_component_keys: bool,
+    /// Whether an update only gives discoverd the settings of its store that are in `env`.
+    pub replace_store: bool,
 }
 
 /// Why the options are invalid.
@@ -63,12 +67,14 @@ impl Options {
             timeout: Duration::from_secs(120),
             job_timeout: Duration::from_secs(30),
             wait_timeout: Duration::from_secs(300),
+            layer0: false,
             steps: Vec::new(),
             env: BTreeMap::new(),
             manifest: None,
             from_backup: None,
             restart_database: false,
             replace_component_keys: false,
+            replace_store: false,
         }
     }
 

@@ -3,7 +3,10 @@
 //! PostgreSQL and the controller are started directly and registered with the controller afterwards. From then on the
 //! scheduler manages them like any other app.
 
-use controller_api::{HealthCheck, Nanoseconds, Port, ProcessType, Resources, Service, Strategy};
+use controller_api::{
+    HealthCheck, Nanoseconds, Port, ProcessType, Resources, SSH_PORT, SSH_SERVICE, Service,
+    Strategy,
+};
 use host_api::ResourceKind;
 
 use crate::defaults::with_proxy;
@@ -22,10 +25,10 @@ pub(crate) const BUILD_KEY: &str = "build-key";
 pub(crate) const KEY_LENGTH: usize = 32;
 
 pub(crate) const CORE: &str = "/bin/flynn-core";
-const COMPONENT: &str = "/bin/flynn-component";
+pub(crate) const COMPONENT: &str = "/bin/flynn-component";
 const POSTGRES_PROVIDER: &str = "http://postgres-api.discoverd/databases";
 /// One on a single host, several otherwise.
-const ONE_OR_TWO: Count = Count::Jobs { singleton: 1, cluster: 2 };
+pub(crate) const ONE_OR_TWO: Count = Count::Jobs { singleton: 1, cluster: 2 };
 /// Scratch space for gitreceive, enough for several concurrent pushes.
 const GIT_SCRATCH: i64 = 16 << 30;
 /// Scratch space for images while they are pushed and converted.
@@ -51,6 +54,7 @@ pub(crate) fn steps() -> Vec<Step> {
     steps.extend(controller());
     steps.extend(edge());
     steps.extend(pushes());
+    steps.extend(crate::dashboard::steps());
     steps.extend(crate::engines::steps());
     steps
 }
@@ -116,6 +120,7 @@ fn pushes() -> Vec<Step> {
         Step { id: "dockerbuilder-image", action: Action::CreateArtifact { image: "dockerfile" } },
         Step { id: "gitreceive", action: Action::DeployApp(Box::new(gitreceive())) },
         route("gitreceive-route", "gitreceive", "git.", true),
+        Step { id: "gitreceive-ssh-route", action: Action::AddSshRoute },
         Step { id: "registry", action: Action::DeployApp(Box::new(registry())) },
         route("registry-route", "registry", "images.", true),
     ]
@@ -173,7 +178,7 @@ pub(crate) fn made(step: &'static str, field: &'static str) -> Value {
     Value::Made { step, field }
 }
 
-fn below_domain(name: &str) -> Value {
+pub(crate) fn below_domain(name: &str) -> Value {
     Value::Joined(vec![Value::text(name), Value::Domain])
 }
 
@@ -385,7 +390,8 @@ fn gitreceive() -> AppSpec {
     // is empty after a restart.
     let mut resources = Resources::default();
     resources.set(ResourceKind::TempDisk, Some(GIT_SCRATCH), Some(GIT_SCRATCH));
-    let git = ProcessType { resources, ..component("gitreceive", "gitreceive") };
+    let mut git = ProcessType { resources, ..component("gitreceive", "gitreceive") };
+    git.ports.push(served(SSH_PORT, SSH_SERVICE));
     AppSpec {
         strategy: Strategy::OneByOne,
         env: vec![

@@ -131,6 +131,12 @@ impl Record {
         self.save()
     }
 
+    /// Lets a step run again from its start.
+    pub(crate) fn forget(&mut self, step: &str) -> Result<(), RecordError> {
+        self.contents.steps.remove(step);
+        self.save()
+    }
+
     pub(crate) fn save(&self) -> Result<(), RecordError> {
         if self.is_read_only {
             return Ok(());

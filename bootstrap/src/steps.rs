@@ -49,6 +49,8 @@ pub enum Action {
     },
     /// Routes a domain to a service.
     AddRoute(RouteSpec),
+    /// Routes a TCP port to gitreceive's SSH server, unless that port or that server has a route.
+    AddSshRoute,
     /// Registers an image for the jobs of user apps.
     CreateArtifact {
         image: &'static str,
@@ -72,7 +74,7 @@ impl Action {
             Self::DeployApp(_) => "deploy-app",
             Self::ScaleApp { .. } => "scale-app",
             Self::AddProvider { .. } => "add-provider",
-            Self::AddRoute(_) => "add-route",
+            Self::AddRoute(_) | Self::AddSshRoute => "add-route",
             Self::CreateArtifact { .. } => "create-artifact",
         }
     }
@@ -232,7 +234,7 @@ fn insert<const N: usize>(steps: &mut Vec<Step>, before: &str, new: [Step; N]) {
 }
 
 /// Starts service discovery and the overlay network.
-fn layer0() -> Vec<Step> {
+pub(crate) fn layer0() -> Vec<Step> {
     vec![
         Step { id: "require-env", action: Action::RequireEnv(vec!["CLUSTER_DOMAIN"]) },
         Step { id: "resource-check", action: Action::ResourceCheck(platform_ports()) },
@@ -244,7 +246,11 @@ fn layer0() -> Vec<Step> {
 
 /// What must be free on every host: the router's ports as they are configured, and those of layer 0.
 fn platform_ports() -> Vec<Value> {
-    vec![http_port(), https_port(), Value::text("5002"), Value::text("1111")]
+    [vec![http_port(), https_port()], layer0_ports()].concat()
+}
+
+pub(crate) fn layer0_ports() -> Vec<Value> {
+    vec![Value::text("5002"), Value::text("1111")]
 }
 
 pub(crate) fn http_port() -> Value {
@@ -261,6 +267,7 @@ fn discoverd() -> AppSpec {
         meta: critical(),
         strategy: Strategy::DiscoverdMeta,
         deploy_timeout: 300,
+        env_prefix: Some(discoverd_api::STORE_VARIABLE),
         env: vec![
             ("DISCOVERD", Value::text("none")),
             ("DISCOVERD_PEERS", Value::Peers(1111)),

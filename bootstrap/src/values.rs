@@ -24,6 +24,8 @@ pub enum Value {
     Singleton,
     /// `CLUSTER_DOMAIN` without the port it may carry.
     Domain,
+    /// The origin of a subdomain, which is given with its dot. Like in browsers, it has no port if that is 443.
+    HttpsOrigin(&'static str),
     /// The concatenation of several values.
     Joined(Vec<Value>),
 }
@@ -71,6 +73,13 @@ impl Value {
                 let domain =
                     inputs.env.get("CLUSTER_DOMAIN").map(String::as_str).unwrap_or_default();
                 Ok(domain.split(':').next().unwrap_or_default().to_owned())
+            }
+            Self::HttpsOrigin(subdomain) => {
+                let domain = Self::Domain.resolve(inputs)?.to_ascii_lowercase();
+                Ok(match crate::steps::https_port().resolve(inputs)?.as_str() {
+                    "443" => format!("https://{subdomain}{domain}"),
+                    port => format!("https://{subdomain}{domain}:{port}"),
+                })
             }
             Self::Joined(parts) => parts.iter().map(|part| part.resolve(inputs)).collect(),
         }
@@ -132,6 +141,12 @@ mod tests {
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(resolved, Ok(BTreeMap::from(expected)));
+        let origin = Value::HttpsOrigin("web.");
+        assert_eq!(origin.resolve(inputs).unwrap(), "https://web.x.test");
+        let mut env = env.clone();
+        env.insert("HTTPS_PORT".to_owned(), "8443".to_owned());
+        let with_port = origin.resolve(Inputs { env: &env, ..inputs });
+        assert_eq!(with_port.unwrap(), "https://web.x.test:8443");
         let missing = made("later").resolve(inputs).unwrap_err();
         assert_eq!(missing.to_string(), "requires Data from step later, which has not run yet");
     }

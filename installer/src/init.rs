@@ -42,6 +42,64 @@ pub fn run(args: &InitArgs) -> anyhow::Result<()> {
     write(&text(args)?).with_context(|| format!("cannot write {}", args.file.display()))
 }
 
+/// The daemon's configuration file with its fields, which are empty if it does not exist.
+fn read() -> anyhow::Result<(PathBuf, Map<String, Value>)> {
+    let path = PathBuf::from(std::env::var_os("FLYNN_HOST_CONFIG").unwrap_or(CONFIG_FILE.into()));
+    let fields = match std::fs::read(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Map::new()),
+        read => read.and_then(|text| Ok(serde_json::from_slice(&text)?)),
+    };
+    let fields = fields.with_context(|| format!("cannot read {}", path.display()))?;
+    Ok((path, fields))
+}
+
+fn args_of(fields: &Map<String, Value>) -> Vec<String> {
+    let args = fields.get("args").and_then(Value::as_array).into_iter().flatten();
+    args.filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// The arguments that the daemon appends to its command line. The daemon itself reports a damaged file.
+pub(crate) fn configured_args() -> Vec<String> {
+    read().map(|(_, fields)| args_of(&fields)).unwrap_or_default()
+}
+
+/// Sets the daemon's address and peers in its configuration file, and keeps its other options.
+pub(crate) fn set_peers(external_ip: Ipv4Addr, peers: &[Ipv4Addr]) -> anyhow::Result<()> {
+    change_args(|args| with_peers(args, external_ip, peers))
+}
+
+/// Appends arguments to those in the configuration file, unless it has them.
+pub(crate) fn add_args(new: &[String]) -> anyhow::Result<()> {
+    if new.is_empty() || configured_args().windows(new.len()).any(|args| args == new) {
+        return Ok(());
+    }
+    change_args(|args| [&args, new].concat())
+}
+
+fn change_args(change: impl FnOnce(Vec<String>) -> Vec<String>) -> anyhow::Result<()> {
+    let (path, mut fields) = read()?;
+    fields.insert("args".to_owned(), change(args_of(&fields)).into());
+    let text = format!("{:#}\n", Value::Object(fields));
+    std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))
+        .and_then(|()| kit_atomic_file::replace(&path, text.as_bytes(), 0o644))
+        .with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn with_peers(args: Vec<String>, external_ip: Ipv4Addr, peers: &[Ipv4Addr]) -> Vec<String> {
+    let peers: Vec<_> = peers.iter().map(ToString::to_string).collect();
+    let options = [("--external-ip", external_ip.to_string()), ("--peer-ips", peers.join(","))];
+    let (mut old, mut new) = (args.into_iter(), Vec::new());
+    while let Some(word) = old.next() {
+        if options.iter().all(|(name, _)| word.split('=').next() != Some(name)) {
+            new.push(word);
+        } else if !word.contains('=') {
+            old.next();
+        }
+    }
+    new.extend(options.into_iter().flat_map(|(name, value)| [name.to_owned(), value]));
+    new
+}
+
 /// The file's contents, indented with tabs.
 fn text(args: &InitArgs) -> anyhow::Result<Vec<u8>> {
     let mut words = Vec::new();
@@ -87,6 +145,16 @@ mod tests {
             assert!(refused.contains("--peer-ips ADDRESS"), "{refused}");
         }
         assert!(!file.exists());
+    }
+
+    #[test]
+    fn setting_peers_keeps_other_options() {
+        let old = "--peer-ips 192.0.2.9 --tags a=b --external-ip=192.0.2.9 --isolate-apps";
+        let ips = [1, 2].map(|number| Ipv4Addr::new(192, 0, 2, number));
+        assert_eq!(
+            with_peers(old.split(' ').map(str::to_owned).collect(), ips[1], &ips).join(" "),
+            "--tags a=b --isolate-apps --external-ip 192.0.2.2 --peer-ips 192.0.2.1,192.0.2.2"
+        );
     }
 
     fn written(flags: &[&str]) -> String {

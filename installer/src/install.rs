@@ -4,22 +4,29 @@
 mod checks;
 mod client;
 mod nightly_backup;
+mod peers;
 mod prompt;
 mod registries;
 mod settings;
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
 use operator::{BootstrapOptions, KEY_IS_RETIRED, Target, UpdateMode, hinted, stdout};
 
+pub(crate) use self::checks::check_joining_machine;
 pub use self::nightly_backup::BACKUP_DIR;
+use self::peers::Peers;
 use self::settings::Settings;
-use crate::{DATA_DIR, FindConflicts, ImportImages, service, start};
+use crate::{DATA_DIR, FindConflicts, ImportImages, init, join, service, start};
 
 /// Where the package installs the system images.
 pub(crate) const IMAGES: &str = "/usr/share/flynn/images";
+/// In the data directory: the `flynn cluster add` command, written when the bootstrap is complete.
+const BOOTSTRAP_OUT: &str = "bootstrap.out";
 
 #[derive(Debug, Args)]
 pub struct InstallArgs {
@@ -35,6 +42,12 @@ pub struct InstallArgs {
     /// The IP address of one of this machine's interfaces, not a NAT address. Defaults to the address of the default route.
     #[arg(long)]
     external_ip: Option<String>,
+    /// Comma-separated IP addresses of all hosts of a new cluster. Run the same command on each: the first one bootstraps.
+    #[arg(long, value_delimiter = ',')]
+    peer_ips: Vec<Ipv4Addr>,
+    /// Seconds to wait for the other hosts.
+    #[arg(long, default_value_t = 120)]
+    timeout: u32,
     /// Private network for jobs, of which each host gets a /24. [default: 10.57.0.0/16 if unused]
     #[arg(long, value_name = "CIDR")]
     network: Option<String>,
@@ -53,9 +66,12 @@ pub struct InstallArgs {
     /// Check the machine's prerequisites without changing anything.
     #[arg(long)]
     check: bool,
-    /// Do not print the next steps.
-    #[arg(long, hide = true)]
+    /// Do not print the next steps, which include the cluster key and the link that creates the first admin.
+    #[arg(long)]
     brief: bool,
+    /// Do not add the cluster to this user's `flynn` command, which requires that the domain resolves.
+    #[arg(long)]
+    no_client: bool,
     /// Additional arguments for `flynn-host daemon`.
     #[arg(last = true)]
     daemon: Vec<String>,
@@ -72,6 +88,10 @@ pub async fn run(
     }
     let data_dir = std::path::absolute(&args.data_dir)?;
     let mut settings = Settings::load(&data_dir)?;
+    if settings.is_new && data_dir.join(join::FILE).exists() {
+        let hint = "to start its daemon, run `flynn-host start`; to continue the join, run `flynn-host join`";
+        return Err(hinted("this host has joined a cluster", hint));
+    }
     if !args.yes && !args.check {
         prompt::settings(&mut settings, &args)?;
     }
@@ -80,6 +100,7 @@ pub async fn run(
     settings.https_port.replace_with(args.https_port);
     settings.external_ip.replace_with(args.external_ip);
     settings.email.replace_with(args.email);
+    let peers = Peers::resolve(&args.peer_ips, &mut settings)?;
     checks::run(&settings, &data_dir).await?;
     if !args.images.is_dir() {
         let message = format!("no system images found in {}", args.images.display());
@@ -91,22 +112,35 @@ pub async fn run(
     let variable = std::env::var(operator::NETWORK_VARIABLE).ok().filter(|it| !it.is_empty());
     let given = given.or(variable);
     let conflicts = async |network| find_conflicts(network, ports).await;
-    let chosen = operator::choose_job_network(&data_dir, given.as_deref(), conflicts).await?;
+    let mut chosen = operator::choose_job_network(&data_dir, given.as_deref(), conflicts).await?;
     if args.check {
         stdout(&format!("{}this machine can run the platform\n", chosen.warnings));
         return Ok(());
     }
     if !args.yes {
-        prompt::confirm(&plan(&settings, chosen.network, &data_dir))?;
+        prompt::confirm(&plan(&settings, chosen.network, &data_dir, args.no_client))?;
     }
     settings.save(&data_dir)?;
     let mut daemon = args.daemon;
+    // Once a host has run, its peers may have changed.
+    let is_unconfigured = settings.is_new || !data_dir.join("host.redb").exists();
+    if let Some(peers) = peers.as_ref().filter(|_| is_unconfigured) {
+        init::set_peers(peers.own, &peers.all)?;
+    }
     if !settings.external_ip.is_empty() {
         daemon.extend(["--external-ip".to_owned(), settings.external_ip.to_string()]);
     }
     start::with_args(data_dir.clone(), daemon).await?;
     import_images(&data_dir, &args.images).await?;
+    if let Some(first) = peers.as_ref().filter(|it| it.own != it.first()).map(Peers::first) {
+        stdout(&format!(
+            "{}this host is ready; {first} bootstraps the platform\n",
+            chosen.warnings
+        ));
+        return Ok(());
+    }
     let mut options = platform_options(&data_dir)?;
+    options.timeout = Duration::from_secs(args.timeout.into());
     let warnings = if operator::has_platform(&options)? {
         operator::update(&options, UpdateMode::Apply).await?
     } else {
@@ -114,12 +148,20 @@ pub async fn run(
     };
     // Set after the update, which must not add it to a platform that has none.
     options.env.insert(operator::NETWORK_VARIABLE.to_owned(), chosen.network.to_string());
+    // After the bootstrap, some of the initial hosts may have been removed.
+    if let Some(peers) = peers.filter(|_| !data_dir.join(BOOTSTRAP_OUT).exists()) {
+        // The job network must be unused on the other hosts too, and only those that respond are checked.
+        peers.wait(options.timeout).await?;
+        options.peer_ips = peers.all;
+        options.env.remove(operator::NETWORK_VARIABLE);
+        chosen.warnings = operator::set_job_network(&mut options, given).await?;
+    }
     let cluster = bootstrap(options, &settings, &data_dir).await?;
+    nightly_backup::enable().await?;
     // A retired key must not replace this user's current credential.
-    if let Some(cluster) = &cluster {
+    if let Some(cluster) = cluster.as_ref().filter(|_| !args.no_client) {
         client::configure(cluster, &data_dir).await?;
     }
-    nightly_backup::enable().await?;
     match &cluster {
         _ if args.brief => {}
         Some(cluster) => stdout(&next_steps(&settings, cluster)),
@@ -127,11 +169,16 @@ pub async fn run(
     }
     // Repeated, because the bootstrap's output has scrolled past them.
     stdout(&(warnings + &chosen.warnings));
+    if !args.brief {
+        stdout(&operator::dashboard_notice(&Target::default()).await);
+    }
     Ok(())
 }
 
 /// The summary that the operator confirms.
-fn plan(settings: &Settings, network: netplan::Block, data_dir: &Path) -> String {
+fn plan(settings: &Settings, network: netplan::Block, data_dir: &Path, no_client: bool) -> String {
+    let client =
+        if no_client { "" } else { "  - add it to the clusters of this user's flynn command\n" };
     let boot = if service::has_systemd() {
         "start the daemon flynn-host now and at every boot (systemd unit flynn-host.service)"
     } else {
@@ -139,8 +186,8 @@ fn plan(settings: &Settings, network: netplan::Block, data_dir: &Path) -> String
     };
     format!(
         "This will\n  - {boot}\n  - store images, apps and databases in {}\n  - create the platform \
-         {} with port {} for HTTP and {} for HTTPS\n  - give jobs addresses in {network}, and let their traffic pass iptables\n  \
-         - add it to the clusters of this user's flynn command\n{}",
+         {} with port {} for HTTP and {} for HTTPS\n  - give jobs addresses in {network}, and let their traffic pass iptables\n\
+         {client}{}",
         data_dir.display(),
         settings.domain,
         settings.http_port,
@@ -180,7 +227,7 @@ async fn bootstrap(
         Some(client::Cluster::parse(&line, settings)?).filter(|_| !outcome.is_key_retired);
     // For script/up, and so that the operator can look up the key later.
     let text = cluster.as_ref().map_or(KEY_IS_RETIRED.to_owned(), client::Cluster::line) + "\n";
-    kit_atomic_file::replace(&data_dir.join("bootstrap.out"), text.as_bytes(), 0o600)?;
+    kit_atomic_file::replace(&data_dir.join(BOOTSTRAP_OUT), text.as_bytes(), 0o600)?;
     Ok(cluster)
 }
 

@@ -4,6 +4,7 @@
 pub mod admin_cli;
 pub mod init;
 pub mod install;
+pub mod join;
 mod service;
 pub mod start;
 pub mod update;
@@ -15,7 +16,7 @@ use host_api::NetworkConflict;
 use netplan::Block;
 
 pub use install::BACKUP_DIR;
-pub use service::report_alive;
+pub use service::{machine_is_stopping, report_alive};
 
 /// The daemon's configuration file.
 pub const CONFIG_FILE: &str = "/etc/flynn/host.json";

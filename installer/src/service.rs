@@ -103,6 +103,16 @@ pub(crate) async fn systemctl(args: &[&str]) -> anyhow::Result<()> {
     bail!("systemctl {} failed:\n{}", args.join(" "), String::from_utf8_lossy(&output).trim())
 }
 
+/// Whether systemd is shutting down or rebooting this machine.
+pub async fn machine_is_stopping() -> bool {
+    if !has_systemd() {
+        return false;
+    }
+    let state = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    let state = tokio::time::timeout(std::time::Duration::from_secs(5), state).await;
+    matches!(state, Ok(Ok(state)) if state.stdout.starts_with(b"stopping"))
+}
+
 /// Notifies systemd, if it started this process, that the daemon is ready, and then feeds its watchdog.
 pub async fn report_alive() -> Infallible {
     report(NotifyState::Ready);

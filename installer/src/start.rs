@@ -196,7 +196,7 @@ impl DaemonDir {
         let watcher = self.watcher();
         if let (Some(watcher), Some(status)) = (watcher, &running)
             && runs(watcher, program)
-            && status.flags.as_deref() == Some(flags)
+            && status.flags == Some([flags, &crate::init::configured_args()].concat())
         {
             stdout("the host is already running\n");
             return Ok(());

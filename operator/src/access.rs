@@ -97,11 +97,14 @@ pub(crate) async fn restore(args: RestoreAccessArgs, target: &Target) -> anyhow:
     let (domain, pin) = access.domain_and_pin()?;
     let client = Client::new(&access.url, &access.key)?;
     if let Some(email) = args.admin {
-        let code = admin_link(&client, &email).await?.code;
+        let IssuedInvitation { code, url, .. } = admin_link(&client, &email).await?;
+        let dashboard = format!("https://dashboard.{domain}/invite#{code}");
+        let link = url.filter(|url| *url == dashboard);
+        let link = link.unwrap_or_else(|| format!("https://controller.{domain}/invite#{code}"));
         let pin = pin.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
         stdout(&format!(
-            "To log in as {email}, run this command. The link works once:\n\
-             flynn login 'https://controller.{domain}/invite#{code}&pin={pin}'\n"
+            "To log in as {email}, open the link in a browser, or run this command. The link works once:\n\
+             flynn login '{link}&pin={pin}'\n"
         ));
         return Ok(());
     }

@@ -9,7 +9,7 @@ use clap::Args;
 use host_api::HostClient;
 use netplan::Block;
 
-use crate::{KEY_IS_RETIRED, Target, choose_job_network, hinted, stdout};
+use crate::{KEY_IS_RETIRED, Target, choose_job_network, dashboard_notice, hinted, stdout};
 
 #[derive(Debug, Args)]
 pub struct BootstrapArgs {
@@ -31,6 +31,11 @@ pub struct BootstrapArgs {
     /// Private network for jobs, of which each host gets a /24. [default: 10.57.0.0/16, or the backup's]
     #[arg(long, value_name = "CIDR")]
     network: Option<String>,
+    /// Start only service discovery and the overlay network. Run it again to start them on added hosts.
+    #[arg(long, conflicts_with_all = ["from_backup", "steps", "manifest"])]
+    layer0: bool,
+    #[command(flatten)]
+    store_settings: crate::store::StoreArgs,
     /// No longer supported: use --peer-ips.
     #[arg(long, hide = true, value_name = "URL")]
     discovery: Option<String>,
@@ -66,11 +71,14 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     options.peer_ips = args.peer_ips;
     options.timeout = Duration::from_secs(args.timeout);
     options.job_timeout = Duration::from_secs(args.job_timeout);
+    options.layer0 = args.layer0;
+    let is_complete = args.steps.is_empty() && !args.layer0;
     options.steps = args.steps;
     options.manifest = args.manifest;
     let is_restore = args.from_backup.is_some();
     options.from_backup = args.from_backup;
     options.env = std::env::vars().collect();
+    options.env.extend(args.store_settings.into_env()?);
     if let Some(url) = &target.host_url {
         options.local_host_url.clone_from(url);
     }
@@ -78,8 +86,14 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     let outcome = bootstrap(options, args.json, target).await?;
     if !args.json {
         stdout(&warnings);
+        // Scripts read the last line, which must remain the `flynn cluster add` command.
+        if is_complete {
+            stdout(&dashboard_notice(target).await);
+        }
     }
-    if outcome.is_key_retired {
+    if args.layer0 && !args.json {
+        stdout(&format!("layer 0 is running on {}\n", outcome.host_ips.join(", ")));
+    } else if outcome.is_key_retired {
         stdout(&format!("bootstrapping complete\n{KEY_IS_RETIRED}\n"));
     } else if let Some(command) = outcome.cluster_add {
         stdout(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
@@ -88,14 +102,21 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
 }
 
 /// Chooses the job network and returns warnings. Hosts that do not respond yet are left to `doctor`.
-async fn set_network(options: &mut Options, flag: Option<String>) -> anyhow::Result<String> {
+pub async fn set_network(options: &mut Options, flag: Option<String>) -> anyhow::Result<String> {
     let variable = options.env.get(NETWORK_VARIABLE).filter(|value| !value.is_empty());
     let given = flag.or_else(|| variable.cloned());
     if given.is_none() && options.from_backup.is_some() {
         return Ok(String::new());
     }
+    // Layer 0 has its network already, which only the host that started it has on disk.
+    if bootstrap::is_layer0(options).await {
+        options.env.extend(given.map(|given| (NETWORK_VARIABLE.to_owned(), given)));
+        return Ok(String::new());
+    }
     let port = |name: &str| options.env.get(name)?.parse::<u16>().ok();
     let ports = [port("HTTP_PORT").unwrap_or(80), port("HTTPS_PORT").unwrap_or(443)];
+    // Layer 0 has no router.
+    let ports = if options.layer0 { Vec::new() } else { ports.to_vec() };
     let urls = options.host_urls();
     let conflicts = async |network: Block| {
         let network = network.to_string();
@@ -134,6 +155,7 @@ fn report_restore(data_dir: &std::path::Path) -> anyhow::Result<()> {
 pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow::Result<Outcome> {
     // Components of an earlier version may have no credential.
     let is_new = !bootstrap::has_platform(&options)?;
+    let is_layer0 = options.layer0;
     let mut done_before = 0_u32;
     let mut sink = |event: &StepEvent| match (json, event.is_news()) {
         (true, _) => stdout(&format!("{}\n", event.json_line())),
@@ -146,7 +168,7 @@ pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow:
     if done_before > 0 {
         stdout(&format!("{done_before} steps were already complete\n"));
     }
-    if is_new && outcome.cluster_add.is_some() {
+    if is_new && (is_layer0 || outcome.cluster_add.is_some()) {
         crate::credential::require_from_start(target).await?;
     }
     Ok(outcome)

@@ -73,6 +73,8 @@ async fn show_tags(hosts: &Hosts) -> anyhow::Result<()> {
 struct Raft {
     peers: Vec<String>,
     leader: String,
+    /// With etcd, no server votes.
+    uses_etcd: bool,
 }
 
 impl Raft {
@@ -80,6 +82,8 @@ impl Raft {
         let is_on = |url: &str| url.trim_start_matches("http://").split(':').next() == Some(ip);
         if self.peers.is_empty() {
             ""
+        } else if self.uses_etcd {
+            if is_on(&self.leader) { "etcd (leader)" } else { "etcd" }
         } else if is_on(&self.leader) {
             "peer (leader)"
         } else if self.peers.iter().any(|peer| is_on(peer)) {
@@ -95,7 +99,9 @@ async fn raft() -> Raft {
     let within = std::time::Duration::from_secs(2);
     let peers = tokio::time::timeout(within, client.raft_peers()).await;
     let leader = tokio::time::timeout(within, client.raft_leader()).await;
+    let store = tokio::time::timeout(within, client.external_store()).await;
     Raft {
+        uses_etcd: matches!(store, Ok(Ok(Some(_)))),
         peers: peers.ok().and_then(Result::ok).unwrap_or_default(),
         leader: leader.ok().and_then(Result::ok).map(|leader| leader.host).unwrap_or_default(),
     }

@@ -56,7 +56,7 @@ pub(crate) async fn require_from_start(target: &Target) -> anyhow::Result<()> {
     })
 }
 
-fn own_host(target: &Target) -> anyhow::Result<HostClient> {
+pub(crate) fn own_host(target: &Target) -> anyhow::Result<HostClient> {
     let own = || format!("http://127.0.0.1:{}", host_api::PORT);
     Ok(HostClient::new(&target.host_url.clone().unwrap_or_else(own))?)
 }

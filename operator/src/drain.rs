@@ -11,7 +11,7 @@ use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
 use host_api::ActiveJob;
 
 use crate::hosts::{Host, Hosts};
-use crate::{Target, doctor, hinted, stdout};
+use crate::{Target, doctor, floating_ip, hinted, stdout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,6 +48,10 @@ pub(crate) async fn run(args: DrainArgs, hosts: &Hosts, target: &Target) -> anyh
         return Ok(());
     }
     stdout(&format!("host {} no longer accepts jobs\n", host.id));
+    // With an outdated list, the address may lose its majority when this host is shut down.
+    if host.client.floating_ip().await.is_ok_and(|it| it.setting.floating_ip.is_some()) {
+        stdout(&floating_ip::hosts_warning(target, None).await);
+    }
     if args.no_wait {
         stdout("`flynn-host ps` shows the remaining jobs\n");
         return Ok(());
@@ -100,7 +104,8 @@ fn left<'a>(jobs: impl Iterator<Item = &'a ActiveJob>, parts: &BTreeSet<Type>) -
         }
         if job.config.volumes.iter().any(|volume| !volume.delete_on_stop) {
             left.data.insert(kind);
-        } else if job.resurrect || job.meta(META_FORMATION) == Some("true") {
+        } else if (job.resurrect && !kind.0.is_empty()) || job.meta(META_FORMATION) == Some("true")
+        {
             *left.moving.entry(kind).or_default() += 1;
         } else {
             left.one_off.push(job.id.to_string());

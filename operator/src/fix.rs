@@ -1,5 +1,6 @@
 //! `flynn-host fix`: the diagnosis of `doctor`, and a last resort for the one fault that nothing repairs by
-//! itself: a permanently lost quorum of discoverd. Without `--rebuild-discoverd` it changes nothing.
+//! itself: discoverd has permanently lost its quorum, or its data in etcd. Without `--rebuild-discoverd` it
+//! changes nothing.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Write as _};
@@ -29,7 +30,7 @@ pub struct FixArgs {
     /// Additional hosts to query (comma-separated IP addresses).
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// If discoverd has permanently lost its quorum, start a new cluster from a surviving server's data.
+    /// If discoverd has permanently lost its quorum or its data in etcd, rebuild it from a surviving server's data.
     #[arg(long)]
     rebuild_discoverd: bool,
     /// Do not ask for confirmation.
@@ -45,12 +46,36 @@ pub(crate) async fn run(args: FixArgs, target: &Target) -> anyhow::Result<ExitCo
     };
     let diagnosis = doctor::examine(target, &args.peer_ips).await;
     stdout(&diagnosis.text());
+    if let Some(source) = diagnosis.newest_copy() {
+        let name = diagnosis.names_of(&[source].into());
+        stdout(&format!(
+            "\nUnless etcd can get its newest data back:\n    flynn-host fix --rebuild-discoverd\nThis replaces \
+             discoverd's keys in etcd with the copy on {name}, the newest of the servers that respond.\n"
+        ));
+        if !is_approved(&args, min_hosts, &diagnosis)? {
+            return Ok(ExitCode::FAILURE);
+        }
+        rebuild_store(source).await?;
+        stdout("discoverd has a leader again\n");
+        return Ok(ExitCode::SUCCESS);
+    }
     let Some(lost) = diagnosis.lost_quorum() else {
         return Ok(nothing_lost(&diagnosis, args.rebuild_discoverd));
     };
     stdout(&last_resort(&diagnosis, &lost));
-    if !args.rebuild_discoverd {
+    if !is_approved(&args, min_hosts, &diagnosis)? {
         return Ok(ExitCode::FAILURE);
+    }
+    let survivor = rebuild(&lost).await?;
+    wait_for_leadership(survivor).await?;
+    stdout(&afterwards(&diagnosis, &lost, survivor));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Whether a rebuild was requested. It is an error if it was, but must not start.
+fn is_approved(args: &FixArgs, min_hosts: usize, diagnosis: &Diagnosis) -> anyhow::Result<bool> {
+    if !args.rebuild_discoverd {
+        return Ok(false);
     }
     let responding = diagnosis.responding();
     if responding < min_hosts {
@@ -61,14 +86,29 @@ pub(crate) async fn run(args: FixArgs, target: &Target) -> anyhow::Result<ExitCo
     if !args.yes && !confirmed()? {
         bail!("not confirmed: nothing was changed");
     }
-    let survivor = rebuild(&lost).await?;
-    wait_for_leadership(survivor).await?;
-    stdout(&afterwards(&diagnosis, &lost, survivor));
-    Ok(ExitCode::SUCCESS)
+    Ok(true)
+}
+
+/// Has a server write its copy to etcd, and waits until any server leads.
+async fn rebuild_store(source: Ipv4Addr) -> anyhow::Result<()> {
+    let client = Client::new(&Servers::parse(&address(source)))?;
+    client
+        .rebuild(BTreeSet::new())
+        .await
+        .with_context(|| format!("cannot rebuild from {source}"))?;
+    let elected = async {
+        while client.raft_leader().await.is_err() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let elected = tokio::time::timeout(TIMEOUT, elected).await;
+    elected.context("discoverd has no leader yet: run `flynn-host doctor`")
 }
 
 fn nothing_lost(diagnosis: &Diagnosis, wanted: bool) -> ExitCode {
-    if wanted {
+    if wanted && diagnosis.uses_etcd() {
+        stdout("etcd is not known to have lost discoverd's data: nothing was rebuilt\n");
+    } else if wanted {
         stdout("discoverd's quorum is not lost: nothing was rebuilt\n");
     } else if !diagnosis.is_healthy() {
         stdout("no rebuild is needed: run the commands marked \"next\"\n");

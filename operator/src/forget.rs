@@ -45,6 +45,7 @@ pub(crate) async fn run(args: ForgetArgs, hosts: &Hosts) -> anyhow::Result<()> {
     let discoverd = Client::from_env()?;
     let mut failed = false;
     for ip in &args.ips {
+        crate::growth::withdraw(&discoverd, *ip).await;
         // Registrations first: hosts accept registered addresses as members.
         for (what, result) in [
             ("registrations", unregister(&discoverd, *ip).await),
@@ -91,6 +92,10 @@ async fn unregister(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<S
 
 async fn leave(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<String>> {
     let peer = format!("{ip}:{DISCOVERD_PORT}");
+    // With etcd, a server has no membership besides its registration.
+    if discoverd.external_store().await?.is_some() {
+        return Ok(None);
+    }
     let members = discoverd.raft_members().await?;
     if !members.iter().any(|member| member.addr == peer) {
         return Ok(None);

@@ -50,6 +50,7 @@ impl Hosts {
         found.ok_or_else(|| anyhow!("cluster: unknown host {id:?}"))
     }
 
+    /// A random host that responds and is not draining, or the one in `--host-url`.
     pub(crate) async fn any(&self) -> anyhow::Result<Host> {
         let mut hosts = self.all().await?;
         if hosts.is_empty() {
@@ -57,7 +58,14 @@ impl Hosts {
         }
         // The clock serves as a random source.
         let nanos = chrono::Utc::now().timestamp_subsec_nanos() as usize;
-        Ok(hosts.swap_remove(nanos % hosts.len()))
+        let first = nanos % hosts.len();
+        hosts.rotate_left(first);
+        for host in hosts {
+            if self.url.is_some() || host.client.status().await.is_ok_and(|it| !it.draining) {
+                return Ok(host);
+            }
+        }
+        Err(crate::hinted("all hosts are draining or not responding", "run `flynn-host doctor`"))
     }
 
     /// Parses a job ID and looks up the job's host.

@@ -58,7 +58,16 @@ pub async fn choose_job_network(
     Err(hinted(overlaps.join("; "), "choose an unused private network with --network CIDR"))
 }
 
-fn warnings(conflicts: &[NetworkConflict]) -> String {
+/// Fails if a host with these conflicts cannot join a cluster. Otherwise returns them as warnings.
+pub fn check_job_network(conflicts: &[NetworkConflict]) -> anyhow::Result<String> {
+    let is_fatal = |kind| [ConflictKind::Overlap, ConflictKind::JobsBlocked].contains(&kind);
+    match conflicts.iter().find(|conflict| is_fatal(conflict.kind)) {
+        Some(conflict) => Err(hinted(&conflict.message, hint(conflict))),
+        None => Ok(warnings(conflicts)),
+    }
+}
+
+pub(crate) fn warnings(conflicts: &[NetworkConflict]) -> String {
     let lines = |it: &NetworkConflict| format!("warning: {}\nhint: {}\n", it.message, hint(it));
     conflicts.iter().map(lines).collect()
 }

@@ -7,6 +7,7 @@ use host_api::{ActiveJob, Timestamp};
 use kit_terminal::Table;
 
 use crate::hosts::{Hosts, InvalidJobId};
+use crate::run::detached::{META_IMAGE, stop_restarts};
 use crate::stdout;
 
 #[derive(Debug, Args)]
@@ -60,24 +61,23 @@ pub(crate) async fn ps(args: &PsArgs, hosts: &Hosts) -> anyhow::Result<()> {
         stdout(&jobs.iter().map(|job| format!("{}\n", job.job.id)).collect::<String>());
         return Ok(());
     }
-    let mut table = Table::with_header(&[
-        "ID",
-        "STATE",
-        "CREATED",
-        "CONTROLLER APP",
-        "CONTROLLER TYPE",
-        "ERROR",
-    ]);
+    let header = ["ID", "STATE", "CREATED", "CONTROLLER APP", "CONTROLLER TYPE", "ERROR", "IMAGE"];
+    // Only jobs of `run --detach` name their image.
+    let has_images = jobs.iter().any(|active| active.job.meta(META_IMAGE).is_some());
+    let columns = header.len() - usize::from(!has_images);
+    let mut table = Table::with_header(&header[..columns]);
     for active in &jobs {
         let meta = |key| active.job.meta(key).unwrap_or_default();
-        table.row([
+        let cells = [
             active.job.id.as_str(),
             active.status.as_str(),
             &ago(active.created_at),
             meta("flynn-controller.app_name"),
             meta("flynn-controller.type"),
             active.error.as_deref().unwrap_or_default(),
-        ]);
+            meta(META_IMAGE),
+        ];
+        table.row(cells.into_iter().take(columns));
     }
     stdout(&table.render());
     Ok(())
@@ -88,7 +88,10 @@ pub(crate) async fn stop(args: &StopArgs, hosts: &Hosts) -> anyhow::Result<()> {
     for id in &args.ids {
         let stopped = match hosts.of_job(id).await {
             Ok((host, job)) => {
-                let stopped = host.client.stop_job(&job).await;
+                let stopped = match stop_restarts(&host, &job).await {
+                    Ok(false) => host.client.stop_job(&job).await.map_err(Into::into),
+                    stopped => stopped.map(drop),
+                };
                 stopped.map_err(|error| anyhow!("could not stop job {id}: {error}"))
             }
             Err(error) if error.is::<InvalidJobId>() => {

@@ -7,17 +7,22 @@ mod access;
 mod bootstrap;
 mod cluster;
 mod credential;
+mod dashboard;
 mod discover;
 mod doctor;
 mod drain;
 mod fix;
+mod floating_ip;
 mod forget;
+mod growth;
 mod hosts;
 mod job_network;
 mod jobs;
+mod join_token;
 mod members;
 mod output;
 mod run;
+mod store;
 mod update;
 mod volumes;
 
@@ -27,13 +32,18 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 pub use ::bootstrap::{
-    Members, NETWORK_VARIABLE, Options as BootstrapOptions, UpdateMode, has_platform,
+    Members, NETWORK_VARIABLE, Options as BootstrapOptions, UpdateMode, has_platform, is_layer0,
+    join_layer0,
 };
 
 pub use self::access::{DirectAccess, KEY_IS_RETIRED};
-pub use self::bootstrap::{bootstrap, no_discovery_server};
-pub use self::job_network::{JobNetwork, choose_job_network};
+pub use self::bootstrap::{bootstrap, no_discovery_server, set_network as set_job_network};
+pub use self::dashboard::dashboard_notice;
+pub use self::doctor::{cluster_hosts, diagnose_cluster};
+pub use self::growth::{Growth, Joined};
+pub use self::job_network::{JobNetwork, check_job_network, choose_job_network};
 pub use self::output::{format_error, hinted, stdout};
+pub use self::run::{PullImage, is_container_image};
 pub use self::update::{OtherHosts, update};
 
 /// How to reach the cluster.
@@ -49,7 +59,7 @@ pub struct Target {
 pub enum Command {
     /// Start the platform on hosts whose daemons are running.
     Bootstrap(bootstrap::BootstrapArgs),
-    /// Run a job and attach to it.
+    /// Run a job on any host, attached or in the background.
     Run(run::RunArgs),
     /// List jobs.
     Ps(jobs::PsArgs),
@@ -73,16 +83,22 @@ pub enum Command {
     Discover(discover::DiscoverArgs),
     /// Show or change host tags.
     Tags(cluster::TagsArgs),
+    /// Print a token with which new hosts can run `flynn-host join`.
+    JoinToken(join_token::JoinTokenArgs),
     /// Allow new hosts to join the cluster. Run this before you start them.
     Admit(members::MemberArgs),
     /// Remove departed hosts from the cluster and revoke their access.
     Forget(forget::ForgetArgs),
     /// Move a host's jobs to other hosts, for example before maintenance.
     Drain(drain::DrainArgs),
+    /// Show, set or remove the floating IP, an address that moves to a host with a healthy router.
+    FloatingIp(floating_ip::FloatingIpArgs),
     /// Make a discoverd server a voter.
     Promote(members::PromoteArgs),
     /// Remove a discoverd server from the voters.
     Demote(members::DemoteArgs),
+    /// Change the etcd endpoints or credentials of a cluster that was bootstrapped with --store.
+    SetStore(store::SetStoreArgs),
     /// Show or change the credential that hosts require from other machines.
     Credential(credential::CredentialArgs),
     /// Print a new cluster key, even if the key is disabled, or a single-use link for a cluster admin.
@@ -92,11 +108,15 @@ pub enum Command {
 }
 
 /// Runs a command and returns the program's exit status.
-pub async fn run(command: Command, target: &Target) -> anyhow::Result<ExitCode> {
+pub async fn run(
+    command: Command,
+    target: &Target,
+    pull: impl PullImage,
+) -> anyhow::Result<ExitCode> {
     let hosts = hosts::Hosts::new(target);
     match command {
         Command::Bootstrap(args) => bootstrap::run(args, target).await?,
-        Command::Run(args) => return run::run(args, &hosts).await,
+        Command::Run(args) => return run::run(args, &hosts, pull).await,
         Command::Ps(args) => jobs::ps(&args, &hosts).await?,
         Command::Stop(args) => jobs::stop(&args, &hosts).await?,
         Command::Signal(args) => jobs::signal(&args, &hosts).await?,
@@ -108,11 +128,17 @@ pub async fn run(command: Command, target: &Target) -> anyhow::Result<ExitCode> 
         Command::Fix(args) => return fix::run(args, target).await,
         Command::Discover(args) => discover::run(&args).await?,
         Command::Tags(args) => cluster::tags(args, &hosts).await?,
+        Command::JoinToken(args) => join_token::run(args, target).await?,
         Command::Admit(args) => members::admit(args, &hosts).await?,
-        Command::Forget(args) => forget::run(args, &hosts).await?,
+        Command::Forget(args) => {
+            forget::run(args, &hosts).await?;
+            stdout(&floating_ip::hosts_warning(target, None).await);
+        }
         Command::Drain(args) => drain::run(args, &hosts, target).await?,
+        Command::FloatingIp(args) => floating_ip::run(args, target).await?,
         Command::Promote(args) => members::promote(args).await?,
         Command::Demote(args) => members::demote(args).await?,
+        Command::SetStore(args) => store::set(args, target).await?,
         Command::Credential(args) => credential::run(args, &hosts, target).await?,
         Command::RestoreAccess(args) => access::restore(args, target).await?,
         Command::Volume(args) => volumes::run(args, &hosts).await?,

@@ -1,6 +1,6 @@
 //! Cluster membership and discoverd voters: `admit`, `promote`, `demote`.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -73,7 +73,17 @@ pub(crate) async fn demote(args: DemoteArgs) -> anyhow::Result<()> {
     log("Attempting to gracefully demote peer.");
     let server = Client::new(&Servers::parse(&url))?;
     let pinged = tokio::time::timeout(PING, server.ping()).await;
-    if matches!(pinged, Ok(Ok(()))) {
+    let responds = matches!(pinged, Ok(Ok(())));
+    if responds || args.force {
+        let discoverd = if responds { server.clone() } else { Client::from_env()? };
+        let addrs = tokio::net::lookup_host(url.trim_start_matches("http://")).await;
+        for addr in addrs.into_iter().flatten() {
+            if let IpAddr::V4(ip) = addr.ip() {
+                crate::growth::withdraw(&discoverd, ip).await;
+            }
+        }
+    }
+    if responds {
         server.demote().await.with_context(|| format!("cannot demote {url}"))?;
         log(&format!("Demoted peer {url}"));
     } else if args.force {

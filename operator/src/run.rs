@@ -1,9 +1,11 @@
 //! `flynn-host run` and `flynn-host log`, over attach connections. When the host's daemon restarts, `run`
 //! attaches again after the output already printed; a job with a terminal fails instead.
 
-use std::collections::BTreeMap;
+pub(crate) mod detached;
+mod image;
+mod job;
+
 use std::io::Write as _;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -12,15 +14,16 @@ use bytes::Bytes;
 use clap::Args;
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
 use host_api::{
-    AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, Job, Mountspec, Offsets,
-    ResourceKind, Resources, VolumeBinding, VolumeInfo,
+    AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, Job, Offsets, VolumeBinding,
+    VolumeInfo,
 };
-use kit_artifact::{Artifact, DEFAULT_ENTRYPOINT, Layer};
 use kit_ids::JobId;
 use tokio::io::AsyncReadExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+pub use self::image::{PullImage, is_container_image};
+use crate::hinted;
 use crate::hosts::{Host, Hosts};
 
 /// How long `run` tries to attach again.
@@ -31,14 +34,26 @@ const INPUT_QUEUE: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// ID of the host to run on. Defaults to a random host.
+    /// ID of the host to run on. Defaults to a random host that accepts jobs.
     #[arg(long)]
     host: Option<String>,
-    /// Name of an imported image to use instead of an artifact file.
+    /// An imported image, or a container image: NAME:TAG, docker-archive:FILE, oci-archive:FILE or oci:DIRECTORY.
     #[arg(long)]
     image: Option<String>,
+    /// Print the job's ID once it runs, instead of attaching to it.
+    #[arg(short, long)]
+    detach: bool,
+    /// Restart the job on its host whenever it exits, and after a reboot.
+    #[arg(long, requires = "detach")]
+    restart: bool,
+    /// Register the job in discoverd while the port accepts connections. The default port is the image's.
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = job::parse_service)]
+    service: Vec<job::ServiceArg>,
+    /// Set an environment variable. Without a value, it is copied from this command's environment.
+    #[arg(short, long, value_name = "NAME[=VALUE]", value_parser = job::parse_variable)]
+    env: Vec<(String, String)>,
     /// Mount a temporary volume at this path. It is deleted with the job.
-    #[arg(long)]
+    #[arg(long, value_parser = job::parse_volume)]
     volume: Option<String>,
     /// Resource limits, for example memory=512MB,cpu=500.
     #[arg(long)]
@@ -49,8 +64,8 @@ pub struct RunArgs {
     /// Use the host's network. The job runs in the system partition.
     #[arg(long)]
     hostnet: bool,
-    /// The artifact file or - (omit with --image), then the command and its arguments.
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    /// The artifact file or - (omit with --image), then the command and its arguments. They replace a container image's CMD.
+    #[arg(required_unless_present = "image", trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
 
@@ -72,13 +87,21 @@ pub struct LogArgs {
     id: String,
 }
 
-pub(crate) async fn run(args: RunArgs, hosts: &Hosts) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(
+    args: RunArgs,
+    hosts: &Hosts,
+    pull: impl PullImage,
+) -> anyhow::Result<ExitCode> {
     let host = match &args.host {
         Some(id) => hosts.host(id).await?,
         None => hosts.any().await?,
     };
+    let mut job = prepare(&args, (&host, hosts), pull).await?;
+    if args.detach {
+        return detached::start(job, &host).await.map(|()| ExitCode::SUCCESS);
+    }
     let tty = kit_terminal::is_there();
-    let job = job(&args, &host, tty).await?;
+    job.config.tty = tty;
     // With a terminal, standard error carries only the reason why the job was killed.
     let flags =
         AttachFlags::STDOUT | AttachFlags::STDERR | AttachFlags::STREAM | AttachFlags::STDIN;
@@ -287,35 +310,25 @@ fn inputs() -> anyhow::Result<mpsc::Receiver<ClientFrame>> {
     Ok(receiver)
 }
 
-async fn job(args: &RunArgs, host: &Host, tty: bool) -> anyhow::Result<Job> {
-    let (name, artifact, command) = image(args, host).await?;
-    if command.is_empty() {
-        bail!("missing command after the artifact");
-    }
-    let unusable = || anyhow!("image {name:?} has no usable manifest");
-    let manifest = artifact.manifest.as_ref().ok_or_else(unusable)?;
-    if manifest.rootfs.len() != 1 {
-        return Err(unusable());
-    }
-    let entrypoint = manifest.entrypoints.get(DEFAULT_ENTRYPOINT).cloned().unwrap_or_default();
-    let mut job = Job::new(JobId::random(&host.id.parse()?));
-    job.mountspecs = manifest.layers().map(|layer| mountspec(&artifact, layer)).collect();
-    job.resources = limits(args.limits.as_deref().unwrap_or_default())?;
-    job.config.args = command.to_vec();
-    job.config.env = entrypoint.env;
-    job.config.working_dir =
-        if args.workdir.is_empty() { entrypoint.cwd } else { args.workdir.clone() };
-    (job.config.uid, job.config.gid) = (entrypoint.uid, entrypoint.gid);
-    (job.config.user, job.config.stop_signal) = (entrypoint.user, entrypoint.stop_signal);
-    (job.config.tty, job.config.stdin, job.config.disable_log) = (tty, true, true);
-    let status = host.client.status().await?;
+/// The job for `host`, with its volume created.
+async fn prepare(
+    args: &RunArgs,
+    (host, hosts): (&Host, &Hosts),
+    pull: impl PullImage,
+) -> anyhow::Result<Job> {
+    let (name, artifact) = match (&args.image, args.command.first()) {
+        (Some(name), _) => (name, image::by_name(name, (host, hosts), pull).await?),
+        (None, Some(path)) => (path, image::from_file(path).await?),
+        (None, None) => bail!("missing artifact file"),
+    };
+    let mut job = job::build(JobId::random(&host.id.parse()?), args, (name, &artifact))?;
     // Without discoverd, the host does not set this variable.
-    if status.discoverd.is_none() {
+    if host.client.status().await?.discoverd.is_none() {
+        if !args.service.is_empty() {
+            let message = format!("cannot register a service: host {} has no discoverd", host.id);
+            return Err(hinted(message, "run `flynn-host bootstrap --layer0`"));
+        }
         job.config.env.insert("DISCOVERD".to_owned(), "none".to_owned());
-    }
-    if args.hostnet {
-        job.config.host_network = true;
-        job.partition = "system".to_owned();
     }
     if let Some(target) = &args.volume {
         let volume = host.client.create_volume("default", &VolumeInfo::default()).await?;
@@ -325,66 +338,4 @@ async fn job(args: &RunArgs, host: &Host, tty: bool) -> anyhow::Result<Job> {
         job.config.volumes.push(binding);
     }
     Ok(job)
-}
-
-/// The image's name and artifact, and the command.
-async fn image<'a>(
-    args: &'a RunArgs,
-    host: &Host,
-) -> anyhow::Result<(&'a str, Artifact, &'a [String])> {
-    if let Some(name) = &args.image {
-        let mut images: BTreeMap<String, serde_json::Value> = host.client.images().await?;
-        let artifact =
-            images.remove(name).ok_or_else(|| anyhow!("no image {name:?} on host {}", host.id))?;
-        let artifact = serde_json::from_value(artifact);
-        let artifact =
-            artifact.with_context(|| format!("image {name:?} has no usable manifest"))?;
-        return Ok((name, artifact, &args.command));
-    }
-    let (path, command) = args.command.split_first().context("missing artifact file")?;
-    let text = if path == "-" {
-        let mut text = String::new();
-        tokio::io::stdin().read_to_string(&mut text).await?;
-        text
-    } else {
-        tokio::fs::read_to_string(PathBuf::from(path))
-            .await
-            .with_context(|| format!("cannot read {path}"))?
-    };
-    let artifact =
-        serde_json::from_str(&text).with_context(|| format!("invalid artifact in {path}"))?;
-    Ok((path, artifact, command))
-}
-
-fn mountspec(artifact: &Artifact, layer: &Layer) -> Mountspec {
-    Mountspec {
-        kind: "squashfs".to_owned(),
-        id: layer.id.to_string(),
-        url: artifact.layer_url_template.replace("{id}", layer.id.as_str()),
-        size: i64::try_from(layer.length).unwrap_or(i64::MAX),
-        hashes: layer.hashes.clone().into(),
-        meta: BTreeMap::new(),
-    }
-}
-
-/// `memory=512MB,cpu=500`.
-fn limits(text: &str) -> anyhow::Result<Resources> {
-    let mut resources = Resources::default();
-    for item in text.split(',').filter(|item| !item.is_empty()) {
-        let (name, value) = item
-            .split_once('=')
-            .with_context(|| format!("invalid limit {item:?}: expected RESOURCE=VALUE"))?;
-        let (kind, amount) = match name {
-            "memory" => (ResourceKind::Memory, value.parse::<kit_units::Bytes>()?.0),
-            "temp_disk" => (ResourceKind::TempDisk, value.parse::<kit_units::Bytes>()?.0),
-            "cpu" => (ResourceKind::Cpu, value.parse()?),
-            "max_fd" => (ResourceKind::MaxFd, value.parse()?),
-            other => {
-                bail!("unknown resource {other:?}: expected memory, cpu, temp_disk or max_fd")
-            }
-        };
-        let amount = Some(i64::try_from(amount)?);
-        resources.set(kind, amount, amount);
-    }
-    Ok(resources)
 }

@@ -48,13 +48,19 @@ pub(crate) enum Component {
     Logaggregator,
     /// The container image registry
     Registry,
+    /// The web interface
+    Dashboard,
 }
 
 /// Starts the chosen component below `tasks`.
 pub(crate) async fn start(component: Component, tasks: &Tasks) -> anyhow::Result<()> {
     let running = match component {
         Component::Controller => {
-            let config = controller::Config::from_env(variable)?;
+            let mut config = controller::Config::from_env(variable)?;
+            config.doctor = Some(controller::Doctor {
+                hosts: || Box::pin(operator::cluster_hosts()),
+                diagnose: || Box::pin(operator::diagnose_cluster()),
+            });
             controller::start(config, tasks).await.context("cannot start the controller")?
         }
         Component::Worker => {
@@ -77,6 +83,7 @@ pub(crate) async fn start(component: Component, tasks: &Tasks) -> anyhow::Result
             let config = registry::Config::from_env(variable)?;
             registry::start(config, tasks).await.context("cannot start the registry")?
         }
+        Component::Dashboard => dashboard(tasks).await.context("cannot start the dashboard")?,
     };
     tracing::info!(?component, addrs = ?running.addrs, "started");
     Ok(())
@@ -85,6 +92,16 @@ pub(crate) async fn start(component: Component, tasks: &Tasks) -> anyhow::Result
 async fn blobstore(tasks: &Tasks) -> anyhow::Result<Running> {
     let config = blobstore::Config::from_env(variable)?;
     Ok(blobstore::start(config, Arc::new(SystemClock::start()), tasks).await?)
+}
+
+async fn dashboard(tasks: &Tasks) -> anyhow::Result<Running> {
+    // Hosts set this variable for system jobs, and older schedulers start every system app's jobs as such.
+    anyhow::ensure!(
+        variable(host_api::HOST_API_VARIABLE).is_none(),
+        "refusing to run with the rights of a system job: update the scheduler with `flynn-host update`, \
+         or turn the dashboard off with `flynn -a dashboard scale web=0`"
+    );
+    Ok(dashboard::start(dashboard::Config::from_env(variable)?, tasks).await?)
 }
 
 const CONTROLLER: &str = "http://controller.discoverd";

@@ -1,5 +1,5 @@
 //! The binary for components that can restart without interrupting apps: controller, scheduler, blobstore, gitreceive,
-//! registry, log aggregator, builder and file transfers. Each is a library. When invoked as `pre-receive` or
+//! registry, log aggregator, dashboard, builder and file transfers. Each is a library. When invoked as `pre-receive` or
 //! `flynn-receiver`, it runs gitreceive's hook or receiver.
 
 mod builder_job;
@@ -11,12 +11,21 @@ use std::time::Duration;
 use clap::Parser as _;
 use component::{Component, Program};
 use kit_tasks::Tasks;
+use tokio::runtime::Builder;
 
 /// How long components may take to shut down.
 const GRACE: Duration = Duration::from_secs(20);
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<()> {
+    // The dashboard mostly waits for the controller, and each thread would cost memory.
+    let mut runtime = match std::env::args_os().nth(1) {
+        Some(command) if command == "dashboard" => Builder::new_current_thread(),
+        Some(_) | None => Builder::new_multi_thread(),
+    };
+    runtime.enable_all().build()?.block_on(dispatch())
+}
+
+async fn dispatch() -> anyhow::Result<()> {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     if let Some(role) = gitreceive::role(&name.to_string_lossy()) {

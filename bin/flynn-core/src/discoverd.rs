@@ -5,7 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use discoverd::{ClusterDomain, Config, DnsConfig};
+use discoverd::{ClusterDomain, Config, DnsConfig, EtcdConfig};
+use discoverd_api::{STORE_CLUSTER_VARIABLE, STORE_VARIABLE};
+use kit_etcd::{Credentials, Settings};
 
 /// The flags of `flynn-core discoverd`. In a job, some come from environment variables.
 #[derive(Debug, Args)]
@@ -19,6 +21,15 @@ pub(crate) struct Arguments {
     /// The first voters, including this server: a comma-separated list of HOST:PORT.
     #[arg(long, env = "DISCOVERD_PEERS", value_delimiter = ',')]
     peers: Vec<String>,
+    /// Keep the log in etcd, in place of the embedded Raft:
+    /// etcd://[USER@]HOST[:PORT][,HOST[:PORT]...]/PREFIX. The password is read from
+    /// DISCOVERD_STORE_PASSWORD. For TLS, set DISCOVERD_STORE_CA, and optionally DISCOVERD_STORE_CERT
+    /// and DISCOVERD_STORE_KEY, to PEM texts.
+    #[arg(long, env = STORE_VARIABLE, value_name = "URL")]
+    store: Option<String>,
+    /// With --store: a text that all servers of this cluster share, and no other cluster has.
+    #[arg(long, env = STORE_CLUSTER_VARIABLE, value_name = "ID")]
+    store_cluster: Option<String>,
     /// Addresses for HTTP and for the other servers: a comma-separated list. :PORT means all
     /// addresses of this machine. The default is port 1111 of all addresses, and in a job port 1111
     /// of loopback and of --host, because the host listens on its bridge.
@@ -71,9 +82,22 @@ impl Arguments {
             domain: self.cluster_domain()?,
             peers: self.peers.iter().filter(|peer| !peer.is_empty()).cloned().collect(),
             notify: self.notify_url(),
+            etcd: self.etcd()?,
             job_id: self.job_id,
             ..Config::new(self.data_dir, first, &self.host)
         })
+    }
+
+    fn etcd(&self) -> anyhow::Result<Option<EtcdConfig>> {
+        let url = self.store.as_deref().filter(|url| !url.is_empty());
+        let (url, cluster) = match (url, self.store_cluster.as_deref().filter(|id| !id.is_empty()))
+        {
+            (Some(url), Some(cluster)) => (url, cluster),
+            (None, None) => return Ok(None),
+            _ => anyhow::bail!("--store and --store-cluster must be given together"),
+        };
+        let credentials = Credentials::from_env(STORE_VARIABLE, |name| std::env::var(name).ok());
+        Ok(Some(EtcdConfig::new(Settings::new(url, &credentials)?, cluster)))
     }
 
     fn listen_addrs(&self) -> Vec<String> {
@@ -171,6 +195,15 @@ mod tests {
         let listen: Vec<_> = config.listen.iter().map(ToString::to_string).collect();
         assert_eq!(listen, ["192.0.2.1:1111", "127.0.0.1:1111"]);
         assert_eq!(config.notify.as_deref(), Some("http://192.0.2.1:1113/host/discoverd"));
+    }
+
+    #[test]
+    fn the_store_is_raft_unless_etcd_and_a_cluster_id_are_given() {
+        const URL: &str = "etcd://192.0.2.21,192.0.2.22:2380/flynn";
+        assert!(config(&[]).unwrap().etcd.is_none());
+        let etcd = config(&["--store", URL, "--store-cluster", "a"]).unwrap().etcd.unwrap();
+        assert_eq!((etcd.settings.to_string().as_str(), etcd.cluster.as_str()), (URL, "a"));
+        assert!(config(&["--store", URL]).unwrap_err().to_string().contains("--store-cluster"));
     }
 
     #[test]

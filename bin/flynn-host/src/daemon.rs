@@ -124,6 +124,7 @@ async fn serve(
     let launcher = Arc::new(host::ExecLauncher { init_binary: config.init_binary.clone() });
     let clock = Arc::new(kit_clock::SystemClock::start());
     let deps = host::Deps { network, launcher, clock, tasks, form };
+    let data_dir = config.data_dir.clone();
     let daemon = host::start(config, deps).await?;
     if force {
         daemon.stop_jobs().await;
@@ -131,7 +132,13 @@ async fn serve(
     // After SIGTERM, jobs keep running and the next daemon adopts them. Ctrl-C stops them too.
     tokio::select! {
         never = installer::report_alive() => match never {},
-        received = terminate() => received?,
+        never = installer::join::keep_growing(&data_dir) => match never {},
+        received = terminate() => {
+            received?;
+            if daemon.holds_floating_ip() && installer::machine_is_stopping().await {
+                daemon.release_floating_ip().await;
+            }
+        }
         received = tokio::signal::ctrl_c() => {
             received?;
             daemon.shut_down().await;
@@ -183,6 +190,13 @@ pub(crate) fn configured_hosts() -> Vec<Ipv4Addr> {
     let matches = file.and_then(|file| command.try_get_matches_from(file.args).ok());
     let args = matches.and_then(|matches| DaemonArgs::from_arg_matches(&matches).ok());
     args.map(|args| args.peer_ips.into_iter().chain(args.external_ip).collect()).unwrap_or_default()
+}
+
+/// The ID that a daemon with these arguments would have.
+pub(crate) fn identify(args: &[String]) -> anyhow::Result<HostId> {
+    let command = DaemonArgs::augment_args(clap::Command::new("daemon")).no_binary_name(true);
+    let matches = command.try_get_matches_from(args).context("invalid arguments for the daemon")?;
+    host_id(&DaemonArgs::from_arg_matches(&matches)?)
 }
 
 fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {

@@ -1,13 +1,16 @@
 //! `flynn-host image`: manages this host's image store, also while the daemon is running.
 
 mod built;
+mod pull;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use host_image::{Form, Image, Images, LayerStore, import};
 use kit_terminal::Table;
-use operator::stdout;
+use operator::{hinted, is_container_image, stdout};
+
+pub(crate) use self::pull::pull;
 
 /// The default host API URL in an image's artifact.
 pub(crate) const LOCAL_URL: &str = "http://127.0.0.1:1113";
@@ -39,6 +42,16 @@ enum ImageCommand {
         /// Directory with one .json file per image, for example /usr/share/flynn/images.
         dir: PathBuf,
     },
+    /// Store a container image, or its new version, for `flynn-host run`.
+    Pull {
+        /// NAME:TAG in a registry, docker-archive:FILE, oci-archive:FILE or oci:DIRECTORY.
+        reference: String,
+    },
+    /// Remove a container image. Its layers are deleted when they are unused and the disk is nearly full.
+    Remove {
+        /// Image name.
+        name: String,
+    },
     /// List images.
     List,
 }
@@ -58,6 +71,24 @@ pub(crate) async fn run(args: ImageArgs) -> anyhow::Result<()> {
             images.put(image)?;
         }
         ImageCommand::ImportAll { dir } => import_all(&args.data_dir, &dir, &args.url).await?,
+        ImageCommand::Pull { reference } => {
+            // Without a tag, `postgres` would replace the system image.
+            let tag = if is_container_image(&reference) { "" } else { ":latest" };
+            let name = format!("{reference}{tag}");
+            pull(&args.data_dir, &name).await?;
+            stdout(&format!("pulled {name}\n"));
+        }
+        ImageCommand::Remove { name } => {
+            if !is_container_image(&name) || images.get(&name)?.is_none() {
+                let message = format!("no container image {name:?} on this host");
+                return Err(hinted(
+                    message,
+                    "`flynn-host image list` shows the names, with their tags",
+                ));
+            }
+            images.remove(&name)?;
+            stdout(&format!("removed {name}\n"));
+        }
         ImageCommand::List => {
             let mut table = Table::with_header(&["NAME", "ID"]);
             for image in images.all()? {

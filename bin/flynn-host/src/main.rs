@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use installer::{admin_cli, init, install, start, update, watch};
+use installer::{admin_cli, init, install, join, start, update, watch};
 use operator::{Target, stdout};
 
 /// The package version, or the crate version in builds without a package.
@@ -37,6 +37,8 @@ struct Cli {
 enum Command {
     /// Install Flynn on this machine: check prerequisites, start the daemon at boot and bootstrap the platform.
     Install(install::InstallArgs),
+    /// Add this machine to a cluster, with a token from `flynn-host join-token`.
+    Join(join::JoinArgs),
     /// Update the hosts and the platform, one host and one component at a time.
     Update(update::UpdateArgs),
     /// Write the daemon's configuration file.
@@ -51,7 +53,7 @@ enum Command {
     Operator(operator::Command),
     /// Run a flynn command as a cluster admin, without the cluster key or a login.
     Cli(admin_cli::CliArgs),
-    /// Import or list this host's images.
+    /// Import, pull, list or remove this host's images.
     Image(image::ImageArgs),
     /// Show this host's disk usage.
     Disk(disk::DiskArgs),
@@ -105,14 +107,21 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Daemon(_) => {}
         Command::Operator(command) => {
             let configured_hosts = daemon::configured_hosts();
-            return operator::run(command, &Target { host_url: cli.host_url, configured_hosts })
-                .await;
+            return operator::run(
+                command,
+                &Target { host_url: cli.host_url, configured_hosts },
+                image::pull,
+            )
+            .await;
         }
         Command::Cli(args) => {
             let target = Target { host_url: cli.host_url, ..Target::default() };
             return admin_cli::run(args, &target).await;
         }
         Command::Install(args) => install::run(args, import_images, find_conflicts).await?,
+        Command::Join(args) => {
+            join::run(args, VERSION, daemon::identify, import_images, find_conflicts).await?;
+        }
         Command::Update(args) => update::run(args, import_images).await?,
         Command::Init(args) => init::run(&args)?,
         Command::Watch(args) => return watch::run(args).await,

@@ -2,6 +2,7 @@
 //! already exist are left unchanged.
 
 pub(super) mod baseline;
+mod dashboard;
 mod engines;
 mod in_place;
 pub(crate) mod keys;
@@ -11,7 +12,10 @@ mod update;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use controller_api::{Client, Formation, JobState, META_SYSTEM_IMAGE, Provider, Resource};
+use controller_api::{
+    Client, Formation, JobState, META_SYSTEM_IMAGE, Provider, Resource, RouteKind, SSH_PORT,
+    SSH_SERVICE,
+};
 use kit_http::{ClientError, ErrorCode};
 use kit_ids::ProviderId;
 use router_api::Route;
@@ -86,7 +90,13 @@ pub(super) async fn add_provider(
 }
 
 pub(super) async fn add_route(spec: &RouteSpec, context: &Context<'_>) -> Result<(), ActionError> {
-    let plan: Plan = context.record.data(spec.app)?.ok_or(ActionError::NotRun(spec.app))?;
+    let plan: Plan = match context.record.data(spec.app)? {
+        Some(plan) => plan,
+        None if spec.is_optional => {
+            return Err(ActionError::Skipped(format!("there is no system app {}", spec.app)));
+        }
+        None => return Err(ActionError::NotRun(spec.app)),
+    };
     let client = client(context).await?;
     let domain = context.resolve(&spec.domain)?;
     if spec.is_optional && is_routed(&domain, &client).await? {
@@ -96,6 +106,23 @@ pub(super) async fn add_route(spec: &RouteSpec, context: &Context<'_>) -> Result
     route.drain_backends = spec.drain_backends;
     let created = client.create_route(&plan.app.name, &route).await;
     ignore_exists(created).map_err(call(format!("adding the route of {domain}")))
+}
+
+/// If a process on a host has the port, that host's router keeps trying to listen, and nothing else is affected.
+pub(super) async fn add_ssh_route(context: &Context<'_>) -> Result<(), ActionError> {
+    let client = client(context).await?;
+    if is_ssh_routed(&client).await? {
+        return Ok(());
+    }
+    let created = client.create_route("gitreceive", &Route::tcp(SSH_PORT, SSH_SERVICE)).await;
+    ignore_exists(created).map_err(call("adding the route of git over SSH"))
+}
+
+/// Whether the SSH server has a route on any port, or an app has its usual port.
+async fn is_ssh_routed(client: &Client) -> Result<bool, ActionError> {
+    let routes = client.routes().await.map_err(call("listing routes"))?;
+    let mut tcp = routes.iter().filter(|route| route.kind == RouteKind::Tcp);
+    Ok(tcp.any(|route| route.port == i64::from(SSH_PORT) || route.service == SSH_SERVICE))
 }
 
 /// Whether any app has a route for the domain.

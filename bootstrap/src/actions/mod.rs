@@ -17,6 +17,7 @@ use kit_http::ClientError;
 pub(crate) use self::controller::{
     Change, keys, name_conflict, read_platform, recover, recover_local, refresh, require_images,
 };
+pub(crate) use self::run_app::layer0;
 use crate::cluster::Host;
 use crate::options::Options;
 use crate::record::{Record, RecordError};
@@ -63,6 +64,16 @@ pub enum ActionError {
         "the platform's bootstrap is incomplete: run it again on the host where it was started"
     )]
     BootstrapIncomplete,
+    #[error(
+        "these hosts run the platform, or its bootstrap has begun: --layer0 is for new hosts and for clusters that it created"
+    )]
+    HasPlatform,
+    #[error(
+        "layer 0 is running with another value of {0}, which cannot be changed: omit the setting"
+    )]
+    Layer0Setting(&'static str),
+    #[error("these hosts run layer 0 already: restore the backup on empty hosts")]
+    RestoreOnLayer0,
     #[error("no controller is running on the hosts that respond: run `flynn-host doctor`")]
     NoController,
     #[error(
@@ -138,6 +149,7 @@ pub(crate) async fn perform(
         Action::ScaleApp { app, counts } => controller::scale_app(app, counts, &context).await?,
         Action::AddProvider { name, url } => controller::add_provider(name, url, &context).await?,
         Action::AddRoute(spec) => controller::add_route(spec, &context).await?,
+        Action::AddSshRoute => controller::add_ssh_route(&context).await?,
         Action::CreateArtifact { image } => {
             controller::create_artifact(image, &mut context).await?
         }

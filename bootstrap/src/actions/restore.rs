@@ -21,6 +21,7 @@ use crate::backup::{OldPlatform, RESTORE, RESTORE_RESOURCES, ResourceRestore};
 use crate::cluster::Host;
 
 const BLOBS: &str = include_str!("restore/blobs.sh");
+const BUCKET: &str = include_str!("restore/bucket.sh");
 const CONTROLLER: &str = include_str!("restore/controller.sh");
 const RECORDS: &str = include_str!("restore/controller.sql");
 const CHUNK_SIZE: usize = 64 << 10;
@@ -42,6 +43,10 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let records = records(&images(context.hosts).await?);
     let contents = backup.stream("blobs.pgcopy")?;
     let mut problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
+    match backup.stream("bucket-blobs.pgcopy") {
+        Err(kit_backup::BackupError::Missing(_)) => {}
+        rows => drop(psql(&plan, &[BUCKET, "bucket", &blobs], rows?, context).await?),
+    }
     psql(&plan, &[BLOBS, "blobs", &blobs], contents, context).await?;
     let volumes = match volumes::restore(backup, context.hosts).await? {
         Some(volumes) => volumes,

@@ -3,6 +3,8 @@
 //! The plan (ids, environment with secrets, hosts, volumes) is on disk before any host is called, so an interrupted run
 //! finds its jobs instead of starting duplicates. Later steps register the app with the controller from the same plan.
 
+pub(crate) mod layer0;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use discoverd_api::{Client, Servers};
 use tokio::time::Instant;
 
 use super::{ActionError, Context};
 use crate::cluster::Host;
+use crate::coordination::DISCOVERD_PORT;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The service every host daemon registers in.
 pub(super) const SERVICE: &str = "flynn-host";
 
@@ -16,12 +19,14 @@ pub(super) async fn wait(context: &Context<'_>) -> Result<(), ActionError> {
     let limit = context.options.timeout;
     let deadline = Instant::now() + limit;
     loop {
-        let missing = missing(context).await;
+        let mut missing = missing(context).await;
         if missing.is_empty() {
             return Ok(());
         }
         if Instant::now() + POLL_INTERVAL >= deadline {
             let what = format!("{} hosts to join the cluster", context.hosts.len());
+            let problems = context.hosts.iter().map(store_problem);
+            missing.extend(futures_util::future::join_all(problems).await.into_iter().flatten());
             let last = missing.join("; ");
             return Err(ActionError::TimedOut { what, seconds: limit.as_secs(), last });
         }
@@ -58,4 +63,11 @@ async fn host_problem(host: &Host, registered: bool) -> Option<String> {
     } else {
         None
     }
+}
+
+/// Why the host's discoverd cannot use etcd, if that is its store.
+async fn store_problem(host: &Host) -> Option<String> {
+    let server = Client::new(&Servers::parse(&format!("{}:{DISCOVERD_PORT}", host.ip))).ok()?;
+    let store = tokio::time::timeout(STORE_TIMEOUT, server.external_store()).await.ok()?.ok()??;
+    Some(format!("on host {}, {}", host.id, store.problem?.message))
 }

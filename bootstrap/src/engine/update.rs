@@ -4,6 +4,7 @@
 use kit_diagnostics::with_causes;
 
 use super::{BootstrapError, emit, run_step};
+use crate::actions::layer0::{self, Mode};
 use crate::actions::{self, ActionError, Change, Context, keys};
 use crate::cluster::Host;
 use crate::coordination::{self, Members};
@@ -33,7 +34,7 @@ pub struct Updated {
     pub changed: Vec<String>,
     /// Components left on their old release, with the reason.
     pub kept: Vec<(String, String)>,
-    /// Why a database engine was not added.
+    /// Why a database engine or the dashboard was not added.
     pub skipped: Vec<String>,
     /// Addresses of hosts that did not respond.
     pub offline: Vec<String>,
@@ -47,6 +48,11 @@ pub async fn update(
     mode: UpdateMode,
     sink: &mut dyn Sink,
 ) -> Result<Updated, BootstrapError> {
+    let mut options = options.clone();
+    if options.replace_store {
+        Box::pin(crate::store::prepare_replacement(&mut options)).await?;
+    }
+    let options = &options;
     let mut record = Record::open(&options.data_dir)?;
     let members = Members::find(options).await?;
     let (hosts, offline) = (&members.online[..], members.offline.clone());
@@ -56,6 +62,10 @@ pub async fn update(
             return Err(failed(ActionError::BootstrapIncomplete));
         }
         if keys::running_key(hosts).await.map_err(failed)?.is_none() {
+            if layer0::is_alone(hosts).await.map_err(failed)? {
+                let changed = Box::pin(update_layer0(&members, options, record, mode, sink));
+                return Ok(Updated { changed: changed.await?, offline, ..Updated::default() });
+            }
             if runs_platform_jobs(hosts).await.map_err(failed)? {
                 return Err(failed(ActionError::NoController));
             }
@@ -79,6 +89,33 @@ pub async fn update(
     let work = Box::pin(update_components(hosts, &options, record, mode, sink));
     let updated = members.exclusively(&options, work).await??;
     Ok(Updated { offline, ..updated })
+}
+
+/// Updates a cluster that runs only discoverd and the overlay, and returns those that changed.
+async fn update_layer0(
+    members: &Members,
+    options: &Options,
+    mut record: Record,
+    mode: UpdateMode,
+    sink: &mut dyn Sink,
+) -> Result<Vec<String>, BootstrapError> {
+    use super::layer0::reconcile;
+    let failed = |source| BootstrapError::Step { step: PREPARE, source };
+    let (hosts, record) = (&members.online[..], &mut record);
+    actions::require_images(&steps::layer0(), hosts).await.map_err(failed)?;
+    if mode == UpdateMode::Check {
+        return reconcile(hosts, Mode::Check, options, record, sink).await;
+    }
+    require_same_version(hosts).await.map_err(failed)?;
+    // The lock needs discoverd, which may be the job that an interrupted run has stopped.
+    let mut changed = Vec::new();
+    if !coordination::is_available(&hosts[..1]).await {
+        changed = reconcile(hosts, Mode::Join, options, record, sink).await?;
+    }
+    let work = reconcile(hosts, Mode::Update, options, record, sink);
+    let mut updated = members.exclusively(options, work).await??;
+    updated.retain(|name| !changed.contains(name));
+    Ok([changed, updated].concat())
 }
 
 async fn runs_platform_jobs(hosts: &[Host]) -> Result<bool, ActionError> {
@@ -130,9 +167,12 @@ async fn update_components(
     options.env.extend(settings);
     let options = &options;
     run_wait_steps(all.iter(), hosts, options, &mut record).await?;
-    // A problem with a database of apps must not keep the platform on its old version.
-    let engines = crate::engines::steps();
-    all.sort_by_key(|step| (engines.iter().any(|it| it.id == step.id), LAST.contains(&step.id)));
+    if options.replace_store {
+        all.retain(|step| step.id == "discoverd");
+    }
+    // A problem with the dashboard or a database of apps must not keep the platform on its old version.
+    let optional = [crate::dashboard::steps(), crate::engines::steps()].concat();
+    all.sort_by_key(|step| (optional.iter().any(|it| it.id == step.id), LAST.contains(&step.id)));
     if has_new_keys {
         move_before(&mut all, "blobstore", "controller");
     }
@@ -141,12 +181,17 @@ async fn update_components(
     // Once their callers have the new keys, these components drop the former ones.
     let verifiers = all.iter().filter(|step| keys::VERIFIERS.contains(&step.id));
     let verifiers = verifiers.filter(|_| mode == UpdateMode::Apply);
+    let mut skipped_apps = Vec::new();
     for step in all.iter().chain(verifiers) {
+        if matches!(&step.action, Action::AddRoute(route) if skipped_apps.contains(&route.app)) {
+            continue;
+        }
         if let Action::DeployApp(spec) = &step.action {
             let context =
                 Context { step: step.id, hosts, options, record: &mut record, backup: None };
             if let Some(reason) = actions::name_conflict(spec, &context).await.map_err(failed)? {
                 updated.skipped.push(reason);
+                skipped_apps.push(step.id);
                 continue;
             }
         }

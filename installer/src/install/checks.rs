@@ -12,7 +12,19 @@ const FUNCTIONS: &str = include_str!("../../../script/preflight.sh");
 
 /// Fails with the first unmet prerequisite and its remedy.
 pub(super) async fn run(settings: &Settings, data_dir: &Path) -> anyhow::Result<()> {
-    let script = format!("set -euo pipefail\n{FUNCTIONS}\ncheck_options\ncheck_machine\n");
+    run_script("check_options\ncheck_machine", settings, data_dir).await
+}
+
+/// The same for a new host of a cluster, whose router has these HTTP and HTTPS ports.
+pub(crate) async fn check_joining_machine(data_dir: &Path, ports: [u16; 2]) -> anyhow::Result<()> {
+    let mut settings = Settings::load(data_dir)?;
+    settings.http_port.replace_with(Some(ports[0].to_string()));
+    settings.https_port.replace_with(Some(ports[1].to_string()));
+    run_script("fixed_ports=yes\ncheck_machine", &settings, data_dir).await
+}
+
+async fn run_script(checks: &str, settings: &Settings, data_dir: &Path) -> anyhow::Result<()> {
+    let script = format!("set -euo pipefail\n{FUNCTIONS}\n{checks}\n");
     let done = Command::new("bash")
         .args(["-c", &script])
         .env("domain", settings.domain.to_string())

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::io;
+use std::net::{AddrParseError, Ipv4Addr};
 use std::path::Path;
 
 use anyhow::Context as _;
 
 const FILE: &str = "up.conf";
+const PEER_IPS: &str = "peer-ips";
 
 /// The installation settings, with defaults applied.
 #[derive(Clone, Debug)]
@@ -23,7 +25,7 @@ pub(super) struct Settings {
     pub(super) email: Choice,
     /// Whether there is no platform yet.
     pub(super) is_new: bool,
-    /// Settings that only `script/up` uses.
+    /// Settings that only `script/up` or a cluster of several hosts has.
     others: BTreeMap<String, String>,
 }
 
@@ -80,6 +82,21 @@ impl Settings {
             is_new,
             others,
         }
+    }
+
+    /// The cluster's initial hosts; empty if it began with one.
+    pub(super) fn peer_ips(&self) -> Result<Vec<Ipv4Addr>, AddrParseError> {
+        self.others
+            .get(PEER_IPS)
+            .into_iter()
+            .flat_map(|list| list.split(','))
+            .map(str::parse)
+            .collect()
+    }
+
+    pub(super) fn set_peer_ips(&mut self, ips: &[Ipv4Addr]) {
+        let ips: Vec<_> = ips.iter().map(ToString::to_string).collect();
+        self.others.insert(PEER_IPS.to_owned(), ips.join(","));
     }
 
     /// Saves the settings for later runs.

@@ -1,54 +1,20 @@
 //! A finding: what is wrong, why it matters, and which command helps.
 
-use serde::Serialize;
+use controller_api::Remedy;
+pub(crate) use controller_api::Severity;
 
 /// One thing that is wrong.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     /// The machine-readable kind of finding.
     pub(crate) code: &'static str,
     pub(crate) severity: Severity,
     /// The affected host, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) host: Option<String>,
     pub(crate) seen: String,
     pub(crate) why: &'static str,
     /// What to do, the most likely remedy first.
-    pub(crate) next: Vec<Step>,
-}
-
-/// The severity of a finding; the worst one is the smallest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
-    /// Something is not working.
-    Critical,
-    /// Redundancy or capacity is reduced, or about to be.
-    Warning,
-    /// No immediate action is needed.
-    Note,
-}
-
-/// A command that may fix the problem.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Step {
-    /// The condition under which it applies, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) when: Option<&'static str>,
-    /// The host to run it on, if that matters.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) on: Option<String>,
-    pub(crate) command: String,
-}
-
-impl Severity {
-    pub(crate) fn word(self) -> &'static str {
-        match self {
-            Self::Critical => "CRITICAL",
-            Self::Warning => "WARNING",
-            Self::Note => "NOTE",
-        }
-    }
+    pub(crate) next: Vec<Remedy>,
 }
 
 impl Finding {
@@ -92,26 +58,18 @@ impl Finding {
     }
 
     fn step(mut self, when: Option<&'static str>, on: Option<String>, command: String) -> Self {
-        self.next.push(Step { when, on, command });
+        self.next.push(Remedy { when: when.map(str::to_owned), on, command });
         self
+    }
+
+    pub(crate) fn to_wire(&self) -> controller_api::Finding {
+        let Self { code, severity, host, seen, why, next } = self.clone();
+        controller_api::Finding { code: code.into(), severity, host, seen, why: why.into(), next }
     }
 }
 
 pub(crate) fn text(findings: &[Finding]) -> String {
-    findings.iter().map(paragraph).collect()
-}
-
-fn paragraph(finding: &Finding) -> String {
-    let host = finding.host.as_ref().map(|host| format!("{host}: ")).unwrap_or_default();
-    let mut text = format!("{:<8}  {host}{}\n", finding.severity.word(), finding.seen);
-    text.push_str(&format!("{:8}  why   {}\n", "", finding.why));
-    for (index, step) in finding.next.iter().enumerate() {
-        let word = if index == 0 { "next" } else { "or" };
-        let when = step.when.map(|when| format!("{when}: ")).unwrap_or_default();
-        let on = step.on.as_ref().map(|host| format!("on {host}: ")).unwrap_or_default();
-        text.push_str(&format!("{:8}  {word:<5} {when}{on}{}\n", "", step.command));
-    }
-    text
+    findings.iter().map(|finding| finding.to_wire().to_string()).collect()
 }
 
 #[cfg(test)]
@@ -131,7 +89,7 @@ mod tests {
              next  on host2: flynn-host start\n          or    gone for good: flynn-host forget \
              192.0.2.2\n"
         );
-        let json = serde_json::to_value(&finding).unwrap();
+        let json = serde_json::to_value(finding.to_wire()).unwrap();
         assert_eq!(json["severity"], "warning");
         assert_eq!(json["next"][1]["when"], "gone for good");
         assert!(json["next"][1].get("on").is_none());

@@ -5,6 +5,7 @@
 
 mod finding;
 mod gather;
+mod remote;
 mod report;
 mod rules;
 
@@ -13,10 +14,11 @@ use std::net::Ipv4Addr;
 use std::process::ExitCode;
 
 use clap::Args;
-use discoverd_api::Servers;
+use discoverd_api::{Servers, StoreProblemKind};
 use serde_json::json;
 
 use self::finding::{Finding, Severity};
+pub use self::remote::{cluster_hosts, diagnose_cluster};
 use self::report::ClusterReport;
 use self::rules::{Quorum, quorum};
 use crate::{Target, stdout};
@@ -77,6 +79,9 @@ pub(crate) async fn examine(target: &Target, peer_ips: &[Ipv4Addr]) -> Diagnosis
 /// The process types that run on every host, by app; None when the controller does not respond.
 pub(crate) async fn on_every_host(target: &Target) -> Option<BTreeSet<(String, String)>> {
     let Diagnosis { report, .. } = examine(target, &[]).await;
+    if report.is_layer0() {
+        return Some(["discoverd", "flannel"].map(|app| (app.to_owned(), "app".to_owned())).into());
+    }
     let types = report.platform.desired?.into_iter().filter(|desired| desired.on_every_host);
     let mut found = BTreeSet::new();
     for desired in types {
@@ -119,6 +124,18 @@ impl Diagnosis {
         Some(LostQuorum { survivors, silent })
     }
 
+    pub(crate) fn uses_etcd(&self) -> bool {
+        rules::store::stores(&self.report).next().is_some()
+    }
+
+    /// The server with the newest data, if discoverd has no leader because etcd has lost data.
+    pub(crate) fn newest_copy(&self) -> Option<Ipv4Addr> {
+        let Quorum::Leaderless { .. } = quorum(&self.report) else { return None };
+        let (ip, store) =
+            rules::store::stores(&self.report).max_by_key(|(_, store)| store.index)?;
+        (store.problem.as_ref()?.kind == StoreProblemKind::Lost).then_some(ip)
+    }
+
     /// The findings, then a summary.
     pub(crate) fn text(&self) -> String {
         format!("{}{}\n", finding::text(&self.findings), self.summary())
@@ -135,6 +152,9 @@ impl Diagnosis {
             (some, known) => format!("{some} of {known} hosts responding"),
         };
         let discoverd = match quorum(report) {
+            Quorum::Held { leader, .. } if self.uses_etcd() => {
+                format!("discoverd on etcd led by {}", report.name_of(leader))
+            }
             Quorum::Held { leader, voters } => {
                 let plural = if voters.len() == 1 { "" } else { "s" };
                 let leader = report.name_of(leader);
@@ -146,6 +166,7 @@ impl Diagnosis {
                 "discoverd without a leader".to_owned()
             }
         };
+        let hosts = if report.is_layer0() { format!("{hosts} with layer 0 only") } else { hosts };
         if self.is_healthy() {
             return format!("healthy: {hosts}, {discoverd}");
         }
@@ -157,7 +178,7 @@ impl Diagnosis {
         json!({
             "healthy": self.is_healthy(),
             "summary": self.summary(),
-            "findings": self.findings,
+            "findings": self.findings.iter().map(Finding::to_wire).collect::<Vec<_>>(),
         })
     }
 }

@@ -37,6 +37,11 @@ pub(crate) enum NoResponse {
 pub(crate) struct HostResponse {
     pub(crate) version: String,
     pub(crate) draining: bool,
+    /// Whether `bootstrap --layer0` started its discoverd.
+    pub(crate) has_layer0_mark: bool,
+    pub(crate) tags: BTreeMap<String, String>,
+    /// None for older daemons.
+    pub(crate) resources: Option<host_api::HostResources>,
     /// Its subnet for jobs, if it has one.
     pub(crate) subnet: Option<String>,
     pub(crate) jobs: Vec<JobReport>,
@@ -46,6 +51,8 @@ pub(crate) struct HostResponse {
     pub(crate) machine: Option<Machine>,
     /// Conflicts of its job network with other firewalls and routes.
     pub(crate) conflicts: Vec<host_api::NetworkConflict>,
+    /// None for older daemons.
+    pub(crate) floating_ip: Option<host_api::FloatingIpStatus>,
     /// The certificate that its router serves by default.
     pub(crate) cluster_certificate: Option<Validity>,
 }
@@ -143,6 +150,8 @@ pub(crate) struct ServerResponse {
     pub(crate) voters: BTreeSet<Ipv4Addr>,
     /// Servers that only receive the log; None for older servers, which do not report them.
     pub(crate) learners: Option<BTreeSet<Ipv4Addr>>,
+    /// With etcd, `voters` are only some of the servers, and none of them votes.
+    pub(crate) store: Option<discoverd_api::ExternalStore>,
 }
 
 /// The observed state of the platform above discoverd.
@@ -163,10 +172,29 @@ pub(crate) struct Platform {
     /// None when the controller did not respond.
     pub(crate) backups: Option<Backups>,
     pub(crate) app_databases: Vec<AppDatabase>,
+    pub(crate) failing_receivers: Vec<FailingReceiver>,
     /// The current names of renamed apps, by former name.
     pub(crate) renamed: BTreeMap<String, String>,
     /// The teams of apps, by app name.
     pub(crate) teams: BTreeMap<String, String>,
+}
+
+/// A drain or an alert channel whose last delivery failed.
+#[derive(Clone, Debug)]
+pub(crate) struct FailingReceiver {
+    pub(crate) kind: ReceiverKind,
+    pub(crate) id: String,
+    /// The app's name; None if it belongs to the cluster.
+    pub(crate) app: Option<String>,
+    /// The URL without its secrets.
+    pub(crate) url: String,
+    pub(crate) error: String,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReceiverKind {
+    Drain,
+    AlertChannel,
 }
 
 /// The servers of a database engine or of one resource.
@@ -193,6 +221,8 @@ pub(crate) struct Backups {
     pub(crate) excluded: Vec<String>,
     pub(crate) drill_error: Option<String>,
     pub(crate) continuous_problems: Vec<String>,
+    /// What is wrong with the blob store's buckets.
+    pub(crate) bucket_problems: Vec<String>,
 }
 
 /// The observed state of one component.
@@ -288,6 +318,21 @@ impl ClusterReport {
         let of_app = || jobs.iter().filter(|job| job.app == app);
         let active = of_app().find(|job| job.state == JobState::Active);
         active.or_else(|| of_app().min_by_key(|job| job.state.ended_ago()))
+    }
+
+    /// Whether the cluster is meant to run without the platform.
+    pub(crate) fn is_layer0(&self) -> bool {
+        let is_platform = |job: &JobReport| ["postgres", "controller"].contains(&job.app.as_str());
+        self.responding().any(|(_, response)| response.has_layer0_mark)
+            && !self.responding().any(|(_, response)| response.jobs.iter().any(is_platform))
+    }
+
+    /// The next step if a host has no job of discoverd or of the overlay.
+    pub(crate) fn next_without_job(&self, app: &str) -> String {
+        if self.is_layer0() {
+            return "flynn-host bootstrap --layer0".to_owned();
+        }
+        format!("flynn -a {app} ps")
     }
 
     /// The hosts with an active job of the app.

@@ -43,14 +43,17 @@ impl Baseline {
 }
 
 /// Whether the version determines a value. The others (secrets, domain, ports, hosts) are set once.
-pub(super) fn depends_on_version(value: &Value) -> bool {
+pub(in crate::actions) fn depends_on_version(value: &Value) -> bool {
     match value {
         Value::Text(_) => true,
         Value::Made { field, .. } => *field == "ID",
         Value::Joined(parts) => parts.iter().all(depends_on_version),
-        Value::Env(_) | Value::EnvOr(..) | Value::Peers(_) | Value::Singleton | Value::Domain => {
-            false
-        }
+        Value::Env(_)
+        | Value::EnvOr(..)
+        | Value::Peers(_)
+        | Value::Singleton
+        | Value::Domain
+        | Value::HttpsOrigin(_) => false,
     }
 }
 

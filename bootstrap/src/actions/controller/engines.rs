@@ -1,7 +1,9 @@
 //! What is special about the apps of database engines: their names may be taken, and resources may have apps of their
 //! own.
 
-use controller_api::{App, Artifact, Client, META_DATABASE_OF, META_PROVIDER, Provider};
+use controller_api::{
+    App, Artifact, Client, DASHBOARD_APP, META_DATABASE_OF, META_PROVIDER, Provider,
+};
 use kit_ids::ReleaseId;
 use tokio::time::Instant;
 
@@ -14,11 +16,14 @@ use crate::steps::AppSpec;
 /// With this many servers, one can be replaced without downtime.
 pub(super) const MIN_SERVERS: u32 = 3;
 
-/// Why an engine cannot be added: clusters of earlier versions may use its name for something else.
+/// Why an engine or the dashboard cannot be added: clusters of earlier versions may use its name for something else.
 pub(crate) async fn name_conflict(
     spec: &AppSpec,
     context: &Context<'_>,
 ) -> Result<Option<String>, ActionError> {
+    if spec.name == DASHBOARD_APP {
+        return super::dashboard::find_conflict(context).await;
+    }
     if spec.provider.is_none() {
         return Ok(None);
     }
@@ -44,8 +49,11 @@ fn conflict(spec: &AppSpec, apps: &[App], providers: &[Provider]) -> Option<Stri
     ))
 }
 
-/// Whether an app has an engine's name without being that engine.
+/// Whether an app has the name of an engine or of the dashboard without being that.
 pub(super) fn has_taken_name(spec: &AppSpec, app: &App) -> bool {
+    if spec.name == DASHBOARD_APP {
+        return app.name == spec.name && !app.is_confined();
+    }
     let is_engine = app.is_system() && app.meta.contains_key(META_PROVIDER);
     spec.provider.is_some() && app.name == spec.name && !is_engine
 }

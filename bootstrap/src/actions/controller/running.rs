@@ -11,6 +11,7 @@ use super::baseline::Baseline;
 use super::{client, engines, is_routed, keys};
 use crate::cluster::Host;
 use crate::platform::CLUSTER_KEY;
+use crate::record::Record;
 use crate::steps::{Action, AppSpec, Step};
 use crate::values::Value;
 
@@ -80,6 +81,7 @@ pub(crate) async fn read_platform(
         let text = if *step == CLUSTER_KEY { text.split(',').next().unwrap_or(text) } else { text };
         context.record.set_field(step, field, text)?;
     }
+    record_address(context.record, &settings)?;
     let providers = client.providers().await.map_err(reading())?;
     for step in steps {
         let is_done = match &step.action {
@@ -89,6 +91,7 @@ pub(crate) async fn read_platform(
                 results.keys().any(|(made_by, _)| *made_by == step.id)
             }
             Action::AddProvider { name, .. } => providers.iter().any(|known| known.name == *name),
+            Action::AddSshRoute => super::is_ssh_routed(&client).await?,
             Action::AddRoute(route) if route.is_optional => {
                 let mut options = context.options.clone();
                 options.env.extend(settings.clone());
@@ -105,9 +108,27 @@ pub(crate) async fn read_platform(
         };
         if is_done {
             context.record.finish(step.id)?;
+        } else if crate::dashboard::steps().iter().any(|own| own.id == step.id) {
+            // After a rollback, the controller allows deleting the dashboard's app and route.
+            context.record.forget(step.id)?;
         }
     }
     Ok(settings)
+}
+
+/// Records what clients need, because the certificate may have been replaced, or the domain migrated.
+fn record_address(
+    record: &mut Record,
+    settings: &BTreeMap<String, String>,
+) -> Result<(), ActionError> {
+    const STEP: &str = "controller-cert";
+    let pair = record.field(STEP, "Cert").zip(record.field(STEP, "PrivateKey"));
+    let identity = pair.and_then(|(cert, key)| kit_tls::Identity::from_pem(cert, key).ok());
+    if let Some((identity, domain)) = identity.zip(settings.get("CLUSTER_DOMAIN")) {
+        record.set_field(STEP, "Pin", &identity.pin().to_string())?;
+        record.set_field(STEP, "Domain", domain)?;
+    }
+    Ok(())
 }
 
 /// For a release of a version that stored no baseline: the plan in the local record, or else the app's first release.

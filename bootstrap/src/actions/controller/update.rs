@@ -69,6 +69,7 @@ pub(crate) async fn refresh(
         | Action::AddApp(_)
         | Action::ScaleApp { .. }
         | Action::AddProvider { .. }
+        | Action::AddSshRoute
         | Action::AddRoute(_) => Ok(Change::None),
     }
 }
@@ -125,6 +126,9 @@ async fn refresh_app(
     let mut next = current.clone();
     change_env(&mut next.env, &plan.release.env, &env);
     next.env.extend(keys::next_lists(spec, &current.env, &client, context).await?);
+    if context.options.replace_store {
+        crate::store::replace(&mut next.env, context.options);
+    }
     change_processes(&mut next.processes, &plan.release.processes, &processes);
     if next == current && runs_image(&current, &artifact, &client).await? {
         if mode == UpdateMode::Apply {

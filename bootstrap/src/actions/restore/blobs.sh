@@ -6,3 +6,13 @@ run 'COPY file_chunks (file_id, at, data, written_at) FROM STDIN (FORMAT binary)
 # A backup leaves out files that can be recreated.
 run "DELETE FROM files WHERE backend = 'postgres' AND size > 0
   AND NOT EXISTS (SELECT 1 FROM file_chunks WHERE file_chunks.file_id = files.file_id)"
+# The restored cluster keeps everything in its database, and never changes the original's bucket. It reads only those
+# files from there that the backup lacks. Backups of earlier versions have no such tables.
+run "DO \$\$ BEGIN IF to_regclass('buckets') IS NOT NULL THEN
+  UPDATE files SET backend = 'postgres', object_id = NULL WHERE backend = 's3'
+    AND size = (SELECT coalesce(sum(octet_length(data)), 0) FROM file_chunks WHERE file_chunks.file_id = files.file_id);
+  DELETE FROM files WHERE object_id IS NOT NULL AND (deleted_at IS NOT NULL OR name LIKE '%-cache.tgz');
+  DELETE FROM objects WHERE NOT EXISTS (SELECT 1 FROM files WHERE files.object_id = objects.object_id);
+  DELETE FROM buckets WHERE NOT EXISTS (SELECT 1 FROM objects WHERE objects.bucket_id = buckets.bucket_id);
+  UPDATE buckets SET is_target = false, is_foreign = true;
+END IF; END \$\$"

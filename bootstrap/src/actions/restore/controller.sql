@@ -5,6 +5,25 @@ UPDATE jobs SET state = 'down' WHERE state NOT IN ('down', 'crashed', 'failed');
 DELETE FROM events WHERE object_type = 'cluster_backup' AND data ->> 'status' = 'running';
 UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL;
 
+-- The old cluster may have run anything that was due since the backup, so schedules continue from the present. Older
+-- backups lack the tables.
+DO $$ BEGIN
+    IF to_regclass('schedules') IS NOT NULL THEN
+        UPDATE schedules SET next_at = NULL;
+        UPDATE runs SET state = 'canceled', finished_at = now(), request = '{}',
+            error = 'the cluster was restored from a backup, so the result is unknown' WHERE finished_at IS NULL;
+    END IF;
+END $$;
+
+-- The old cluster may also have finished its builds, and then deployed newer code.
+DO $$ BEGIN
+    IF to_regclass('builds') IS NOT NULL THEN
+        DELETE FROM tokens WHERE principal IS NOT NULL;
+        UPDATE builds SET state = 'canceled', finished_at = now(), input = NULL, claim = NULL,
+            error = 'the cluster was restored from a backup' WHERE finished_at IS NULL;
+    END IF;
+END $$;
+
 -- The bootstrap gives the platform's own apps new releases, as if they had none.
 CREATE TEMPORARY TABLE platform AS
     SELECT id FROM apps WHERE deleted_at IS NULL AND meta ->> 'flynn-system-app' = 'true';

@@ -1,4 +1,4 @@
-//! The state of cluster backups and of the continuous database backup, from the controller.
+//! The state of cluster backups, of the continuous database backup and of the blob store's buckets, from the controller.
 
 use chrono::{DateTime, Utc};
 use controller_api::{App, BackupStatus, ClusterBackup, DatabaseBackups, EventFilter, EventType};
@@ -23,6 +23,9 @@ pub(super) async fn observe(client: &Client, apps: &[App], is_continuous: bool) 
     {
         backups.drill_error = found.drill.and_then(|drill| drill.error);
         backups.continuous_problems = found.problems;
+    }
+    if let Ok(found) = controller.blob_storage().await {
+        backups.bucket_problems = found.problems;
     }
     Some(backups)
 }

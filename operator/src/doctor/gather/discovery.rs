@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use discoverd_api::{Instance, RaftLeader, RaftMember, Servers};
+use discoverd_api::{ExternalStore, Instance, RaftLeader, RaftMember, Servers};
 
 use super::{ip_in, ip_of, registry, short_timeout_client};
 use crate::doctor::report::ServerResponse;
@@ -22,11 +22,12 @@ pub(super) struct ServerResult {
 /// Queries a server for its leader, members and hosts; None if it does not respond.
 pub(super) async fn query(ip: Ipv4Addr, port: u16) -> Option<ServerResult> {
     let server = registry(ip, port).ok()?;
-    let (peers, leader, members, hosts) = tokio::join!(
+    let (peers, leader, members, hosts, store) = tokio::join!(
         server.get_json::<Vec<String>>("/raft/peers"),
         server.get_json::<RaftLeader>("/raft/leader"),
         server.get_json::<Vec<RaftMember>>("/raft/members"),
         server.get_json::<Vec<Instance>>(HOSTS),
+        server.get_json::<ExternalStore>("/store"),
     );
     let learners = members.ok().map(|members| {
         let learners = members.iter().filter(|member| !member.votes);
@@ -36,6 +37,7 @@ pub(super) async fn query(ip: Ipv4Addr, port: u16) -> Option<ServerResult> {
         leader: leader.ok().and_then(|leader| ip_in(&leader.host)),
         voters: peers.ok()?.iter().filter_map(|addr| ip_in(addr)).collect(),
         learners,
+        store: store.ok(),
     };
     Some(ServerResult { response, hosts: hosts.unwrap_or_default() })
 }

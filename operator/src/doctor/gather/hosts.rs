@@ -4,6 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use ::bootstrap::META_LAYER0;
 use chrono::{DateTime, Utc};
 use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
 use host_api::{ActiveJob, DEFAULT_TEAM, HostClient, JobStatus, META_PREDECESSOR, Space};
@@ -12,6 +13,7 @@ use kit_http::ClientError;
 
 use super::{certificates, ip_in, short_timeout_client};
 use crate::doctor::report::{HostResponse, JobReport, JobState, Machine, NoResponse};
+use crate::run::detached::META_IMAGE;
 
 /// The app whose jobs carry the public ports and the cluster certificate.
 const ROUTER: &str = "router";
@@ -49,8 +51,13 @@ pub(super) async fn hosts_of_daemon(url: &str) -> Vec<Ipv4Addr> {
 pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
     let client = short_timeout_client(&format!("http://{ip}:{port}")).map(HostClient::from_client);
     let client = client.map_err(|error| NoResponse::Unreachable(error.to_string()))?;
-    let (status, machine, jobs, credential) =
-        tokio::join!(client.status(), machine(&client), client.jobs(), client.credential());
+    let (status, machine, jobs, credential, floating_ip) = tokio::join!(
+        client.status(),
+        machine(&client),
+        client.jobs(),
+        client.credential(),
+        client.floating_ip()
+    );
     let status = status.map_err(|error| no_response(&error))?;
     let (machine, now) = machine.unzip();
     let now = now.unwrap_or_else(Utc::now);
@@ -63,15 +70,21 @@ pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
     let ports: Vec<u16> = ports.filter_map(|name| setting(name)?.parse().ok()).collect();
     let conflicts = client.network_conflicts(None, &ports).await.unwrap_or_default();
     let cluster_certificate = setting("TLSCERT").and_then(|pem| certificates::validity(pem));
+    let is_marked = |it: &ActiveJob| !it.force_stop && it.job.meta(META_LAYER0).is_some();
+    let has_layer0_mark = jobs.iter().any(is_marked);
     let jobs = jobs.iter().map(|job| job_report(job, now)).collect();
     let response = HostResponse {
         version: status.version,
         draining: status.draining,
+        has_layer0_mark,
+        tags: status.tags,
+        resources: status.resources,
         subnet: status.network.map(|network| network.subnet).filter(|subnet| !subnet.is_empty()),
         jobs,
         requires_credential: credential.ok().map(|credential| credential.required),
         machine,
         conflicts,
+        floating_ip: floating_ip.ok(),
         cluster_certificate,
     };
     Ok(RespondingHost { id: status.id.to_string(), response, controller_key })
@@ -123,7 +136,7 @@ fn job_report(active: &ActiveJob, now: DateTime<Utc>) -> JobReport {
     JobReport {
         id: active.job.id.to_string(),
         app: meta(META_APP_NAME),
-        process: meta(META_TYPE),
+        process: active.job.meta(META_IMAGE).map_or_else(|| meta(META_TYPE), str::to_owned),
         team: (active.job.partition != "system").then(|| team.to_owned()),
         state,
         resurrect: active.job.resurrect,

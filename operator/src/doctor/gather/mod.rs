@@ -9,6 +9,7 @@ mod databases;
 mod discovery;
 mod hosts;
 mod platform;
+mod receivers;
 #[cfg(test)]
 mod tests;
 
@@ -54,6 +55,25 @@ struct Gathered {
 
 /// Collects the state of the reachable parts of the cluster.
 pub(crate) async fn gather(contacts: &Contacts) -> ClusterReport {
+    let (known, found) = discover(contacts).await;
+    let key = found.hosts.values().flatten().find_map(|host| host.controller_key.clone());
+    let mut report = report(known, found);
+    let best = report.discovery.best().map(|(ip, _)| ip);
+    if let Some(ip) = best {
+        let registry = registry(ip, contacts.discoverd_port);
+        platform::add(&mut report, &registry, key).await;
+    }
+    report
+}
+
+/// Collects only the state of the hosts and of discoverd.
+pub(crate) async fn gather_hosts(contacts: &Contacts) -> ClusterReport {
+    let (known, found) = discover(contacts).await;
+    report(known, found)
+}
+
+/// The addresses of all hosts, and the responses.
+async fn discover(contacts: &Contacts) -> (BTreeSet<Ipv4Addr>, Gathered) {
     let mut known = contacts.hosts.clone();
     let hosts_of_daemon = hosts::hosts_of_daemon(&contacts.local).await;
     known.extend(if hosts_of_daemon.is_empty() {
@@ -68,7 +88,7 @@ pub(crate) async fn gather(contacts: &Contacts) -> ClusterReport {
             break;
         }
     }
-    report(contacts, known, found).await
+    (known, found)
 }
 
 /// Queries all newly discovered hosts and servers; false if there are none.
@@ -103,11 +123,7 @@ async fn round(contacts: &Contacts, known: &mut BTreeSet<Ipv4Addr>, found: &mut 
     true
 }
 
-async fn report(
-    contacts: &Contacts,
-    known: BTreeSet<Ipv4Addr>,
-    mut found: Gathered,
-) -> ClusterReport {
+fn report(known: BTreeSet<Ipv4Addr>, mut found: Gathered) -> ClusterReport {
     let servers: Vec<_> = found
         .servers
         .iter()
@@ -127,17 +143,12 @@ async fn report(
         .iter()
         .filter_map(|instance| Some((ip_of(instance)?, instance.meta.get("id").cloned())))
         .collect();
-    let key = found.hosts.values().flatten().find_map(|host| host.controller_key.clone());
     for ip in known {
         let Some(seen) = found.hosts.remove(&ip) else { continue };
         let own = seen.as_ref().ok().map(|host| host.id.clone());
         let id = own.or_else(|| ids.get(&ip).cloned().flatten());
         let response = seen.map(|host| host.response);
         report.hosts.push(HostReport { ip, id, registered: ids.contains_key(&ip), response });
-    }
-    if let Some(ip) = best {
-        let registry = registry(ip, contacts.discoverd_port);
-        platform::add(&mut report, &registry, key).await;
     }
     report
 }

@@ -12,11 +12,12 @@ use kit_http::{Client, ClientError, Health, Request, STATUS_PATH, StatusBody};
 use router_api::{Route, RouteKind};
 
 use super::{
-    CONCURRENT_REQUESTS, CONNECT_TIMEOUT, REQUEST_TIMEOUT, backups, databases, short_timeout_client,
+    CONCURRENT_REQUESTS, CONNECT_TIMEOUT, REQUEST_TIMEOUT, backups, databases, receivers,
+    short_timeout_client,
 };
 use crate::doctor::report::{
-    AppDatabase, Backups, ClusterReport, DesiredJobs, Observation, RouteReport, ShadowedRoute,
-    Waiting,
+    AppDatabase, Backups, ClusterReport, DesiredJobs, FailingReceiver, Observation, RouteReport,
+    ShadowedRoute, Waiting,
 };
 
 /// Services that the platform needs.
@@ -141,6 +142,7 @@ struct ControllerResponse {
     apps: Vec<controller_api::App>,
     backups: Option<Backups>,
     databases: Vec<AppDatabase>,
+    receivers: Vec<FailingReceiver>,
 }
 
 /// Queries one controller; the error is why it is unreachable.
@@ -169,6 +171,7 @@ async fn query_controller(
         formations,
         backups: backups::observe(&client, &apps, is_continuous).await,
         databases: databases::observe(&controller, &apps, &desired).await,
+        receivers: receivers::observe(&controller, &apps).await,
         jobs: jobs.unwrap_or_default(),
         routes: routes.unwrap_or_default(),
         apps,
@@ -176,12 +179,13 @@ async fn query_controller(
 }
 
 async fn add_response(report: &mut ClusterReport, registry: &Client, response: ControllerResponse) {
-    let ControllerResponse { seen, formations, jobs, routes, apps, backups, databases } = response;
+    let ControllerResponse { seen, formations, jobs, routes, apps, backups, databases, receivers } =
+        response;
+    report.platform.failing_receivers = receivers;
     report.platform.app_databases = databases;
     report.platform.backups = backups;
     apply_renames(report, &apps);
-    report.platform.teams =
-        apps.iter().map(|app| (app.name.clone(), app.team_name().to_owned())).collect();
+    report.platform.teams = apps.iter().map(|app| (app.name.clone(), app.network_team())).collect();
     let services = RouteServices::new(formations.as_deref().unwrap_or_default(), &apps);
     let names: BTreeMap<_, _> =
         apps.into_iter().filter_map(|app| Some((app.id?.to_string(), app.name))).collect();
@@ -226,7 +230,8 @@ fn desired(formations: &[ExpandedFormation]) -> Vec<DesiredJobs> {
             of_type.count += *count as usize;
             of_type.app.clone_from(&app.name);
             of_type.process.clone_from(process);
-            of_type.system = app.is_system();
+            // Nothing depends on the dashboard.
+            of_type.system = app.is_system() && !app.is_confined();
             of_type.on_every_host |= spec.is_some_and(|spec| spec.omni);
             of_type.tagged |= formation.tags.get(process).is_some_and(|tags| !tags.is_empty());
         }

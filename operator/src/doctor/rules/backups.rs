@@ -1,4 +1,4 @@
-//! Backups that are missing, old or failing.
+//! Backups that are missing, old or failing, and buckets that fail.
 
 use std::time::Duration;
 
@@ -42,12 +42,17 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
         .why("recent writes cannot be restored")
         .next("flynn pg backups")
     });
+    let buckets = backups.bucket_problems.iter().map(|problem| {
+        Finding::warning("blob-storage", format!("the blob store reports: {problem}"))
+            .why("pushes, backups and the start of jobs on hosts that lack their layers may fail")
+            .next("flynn cluster blobs")
+    });
     let excluded = backups.excluded.iter().map(|warning| {
         Finding::note("backup-excludes", warning)
             .why("that data needs a backup of its own")
             .next("flynn provider")
     });
-    [old, failed, drill, continuous].into_iter().flatten().chain(excluded).collect()
+    [old, failed, drill, continuous].into_iter().flatten().chain(buckets).chain(excluded).collect()
 }
 
 #[cfg(test)]
@@ -71,6 +76,7 @@ mod tests {
             excluded: vec!["the data of provider mail is not in the backup".to_owned()],
             drill_error: Some("permission denied".to_owned()),
             continuous_problems: vec!["bucket unavailable".to_owned()],
+            bucket_problems: vec!["access denied".to_owned()],
         };
         assert_eq!(
             codes(bad),
@@ -79,6 +85,7 @@ mod tests {
                 "backup-failed",
                 "drill-failed",
                 "database-backup-failing",
+                "blob-storage",
                 "backup-excludes"
             ]
         );

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use super::store;
 use crate::doctor::finding::Finding;
 use crate::doctor::report::{ClusterReport, ServerResponse};
 
@@ -34,6 +35,9 @@ pub(crate) fn quorum(report: &ClusterReport) -> Quorum {
     if let Some(leader) = best.leader {
         return Quorum::Held { leader, voters };
     }
+    if best.store.is_some() {
+        return Quorum::Leaderless { voters };
+    }
     if voters.is_empty() {
         return Quorum::Uninitialized;
     }
@@ -47,7 +51,14 @@ pub(crate) fn quorum(report: &ClusterReport) -> Quorum {
 
 pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let mut all = Vec::new();
+    let uses_etcd = store::stores(report).next().is_some();
     match quorum(report) {
+        Quorum::Leaderless { .. } if uses_etcd => all.push(store::leaderless(report)),
+        Quorum::Held { .. } if uses_etcd => {
+            all.extend(several_leaders(report));
+            all.extend(unreachable_servers(report, &BTreeSet::new()));
+            all.extend(leases_gone(report));
+        }
         Quorum::NoServers => all.extend(none_responding(report)),
         Quorum::Uninitialized => all.push(uninitialized()),
         Quorum::Lost { voters, responding } => all.push(lost(report, &voters, &responding)),
@@ -222,13 +233,17 @@ fn unreachable_servers(report: &ClusterReport, voters: &BTreeSet<Ipv4Addr>) -> V
             .why("jobs on this host cannot resolve names or register services");
         match report.job_of(ip, "discoverd") {
             Some(job) => found.next(format!("flynn-host log {}", job.id)),
-            None => found.next("flynn -a discoverd ps"),
+            None => found.next(report.next_without_job("discoverd")),
         }
     };
     let known =
         |response: &ServerResponse| response.leader.is_some() || !response.voters.is_empty();
     let mut all = Vec::new();
     for (host, _) in report.responding().filter(|(host, _)| host.registered) {
+        if let Some(found) = store::of_server(report, host.ip) {
+            all.push(found);
+            continue;
+        }
         let server = report.discovery.responding().find(|(ip, _)| *ip == host.ip);
         match server {
             // Voters have a finding of their own.

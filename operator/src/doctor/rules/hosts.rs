@@ -135,9 +135,12 @@ fn credential(report: &ClusterReport) -> Option<Finding> {
 }
 
 fn two_hosts(report: &ClusterReport) -> Option<Finding> {
-    (report.hosts.len() == 2).then(|| {
+    let has_voters = super::store::stores(report).next().is_none();
+    (has_voters && report.hosts.len() == 2).then(|| {
         Finding::warning("two-hosts", "the cluster has two hosts")
-            .why("losing either host stops the cluster: a quorum of two voters needs both")
-            .next("flynn-host admit ADDRESS   # add a third host, then start flynn-host on it")
+            .why(
+                "losing a host can stop the cluster: discoverd needs three voters to tolerate that",
+            )
+            .next("flynn-host join-token   # then run `flynn-host join` on a third host")
     })
 }

@@ -41,7 +41,11 @@ fn loops(report: &ClusterReport) -> BTreeMap<Type<'_>, Vec<(&HostReport, &JobRep
     ends.retain(|kind, jobs| {
         let last = jobs.iter().filter_map(|(_, job)| job.state.ended_ago()).min();
         let is_recent = |last| last < LOOP_EXPIRY && is_missed(report, *kind, last);
-        jobs.len() >= LOOP && last.is_some_and(is_recent)
+        // Without a scheduler a job stays on its host, and one exit on each host is a power cut.
+        let on_host = |ip| jobs.iter().filter(|(host, _)| host.ip == ip).count();
+        let on_one_host = jobs.iter().map(|(host, _)| on_host(host.ip)).max().unwrap_or(0);
+        let count = if report.is_layer0() { on_one_host } else { jobs.len() };
+        count >= LOOP && last.is_some_and(is_recent)
     });
     ends
 }
@@ -83,7 +87,7 @@ fn crash_loop((app, process): Type<'_>, ends: &[(&HostReport, &JobReport)]) -> F
         hosts.join(", "),
         error.map(|error| format!(", last error: {error}")).unwrap_or_default(),
     );
-    let found = Finding::warning("crash-loop", seen)
+    let found = Finding::warning("crash-loop", seen.trim_start())
         .why("it is restarted with increasing back-off, and serves no requests until it stays up");
     last.iter().fold(found, |found, (_, job)| found.next(format!("flynn-host log {}", job.id)))
 }
@@ -106,7 +110,7 @@ fn given_up(report: &ClusterReport, looping: &BTreeSet<Type<'_>>) -> Vec<Finding
         for job in gone.filter(|job| !looping.contains(&(job.app.as_str(), job.process.as_str()))) {
             let error = job.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
             let seen = format!("{} {} exited and was not restarted{error}", job.app, job.process);
-            let found = Finding::warning("job-given-up", seen)
+            let found = Finding::warning("job-given-up", seen.trim_start())
                 .on(host.name())
                 .why("this host should have restarted it within a minute")
                 .next(format!("flynn-host log {}", job.id))

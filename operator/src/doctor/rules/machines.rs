@@ -74,7 +74,7 @@ fn network(report: &ClusterReport, host: &HostReport, response: &HostResponse) -
         .why("only jobs that use the host network can start");
     Some(match overlay {
         Some(job) => found.next(format!("flynn-host log {}", job.id)),
-        None => found.next("flynn -a flannel ps"),
+        None => found.next(report.next_without_job("flannel")),
     })
 }
 

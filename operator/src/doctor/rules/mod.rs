@@ -7,12 +7,15 @@ mod backups;
 mod certificates;
 mod databases;
 mod discovery;
+mod floating_ip;
 mod hosts;
 mod jobs;
 mod machines;
 mod network;
 mod platform;
+mod receivers;
 mod routes;
+pub(super) mod store;
 mod teams;
 #[cfg(test)]
 mod tests;
@@ -24,7 +27,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 11] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 13] = [
         hosts::findings,
         machines::findings,
         network::findings,
@@ -32,10 +35,12 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         discovery::findings,
         platform::findings,
         databases::findings,
+        floating_ip::findings,
         routes::findings,
         certificates::findings,
         jobs::findings,
         backups::findings,
+        receivers::findings,
     ];
     let mut findings: Vec<_> = rules.iter().flat_map(|rule| rule(report)).collect();
     findings.sort_by_key(|finding| finding.severity);

@@ -13,6 +13,9 @@ const NAMED: usize = 5;
 
 pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let mut all = Vec::new();
+    if report.is_layer0() {
+        return all;
+    }
     all.extend(database(report));
     all.extend(controller(report));
     all.extend(scheduler(report));

@@ -30,7 +30,7 @@ fn lost_quorum_reports_voter_counts() {
     );
     let last = findings[0].next.last().unwrap();
     assert_eq!(
-        (last.when, last.command.as_str()),
+        (last.when.as_deref(), last.command.as_str()),
         (Some("if they cannot be recovered"), "flynn-host fix")
     );
 }
@@ -142,4 +142,37 @@ fn unreachable_or_partitioned_discoverd() {
         |report| report.discovery.servers[2].response = Some(ServerResponse::default()),
         "warning host3 discoverd-away flynn-host log host3-discoverd",
     );
+}
+
+#[test]
+fn servers_on_etcd_report_their_store_and_have_no_voters() {
+    use discoverd_api::{ExternalStore, StoreProblem, StoreProblemKind as Kind};
+    let on_etcd = |report: &mut ClusterReport, problems: &[Option<Kind>]| {
+        for (server, kind) in report.discovery.servers.iter_mut().zip(problems) {
+            let problem = kind.map(|kind| StoreProblem { kind, message: String::new() });
+            let response = server.response.as_mut().unwrap();
+            response.leader = response.leader.filter(|_| problem.is_none());
+            let index = u64::from(server.ip == ip(2));
+            response.store = Some(ExternalStore { url: String::new(), index, problem });
+        }
+    };
+    check(2, |report| on_etcd(report, &[None; 2]), "");
+    check(
+        3,
+        |report| {
+            on_etcd(report, &[None, Some(Kind::Unavailable), None]);
+            report.discovery.servers[2].response = None;
+        },
+        "warning host2 store-unavailable on host2: etcdctl endpoint health --cluster
+         warning host3 discoverd-away flynn-host log host3-discoverd",
+    );
+    for (kind, code, source) in
+        [(Kind::Full, "store-full", None), (Kind::Lost, "store-lost", Some(ip(2)))]
+    {
+        let mut report = healthy(3);
+        on_etcd(&mut report, &[Some(kind); 3]);
+        let diagnosis = crate::doctor::Diagnosis::new(report);
+        assert_eq!(diagnosis.findings.iter().map(|it| it.code).collect::<Vec<_>>(), [code]);
+        assert_eq!((diagnosis.newest_copy(), diagnosis.lost_quorum()), (source, None));
+    }
 }

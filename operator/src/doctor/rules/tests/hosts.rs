@@ -63,7 +63,7 @@ fn hosts_that_others_do_not_know() {
                 response.learners = Some([ip(2)].into());
             });
         },
-        "warning two-hosts flynn-host admit ADDRESS   # add a third host, then start flynn-host on it",
+        "warning two-hosts flynn-host join-token   # then run `flynn-host join` on a third host",
     );
 }
 

@@ -1,6 +1,7 @@
 //! Each rule on a healthy cluster with one fault, and all rules on random faults.
 
 mod discovery;
+mod floating_ip;
 mod hosts;
 mod platform;
 mod teams;
@@ -70,6 +71,7 @@ fn break_something(report: &mut ClusterReport, kind: usize, n: u8) {
                 leader: Some(ip(n + 1)),
                 voters: [ip(n), ip(n + 2)].into(),
                 learners: Some([ip(n + 3)].into()),
+                store: None,
             });
         }
         (6, _, _) => report.platform = Platform::default(),
@@ -91,7 +93,7 @@ fn check(hosts: u8, change: impl FnOnce(&mut ClusterReport), expected: &str) {
 
 fn lines(findings: &[Finding]) -> Vec<String> {
     let line = |finding: &Finding| {
-        let severity = finding.severity.word().to_lowercase();
+        let severity = format!("{:?}", finding.severity).to_lowercase();
         let host = finding.host.iter().map(|host| format!("{host} ")).collect::<String>();
         let step = finding.next.first().unwrap();
         let on = step.on.iter().map(|host| format!("on {host}: ")).collect::<String>();
@@ -119,8 +121,12 @@ fn healthy(hosts: u8) -> ClusterReport {
     let all: BTreeSet<_> = (1..=hosts).map(ip).collect();
     let leader = all.first().copied();
     let server = |ip| {
-        let response =
-            ServerResponse { leader, voters: all.clone(), learners: Some(BTreeSet::new()) };
+        let response = ServerResponse {
+            leader,
+            voters: all.clone(),
+            learners: Some(BTreeSet::new()),
+            store: None,
+        };
         Server { ip, response: Some(response) }
     };
     let services = ["controller-scheduler", "router-api"].map(|name| (name.to_owned(), 1));
