@@ -4,6 +4,7 @@ mod archive;
 mod engine;
 mod layout;
 mod login;
+mod pull;
 mod registry;
 
 use std::io;
@@ -15,6 +16,7 @@ use kit_oci::{Descriptor, Digest, Document, ImageConfig, Manifest, OCI_MANIFEST,
 pub(crate) use archive::Archive;
 pub(crate) use engine::Engine;
 pub(crate) use layout::{LayerFile, write_archive};
+pub use pull::{ContainerImage, PullError};
 pub(crate) use registry::Registry;
 
 use crate::environment::Environment;

@@ -30,6 +30,7 @@ pub use attached::status_of_signal;
 pub use connection::ignore_proxy;
 pub use context::Streams;
 pub use environment::Environment;
+pub use image::{ContainerImage, PullError};
 pub use program::run;
 
 /// What `flynn version` prints: set when the program is built for a release.

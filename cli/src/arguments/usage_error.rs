@@ -5,6 +5,9 @@ use std::error::Error as _;
 use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+/// In these commands, a surplus word is often a part of a key, a password or a header.
+const COMMANDS_WITH_SECRETS: [&str; 6] = ["alert", "cluster", "drain", "forge", "login", "metrics"];
+
 /// Why the arguments of `command` are invalid.
 pub(super) fn describe(error: &Error, command: &str) -> String {
     let (kind, argument) = (error.kind(), texts(error, ContextKind::InvalidArg));
@@ -22,7 +25,7 @@ pub(super) fn describe(error: &Error, command: &str) -> String {
         invalid_value(error, &argument)
     } else if is(&[ErrorKind::ArgumentConflict]) && argument.is_empty() {
         // A word after the arguments of a command that also has subcommands.
-        format!("unexpected argument {:?}", texts(error, ContextKind::InvalidSubcommand))
+        unexpected(&texts(error, ContextKind::InvalidSubcommand), command)
     } else if is(&[ErrorKind::ArgumentConflict]) {
         format!("{argument} cannot be used with {}", texts(error, ContextKind::PriorArg))
     } else if ["-c", "--cluster"].contains(&argument.as_str()) {
@@ -30,9 +33,26 @@ pub(super) fn describe(error: &Error, command: &str) -> String {
     } else if is(&[ErrorKind::UnknownArgument]) && argument.starts_with('-') {
         unknown_option(error, &argument)
     } else if is(&[ErrorKind::UnknownArgument]) {
-        format!("unexpected argument {argument:?}")
+        unexpected(&argument, command)
     } else {
         format!("{}: {argument}", kind.as_str().unwrap_or("invalid argument"))
+    }
+}
+
+fn unexpected(word: &str, command: &str) -> String {
+    if COMMANDS_WITH_SECRETS.contains(&command) {
+        return "too many arguments\nhint: put quotes around a value that contains spaces"
+            .to_owned();
+    }
+    format!("unexpected argument {:?}", without_secrets(word))
+}
+
+/// Errors end up in the logs of CI, so they repeat only the scheme of a URL, and no `USER:PASSWORD@`.
+fn without_secrets(word: &str) -> String {
+    match (word.split_once("://"), word.rsplit_once('@')) {
+        (Some((scheme, _)), _) => format!("{scheme}://***"),
+        (None, Some((credentials, host))) if credentials.contains(':') => format!("***@{host}"),
+        (None, _) => word.to_owned(),
     }
 }
 
@@ -44,7 +64,7 @@ fn unknown_option(error: &Error, option: &str) -> String {
 }
 
 fn unknown_subcommand(error: &Error) -> String {
-    let name = texts(error, ContextKind::InvalidSubcommand);
+    let name = without_secrets(&texts(error, ContextKind::InvalidSubcommand));
     let suggestions = texts(error, ContextKind::SuggestedSubcommand);
     match suggestions.split(", ").next().filter(|first| !first.is_empty()) {
         Some(first) => format!("unknown subcommand {name:?}\nhint: did you mean {first:?}?"),
@@ -53,7 +73,7 @@ fn unknown_subcommand(error: &Error) -> String {
 }
 
 fn invalid_value(error: &Error, argument: &str) -> String {
-    let value = texts(error, ContextKind::InvalidValue);
+    let value = without_secrets(&texts(error, ContextKind::InvalidValue));
     let valid = texts(error, ContextKind::ValidValue);
     let invalid = format!("invalid value {value:?} for {argument}");
     match error.source() {
@@ -94,6 +114,8 @@ mod tests {
         for (words, want) in [
             ("", Some("missing required argument <domain>")),
             ("a b", Some("unexpected argument \"b\"")),
+            ("a https://u:secret@h", Some("unexpected argument \"https://***\"")),
+            ("a u:secret@h", Some("unexpected argument \"***@h\"")),
             ("a --port 99999", Some(port)),
             ("a --format tgz", Some(format)),
             ("a -c eu", Some("-c must come before the command\nhint: flynn -c NAME x")),

@@ -103,6 +103,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             let url = if add.url == "-" { context.read_line("URL")? } else { add.url };
             let ca = add.ca.map(|file| context.read_text(&file)).transpose()?;
             let (url, from) = (url.trim().to_owned(), add.from.unwrap_or_default());
+            if url.to_ascii_lowercase().starts_with("smtp")
+                && (from.is_empty() || add.to.is_empty())
+            {
+                return Err(Error::msg("an email channel needs a sender and a recipient")
+                    .hint("add --from ADDRESS --to ADDRESS"));
+            }
             let new = NewAlertChannel { url, kind: add.kind, from, to: add.to, ca };
             let channel = controller.add_alert_channel(app, &new).await.map_err(failed)?;
             if args.json {
@@ -174,7 +180,7 @@ fn print(
     for alert in alerts {
         let [summary, cause, command] =
             [&alert.summary, &alert.cause, &alert.command].map(|text| printable(text));
-        let since = ago(Some(alert.started_at.0), now);
+        let since = ago(Some(alert.started_at.0), now).to_lowercase();
         context.stdout(format!(
             "FIRING {summary} (started {since})\n  cause: {cause}\n  next:  {command}"
         ))?;

@@ -27,6 +27,8 @@ pub(super) const MAINTENANCE_PAGE: &str = "maintenance-page.json";
 pub(super) const RELEASE: &str = "release.json";
 pub(super) const ARTIFACTS: &str = "artifacts.json";
 pub(super) const FORMATION: &str = "formation.json";
+/// The schedules that commands have added. Those of `app.json` are a part of the release.
+pub(super) const SCHEDULES: &str = "schedules.json";
 
 /// The parts of an archive.
 #[derive(Debug)]

@@ -2,9 +2,12 @@
 
 pub(super) mod add;
 mod backup;
+mod blobs;
+mod doctor;
 mod egress;
 mod key;
 mod log_sink;
+mod migrate_domain;
 
 use kit_terminal::Table;
 
@@ -19,10 +22,14 @@ use crate::rc::Cluster;
 [--docker-push-url <url>] [-p <tlspin>] <cluster-name> <domain> <key>\n\
     flynn cluster remove <cluster-name>\n\
     flynn cluster default [--json | <cluster-name>]\n\
+    flynn cluster migrate-domain [-y] [--tls-cert <file> --tls-key <file> [--ca-cert <file>]] <domain>\n\
+    flynn cluster hosts [--json]\n\
+    flynn cluster doctor [--json]\n\
     flynn cluster key [--json | rotate [--grace <duration>] | disable | enable]\n\
     flynn cluster log-sink [--json | remove <id>]\n\
     flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url> [<prefix>]\n\
     flynn cluster egress [--json | allow <network> | remove <network>]\n\
+    flynn cluster blobs [--json | move [--keep-days <days>] [--detach] s3://<bucket>/<prefix>|postgres]\n\
     flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
     flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list [--json]]")]
 #[command(args_conflicts_with_subcommands = true)]
@@ -48,6 +55,20 @@ enum Action {
     /// Restore it with `flynn-host bootstrap --from-backup`. The backup contains the cluster's
     /// keys.
     Backup(backup::Args),
+    /// Move the cluster to another domain
+    ///
+    /// Each route below the old domain is copied to the new one, and the old domain keeps working. If the cluster
+    /// has the domain already, this only updates ~/.flynnrc and git's configuration, which any user may do.
+    MigrateDomain(migrate_domain::Args),
+    /// Show where code and images are stored, or move them between the database and an S3 bucket
+    Blobs(blobs::Args),
+    /// List the hosts with their state, version and reservations
+    Hosts(doctor::Args),
+    /// Diagnose cluster problems and suggest commands to fix them
+    ///
+    /// Runs the checks of `flynn-host doctor` through the controller, and changes nothing. The exit status is 1 for
+    /// critical findings and warnings.
+    Doctor(doctor::Args),
     /// Show, rotate, disable or enable the cluster key
     Key(key::Args),
     /// List, add or remove syslog servers that get the log lines of all apps
@@ -69,6 +90,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         None => list(args.json, context),
         Some(Action::Add(args)) => add::run(args, context).await,
         Some(Action::Backup(args)) => backup::run(args, context).await,
+        Some(Action::MigrateDomain(args)) => migrate_domain::run(args, context).await,
+        Some(Action::Blobs(args)) => blobs::run(args, context).await,
+        Some(Action::Hosts(args)) => doctor::hosts(args, context).await,
+        Some(Action::Doctor(args)) => doctor::diagnose(args, context).await,
         Some(Action::Key(args)) => key::run(args, context).await,
         Some(Action::LogSink(args)) => log_sink::run(args, context).await,
         Some(Action::Egress(args)) => egress::run(args, context).await,

@@ -61,9 +61,7 @@ pub(super) async fn checked_team(controller: &Controller, team: Option<String>) 
 
 /// Explains an invalid name and suggests a valid one. The controller's message only quotes a regular expression.
 pub(super) fn check_name(name: &str) -> Result<()> {
-    let lower = name.to_ascii_lowercase();
-    let words = lower.split(|letter: char| !letter.is_ascii_alphanumeric());
-    let valid = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+    let valid = controller_api::valid_app_name(name);
     if valid == name && !name.is_empty() {
         return Ok(());
     }

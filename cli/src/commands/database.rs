@@ -35,23 +35,21 @@ const LESS: &str =
 /// The names that distinguish one engine's command from another's.
 #[derive(Debug)]
 pub(super) struct Engine {
-    pub(super) command: &'static str,
-    pub(super) provider: &'static str,
-    /// Its name in messages.
-    pub(super) title: &'static str,
+    pub(super) names: controller_api::DatabaseEngine,
     /// What the original client calls a resource.
     pub(super) noun: &'static str,
-    /// The service of the servers that all resources share. None if each resource has its own.
-    pub(super) service: Option<&'static str>,
-    /// The variable that marks an app whose default database is on the cluster.
-    pub(super) marker: &'static str,
-    /// The prefix of its other variables, except `DATABASE_URL`.
+    /// The prefix of its variables, except the marker and `DATABASE_URL`.
     pub(super) prefix: &'static str,
-    /// The variable that identifies a resource. Its value is a part of the resource's URL.
-    pub(super) id_variable: &'static str,
-    pub(super) password_variable: &'static str,
     /// Whether a dump is text.
     pub(super) dumps_text: bool,
+}
+
+impl std::ops::Deref for Engine {
+    type Target = controller_api::DatabaseEngine;
+
+    fn deref(&self) -> &Self::Target {
+        &self.names
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -341,11 +339,6 @@ pub(super) fn all_databases() -> Error {
 }
 
 impl Engine {
-    /// What identifies the database that these variables describe.
-    pub(super) fn id<'a>(&self, vars: &'a Vars) -> Option<&'a str> {
-        vars.get(self.id_variable).map(String::as_str).filter(|id| !id.is_empty())
-    }
-
     /// The release whose image has the client tools of the database servers `servers`, for a job of the app.
     pub(super) async fn tools(
         &self,
@@ -437,7 +430,7 @@ impl Engine {
 
     /// The error for an app without the requested database. `names` are those that it has.
     pub(super) fn not_found(&self, app: &str, db: Option<&str>, names: &[&str]) -> Error {
-        let Self { provider, noun, title, .. } = self;
+        let (provider, noun, title) = (self.provider, self.noun, self.title);
         let error = match db {
             Some(db) => Error::msg(format!(
                 "{} of {app} is not a {title} database of this cluster",

@@ -6,7 +6,7 @@ use controller_api::{AppDeletion, AppDeletionEvent, AppInfo, EventFilter, EventT
 use tokio::time::Instant;
 
 use super::info::{self, describe_resource, describe_volume};
-use crate::connection::{Controller, Events, connect};
+use crate::connection::{Controller, Events, connect, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -42,10 +42,14 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = connect(&target.cluster)?;
     let app = target.app?;
     if let Some(info) = info::fetch(&controller, &app).await? {
-        let has_data = !(info.resources.is_empty() && info.volumes.is_empty());
+        // Older clusters have no previews.
+        let previews = optional(controller.previews(&app).await)?.unwrap_or_default();
+        let previews: Vec<_> = previews.into_iter().filter_map(|preview| preview.app).collect();
+        let has_data =
+            !(info.resources.is_empty() && info.volumes.is_empty() && previews.is_empty());
         // The controller refuses to delete a system app, and says why.
         if !info.app.is_system() && (!args.yes || has_data || !info.dependent_routes.is_empty()) {
-            context.stderr(consequences(&info))?;
+            context.stderr(consequences(&info, &previews))?;
         }
     }
     if !args.yes
@@ -70,11 +74,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 /// What is deleted with the app, what stays, and which other apps are affected.
-fn consequences(info: &AppInfo) -> String {
+fn consequences(info: &AppInfo, previews: &[String]) -> String {
     let mut deleted = vec!["its releases, variables, git repository and images".to_owned()];
     deleted.extend(info.routes.iter().map(|route| format!("route {route}")));
     let volume = |volume| format!("volume {}, with its files", describe_volume(volume));
     deleted.extend(info.volumes.iter().map(volume));
+    deleted.extend(previews.iter().map(|app| format!("preview {app}, with its databases")));
     let (mut kept, mut affected) = (Vec::new(), Vec::new());
     for resource in &info.resources {
         let name = format!("resource {}", describe_resource(resource));

@@ -1,14 +1,16 @@
-//! `flynn deploy`: uploads a container image and deploys it.
+//! `flynn deploy`: uploads a container image and deploys it, or has the cluster build and deploy a source.
 
 use bytes::Bytes;
-use controller_api::{App, Artifact, ProcessCounts, Release, Role};
+use controller_api::{
+    App, Artifact, GitSource, MAX_BUILD_ARCHIVE, NewBuild, ProcessCounts, Release, Role,
+};
 use futures_util::{StreamExt as _, stream};
 use kit_oci::Platform;
 use kit_units::format_size;
 pub(super) use registry_api::entrypoint;
 use registry_api::{META_DIGEST, META_IMAGE, META_SERVER};
 
-use super::{deploy, run};
+use super::{build, deploy, run};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -16,16 +18,34 @@ use crate::image::{Image, Registry, default_platform};
 use crate::rc::Cluster;
 use crate::role;
 
-/// Deploy a container image from a registry, from local Docker or Podman, or from a file
+/// Deploy a container image from a registry, from local Docker or Podman, or from a file, or have
+/// the cluster build a git repository or an archive
 #[derive(Debug, clap::Parser)]
 #[command(
-    override_usage = "flynn deploy --image <image> [--port <port> | --no-web] [--process <type>=<command>]... [--platform <platform>]"
+    override_usage = "flynn deploy --image <image> [--port <port> | --no-web] [--process <type>=<command>]... [--platform <platform>]\n\
+        flynn deploy --git <url>[#<ref>] [--detach]\n\
+        flynn deploy --pull <image> [--port <port>] [--detach]\n\
+        flynn deploy --archive <file> [--detach]",
+    group = clap::ArgGroup::new("queued").conflicts_with_all(["image", "no_web", "processes", "platform"])
 )]
 pub(crate) struct Args {
     /// Image to deploy: nginx:1.27, ghcr.io/me/app@sha256:…, docker-archive:FILE, oci-archive:FILE
     /// or oci:DIRECTORY
-    #[arg(long)]
-    image: String,
+    #[arg(long, required_unless_present = "queued")]
+    image: Option<String>,
+    /// Repository that the cluster fetches and builds, optionally with a branch, tag or commit after #.
+    /// With -, stdin has the URL, which keeps its password out of the command line
+    #[arg(long, value_name = "URL", group = "queued", conflicts_with = "port")]
+    git: Option<String>,
+    /// Image that the cluster pulls from its registry, without passing through this machine
+    #[arg(long, value_name = "IMAGE", group = "queued")]
+    pull: Option<String>,
+    /// Small uncompressed tar archive that the cluster builds
+    #[arg(long, value_name = "FILE", group = "queued", conflicts_with = "port")]
+    archive: Option<String>,
+    /// Print the build's number instead of following its output
+    #[arg(long, conflicts_with = "image")]
+    detach: bool,
     /// Port on which the image's server listens; saved as the app's PORT. By default, a port that the
     /// image exposes
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
@@ -44,6 +64,45 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    match &args.image {
+        Some(image) => upload(&args, image, context).await,
+        None => queue_build(args, context).await,
+    }
+}
+
+async fn queue_build(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let queued = if let Some(file) = &args.archive {
+        let bytes = std::fs::read(context.environment.directory.join(file));
+        let bytes = bytes.map_err(Error::io(format!("could not read {file}")))?;
+        if bytes.len() > MAX_BUILD_ARCHIVE {
+            return Err(Error::msg(format!(
+                "{file} is larger than {} MiB",
+                MAX_BUILD_ARCHIVE >> 20
+            ))
+            .hint("deploy larger sources with git push or --git"));
+        }
+        controller.create_build_from_archive(&app, bytes.into()).await
+    } else {
+        let url = match args.git {
+            Some(url) if url == "-" => Some(context.read_text("-")?),
+            url => url,
+        };
+        let git = url.as_deref().map(GitSource::parse);
+        controller.create_build(&app, &NewBuild { git, image: args.pull, port: args.port }).await
+    };
+    let queued = queued.map_err(build::failed)?;
+    let number = queued.number;
+    if args.detach {
+        return context.stdout(number);
+    }
+    context.stderr(format!(
+        "Queued build {number}. It continues without this terminal; to stop it, run `flynn build cancel {number}`."
+    ))?;
+    build::follow(&controller, &queued, context).await
+}
+
+async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Result<()> {
     let processes: Vec<_> =
         args.processes.iter().map(|text| process(text)).collect::<Result<_, _>>()?;
     let platform = args.platform.as_deref().map_or_else(|| Ok(default_platform()), platform)?;
@@ -62,13 +121,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return Err(Error::msg(format!("cannot deploy with --no-web: {name} has web jobs"))
             .hint("stop them with `flynn scale web=0`, deploy, then run `flynn scale worker=1`"));
     }
-    let (mut image, place) = Image::find(&args.image, &platform, context.environment).await?;
-    context.stderr(format!("Deploying {} from {place}", args.image))?;
+    let (mut image, place) = Image::find(reference, &platform, context.environment).await?;
+    context.stderr(format!("Deploying {reference} from {place}"))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;
     let digest = image.digest().to_string();
     let new_release = |old: Option<&Release>| {
         registry_api::release_with(&app, old, &artifact, |release| {
-            release.meta.insert(META_IMAGE.to_owned(), args.image.clone());
+            release.meta.insert(META_IMAGE.to_owned(), reference.to_owned());
             release.meta.insert(META_DIGEST.to_owned(), digest.clone());
             args.apply(&processes, &entrypoint(&artifact), release);
         })

@@ -87,7 +87,15 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     }
     let releases = controller.app_releases(&app).await?;
     let mut table = Table::with_header(&[
-        "ID", "STATUS", "CREATED", "FINISHED", "RELEASE", "KIND", "REQUESTS", "5XX",
+        "ID",
+        "STATUS",
+        "CREATED",
+        "FINISHED",
+        "RELEASE",
+        "KIND",
+        "REQUESTS",
+        "5XX",
+        "INCOMPLETE",
     ]);
     let now = chrono::Utc::now();
     for deployment in deployments {
@@ -101,6 +109,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             if deployment.restart.is_some() { "restart" } else { "deploy" }.to_owned(),
             deployment.requests.map(|requests| requests.total.to_string()).unwrap_or_default(),
             deployment.requests.map(|requests| requests.failed.to_string()).unwrap_or_default(),
+            deployment.requests.map(|it| it.incomplete.to_string()).unwrap_or_default(),
         ]);
     }
     context.print(&table.render())

@@ -38,7 +38,7 @@ enum Action {
 
 #[derive(Debug, clap::Args)]
 struct Add {
-    /// What to send [default: syslog for a syslog URL, otherwise logplex]
+    /// What to send [default: syslog for a syslog URL, loki for Loki's push URL, otherwise logplex]
     #[arg(long, value_name = "format", value_parser = DRAIN_FORMATS)]
     format: Option<String>,
     /// An HTTP header as 'NAME: VALUE', or @FILE with one per line; @- reads stdin
@@ -69,7 +69,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             if args.json { context.json(&drains) } else { list(&drains, context) }
         }
         Some(Action::Add(add)) => {
-            let drain = controller.create_drain(app, &read(add, context)?).await.map_err(failed)?;
+            let new = read(add, context)?;
+            let drain = controller.create_drain(app, &new).await.map_err(failed)?;
+            // Some services receive Logplex at such a path, so it does not select the format.
+            if new.format.is_none() && new.url.ends_with("/v1/logs") {
+                context.stderr("warning: if this is an OTLP receiver, remove the drain and add it with --format otlp")?;
+            }
             if args.json {
                 return context.json(&drain);
             }
@@ -133,7 +138,7 @@ pub(super) fn read_url_and_headers(
             return Err(Error::msg("two headers have the same name"));
         }
     }
-    Ok((url, headers))
+    Ok((url.trim().to_owned(), headers))
 }
 
 /// The lines that are not blank: at least one.

@@ -1,12 +1,10 @@
 //! `flynn env`: the environment of the app's processes. Every change is a new release.
 
-mod file;
-mod listing;
-mod name;
+pub(super) mod listing;
 
 use std::collections::BTreeMap;
 
-use controller_api::Release;
+use controller_api::{Release, check_variable_name, env_file};
 
 use super::{deploy, parse_variable, release_id};
 use crate::context::Context;
@@ -81,15 +79,15 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-fn pair(text: &str) -> Result<(String, String)> {
+pub(super) fn pair(text: &str) -> Result<(String, String)> {
     let pair = parse_variable(text)?;
-    name::check(&pair.0).map_err(Error::msg)?;
+    check_variable_name(&pair.0).map_err(Error::msg)?;
     Ok(pair)
 }
 
 fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>> {
     let text = context.read_text(file)?;
-    let vars = file::parse(&text).map_err(Error::about(file))?;
+    let vars = env_file::parse(&text).map_err(Error::about(file))?;
     if vars.is_empty() {
         return Err(Error::msg(format!("{file} contains no variables")));
     }

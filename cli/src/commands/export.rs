@@ -55,6 +55,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if let Some(page) = optional(controller.maintenance(&name).await)?.and_then(|it| it.page) {
         parts.add_json(archive::MAINTENANCE_PAGE, &page)?;
     }
+    let schedules = optional(controller.schedules(&name).await)?.unwrap_or_default().into_iter();
+    let added: Vec<_> = schedules.filter(|it| !it.from_app_json).map(|it| it.settings).collect();
+    if !added.is_empty() {
+        parts.add_json(archive::SCHEDULES, &added)?;
+    }
     let mut missing = Vec::new();
     if let Some(release) = optional(controller.app_release_as(&name).await)? {
         add_release(&controller, &name, &release, &mut parts, context).await?;

@@ -1,6 +1,6 @@
 //! `flynn import`: creates an app from an archive of `flynn export`, on this or another cluster.
 
-use controller_api::{App, Artifact, Formation, ProcessCounts, Release, Route};
+use controller_api::{App, Artifact, Formation, NewSchedule, ProcessCounts, Release, Route};
 use kit_http::ErrorCode;
 use kit_ids::ArtifactId;
 
@@ -129,7 +129,26 @@ impl Import {
             archive::volumes::import(&self.controller, owner, &self.parts, context).await?;
         }
         deploy::first(&self.controller, &self.app.name, &release, &counts, context).await?;
+        self.add_schedules(context).await?;
         Ok(count)
+    }
+
+    /// Creates the schedules that commands had added, and warns that the copy runs them too.
+    async fn add_schedules(&self, context: &mut Context<'_>) -> Result<()> {
+        let app = &self.app.name;
+        let added: Vec<NewSchedule> = self.parts.json(archive::SCHEDULES)?.unwrap_or_default();
+        for schedule in &added {
+            if optional(self.controller.create_schedule(app, schedule).await)?.is_none() {
+                return context.stderr("warning: this cluster is too old for the app's schedules");
+            }
+        }
+        let all = optional(self.controller.schedules(app).await)?.unwrap_or_default();
+        if all.iter().all(|schedule| schedule.settings.paused) {
+            return Ok(());
+        }
+        context.stderr(format!(
+            "warning: {app} now runs the exported app's schedules too: see `flynn -a {app} cron`"
+        ))
     }
 
     /// Imports the release's artifacts and returns their IDs in this cluster.

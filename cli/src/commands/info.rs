@@ -100,6 +100,12 @@ fn details(info: &AppInfo) -> String {
         table.row([label.to_owned(), values.next().unwrap_or_else(|| "none".to_owned())]);
         values.for_each(|value| table.row([String::new(), value]));
     };
+    if info.app.is_preview() {
+        rows(
+            "Preview:",
+            vec!["deleted with its data when its pull request closes or is idle".to_owned()],
+        );
+    }
     rows("Release:", info.release.iter().map(describe_release).collect());
     let processes = info.processes.iter();
     rows(

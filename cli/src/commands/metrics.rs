@@ -27,7 +27,7 @@ use crate::error::{Error, Result};
 pub(crate) struct Args {
     /// How far back to go, up to 30d. A row is a minute up to 3h, ten minutes up to 2d, and otherwise
     /// an hour
-    #[arg(long, value_name = "duration", default_value = "1h", value_parser = parse_since)]
+    #[arg(long, value_name = "duration", default_value = "1h", value_parser = parse_since, allow_hyphen_values = true)]
     since: Duration,
     /// Show only this process type; `run` selects one-off jobs
     #[arg(short = 't', long = "type", value_name = "type")]

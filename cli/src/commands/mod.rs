@@ -6,11 +6,14 @@ mod alert;
 mod apps;
 mod archive;
 mod audit;
+mod build;
 mod check;
 mod cluster;
 mod completion;
 mod cp;
 mod create;
+mod cron;
+mod dashboard;
 mod database;
 mod delete;
 mod deploy;
@@ -21,11 +24,14 @@ mod drain;
 mod env;
 mod exec;
 mod export;
+mod forge;
 mod git_credentials;
 pub(crate) mod help;
 mod help_command;
 mod import;
 mod info;
+mod install;
+mod key;
 mod kill;
 mod limit;
 mod log;
@@ -38,6 +44,7 @@ mod mongodb;
 mod mysql;
 mod open;
 mod pg;
+mod preview;
 mod promote;
 mod provider;
 mod ps;
@@ -120,7 +127,9 @@ macro_rules! commands {
 
 commands! {
     Help help_command "help" "show usage for a specific command" true;
+    Install install "install" "install a cluster over SSH" true;
     Cluster cluster "cluster" "manage clusters" true;
+    Dashboard dashboard "dashboard" "open the dashboard in a browser" true;
     Login login "login" "log in to a cluster, or accept an invitation" true;
     Logout logout "logout" "end your session" true;
     Whoami whoami "whoami" "show who you are logged in as" true;
@@ -128,6 +137,7 @@ commands! {
     Team team "team" "manage teams" true;
     Access access "access" "manage who has access to an app" true;
     Token token "token" "manage tokens" true;
+    Key key "key" "manage your SSH keys" true;
     Create create "create" "create an app" true;
     Delete delete "delete" "delete an app" true;
     Apps apps "apps" "list all apps" true;
@@ -143,6 +153,7 @@ commands! {
     Top top "top" "show CPU and memory usage" true;
     Metrics metrics "metrics" "show the history of usage and requests" true;
     Run run "run" "run a job" true;
+    Cron cron "cron" "run jobs on a schedule" true;
     Exec exec "exec" "run a command inside a running job" true;
     Cp cp "cp" "copy files from or to a job" true;
     Scale scale "scale" "change formation" true;
@@ -163,8 +174,11 @@ commands! {
     Redis redis "redis" "manage a redis database" true;
     Volume volume "volume" "manage persistent volumes" true;
     Release release "release" "manage app releases" true;
+    Forge forge "forge" "deploy from GitHub, GitLab or Gitea" true;
+    Preview preview "preview" "manage the previews of pull requests" true;
     Promote promote "promote" "run one app's build in another app" true;
-    Deploy deploy_command "deploy" "deploy a container image" true;
+    Deploy deploy_command "deploy" "deploy a container image or a git URL" true;
+    Build build "build" "list, follow and cancel builds" true;
     Docker docker "docker" "deploy Docker images" true;
     Deployment deployment "deployment" "list deployments" true;
     Export export "export" "export app data" true;
@@ -194,7 +208,7 @@ impl Command {
 
     /// Whether it acts on the app that `-a` selects.
     pub(crate) fn takes_app(self) -> bool {
-        let others = "apps cluster completion create git-credentials help import login logout promote provider version whoami";
+        let others = "apps cluster completion create git-credentials help import install login logout promote provider version whoami";
         others.split(' ').all(|name| name != self.name())
     }
 }

@@ -5,15 +5,9 @@ use crate::context::Context;
 use crate::error::Result;
 
 pub(super) const ENGINE: Engine = Engine {
-    command: "mongodb",
-    provider: "mongodb",
-    title: "MongoDB",
+    names: controller_api::DatabaseEngine::MONGODB,
     noun: "database",
-    service: Some("mongodb"),
-    marker: "FLYNN_MONGO",
     prefix: "MONGO",
-    id_variable: "MONGO_USER",
-    password_variable: "MONGO_PWD",
     dumps_text: false,
 };
 

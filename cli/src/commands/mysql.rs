@@ -5,15 +5,9 @@ use crate::context::Context;
 use crate::error::Result;
 
 pub(super) const ENGINE: Engine = Engine {
-    command: "mysql",
-    provider: "mysql",
-    title: "MySQL",
+    names: controller_api::DatabaseEngine::MYSQL,
     noun: "database",
-    service: Some("mariadb"),
-    marker: "FLYNN_MYSQL",
     prefix: "MYSQL_",
-    id_variable: "MYSQL_USER",
-    password_variable: "MYSQL_PWD",
     dumps_text: true,
 };
 

@@ -44,10 +44,14 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             .hint(format!("add one with `flynn -a {app} route add DOMAIN`"))
     })?;
     let url = format!("{base}/{}", encode(args.path.unwrap_or_default().trim_start_matches('/')));
-    context.stdout(&url)?;
+    print_and_open(&url, context).await
+}
+
+pub(super) async fn print_and_open(url: &str, context: &mut Context<'_>) -> Result<()> {
+    context.stdout(url)?;
     let Some(browser) = browser(context.environment) else { return Ok(()) };
     let mut command = Command::new(&browser);
-    command.arg(&url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let reason = match tokio::time::timeout(STARTUP, command.status()).await {
         Ok(Ok(status)) if !status.success() => status.to_string(),
         Ok(Err(error)) => error.to_string(),

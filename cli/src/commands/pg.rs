@@ -22,15 +22,9 @@ use crate::error::{Error, Result};
 use crate::progress::Progress;
 
 pub(super) const ENGINE: Engine = Engine {
-    command: "pg",
-    provider: PROVIDER,
-    title: "PostgreSQL",
+    names: controller_api::DatabaseEngine::POSTGRES,
     noun: "database",
-    service: Some(PROVIDER),
-    marker: DATABASE_APP,
     prefix: "PG",
-    id_variable: "PGUSER",
-    password_variable: "PGPASSWORD",
     dumps_text: false,
 };
 

@@ -5,15 +5,9 @@ use crate::context::Context;
 use crate::error::Result;
 
 pub(super) const ENGINE: Engine = Engine {
-    command: "redis",
-    provider: "redis",
-    title: "Redis",
+    names: controller_api::DatabaseEngine::REDIS,
     noun: "server",
-    service: None,
-    marker: "FLYNN_REDIS",
     prefix: "REDIS_",
-    id_variable: "FLYNN_REDIS",
-    password_variable: "REDIS_PASSWORD",
     dumps_text: false,
 };
 

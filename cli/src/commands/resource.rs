@@ -1,8 +1,8 @@
 //! `flynn resource`: an app's resources, such as databases.
 
 mod list;
-pub(super) mod variables;
 
+pub(super) use controller_api::resource_variables as variables;
 use controller_api::{ClientError, Resource, ResourceReq, Role};
 use kit_ids::{ReleaseId, ResourceId};
 use kit_terminal::Table;

@@ -2,25 +2,21 @@
 
 use std::path::Path;
 
-use controller_api::{NewJob, Release};
+use controller_api::{NewJob, NewRun, Release, short_id};
 
 use super::limit::Limit;
-use super::{deploy, deploy_command, limit};
+use super::{cron, deploy, deploy_command, limit};
 use crate::attached::{self, Ends};
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// The entry point of buildpack images.
-const SLUG_INIT: &str = "/runner/init";
-/// Release metadata: the stack that a buildpack built for.
-const META_STACK: &str = "slugrunner.stack";
-
 /// Run a one-off job
 #[derive(Debug, clap::Parser)]
 #[command(
     override_usage = "flynn run [-d] [-r <release>] [-e <entrypoint>] [-u <user>] [-l] [--limits <limits>] \
-    [--profiles <profiles>] [--mounts-from <proc>] [--] <command> [<argument>...]"
+    [--profiles <profiles>] [--mounts-from <proc>] [--time-limit <duration>] [--retries <count>] [--] \
+    <command> [<argument>...]"
 )]
 pub(crate) struct Args {
     /// Run in the background; output goes to the app's log
@@ -47,6 +43,13 @@ pub(crate) struct Args {
     /// Use the mounts of this process type
     #[arg(long)]
     mounts_from: Option<String>,
+    /// Stop the job after this time, for example 90s, 15m or 2h; its exit status is then 124
+    #[arg(long, value_name = "duration", value_parser = cron::parse_time_limit)]
+    time_limit: Option<u32>,
+    /// Repeat the job up to this many times if it fails. It then has no input, and its output is printed after each
+    /// attempt
+    #[arg(long, value_name = "count", default_value_t = 0)]
+    retries: u32,
     /// Command and arguments; a single argument with spaces or shell syntax is run through a shell
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
@@ -62,7 +65,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return Err(Error::verbatim("App release has no image, push a release first"));
     }
     let image = match release.artifacts.last() {
-        Some(artifact) if !is_slug(&release) => {
+        Some(artifact) if !release.is_slug() => {
             let artifact = optional(controller.artifact(artifact).await)?;
             artifact.as_ref().map(deploy_command::entrypoint).unwrap_or_default()
         }
@@ -73,6 +76,18 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let limits = limit::read(&listed(args.limits.as_deref()), context)?;
     let job = new_job(&args, &limits, &release, image);
+    if args.retries > 0 {
+        let run = NewRun { job: NewJob { disable_log: false, ..job }, retries: args.retries };
+        let run = controller.create_run(&app, &run).await.map_err(cron::failed)?;
+        if args.detached {
+            return context.stdout(short_id(&run.id));
+        }
+        return cron::wait_for(&controller, &app, &run, context).await;
+    }
+    if args.time_limit.is_some() {
+        // A controller without schedules would ignore the limit.
+        controller.schedules(&app).await.map_err(cron::failed)?;
+    }
     if args.detached {
         let job = controller.run_job(&app, &job).await?;
         return context.stderr(super::ps::shown_id(&job));
@@ -87,7 +102,7 @@ fn explain_process_type(error: Error, command: &[String], release: &Release) -> 
     let is_not_found = error.status() == 127 || matches!(error, Error::Message(_));
     match command {
         [name] if is_not_found && release.processes.contains_key(name) => {
-            error.hint(if is_slug(release) {
+            error.hint(if release.is_slug() {
                 format!(
                     "{name} is a process type: to run its command, use 'flynn run start {name}'"
                 )
@@ -99,16 +114,9 @@ fn explain_process_type(error: Error, command: &[String], release: &Release) -> 
     }
 }
 
-/// Whether a buildpack built the release, as opposed to a Dockerfile or an uploaded image.
-pub(super) fn is_slug(release: &Release) -> bool {
-    let meta = |key: &str| release.meta.get(key);
-    let is_image = meta(registry_api::META_IMAGE).is_some();
-    meta(META_STACK).is_some() || (meta("git").is_some_and(|git| git == "true") && !is_image)
-}
-
 /// `entrypoint` is the image's: as with `docker run`, it comes before the command.
 fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<String>) -> NewJob {
-    let is_slug = is_slug(release);
+    let is_slug = release.is_slug();
     let entrypoint = match &args.entrypoint {
         Some(other) if other.is_empty() => Vec::new(),
         Some(other) => vec![other.clone()],
@@ -124,8 +132,12 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
         command = [shell, "-c", only].map(str::to_owned).into();
     }
     command.splice(0..0, entrypoint);
-    if is_slug && command.first().is_none_or(|first| Path::new(first) != Path::new(SLUG_INIT)) {
-        command.insert(0, SLUG_INIT.to_owned());
+    if is_slug
+        && command
+            .first()
+            .is_none_or(|first| Path::new(first) != Path::new(controller_api::SLUG_INIT))
+    {
+        command.insert(0, controller_api::SLUG_INIT.to_owned());
     }
     let mut job = NewJob {
         release: release.id.clone(),
@@ -138,6 +150,7 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
         profiles: listed(args.profiles.as_deref()),
         mounts_from: args.mounts_from.clone().unwrap_or_default(),
         user: args.user.clone().unwrap_or_default(),
+        time_limit: args.time_limit,
         ..NewJob::default()
     };
     if args.limits.is_some() {

@@ -2,15 +2,12 @@
 
 mod change;
 mod list;
-mod name;
 
-use controller_api::{Volume, VolumeState};
+use controller_api::{ProcessCounts, Release, Volume, VolumeError, VolumeState};
 
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::Result;
-
-pub(super) use name::not_shared;
+use crate::error::{Error, Result};
 
 /// Manage volumes: directories whose files outlive jobs and releases
 #[derive(Debug, clap::Parser)]
@@ -94,4 +91,36 @@ async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>> {
         (&a.job_type, &a.path, a.created_at).cmp(&(&b.job_type, &b.path, b.created_at))
     });
     Ok(volumes)
+}
+
+impl From<VolumeError> for Error {
+    fn from(error: VolumeError) -> Self {
+        error.hint.into_iter().fold(Self::msg(error.message), Self::hint)
+    }
+}
+
+/// The notice for scaling a process type with volumes to more than one job.
+pub(super) fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
+    let several = counts.iter().filter(|(_, count)| **count > 1);
+    let mut with_volumes = several.filter_map(|(name, _)| {
+        let volumes = &release.processes.get(name)?.volumes;
+        let kept = volumes.iter().find(|volume| !volume.delete_on_stop)?;
+        Some((name, &kept.path))
+    });
+    let (process_type, path) = with_volumes.next()?;
+    Some(format!("Each {process_type} job has its own volume at {path}: they share no files."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_jobs_with_volumes_get_a_notice() {
+        let release = r#"{"processes":{"web":{"volumes":[{"path":"/data"}]},"worker":{}}}"#;
+        let release: Release = serde_json::from_str(release).unwrap();
+        let counts = |web| ProcessCounts::from([("web".to_owned(), web), ("worker".to_owned(), 3)]);
+        assert_eq!(not_shared(&release, &counts(1)), None);
+        assert!(not_shared(&release, &counts(2)).unwrap().contains("/data: they share no files"));
+    }
 }

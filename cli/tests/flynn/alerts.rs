@@ -36,6 +36,7 @@ async fn alert_channels_are_added_from_stdin_listed_tested_and_removed() {
     assert_eq!(user.flynn("-a demo alert remove C1").await.err, "Removed channel C1.\n");
     for (words, message) in [
         ("-a demo alert --all-apps", "cannot be used with -a"),
+        ("-a demo alert add --from a@h smtp://u:p@h", "hint: add --from ADDRESS --to ADDRESS"),
         ("alert --all-apps", "does not support alerts"),
     ] {
         let output = user.flynn(words).await;

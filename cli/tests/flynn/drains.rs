@@ -38,6 +38,12 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
     for (words, message) in [
         ("-a demo drain add https://h --header s3cret", "a header has no colon"),
         ("-a demo drain add https://h --header @-", "stdin is empty"),
+        ("-a demo drain add https://u:my s3cret@h", "too many arguments\nhint: put quotes"),
+        ("-a demo drain add https://h -H Authorization: s3cret", "too many arguments"),
+        ("-a demo drain https://u:s3cret@h", "unknown subcommand \"https://***\""),
+        ("-a demo drain add --format https://u:s3cret@h", "invalid value \"https://***\""),
+        ("-a demo log --since -2h", "write the age without a minus sign"),
+        ("-a demo metrics --since -2h", "invalid value \"-2h\""),
         ("-a demo drain remove https://u:s3cret@h", "no drain has this ID"),
         ("-a demo drain remove https://***@h", "several drains"),
         ("-a demo drain --all-apps", "cannot be used with -a"),
@@ -53,6 +59,8 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
         r#"{"url":"https://u:s3cret@h","format":"loki","headers":{"key":"1","x-scope":"a:b"}}"#;
     let post = format!("POST /apps/demo/drains {body}");
     assert_eq!(controller.changes(), [post.as_str(), "DELETE /apps/demo/drains/D1"]);
+    let otlp = user.flynn("-a demo drain add https://h/v1/logs").await;
+    assert!(otlp.status == 0 && otlp.err.contains("add it with --format otlp"), "{otlp:?}");
 }
 
 #[tokio::test]

@@ -89,6 +89,29 @@ async fn unreadable_and_truncated_volumes_fail_the_export_and_its_import() {
 }
 
 #[tokio::test]
+async fn schedules_that_commands_added_are_exported_and_imported() {
+    let controller = app().await;
+    let added = json!({"schedule": "@daily", "command": "a", "retries": 2, "paused": false});
+    let listed =
+        json!([added, {"schedule": "@daily", "command": "b", "from_app_json": true}]).to_string();
+    controller
+        .answer("GET /apps/demo/schedules", &listed)
+        .answer("GET /apps/copy/schedules", &listed)
+        .answer("POST /apps/copy/schedules", "{}");
+    let user = TestUser::with(&controller);
+    TestUser::check(&user.flynn("-a demo export --no-volumes -f e.tar").await, 0, &[]);
+    let output = user.flynn("import -f e.tar -n copy").await;
+    assert!(
+        output.err.contains("warning: copy now runs the exported app's schedules"),
+        "{output:?}"
+    );
+    let changes = controller.changes();
+    let created = changes.iter().filter_map(|it| it.strip_prefix("POST /apps/copy/schedules "));
+    let created: Vec<Value> = created.map(|body| serde_json::from_str(body).unwrap()).collect();
+    assert_eq!(created, [added]);
+}
+
+#[tokio::test]
 async fn unknown_json_members_survive_export_and_import() {
     let controller = app().await;
     let user = TestUser::with(&controller);

@@ -1,5 +1,6 @@
-//! Invitation links: `https://controller.DOMAIN/invite#CODE&pin=PIN`. The secrets are in the fragment, which browsers
-//! and link previews do not send. The pin lets the invited person's client trust a self-signed certificate.
+//! Invitation links: `https://dashboard.DOMAIN/invite#CODE&pin=PIN`, or the same with the controller's URL. The secrets
+//! are in the fragment, which browsers and link previews do not send. The pin lets the invited person's client trust
+//! the controller's self-signed certificate.
 
 use controller_api::IssuedInvitation;
 use kit_http::encode_component;
@@ -46,14 +47,26 @@ impl Link {
         if pin.as_ref().is_some_and(|pin| pin.parse::<kit_tls::Pin>().is_err()) {
             return Err(incomplete("TLS pin"));
         }
-        Ok(Some(Self { controller_url: url.to_owned(), code: code.to_owned(), pin }))
+        Ok(Some(Self { controller_url: controller_url(url), code: code.to_owned(), pin }))
     }
 }
 
-/// The link of a new invitation. The inviter's URL is preferred, because the controller does not know its public port.
+/// The controller of the cluster whose dashboard or controller has this origin.
+fn controller_url(origin: &str) -> String {
+    let domain = origin.strip_prefix("https://dashboard.");
+    domain.map_or(origin.to_owned(), |domain| format!("https://controller.{domain}"))
+}
+
+/// The link of a new invitation, which must also work with `flynn login`. If the issued one points to another controller
+/// URL than the inviter's, as it does behind a forwarded port, the inviter's is used.
 pub(in crate::commands) fn format(cluster: &Cluster, issued: &IssuedInvitation) -> String {
+    let is_usable = |url: &str| {
+        let origin = url.rsplit_once(PATH).map_or(url, |(origin, _)| origin);
+        controller_url(origin) == cluster.controller_url
+            || !cluster.controller_url.starts_with("https://")
+    };
     let link = match &issued.url {
-        Some(url) if !cluster.controller_url.starts_with("https://") => url.clone(),
+        Some(url) if is_usable(url) => url.clone(),
         Some(_) | None => format!("{}{PATH}#{}", cluster.controller_url, issued.code),
     };
     if cluster.tls_pin.is_empty() {
@@ -81,6 +94,25 @@ mod tests {
         for text in ["https://controller.a.test/invite", "https://controller.a.test/invite#&pin=a"]
         {
             assert!(Link::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn links_point_to_the_dashboard_if_its_url_implies_the_controller() {
+        let at = "2030-01-01T00:00:00Z";
+        let invitation = serde_json::json!({
+            "id": "i", "email": "a@b", "invited_by": "", "created_at": at, "expires_at": at,
+        });
+        let url = "https://dashboard.a.test:8443/invite#c";
+        let issued = serde_json::json!({"invitation": invitation, "code": "c", "url": url});
+        let issued = serde_json::from_value(issued).unwrap();
+        for (controller, want) in [
+            ("https://controller.a.test:8443", url),
+            ("https://controller.a.test", "https://controller.a.test/invite#c"),
+        ] {
+            let cluster = Cluster { controller_url: controller.to_owned(), ..Cluster::default() };
+            assert_eq!(format(&cluster, &issued), want);
+            assert_eq!(Link::parse(want).unwrap().unwrap().controller_url, controller);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `flynn cluster add`: saves a cluster in the config file and configures git to push to it.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use kit_http::ClientError;
 
@@ -84,20 +85,33 @@ pub(in crate::commands) async fn configure_git(
     cluster: &Cluster,
     context: &Context<'_>,
 ) -> Result<()> {
-    let git = context.environment.git();
-    git.check_installed()?;
-    let Some(path) = context.environment.ca_path(&cluster.name) else {
-        return Err(Error::msg("could not configure git: HOME is not set").hint("use --no-git"));
-    };
+    ca_path_for_git(cluster, context)?;
     let pem = connect(cluster)?.ca_cert().await.map_err(|error| explain(error, cluster))?;
+    trust_in_git(cluster, &pem, context)
+}
+
+/// Where the CA certificate is stored. Fails if git cannot be configured.
+fn ca_path_for_git(cluster: &Cluster, context: &Context<'_>) -> Result<PathBuf> {
+    context.environment.git().check_installed()?;
+    let path = context.environment.ca_path(&cluster.name);
+    path.ok_or_else(|| Error::msg("could not configure git: HOME is not set").hint("use --no-git"))
+}
+
+/// [`configure_git`] with a CA certificate that the caller has.
+pub(in crate::commands) fn trust_in_git(
+    cluster: &Cluster,
+    pem: &[u8],
+    context: &Context<'_>,
+) -> Result<()> {
+    let (git, path) = (context.environment.git(), ca_path_for_git(cluster, context)?);
     if pem.len() > MAX_CA {
         return Err(Error::msg("the cluster's CA certificate is larger than 1 MiB"));
     }
     let directory = super::ca_directory(&path);
     let written = std::fs::create_dir_all(&directory);
     written
-        .and_then(|()| replace_file(&path, &pem))
-        .and_then(|()| replace_file(&directory.join("ca.pem"), &pem))
+        .and_then(|()| replace_file(&path, pem))
+        .and_then(|()| replace_file(&directory.join("ca.pem"), pem))
         .map_err(Error::io(format!("could not write {}", path.display())))?;
     git.set_global(&format!("http.{}.sslCAInfo", cluster.git_url), path.as_os_str())?;
     // A machine-wide GIT_SSL_CAINFO overrides the setting above, but not this one.

@@ -105,7 +105,7 @@ impl<'a> Servers<'a> {
         if let Some(cluster) = found.filter(|cluster| !cluster.servers.is_empty()) {
             return Ok(cluster);
         }
-        let Engine { title, provider, .. } = self.engine;
+        let controller_api::DatabaseEngine { title, provider, .. } = self.engine.names;
         let status = self.controller.provider_status(provider).await;
         Err(Error::msg(format!("no {title} servers found")).hint(
             if status.is_ok_and(|status| !status.started) {

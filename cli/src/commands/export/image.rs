@@ -12,7 +12,6 @@ use tempfile::TempDir;
 use crate::attached::{self, Ends, Output, Source};
 use crate::commands::archive::manifest_of;
 use crate::commands::deploy;
-use crate::commands::run::is_slug;
 use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -49,7 +48,7 @@ pub(super) async fn export(
     let directory =
         tempfile::tempdir().map_err(Error::io("cannot create a temporary directory"))?;
     let mut output = Output::begin(&context.environment.directory.join(file))?;
-    let (mut config, layers) = if is_slug(&release) {
+    let (mut config, layers) = if release.is_slug() {
         let manifests = manifests(&controller, &release).await?;
         let layer = pack(&controller, &app, &release, &directory, context).await?;
         (slug_config(&manifests, name), vec![layer])

@@ -36,6 +36,9 @@ impl LogStream {
             return Err(Error::msg("--until must be later than --since")
                 .hint("for example `flynn log --since 2h --until 1h`"));
         }
+        if since.is_some_and(|since| since > Utc::now()) {
+            context.stderr("warning: --since is in the future: times without an offset are UTC")?;
+        }
         let mut query = self.args.query(true)?;
         query.retain(|(name, _)| *name != "follow");
         for (name, time) in [("since", since), ("until", until)] {
@@ -71,6 +74,9 @@ impl From<LogLine> for Message {
 }
 
 pub(super) fn parse_time(text: &str) -> Result<DateTime<Utc>, &'static str> {
+    if text.strip_prefix('-').is_some_and(|age| ago(age, Utc::now()).is_some()) {
+        return Err("write the age without a minus sign, such as 2h");
+    }
     let date = || Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN).and_utc());
     let time = ago(text, Utc::now()).or_else(date).or_else(|| pg::parse_time(text).ok());
     time.ok_or(

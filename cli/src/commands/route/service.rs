@@ -19,13 +19,14 @@ pub(super) async fn choose(
     given: Option<String>,
     context: &mut Context<'_>,
 ) -> Result<String> {
-    let processes = deploy::current(controller, app).await?.unwrap_or_default().processes;
-    let of_type = |name: &str| processes.get(name).and_then(|process| services(process).next());
-    let known: BTreeSet<&str> = processes.values().flat_map(services).collect();
+    let release = deploy::current(controller, app).await?.unwrap_or_default();
+    let of_type = |name: &str| release.processes.get(name)?.services().next();
+    let known: BTreeSet<&str> =
+        release.processes.values().flat_map(ProcessType::services).collect();
     // The app may be given by its ID.
-    let usual = service_name(&controller.app(app).await?.name, WEB);
-    let default = of_type(WEB).filter(|_| !known.contains(usual.as_str())).unwrap_or(&usual);
-    let Some(given) = given else { return Ok(default.to_owned()) };
+    let name = controller.app(app).await?.name;
+    let Some(given) = given else { return Ok(release.web_service(&name)) };
+    let usual = service_name(&name, WEB);
     if given != usual && !known.contains(given.as_str()) {
         context.stderr(format!(
             "warning: app {app} has no service {given:?}; the route fails until a job registers it"
@@ -37,10 +38,4 @@ pub(super) async fn choose(
         }
     }
     Ok(given)
-}
-
-fn services(process: &ProcessType) -> impl Iterator<Item = &str> {
-    let of_ports = process.ports.iter().filter_map(|port| port.service.as_ref());
-    let names = of_ports.map(|service| service.name.as_str()).chain([process.service.as_str()]);
-    names.filter(|name| !name.is_empty())
 }

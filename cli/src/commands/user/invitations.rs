@@ -49,7 +49,7 @@ pub(super) async fn reset(
 fn print_link(issued: &IssuedInvitation, context: &mut Context<'_>) -> Result<()> {
     let Invitation { email, expires_at, .. } = &issued.invitation;
     context.stderr(format!(
-        "Send this link to {email} ({}). It works once, until {}, with: flynn login 'LINK'",
+        "Send this link to {email} ({}). It works once, until {}, in a browser or with: flynn login 'LINK'",
         purpose(&issued.invitation),
         time(*expires_at)
     ))?;

@@ -1,11 +1,10 @@
 //! Adds and removes volumes by deploying a release. The data of a removed volume is deleted later.
 //! Resizing needs no release.
 
-use controller_api::{Role, Volume};
+use controller_api::{Role, Volume, VolumeName as Name, parse_volume_size as parse_size};
 use kit_units::format_size;
 
 use super::existing;
-use super::name::{Name, parse_size};
 use crate::commands::{deploy, exec};
 use crate::connection::optional;
 use crate::context::Context;
@@ -17,7 +16,8 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
     let size = size.map(parse_size).transpose()?.unwrap_or_default();
     let (controller, app) = context.controller_and_app()?;
     let data = in_use(&name, existing(&controller, &app).await?);
-    let release = deploy::change(&controller, &app, context, |new| name.add_to(new, size)).await;
+    let release =
+        deploy::change(&controller, &app, context, |new| Ok(name.add_to(new, size)?)).await;
     let release = release.map_err(Error::plain)?;
     context.stderr(format!("Created release {release} with the volume {name}."))?;
     if let Some(found) = data.first() {
@@ -122,7 +122,8 @@ pub(super) async fn restore(name: &str, context: &mut Context<'_>) -> Result<()>
     }
     let restored = controller.restore_volumes(&app, &name.process_type, &name.path).await?;
     let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
-    let release = deploy::change(&controller, &app, context, |new| name.add_to(new, size)).await;
+    let release =
+        deploy::change(&controller, &app, context, |new| Ok(name.add_to(new, size)?)).await;
     if release.is_err() {
         context.stderr(format!(
             "The files were restored, but {app} does not use them yet. To try again: flynn -a {app} volume add {name}"

@@ -1,11 +1,10 @@
 //! Lists an app's current and removed volumes.
 
-use controller_api::{Job, Release, Volume, VolumeState};
+use controller_api::{Job, Release, Volume, VolumeName as Name, VolumeState};
 use kit_terminal::Table;
 use kit_units::format_size;
 
 use super::existing;
-use super::name::Name;
 use crate::commands::deploy;
 use crate::context::Context;
 use crate::error::Result;

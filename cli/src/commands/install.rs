@@ -1,0 +1,151 @@
+//! `flynn install`: creates a cluster over SSH. All state is on the hosts, so that the same command continues an
+//! interrupted installation from any machine.
+
+mod checks;
+mod client;
+mod package;
+mod ssh;
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use self::checks::Host;
+use self::package::Package;
+use self::ssh::{Facts, Failure, Ssh};
+use crate::attached::unless_interrupted;
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+/// Install a cluster on one host, or on three or more, over SSH
+///
+/// All hosts are checked before any is changed. Run the command again to continue after an interruption. It adds the
+/// cluster to ~/.flynnrc, and prints the link that creates the dashboard's first admin.
+#[derive(Debug, clap::Parser)]
+#[command(
+    override_usage = "flynn install --domain <domain> [--package <file>] [options] <host>..."
+)]
+pub(crate) struct Args {
+    /// Cluster domain. It and its subdomains must resolve to the hosts
+    #[arg(long, value_name = "domain")]
+    domain: String,
+    /// The Debian package to upload; required unless every host has it installed
+    #[arg(long, value_name = "file")]
+    package: Option<PathBuf>,
+    /// Comma-separated addresses at which the hosts reach each other, in the order of the hosts; defaults to those of
+    /// their default routes
+    #[arg(long, value_name = "addresses", value_delimiter = ',')]
+    peer_ips: Vec<Ipv4Addr>,
+    /// HTTP port; defaults to 80
+    #[arg(long, value_name = "port")]
+    http_port: Option<u16>,
+    /// HTTPS port; defaults to 443
+    #[arg(long, value_name = "port")]
+    https_port: Option<u16>,
+    /// Private network for jobs; defaults to 10.57.0.0/16 if that is unused
+    #[arg(long, value_name = "cidr")]
+    network: Option<String>,
+    /// Contact email for the certificate authority
+    #[arg(long, value_name = "email")]
+    email: Option<String>,
+    /// Local name for the cluster; defaults to `default`, or to the domain if that is taken
+    #[arg(long, value_name = "name")]
+    name: Option<String>,
+    /// Only check the hosts
+    #[arg(long)]
+    check: bool,
+    /// SSH destination, such as root@192.0.2.11. Users other than root need sudo without a password
+    #[arg(required = true, value_name = "host")]
+    hosts: Vec<String>,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let message = "the installation was interrupted: run the command again to continue";
+    unless_interrupted(message, Box::pin(install(&args, context))).await
+}
+
+async fn install(args: &Args, context: &mut Context<'_>) -> Result<()> {
+    let destinations = destinations(args, context)?;
+    client::choose_name(args, false, context)?;
+    let package = match &args.package {
+        Some(path) => Some(Package::open(context.environment.directory.join(path)).await?),
+        None => None,
+    };
+    let hosts = checks::check(&destinations, args, package.as_ref(), context).await?;
+    let (first, others) = (&hosts[0], &hosts[1..]);
+    let name = client::choose_name(args, !first.facts.has("has-bootstrap"), context)?;
+    for Host { ssh, facts, address } in &hosts {
+        context.stderr(format!("  {}: {} at {address}", ssh.destination, facts.get("hostname")))?;
+    }
+    if args.check {
+        return context.stderr(
+            "The hosts passed the checks. The package and the job network were not checked.",
+        );
+    }
+    if let Some(package) = &package {
+        for host in hosts.iter().filter(|host| host.facts.get("checksum") != package.checksum) {
+            package.install(host.ssh, context).await?;
+        }
+    }
+    let options = install_options(args, &hosts);
+    let words: Vec<_> = ["install"].into_iter().chain(options.iter().map(String::as_str)).collect();
+    for host in others {
+        context.stderr(format!("Starting {}", host.ssh.destination))?;
+        step(host.ssh, &words, context).await?;
+    }
+    context.stderr(format!("Starting {} and bootstrapping the platform", first.ssh.destination))?;
+    step(first.ssh, &words, context).await?;
+    let access = step(first.ssh, &["access"], context).await?;
+    client::add(&name, &args.domain, &access, context).await
+}
+
+/// Validates the arguments that name hosts.
+fn destinations(args: &Args, context: &Context<'_>) -> Result<Vec<Ssh>> {
+    let (hosts, addresses) = (args.hosts.len(), args.peer_ips.len());
+    if hosts == 2 {
+        return Err(Error::msg("a cluster of two hosts stops when either fails")
+            .hint("name one host, or at least three"));
+    }
+    if addresses != 0 && addresses != hosts {
+        return Err(Error::msg(format!(
+            "--peer-ips needs one address per host: expected {hosts}, got {addresses}"
+        )));
+    }
+    let program = context.environment.find_program("ssh");
+    let program =
+        program.ok_or_else(|| Error::msg("ssh was not found").hint("install OpenSSH's client"))?;
+    args.hosts.iter().map(|host| Ssh::new(&program, host)).collect()
+}
+
+/// The options of `flynn-host install`, which are the same on every host.
+fn install_options(args: &Args, hosts: &[Host<'_>]) -> Vec<String> {
+    let options = [
+        ("domain", Some(args.domain.clone())),
+        ("peer-ips", (hosts.len() > 1).then(|| checks::peer_ips(hosts))),
+        (
+            "external-ip",
+            args.peer_ips.first().filter(|_| hosts.len() == 1).map(Ipv4Addr::to_string),
+        ),
+        ("http-port", args.http_port.map(|port| port.to_string())),
+        ("https-port", args.https_port.map(|port| port.to_string())),
+        ("network", args.network.clone()),
+        ("email", args.email.clone()),
+    ];
+    options.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
+}
+
+/// Runs a step of `host.sh` that must succeed.
+async fn step(host: &Ssh, words: &[&str], context: &mut Context<'_>) -> Result<Facts> {
+    host.step(words, context).await?.map_err(|failure| failed(host, failure))
+}
+
+fn failed(host: &Ssh, failure: Failure) -> Error {
+    let host = &host.destination;
+    match failure {
+        Failure::Connection(cause) => {
+            Error::msg(format!("the connection to {host} failed: {cause}"))
+                .hint("run the command again to continue")
+        }
+        Failure::Command(_) => Error::msg(format!("the installation failed on {host}"))
+            .hint("fix the problem shown above, then run the command again to continue"),
+    }
+}

@@ -1,0 +1,139 @@
+# shellcheck shell=bash disable=SC2034
+# The steps of `flynn install` on one host. bash reads script/preflight.sh, whose variables are set here, and this file
+# from standard input. The arguments select a step. Lines that start with "flynn:" are facts for the client; all other
+# output is shown to the user. Every step can be repeated.
+
+set -u
+export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin DEBIAN_FRONTEND=noninteractive
+data_dir=/var/lib/flynn
+program=/usr/bin/flynn-host
+purge="flynn-host teardown; rm -r $data_dir /etc/flynn"
+# Holds the upload, and then the file "installed" with its checksum and version.
+uploads=/var/lib/flynn-install
+
+fact() { printf 'flynn:%s=%s\n' "$1" "${2//$'\n'/ }"; }
+
+# Reports each line of standard input.
+facts() {
+  local line
+  while IFS= read -r line; do fact "$1" "$line"; done
+}
+
+installed_version() { dpkg-query --show --showformat='${db:Status-Status} ${Version}' flynn 2>/dev/null | sed -n 's/^installed //p'; }
+
+# The checksum of the uploaded package, if that is still the installed one.
+installed_checksum() { awk -v version="$(installed_version)" '$2 "" == version {print $1}' "$uploads/installed" 2>/dev/null; }
+
+source_address() { ip -4 -o route get "$1" 2>/dev/null | sed -n 's/.* src \([0-9.]*\).*/\1/p'; }
+
+check_system() {
+  [ "$(uname -m)" = x86_64 ] || fail "its architecture is $(uname -m): amd64 is required"
+  command -v apt-get >/dev/null || fail 'apt-get was not found: Debian or Ubuntu is required'
+  command -v ip >/dev/null || fail 'ip was not found: run apt-get install iproute2'
+}
+
+# The upload, its unpacked files and the imported images exist at the same time.
+check_space() {
+  local directory device needed free
+  local -A sums=()
+  for needed in "$uploads:$package_mb" "/usr:$package_mb" "$data_dir:$([ -d "$data_dir/layers" ] && echo 0 || echo 3000)"; do
+    directory=$(existing "${needed%:*}")
+    read -r device free < <(df -Pm "$directory" | awk 'NR == 2 {print $1, $4}')
+    sums[$device]=$((${sums[$device]:-0} + ${needed#*:}))
+    [ "$free" -ge "${sums[$device]}" ] || fail "$directory has $free MB free, but ${sums[$device]} MB are required: free up space"
+  done
+}
+
+# Changes nothing. Arguments: domain, HTTP port, HTTPS port, and the package's checksum and size in MB.
+step_inspect() {
+  local check problem name
+  domain=$1 http_port=${2:-$(kept http-port)} https_port=${3:-$(kept https-port)} package_mb=$5
+  # The client chooses and checks the address.
+  : "${http_port:=80}" "${https_port:=443}" "${external_ip:=127.0.0.1}"
+  [ "$(installed_checksum)" != "$4" ] || package_mb=0
+  # Machines that were cloned from one image share /etc/machine-id.
+  fact machine "$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
+  fact hostname "$(uname -n)"
+  fact default-address "$(source_address 192.0.2.1)"
+  ip -4 -o address show scope global 2>/dev/null | awk '{sub("/.*", "", $4); print $4}' | facts address
+  fact version "$(installed_version)"
+  fact checksum "$(installed_checksum)"
+  for name in domain peer-ips external-ip; do fact "$name" "$(kept "$name")"; done
+  if [ -e "$data_dir/host.redb" ] || grep -qs -e --peer-ips /etc/flynn/host.json; then fact has-state yes; fi
+  [ ! -e "$data_dir/bootstrap.json" ] || fact has-bootstrap yes
+  [ -z "$(holder 1111)" ] || fact runs-discoverd yes
+  # The daemon will open its ports in these rules.
+  if iptables -S INPUT 2>/dev/null | grep -Eq '^-P INPUT DROP|^-A INPUT -j (DROP|REJECT)'; then fact has-firewall yes; fi
+  for check in check_system check_options check_kernel check_memory check_space check_ports; do
+    problem=$("$check" 2>&1) || fact problem "${problem#ERROR: }"
+  done
+}
+
+# Changes nothing. Arguments: the other hosts' addresses. A refused connection shows that packets arrive.
+step_probe() {
+  local peer result
+  for peer; do
+    fact "source-$peer" "$(source_address "$peer")"
+    # shellcheck disable=SC2016 # the inner shell expands it
+    result=$(timeout 5 bash -c ': <>"/dev/tcp/$1/1113"' - "$peer" 2>&1) || [[ $result == *refused* ]] ||
+      fact "unreachable-$peer" "$(result=${result##*: } && echo "${result:-timed out}")" &
+  done
+  wait
+}
+
+# Runs a command once that of an interrupted run, which continues without its connection, has finished.
+exclusively() {
+  local lock=/run/flynn-install.lock
+  flock --nonblock "$lock" true || echo 'waiting for an earlier run to finish'
+  # With --close, the daemon does not inherit the lock.
+  flock --close --timeout 1800 --conflict-exit-code 75 "$lock" "$@" && return 0
+  [ $? != 75 ] || fail "an earlier run has not finished after 30 minutes: stop the process that has locked $lock"
+  return 1
+}
+
+# Reports where the upload of the package with this checksum continues. Other uploads are deleted.
+step_prepare() {
+  exclusively true || exit
+  [ "$(installed_checksum)" != "$1" ] || return 0
+  mkdir -p "$uploads" && find "$uploads" -name '*.deb' ! -name "$1.deb" -delete && touch "$uploads/$1.deb" || exit
+  fact file "$uploads/$1.deb"
+  fact size "$(stat -c %s "$uploads/$1.deb")"
+}
+
+step_unpack() {
+  local file=$uploads/$1.deb
+  if ! sha256sum --check --status <<<"$1  $file"; then
+    rm -f "$file"
+    fail 'the uploaded package is damaged, and was deleted'
+  fi
+  [ "$(dpkg-deb --field "$file" Package Architecture | xargs)" = 'Package: flynn Architecture: amd64' ] ||
+    fail 'the file is not the package flynn for amd64'
+  export -f install_package installed_version
+  # shellcheck disable=SC2016 # the inner shell expands it
+  exclusively bash -c 'install_package "$@"' - "$uploads" "$1"
+}
+
+# The output goes to a file, because dpkg would be killed by writing to a closed connection.
+install_package() {
+  local install=(apt-get install --yes --no-remove --reinstall --allow-downgrades -o DPkg::Lock::Timeout=600 "$1/$2.deb")
+  # New machines have no package lists, and a power cut may have interrupted dpkg.
+  if ! { "${install[@]}" || { dpkg --configure -a; apt-get update; "${install[@]}"; }; } >"$1/apt.log" 2>&1; then
+    tail -n 20 "$1/apt.log"
+    return 1
+  fi
+  echo "$2 $(installed_version)" >"$1/installed"
+  rm "$1/$2.deb"
+}
+
+step_install() { exclusively "$program" install --yes --brief --no-client "$@"; }
+
+# What a client needs. None of it requires that the domain resolves.
+step_access() {
+  local link certificate
+  fact cluster-add "$(cat "$data_dir/bootstrap.out")"
+  certificate=$("$program" cli -a controller env get CA_CERT) || exit
+  facts ca <<<"$certificate"
+  if link=$("$program" cli dashboard --setup 2>/dev/null); then fact setup-link "$link"; else fact dashboard "$("$program" cli dashboard)"; fi
+}
+
+"step_$1" "${@:2}" </dev/null

@@ -1,0 +1,92 @@
+//! `flynn cron`, and the time limit and retries of `flynn run`.
+
+use serde_json::{Value, json};
+
+use crate::answers::{A, R, R2, demo};
+use crate::controller::Controller;
+use crate::invocation::TestUser;
+
+const SCHEDULE: &str = "5c000000-0000-4000-8000-000000000001";
+const RUN: &str = "12000000-0000-4000-8000-000000000001";
+
+fn body(controller: &Controller, request: &str) -> Value {
+    let changes = controller.changes();
+    let body = changes.iter().rev().find_map(|change| change.strip_prefix(request));
+    serde_json::from_str(body.expect(request)).expect("JSON")
+}
+
+fn schedule() -> Value {
+    json!({
+        "id": SCHEDULE, "schedule": "@daily", "timezone": "Europe/Berlin", "command": "report",
+        "next_run_at": "2027-01-01T23:00:00Z",
+    })
+}
+
+#[tokio::test]
+async fn schedules_are_added_and_listed() {
+    let controller = demo().await;
+    let user = TestUser::with(&controller);
+    controller
+        .answer("POST /apps/demo/schedules", &schedule().to_string())
+        .answer("GET /apps/demo/schedules", &json!([schedule()]).to_string());
+    let added = user
+        .flynn("-a demo cron add @daily report --timezone Europe/Berlin --time-limit 1h30m")
+        .await;
+    assert_eq!(added.err, "Added schedule 5c000000. Its next run is at 2027-01-01 23:00 UTC.\n");
+    let sent = body(&controller, "POST /apps/demo/schedules ");
+    assert_eq!((&sent["timezone"], &sent["time_limit"]), (&json!("Europe/Berlin"), &json!(5400)));
+    user.flynn("-a demo cron add @daily -- echo -n it's $HOME").await;
+    let sent = body(&controller, "POST /apps/demo/schedules ");
+    assert_eq!(sent["command"], r"echo -n 'it'\''s' '$HOME'");
+
+    let listed = user.flynn("-a demo cron").await.out;
+    let row = listed.lines().nth(1).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(row, "5c000000 @daily Europe/Berlin command 2027-01-01 23:00 UTC none report");
+
+    for (words, message) in [
+        ("cron add 0 3 * * * report", "hint: put it in quotes"),
+        ("cron add @daily report --time-limit 5x", "expected a duration"),
+        ("cron add @daily report --time-limit 99999d", "expected a duration"),
+        ("cron history", "does not support schedules"),
+    ] {
+        let output = user.flynn(&format!("-a demo {words}")).await;
+        assert!(output.status != 0 && output.err.contains(message), "{words}: {output:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_with_retries_prints_each_attempt_and_exits_with_the_last_status() {
+    let controller = Controller::start().await;
+    let user = TestUser::with(&controller);
+    let release = json!({"id": R, "app_id": A, "artifacts": [R2], "meta": {"git": "true"}});
+    controller.answer("GET /apps/demo/release", &release.to_string());
+    let refused = user.flynn("-a demo run -d --time-limit 5m migrate").await;
+    assert!(
+        refused.err.contains("does not support") && controller.changes().is_empty(),
+        "{refused:?}"
+    );
+
+    let run = |state, job, status| {
+        let error = format!("exited with status {status}");
+        let run = json!({
+            "id": RUN, "state": state, "attempt": 2, "retries": 1, "job": job, "exit_status": status, "error": error,
+        });
+        run.to_string()
+    };
+    controller
+        .answer("POST /apps/demo/runs", &json!({"id": RUN}).to_string())
+        .answer(&format!("GET /apps/demo/runs/{RUN}"), &run("pending", "host1-a", 3))
+        .answer(&format!("GET /apps/demo/runs/{RUN}"), &run("failed", "host1-b", 4))
+        .answer(&format!("GET /apps/demo/runs/{RUN}/output"), "first\n")
+        .answer(&format!("GET /apps/demo/runs/{RUN}/output"), "second\n");
+    let output = user.flynn("-a demo run --retries 1 --time-limit 90 migrate").await;
+    assert_eq!((output.status, output.out.as_str()), (4, "first\nsecond\n"));
+    let want = "Waiting for run 12000000...\nexited with status 3; waiting for attempt 2 of 2\n\
+                error: run 12000000 failed: exited with status 4\n";
+    assert_eq!(output.err, want);
+    let sent = body(&controller, "POST /apps/demo/runs ");
+    assert_eq!(
+        (&sent["retries"], &sent["time_limit"], &sent["disable_log"]),
+        (&json!(1), &json!(90), &Value::Null)
+    );
+}

@@ -1,0 +1,73 @@
+//! Tests of `flynn forge` and `flynn preview`.
+
+use serde_json::json;
+
+use crate::answers::demo;
+use crate::invocation::TestUser;
+
+#[tokio::test]
+async fn forges_print_their_setup_and_previews_their_next_step() {
+    let controller = demo().await;
+    let user = TestUser::with(&controller);
+    let (time, commit) = ("2020-01-01T00:00:00Z", "a".repeat(40));
+    let link = json!({
+        "type": "gitea", "repository": "a/b", "url": "https://h/a/b", "branch": "main", "access": "manual",
+        "preview_limit": 3, "connected_by": "cluster key", "created_at": time,
+        "deliveries": [{"event": "push", "outcome": "ignored", "detail": "x\u{1b}[2J", "received_at": time}],
+    });
+    let setup = json!({"webhook_url": "https://d/hooks/1", "secret": "s3cret", "deploy_key": "ssh-ed25519 AAAA"});
+    let preview = json!({
+        "number": 7, "title": "Fix\u{1b}[2J\u{202e}!", "author": "dev", "url": "https://h/a/b/pulls/7", "commit": commit,
+        "fork": true, "state": "awaiting-approval", "app": "demo-pr-7", "expires_at": time,
+    });
+    controller
+        .answer(
+            "POST /apps/demo/forge",
+            &json!({"link": link, "setup": setup, "warnings": []}).to_string(),
+        )
+        .answer("GET /apps/demo/forge", &link.to_string())
+        .answer("GET /apps/demo/previews", &json!([preview]).to_string());
+
+    let connected = user.flynn("-a demo forge connect git@h:a/b --type gitea --branch main").await;
+    for text in
+        ["URL:           https://d/hooks/1\n", "Secret:        s3cret\n", "\n  ssh-ed25519 AAAA\n"]
+    {
+        assert!(connected.out.contains(text), "{connected:?}");
+    }
+    let shown = user.flynn("-a demo forge").await.out;
+    assert!(
+        shown.starts_with("Repository:  https://h/a/b (Gitea)\nBranch:      main\n"),
+        "{shown}"
+    );
+    assert!(shown.ends_with("x [2J\n"), "{shown}");
+    let listed = user.flynn("-a demo preview").await;
+    assert!(listed.out.contains("dev (fork)") && listed.out.ends_with("Fix [2J !\n"), "{listed:?}");
+    assert_eq!(
+        listed.err,
+        format!("After reviewing it: flynn -a demo preview approve 7 {commit}\n")
+    );
+    // The fake controller has no response for the deletion.
+    for change in ["disconnect", "update --previews 0", "update --branch next"] {
+        let command = format!("-a demo forge {change}");
+        let declined = user.flynn_answering(&command, "no\n").await;
+        assert!(
+            declined.status == 0 && declined.out.starts_with("This deletes demo-pr-7"),
+            "{declined:?}"
+        );
+        assert!(user.flynn(&command).await.err.contains("confirmation required"));
+    }
+    controller.answer("PUT /apps/demo/forge", &link.to_string());
+    for (options, is_new_branch) in [("--branch main --previews 1", false), ("--branch b -y", true)]
+    {
+        let updated = user.flynn(&format!("-a demo forge update {options}")).await;
+        assert_eq!((updated.status, updated.err.contains("forge deploy")), (0, is_new_branch));
+    }
+    controller.answer("GET /apps/demo/preview-env", r#"{"A": "1", "B": "2"}"#);
+    assert_eq!(user.flynn("-a demo preview env").await.out, "A=1\nB=2\n");
+    let info = json!({"app": {"name": "demo"}});
+    controller.answer("GET /apps/demo/info", &info.to_string());
+    let declined = user.flynn_answering("-a demo delete", "no\n").await;
+    assert!(declined.err.contains("\n  preview demo-pr-7, with its databases"), "{declined:?}");
+    let old = user.flynn("-a demo forge deploy").await;
+    assert!(old.status == 1 && old.err.contains("cannot deploy from a forge"), "{old:?}");
+}

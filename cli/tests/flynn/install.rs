@@ -1,0 +1,233 @@
+//! `flynn install` with a scripted `ssh`. The steps on real hosts are in tests/cluster/tests/cluster/install.rs.
+
+use std::fs;
+use std::path::PathBuf;
+
+use sha2::{Digest as _, Sha256};
+
+use crate::controller::Controller;
+use crate::invocation::{CommandOutput, TestUser};
+
+const PACKAGE: &str = "!<arch>\ndebian-binary and the rest";
+const PIN: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+const MEMBER: &str = "domain=shop.localhost peer-ips=10.0.0.2,10.0.0.1,10.0.0.3 has-state=yes";
+
+/// A user with a package, and the suitable hosts `h1` to `h9` at 10.0.0.1 to 10.0.0.9.
+struct Laptop(TestUser);
+
+impl Laptop {
+    fn new() -> Self {
+        let mut user = TestUser::new();
+        user.environment.path = Some(user.home.path().into());
+        let laptop = Self(user);
+        let ssh = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/programs/ssh");
+        std::os::unix::fs::symlink(ssh, laptop.path("ssh")).expect("a link");
+        laptop.write("flynn.deb", PACKAGE);
+        (1..=9).for_each(|number| laptop.host(number, ""));
+        laptop
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.home.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.path(name), text).expect("a writable home");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    /// Sets the facts that a step reports. They are separated by spaces, and `~` is a space within one.
+    fn respond(&self, step: &str, facts: &str) {
+        let lines =
+            facts.split_whitespace().map(|fact| format!("flynn:{}\n", fact.replace('~', " ")));
+        self.write(&format!("{step}.out"), &lines.collect::<String>());
+    }
+
+    /// `facts` take precedence over those of an empty host.
+    fn host(&self, n: u8, facts: &str) {
+        let empty =
+            format!("machine={n} hostname=host{n} default-address=10.0.0.{n} address=10.0.0.{n}");
+        self.respond(&format!("h{n}.inspect"), &format!("{facts} {empty}"));
+        let sources: String =
+            (1..=9).map(|peer| format!("source-10.0.0.{peer}=10.0.0.{n} ")).collect();
+        self.respond(&format!("h{n}.probe"), &format!("{facts} {sources}"));
+    }
+
+    async fn install(&self, words: &str) -> CommandOutput {
+        self.write("log", "");
+        self.0.flynn(&format!("install --domain shop.localhost {words}")).await
+    }
+
+    /// The calls of the last run that may change a host.
+    fn changes(&self) -> Vec<String> {
+        let is_check = |line: &&str| line.contains("|inspect|") || line.contains("|probe|");
+        self.read("log").lines().filter(|line| !is_check(line)).map(str::to_owned).collect()
+    }
+
+    /// Expects exactly these problems, each given by its beginning.
+    async fn is_refused(&self, words: &str, problems: &[&str]) {
+        let output = self.install(words).await;
+        let (_, list) = output.err.split_once("so nothing was changed:\n").expect(&output.err);
+        let lines: Vec<_> = list.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+        assert_eq!((output.status, lines.len()), (1, problems.len()), "{list}");
+        assert!(lines.iter().zip(problems).all(|(line, start)| line.starts_with(start)), "{list}");
+        assert_eq!(self.changes(), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn invalid_arguments_start_no_connection() {
+    let laptop = Laptop::new();
+    laptop.write("notes.txt", "text");
+    laptop.0.write_rc(
+        "[[cluster]]\nName = \"work\"\nControllerURL = \"https://controller.work.test\"\n",
+    );
+    for (words, message) in [
+        (
+            "h1 h2",
+            "a cluster of two hosts stops when either fails\nhint: name one host, or at least three",
+        ),
+        ("-- -oProxyCommand=x", "invalid host \"-oProxyCommand=x\""),
+        ("h1~h2", "invalid host \"h1 h2\""),
+        ("h1,h2,h3", "invalid host \"h1,h2,h3\""),
+        ("root@h1:22", "ssh://[USER@]HOST:PORT"),
+        ("''", "invalid host \"\""),
+        ("--peer-ips 10.0.0.1 h1 h2 h3", "one address per host: expected 3, got 1"),
+        ("--package notes.txt h1", "notes.txt is not a Debian package"),
+        ("--package missing.deb h1", "missing.deb: No such file"),
+        ("--name work h1", "cluster \"work\" already exists in ~/.flynnrc"),
+    ] {
+        let output = laptop.install(words).await;
+        assert!(output.status == 1 && output.err.contains(message), "{words}: {output:?}");
+        assert_eq!(laptop.read("log"), "", "{words}");
+    }
+    fs::remove_file(laptop.path("ssh")).unwrap();
+    assert!(laptop.install("h1").await.err.starts_with("error: ssh was not found"));
+}
+
+#[tokio::test]
+async fn every_unsuitable_host_is_named_before_any_change() {
+    let laptop = Laptop::new();
+    laptop.host(1, "unreachable-10.0.0.5=timed~out unreachable-10.0.0.6=timed~out");
+    laptop.write("h2.err", "255\nssh: connect to host h2 port 22: Connection refused\n");
+    laptop.write("h3.err", "1\nsudo: a password is required\n");
+    laptop.host(4, "machine=1");
+    laptop.host(5, "problem=port~80~is~in~use problem=too~little~memory source-10.0.0.1=10.1.0.5");
+    // The daemon will open its ports in this host's firewall.
+    laptop.host(6, "hostname=host-1 has-firewall=yes");
+    laptop.host(7, "domain=other.test problem=port~1113~is~in~use");
+    laptop.host(8, "has-state=yes");
+    laptop.host(9, "default-address=203.0.113.9 address=203.0.113.9");
+    let problems = [
+        "h2: cannot connect: ssh: connect to host h2 port 22: Connection refused",
+        "h3: cannot run bash as root (sudo: a password is required)",
+        "h4: it is the same machine as h1",
+        "h5: port 80 is in use",
+        "h5: too little memory",
+        "h6: its host name host-1 gives the same host ID as that of h1",
+        "h7: it belongs to the cluster other.test: to continue or connect, pass --domain other.test",
+        "h8: it belongs to another cluster",
+        "h9: it has public and private addresses",
+        "h1: it cannot reach h5 at 10.0.0.5 (timed out)",
+        "h5: it has no route to h1 at 10.0.0.1 from 10.0.0.5",
+    ];
+    laptop.is_refused("--package flynn.deb h1 h2 h3 h4 h5 h6 h7 h8 h9", &problems).await;
+
+    let problem = "h9: no interface has the address 10.0.0.7: choose one of 203.0.113.9, 10.0.0.9";
+    laptop.is_refused("--package flynn.deb --peer-ips 10.0.0.7 h9", &[problem]).await;
+    laptop.is_refused("h9", &["h9: Flynn is not installed: pass --package"]).await;
+    let output = laptop.install("--check --package flynn.deb --peer-ips 10.0.0.9 h9").await;
+    let lines = [
+        "2| Checking h9",
+        "2|   h9: host9 at 10.0.0.9",
+        "2| The hosts passed the checks. The package and the job network were not checked.",
+    ];
+    TestUser::check(&output, 0, &lines);
+    assert_eq!(laptop.changes(), [""; 0]);
+}
+
+#[tokio::test]
+async fn existing_clusters_are_protected() {
+    let laptop = Laptop::new();
+    (1..=4).for_each(|number| laptop.host(number, "version=1"));
+    laptop.host(5, "version=2");
+    laptop.is_refused("h1 h2 h5", &["h5: it has version 2, but h1 has 1"]).await;
+
+    laptop.host(1, &format!("{MEMBER} version=1 runs-discoverd=yes"));
+    let other = "h1: it belongs to the cluster of 10.0.0.2,10.0.0.1,10.0.0.3";
+    laptop.is_refused("h1", &[other]).await;
+    laptop.is_refused("h1 h2 h4", &[other]).await;
+    laptop
+        .is_refused("h1 h2 h3", &["h1: it belongs to a running cluster that h2 is not part of"])
+        .await;
+
+    laptop.host(1, "domain=shop.localhost version=1");
+    laptop.is_refused("h1 h2 h3", &["h1: it belongs to a cluster that began with one host"]).await;
+    laptop
+        .is_refused("--package flynn.deb h1", &["h1: it was installed from another package (1)"])
+        .await;
+
+    let rc = "[[cluster]]\nName = \"old\"\nKey = \"k\"\nControllerURL = \"https://controller.shop.localhost\"\n";
+    laptop.0.write_rc(rc);
+    let output = laptop.install("h2").await;
+    assert!(output.err.contains("\"old\" in ~/.flynnrc already has the domain"), "{output:?}");
+    assert_eq!((laptop.changes(), laptop.0.read_rc()), (Vec::new(), rc.to_owned()));
+}
+
+#[tokio::test]
+async fn installation_continues_from_the_state_of_the_hosts() {
+    let (laptop, checksum) = (Laptop::new(), hex::encode(Sha256::digest(PACKAGE)));
+    laptop.host(1, &format!("{MEMBER} version=1 checksum={checksum}"));
+    laptop.respond("h2.prepare", "file=/upload.deb size=8");
+    laptop.respond("h3.prepare", "file=/upload.deb size=0");
+    laptop.write("h3.install.err", "1\nerror: no \x1b[31mluck\n");
+    let words = "--package flynn.deb --email o'hara~$(id)@shop.test h1 h2 h3";
+    let output = laptop.install(words).await;
+    let end = "  h3: error: no  [31mluck\nerror: the installation failed on h3\n\
+               hint: fix the problem shown above, then run the command again to continue\n";
+    assert!(output.status == 1 && output.err.ends_with(end), "{output:?}");
+    assert_eq!([laptop.read("h2.dd.in"), laptop.read("h3.dd.in")], [&PACKAGE[8..], PACKAGE]);
+
+    // This server does not speak TLS, so the cluster is unreachable, as it is before DNS is set up.
+    let server = Controller::start().await;
+    let port = server.url.rsplit(':').next().unwrap();
+    let add =
+        format!("cluster-add=flynn~cluster~add~-p~{PIN}~default~shop.localhost:{port}~SECRET");
+    laptop
+        .respond("h2.access", &format!("{add} ca=one ca=two setup-link=https://dashboard/setup#x"));
+    laptop.respond("h3.prepare", "");
+    fs::remove_file(laptop.path("h3.install.err")).unwrap();
+    let output = laptop.install(words).await;
+    assert_eq!(
+        (output.status, output.out.as_str()),
+        (0, "https://dashboard/setup#x\n"),
+        "{output:?}"
+    );
+    assert!(
+        output.err.contains("hint: point shop.localhost and *.shop.localhost to"),
+        "{output:?}"
+    );
+    assert!(!output.err.contains("SECRET") && !laptop.read("log").contains("SECRET"));
+    let install = "install|--domain=shop.localhost|--peer-ips=10.0.0.2,10.0.0.1,10.0.0.3|\
+                   --email=o'hara $(id)@shop.test";
+    let expected = [
+        format!("h2|prepare|{checksum}"),
+        "h2|dd|of=/upload.deb|seek=8|oflag=seek_bytes|conv=notrunc|bs=1M|status=none".to_owned(),
+        format!("h2|unpack|{checksum}"),
+        format!("h3|prepare|{checksum}"),
+        format!("h1|{install}"),
+        format!("h3|{install}"),
+        format!("h2|{install}"),
+        "h2|access".to_owned(),
+    ];
+    assert_eq!(laptop.changes(), expected);
+    let rc = laptop.0.read_rc();
+    assert!(
+        rc.contains("default = \"default\"") && rc.contains("SECRET") && rc.contains(PIN),
+        "{rc}"
+    );
+    assert_eq!(laptop.read(".flynn/ca-certs/default.pem"), "one\ntwo\n");
+}
