@@ -2,7 +2,7 @@
 # `flynn-host install`, which contains this file. Uses only programs that a fresh Debian has.
 #
 # The callers set: domain http_port https_port external_ip data_dir, and purge, a command that removes a platform.
-# flynn-host also sets program, its own path.
+# flynn-host also sets program, its own path, and fixed_ports on a host that joins a cluster.
 
 fail() { printf 'ERROR: %s\n' "$1" >&2; exit 1; }
 
@@ -113,6 +113,7 @@ check_ports() {
       "$https_port") option='stop it, or choose another port with --https-port' ;;
       *) option='stop it: the platform requires this port' ;;
     esac
+    [ -z "${fixed_ports:-}" ] || option='stop it: the cluster requires this port'
     fail "port $port is in use by $(describe "$pid"): $option"
   done
 }
@@ -131,7 +132,7 @@ holder() {
 is_ours() {
   [ "$1" != - ] || return 1
   case $(readlink "/proc/$1/exe" || true) in "$data_dir"/* | "${program:-$data_dir/}"*) return 0 ;; esac
-  [ -e "$data_dir/host.redb" ] && grep -q ':/flynn/' "/proc/$1/cgroup" 2>/dev/null
+  [ -e "$data_dir/host.redb" ] && grep -q ':/flynn[/-]' "/proc/$1/cgroup" 2>/dev/null
 }
 
 describe() {

@@ -11,7 +11,7 @@ step_rows=()
 
 # What the platform runs and what makes its images, but no tests and benchmarks. Always build this selection as a whole:
 # cargo compiles shared dependencies again when another selection needs other features of them.
-platform=(-p flynn -p flynn-host -p flynn-init -p flynn-core -p flynn-component -p flynn-runner -p harness)
+platform=(-p flynn -p flynn-host -p flynn-init -p flynn-core -p flynn-component -p flynn-runner -p sdutil -p harness)
 
 # yes: a step runs in its own shell and ends at the first command that fails.
 step_strict=no
@@ -102,4 +102,4 @@ packages() {
 }
 
 packages_up=(mmdebstrap squashfs-tools erofs-utils e2fsprogs nftables iproute2 util-linux git curl ca-certificates gcc libc6-dev)
-packages_test=("${packages_up[@]}" age procps slirp4netns dnsutils postgresql jq libestr0 libfastjson4 liblognorm5 nodejs node-semver openssh-client patchelf python3 python3-aiosmtpd shellcheck xz-utils iptables ufw unzip zstd zsh fish)
+packages_test=("${packages_up[@]}" age chromium fonts-dejavu-core fonts-inter procps slirp4netns dnsutils postgresql jq libestr0 libfastjson4 liblognorm5 liblua5.3-0 libopentracing-c-wrapper0 libwrap0 nodejs node-semver openssh-client patchelf python3 python3-aiosmtpd shellcheck xz-utils iptables ufw unzip zstd zsh fish)

@@ -197,7 +197,13 @@ pub(crate) fn print_bodies() -> ExitCode {
         std::thread::spawn(move || -> Option<()> {
             let mut reader = BufReader::new(stream.try_clone().ok()?);
             loop {
-                Request::read_into(&mut reader, &mut std::io::stdout())?;
+                let mut body = Vec::new();
+                Request::read_into(&mut reader, &mut body)?;
+                // An unterminated line would not reach the log.
+                if body.last().is_some_and(|byte| *byte != b'\n') {
+                    body.push(b'\n');
+                }
+                std::io::stdout().write_all(&body).ok()?;
                 reply(&stream, "200 OK", "")?;
             }
         });

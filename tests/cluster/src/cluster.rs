@@ -21,6 +21,8 @@ pub struct Cluster {
     pub others: Vec<Node>,
     /// The network that connects the hosts.
     pub network: Hosts,
+    /// How many PostgreSQL servers the test expects; 1 until it changes this.
+    pub database_servers: usize,
     prefix: String,
 }
 
@@ -30,7 +32,7 @@ where
     F: FnOnce(Cluster) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    on_hosts(prefix, count, async |network, nodes| {
+    on_peered_hosts(prefix, count, async |network, nodes| {
         test(Cluster::bootstrap(prefix, network, nodes, &[]).await?).await
     });
 }
@@ -41,13 +43,30 @@ where
     F: FnOnce(Cluster) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    on_hosts(prefix, count, async |network, nodes| {
+    on_peered_hosts(prefix, count, async |network, nodes| {
         test(Cluster::bootstrap(prefix, network, nodes, &["--from-backup", backup]).await?).await
     });
 }
 
+/// [`on_cluster`] with something that is started first, and that returns more options for the bootstrap.
+pub fn on_prepared_cluster<F, T, P>(
+    prefix: &str,
+    count: usize,
+    prepare: impl AsyncFnOnce() -> anyhow::Result<(P, Vec<String>)> + Send,
+    test: F,
+) where
+    F: FnOnce(Cluster, P) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_peered_hosts(prefix, count, async |network, nodes| {
+        let (prepared, options) = prepare().await?;
+        let options: Vec<_> = options.iter().map(String::as_str).collect();
+        test(Cluster::bootstrap(prefix, network, nodes, &options).await?, prepared).await
+    });
+}
+
 /// Runs `test` on `count` peered hosts that are not bootstrapped.
-fn on_hosts<F, T>(prefix: &str, count: usize, test: F)
+pub fn on_peered_hosts<F, T>(prefix: &str, count: usize, test: F)
 where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
@@ -85,6 +104,23 @@ impl Node {
     pub fn lose_disk(&self) -> anyhow::Result<()> {
         self.host.lose_disk(DISK)
     }
+
+    /// `flynn-host join` with these arguments. It imports no images, so the host fetches layers from the others.
+    pub fn join(&self, timeout: u32, args: &[&str]) -> anyhow::Result<Command> {
+        let (host, images) = (&self.host, self.host.dir.join("no-images"));
+        std::fs::create_dir_all(&images)?;
+        let mut link = host.command("ln");
+        self.success(
+            link.arg("-sf").arg(host.log_path()).arg(self.data_dir().join("flynn-host.log")),
+        )?;
+        let prefix = std::env::var(harness::sandbox::PREFIX_ENV).context("not in a sandbox")?;
+        let mut join =
+            self.operator(&[&["join", "--timeout", &timeout.to_string()], args].concat())?;
+        join.arg("--data-dir").arg(self.data_dir()).arg("--images").arg(images);
+        join.args(["--", "--id", &host.id, "--cgroup-prefix", &format!("{prefix}-{}", host.id)]);
+        join.env("FLYNN_HOST_CONFIG", host.config_path());
+        Ok(join)
+    }
 }
 
 impl Cluster {
@@ -104,7 +140,7 @@ impl Cluster {
         let platform = Platform::bootstrap_with(first, &options).await;
         let logs = || others.iter().map(|node| format!("{}:\n{}\n", node.host.id, node.log()));
         let platform = platform.with_context(|| logs().collect::<String>())?;
-        Ok(Self { platform, others, network, prefix: prefix.to_owned() })
+        Ok(Self { platform, others, network, database_servers: 1, prefix: prefix.to_owned() })
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
@@ -113,15 +149,19 @@ impl Cluster {
 
     /// Admits one more host and starts it; it joins by itself.
     pub async fn add(&mut self) -> anyhow::Result<&mut Node> {
-        let id = format!("{}{}", self.prefix, self.others.len() + 2);
         let peers: Vec<_> = self.nodes().map(|node| node.host.ip).collect();
-        let host = Arc::new(new_host(&self.network, &id)?);
-        self.operator(&["admit", &host.ip.to_string()])?;
-        host.init(&binaries()?, &peers)?;
-        let mut node = Node::remote(host)?;
+        let mut node = self.next_machine()?;
+        self.operator(&["admit", &node.host.ip.to_string()])?;
+        node.host.init(&binaries()?, &peers)?;
         node.start_daemon().await?;
         self.others.push(node);
         self.others.last_mut().context("it was just added")
+    }
+
+    /// An empty machine with the next host's name. The caller adds it to `others`.
+    pub fn next_machine(&self) -> anyhow::Result<Node> {
+        let id = format!("{}{}", self.prefix, self.others.len() + 2);
+        Node::remote(Arc::new(new_host(&self.network, &id)?))
     }
 
     /// The host at `index`, counted from 0.

@@ -39,7 +39,12 @@ impl Counts {
 
     pub fn now(node: &Node) -> Self {
         let prefix = std::env::var(harness::sandbox::PREFIX_ENV).unwrap_or_default();
-        let daemon = node.host.pids("flynn-host").first().copied().unwrap_or(0);
+        // A host that has joined also runs `flynn-host watch`.
+        let is_daemon = |pid: &i32| {
+            let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            line.split('\0').nth(1) == Some("daemon")
+        };
+        let daemon = node.host.pids("flynn-host").into_iter().find(is_daemon).unwrap_or(0);
         let listing = |path: String| std::fs::read_dir(path).into_iter().flatten().count();
         let mounts = std::fs::read_to_string(format!("/proc/{daemon}/mounts")).unwrap_or_default();
         let processes = ["flynn-init", "test-apps", "init"].map(|name| node.host.pids(name).len());

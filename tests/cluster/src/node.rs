@@ -13,7 +13,7 @@ use host_api::{HostClient, NetworkConfig};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::printed;
-use crate::slots::{Demand, Slot};
+use crate::slots::{Demand, Slot, print_now};
 
 /// How long anything may take on a busy machine before a test gives up.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -118,7 +118,11 @@ pub(crate) fn in_network<T>(
 pub(crate) fn propagate_failure(outcome: std::thread::Result<anyhow::Result<()>>) {
     match outcome {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => panic!("{error:?}"),
+        Ok(Err(error)) => {
+            // A run that is ended early prints no report of its failures.
+            print_now(&format!("\nfailed: {error:#}\n"));
+            panic!("{error:?}")
+        }
         Err(panic) => std::panic::resume_unwind(panic),
     }
 }

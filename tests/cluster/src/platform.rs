@@ -37,7 +37,7 @@ impl Platform {
     }
 
     /// [`bootstrap`](Self::bootstrap) with imported images and more options.
-    pub(crate) async fn bootstrap_with(node: Node, options: &[&str]) -> anyhow::Result<Self> {
+    pub async fn bootstrap_with(node: Node, options: &[&str]) -> anyhow::Result<Self> {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).args(options).env("CLUSTER_DOMAIN", DOMAIN);
         let done = tokio::task::spawn_blocking(move || command.output()).await??;

@@ -43,6 +43,32 @@ pub fn on_hosts(
     propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 
+/// Runs `test` on hosts without a daemon, on which it may install a platform.
+pub fn on_empty_hosts(ids: &[&str], test: impl FnOnce(&[Node]) -> anyhow::Result<()>) {
+    let _slot = Slot::acquire(Demand::Cluster);
+    let nodes: anyhow::Result<Vec<_>> = Hosts::in_sandbox()
+        .and_then(|hosts| ids.iter().map(|id| Node::on(Arc::new(hosts.add(id)?))).collect());
+    propagate_failure(Ok(nodes.and_then(|nodes| test(&nodes))));
+}
+
+/// Runs `test` on hosts with these ids that are members of one cluster and run only their daemons.
+pub fn on_daemons(ids: &[&str], test: impl AsyncFnOnce(&mut [Node]) -> anyhow::Result<()> + Send) {
+    let _slot = Slot::acquire(Demand::Host);
+    let run = || {
+        let hosts = Hosts::in_sandbox()?;
+        let nodes = ids.iter().map(|id| Node::on(Arc::new(hosts.add(id)?)));
+        let mut nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
+        let peers: Vec<_> = nodes.iter().map(|node| node.host.ip).collect();
+        for node in &mut nodes {
+            node.host.init(&crate::binaries()?, &peers)?;
+            on(node, async |node| node.start_daemon().await)?;
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(test(&mut nodes))
+    };
+    propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
+}
+
 impl Several {
     fn start(&mut self, backend: &str) -> anyhow::Result<()> {
         for node in &mut self.nodes {

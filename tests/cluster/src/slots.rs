@@ -4,6 +4,8 @@
 //! capacity for it, so a test that waits occupies nothing. Large tests start first, which keeps the end of a run short.
 
 use std::io::Write as _;
+use std::process::Command;
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
@@ -14,6 +16,8 @@ const SLOTS_ENV: &str = "FLYNN_TEST_SLOTS";
 const SLOTS: usize = 2;
 /// Each host of a cluster runs a whole platform, and its faults have deadlines.
 const MAX_CLUSTERS: usize = 1;
+/// A test that takes longer is considered hung. The slowest takes about a third of this.
+const DEADLINE: Duration = Duration::from_secs(20 * 60);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { running: Vec::new(), waiting: Vec::new() });
 static CHANGED: Condvar = Condvar::new();
@@ -54,6 +58,8 @@ impl Queue {
 pub(crate) struct Slot {
     entry: (Demand, ThreadId),
     started: Instant,
+    /// Dropping it ends the watchdog.
+    _watchdog: SyncSender<()>,
 }
 
 impl Slot {
@@ -67,8 +73,28 @@ impl Slot {
         queue.waiting.retain(|other| *other != entry);
         queue.running.push(entry);
         CHANGED.notify_all();
-        Self { entry, started: Instant::now() }
+        Self { entry, started: Instant::now(), _watchdog: start_watchdog() }
     }
+}
+
+/// Ends the run if the calling test hangs, and shows what it may be waiting for. Long tests set their own limit.
+fn start_watchdog() -> SyncSender<()> {
+    let (running, ended) = sync_channel(0);
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
+    let has_own_limit = std::env::var_os(harness::sandbox::LIMIT_ENV).is_some();
+    std::thread::spawn(move || {
+        if !has_own_limit && ended.recv_timeout(DEADLINE) == Err(RecvTimeoutError::Timeout) {
+            print_now(&format!("\n---- {name} stdout ----\nit did not end within {DEADLINE:?}\n"));
+            drop(Command::new("ps").args(["axf", "-o", "pid,etime,wchan:20,comm"]).status());
+            std::process::exit(101);
+        }
+    });
+    running
+}
+
+/// Writes past the test harness, which captures `println!` until the end of the run.
+pub(crate) fn print_now(text: &str) {
+    drop(std::io::stdout().write_all(text.as_bytes()));
 }
 
 /// Waits until no test has run or waited for a second. Tests take shorter than that to start, or to hand over a slot.
@@ -88,9 +114,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or_default();
-        // Written past the test harness, which captures `println!`.
-        let line = format!("\ntime {:.0} s {name}\n", self.started.elapsed().as_secs_f32());
-        drop(std::io::stdout().write_all(line.as_bytes()));
+        print_now(&format!("\ntime {:.0} s {name}\n", self.started.elapsed().as_secs_f32()));
         let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
         queue.running.retain(|other| *other != self.entry);
         CHANGED.notify_all();

@@ -16,9 +16,10 @@ use serde::Deserialize;
 use self::tree::Tree;
 
 /// Crates without input, output, clock and randomness.
-const PURE: [&str; 10] = [
+const PURE: [&str; 12] = [
     "access",
     "alerting",
+    "host-election",
     "host-job",
     "discoverd-registry",
     "netplan",
@@ -27,11 +28,21 @@ const PURE: [&str; 10] = [
     "rollout",
     "series",
     "sirenia",
+    "timetable",
 ];
 
 /// What pure crates may use beside `std`. Optional dependencies are for those who store or send their types.
-const PURE_MAY_USE: [&str; 6] =
-    ["kit-ids", "kit-units", "kit-clock", "kit-backoff", "thiserror", "percent-encoding"];
+/// jiff is built with its own time zone database and without access to the system's.
+const PURE_MAY_USE: [&str; 8] = [
+    "kit-ids",
+    "kit-units",
+    "kit-clock",
+    "kit-backoff",
+    "thiserror",
+    "percent-encoding",
+    "croner",
+    "jiff",
+];
 
 /// Parsers without input and output, which components may share like pure crates.
 const PARSERS: [&str; 1] = ["slug"];

@@ -55,6 +55,12 @@ fn links() -> anyhow::Result<Vec<Link>> {
 }
 
 impl Host {
+    /// Connects or disconnects this host alone. Unlike [`Hosts::heal`], it does not affect the hosts of other tests.
+    pub fn set_connected(&self, is_connected: bool) -> anyhow::Result<()> {
+        let master: &[&str] = if is_connected { &["master", BRIDGE] } else { &["nomaster"] };
+        outside(&[&["link", "set", &link_of(&self.id)], master].concat()).map(drop)
+    }
+
     /// The processes with a name: `flynn-host` is the daemon, a component has its own name (`discoverd`, `router`,
     /// `scheduler`; the overlay also `flannel`), and other programs have the name of their file.
     pub fn processes(&self, name: &str) -> Vec<i32> {

@@ -25,8 +25,8 @@ pub const PREFIX_ENV: &str = "FLYNN_CGROUP_PREFIX";
 pub const INIT_PID: &str = "init.pid";
 /// How many seconds the command may take, instead of [`LIMIT`].
 pub const LIMIT_ENV: &str = "FLYNN_SANDBOX_LIMIT";
-/// The longest test suite takes half of this on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60 * 60);
+/// The longest test suite takes two thirds of this on two cores.
+const LIMIT: Duration = Duration::from_secs(75 * 60);
 /// The exit status after a timeout, as with timeout(1).
 const TIMED_OUT: u8 = 124;
 /// Set for the process that becomes the sandbox's init.

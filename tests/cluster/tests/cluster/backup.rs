@@ -1,5 +1,10 @@
 //! A backup of a platform in use, restored on a different number of empty hosts and then updated from another host.
 
+mod accounts;
+mod automation;
+mod bucket;
+mod domain;
+
 use std::path::Path;
 use std::time::Instant;
 
@@ -130,12 +135,22 @@ fn refuses_full_disk(platform: &Platform) -> anyhow::Result<()> {
 fn backup_restores_on_empty_hosts() {
     let dir = tempfile::tempdir().unwrap();
     let (file, settings) = (dir.path().join("backup.tar"), dir.path().join("flynnrc"));
-    let mut saved = None;
+    let (user_home, mut saved) = (dir.path().join("user"), None);
+    // `script/soak restore` migrates the domain before the backup, so that it is restored and updated too.
+    let (migrates_first, mut old_bootstrap) = (std::env::var_os("MIGRATE_FIRST").is_some(), None);
     on_platform("original", async |platform| {
         create_image_app(&platform).await?;
+        accounts::create(&platform, &user_home)?;
+        automation::create(&platform, &user_home)?;
+        // The image is moved to the bucket, and the site is pushed there.
+        let _s3 = bucket::move_blobs(&platform).await?;
         configure_git(&platform)?;
         let site = Example::new(&platform, SITE)?;
         site.git(&platform, &["push", "flynn", "main"])?;
+        if migrates_first {
+            domain::migrate(&platform, &site, &user_home).await?;
+            old_bootstrap = Some(platform.bootstrap_output.clone());
+        }
         let commit = site.git(&platform, &["rev-parse", "HEAD"])?;
         refuses_full_disk(&platform)?;
 
@@ -158,6 +173,9 @@ fn backup_restores_on_empty_hosts() {
         std::fs::rename(stored.path(), &file)?;
         saved = Some((sums, commit, history, begun));
         std::fs::copy(platform.home().join("flynnrc"), &settings)?;
+        if !migrates_first {
+            domain::migrate(&platform, &site, &user_home).await?;
+        }
         Ok(())
     });
     let (sums, commit, history, begun) = saved.unwrap();
@@ -168,6 +186,7 @@ fn backup_restores_on_empty_hosts() {
         // Key and pin are the old ones, so that nobody has to add the cluster again.
         std::fs::copy(&settings, platform.home().join("flynnrc"))?;
         wait_for_page(platform, APP).await?;
+        bucket::check_restored(platform)?;
         history.check(platform, begun)?;
         let nodes: Vec<_> = cluster.nodes().collect();
         let found = checksums(platform, &nodes)?;
@@ -177,6 +196,9 @@ fn backup_restores_on_empty_hosts() {
         let meta = platform.flynn(&["-a", "controller", "meta"])?;
         ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
         configure_git(platform)?;
+        if let Some(output) = &old_bootstrap {
+            domain::add_old_cluster(platform, output)?;
+        }
         let site = Example::clone_app(platform, SITE)?;
         site.until_page(platform, "This page is a file.").await?;
         ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
@@ -190,6 +212,10 @@ fn backup_restores_on_empty_hosts() {
         site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
         site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
         platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;
-        Ok(())
+        if migrates_first {
+            domain::responds(platform)?;
+        }
+        automation::check(platform, &user_home).await?;
+        accounts::check(platform, &user_home).await
     });
 }

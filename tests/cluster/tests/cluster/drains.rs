@@ -1,8 +1,18 @@
-//! A drain to a receiver that runs as an app, through its route.
+//! Drains to a receiver that runs as an app, and to real servers outside the cluster, which also scrape metrics and
+//! receive alerts.
+
+mod alerts;
+mod faults;
+mod prometheus;
+mod receivers;
+
+use std::io::Write as _;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, on_shared_platform, until};
+use cluster_tests::{DOMAIN, on_platform, on_shared_platform, until};
 use serde_json::{Value, json};
+
+use self::receivers::Receivers;
 
 const SENDER: &str = "drained";
 const RECEIVER: &str = "log-store";
@@ -39,5 +49,24 @@ fn a_drain_delivers_output_and_events_to_another_app() {
         ensure!(drains[0]["status"]["dropped_lines"] == 0, "{drains}");
         flynn(&["delete", "--yes"])?;
         platform.flynn(&["-a", RECEIVER, "delete", "--yes"]).map(drop)
+    });
+}
+
+#[test]
+fn logs_and_metrics_reach_real_servers() {
+    let Some(receivers) = Receivers::new().unwrap() else {
+        let line = "\nskipped: logs_and_metrics_reach_real_servers: no rsyslog or Prometheus\n";
+        return std::io::stderr().write_all(line.as_bytes()).unwrap();
+    };
+    on_platform("shipping", async |mut platform| {
+        platform.flynn(&["cluster", "egress", "allow", &receivers.host.ip.to_string()])?;
+        receivers.start_log_servers()?;
+        faults::no_line_is_lost_over_https(&mut platform, &receivers).await?;
+        prometheus::scrapes_the_controller(&platform, &receivers).await?;
+        // An all-clear takes five minutes.
+        if std::env::var_os("LONG").is_some() {
+            alerts::a_crash_loop_is_reported_once(&platform, &receivers).await?;
+        }
+        Ok(())
     });
 }

@@ -7,7 +7,7 @@ use discoverd_api::{Client, Instance, Servers, ServiceConfig};
 use serde_json::json;
 
 /// Enough for the images and a platform, also when the programs grow.
-const DISK: &str = "2800m";
+const DISK: &str = "3100m";
 /// Attempts on the full disk; some succeed by reusing free space in existing files.
 const TRIES: u16 = 2000;
 

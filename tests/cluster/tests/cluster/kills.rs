@@ -111,7 +111,23 @@ async fn until_recovered(
         last.is_none()
     });
     let recovered = recovered.await;
-    recovered.with_context(|| format!("after {after}: {last:?}\n{}", platform.node.log()))
+    recovered.with_context(|| format!("after {after}: {last:?}\n{}", diagnosis(platform)))
+}
+
+/// The findings of `doctor`, the end of each running job's output, and the daemon's log.
+fn diagnosis(platform: &Platform) -> String {
+    let run = |args: &[&str]| match platform.node.operator(args).and_then(|mut it| Ok(it.output()?))
+    {
+        Ok(done) => String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned(),
+        Err(error) => error.to_string(),
+    };
+    let mut text = run(&["doctor"]);
+    for job in run(&["ps"]).lines().skip(1) {
+        let output = run(&["log", job.split(' ').next().unwrap_or_default()]);
+        let lines: Vec<_> = output.lines().collect();
+        text += &format!("\n{job}\n{}\n", lines[lines.len().saturating_sub(10)..].join("\n"));
+    }
+    text + &platform.node.log()
 }
 
 async fn is_recovered(platform: &Platform, registry: &Client) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::process::Stdio;
 
 use anyhow::Context as _;
-use cluster_tests::{Counts, on_host, until};
+use cluster_tests::{Counts, Node, on_host, until};
 use host_api::{JobStatus, VolumeBinding, VolumeInfo};
 
 #[test]
@@ -31,8 +31,25 @@ fn a_job_outlives_the_daemon_and_its_exit_status_arrives() {
         node.client.signal_job(id, 15).await?;
         let ended = tokio::task::spawn_blocking(move || run.wait()).await??;
         assert_eq!(ended.code(), Some(1), "{}", node.log());
-        Ok(())
+        time_limit_outlives_the_daemon(&mut node).await
     });
+}
+
+/// The job exits with 0 on SIGTERM, and has failed all the same.
+async fn time_limit_outlives_the_daemon(node: &mut Node) -> anyhow::Result<()> {
+    let mut job = node.job(&["signal"]).await?.job;
+    job.metadata.insert(host_api::META_TIME_LIMIT.to_owned(), "2".to_owned());
+    node.client.add_job(&job).await?;
+    let status = async |node: &Node| node.client.job(&job.id).await.ok().map(|job| job.status);
+    until("it runs", async || status(node).await > Some(JobStatus::Starting)).await?;
+    node.kill_daemon()?;
+    node.start_daemon().await?;
+    until("it is stopped", async || status(node).await.is_some_and(JobStatus::has_ended)).await?;
+    let ended = node.client.job(&job.id).await?;
+    assert_eq!((ended.status, ended.exit_status), (JobStatus::Crashed, Some(124)));
+    assert_eq!(ended.error.as_deref(), Some("stopped: it exceeded its time limit of 2 s"));
+    assert!((ended.ended_at.0 - ended.started_at.0).num_seconds() >= 2, "{ended:?}");
+    Ok(())
 }
 
 #[test]

@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 
 use self::routes::{Effect, ROUTES, text};
 
+/// The system apps that may be scaled to 0.
+const OPTIONAL: [&str; 2] = ["dashboard", "postgres-backup"];
+
 /// A system app and its objects.
 #[derive(Debug)]
 struct SystemApp {
@@ -55,8 +58,7 @@ impl SystemApp {
             name: name.to_owned(),
             release: release.to_owned(),
             empty_release: text(&empty, "id").to_owned(),
-            // Continuous backups are optional.
-            types: types.map(|(kind, _)| kind).filter(|_| name != "postgres-backup").collect(),
+            types: types.map(|(kind, _)| kind).filter(|_| !OPTIONAL.contains(&name)).collect(),
             jobs,
             resources: list("resources").await?,
             routes,

@@ -7,6 +7,7 @@ use cluster_tests::{
     DOMAIN, Platform, on_released_platform, on_restored_cluster, on_shared_platform, until,
 };
 
+use crate::dashboard;
 use crate::examples::{Example, configure_git};
 use crate::update::update;
 
@@ -35,6 +36,8 @@ fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
             ensure!(platform.bootstrap_output.contains(warning), "{}", platform.bootstrap_output);
         }
         check_fixture_apps(platform).await?;
+        dashboard::responds(platform).await?;
+        dashboard::create_first_admin(platform, &platform.bootstrap_output)?;
         push_site(platform).await.map(drop)
     });
 }
@@ -64,15 +67,19 @@ fn start_and_update(archive: &str, rotates_key: bool) {
         ensure!(with_record == without, "{with_record}\n{without}");
         update(&platform, &["--restart-database"])?;
         check_fixture_apps(&platform).await?;
+        dashboard::responds(&platform).await?;
+        dashboard::is_confined(&platform, "site").await?;
         let limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user";
         for (app, connections) in [("controller", "-1"), ("blobstore", "-1"), ("shop", "100")] {
             ensure!(platform.sql(app, limit)? == connections, "the connection limit of {app}");
         }
         let site = push_site(&platform).await?;
+        // Each of these stages needs a cluster without an admin, and creates one.
         if rotates_key {
-            crate::cluster_key::rotate_disable_and_restore(&platform, &site).await?;
+            crate::cluster_key::rotate_disable_and_restore(&platform, &site).await
+        } else {
+            dashboard::create_first_admin(&platform, &platform.flynn(&["dashboard", "--setup"])?)
         }
-        Ok(())
     });
 }
 

@@ -21,14 +21,14 @@ const EMAIL: &str = "baker@example.com";
 const REVOCATION_BOUND: Duration = Duration::from_secs(20);
 
 /// Runs commands in a repository, with a home directory that has never seen the cluster key.
-struct Developer<'a> {
-    platform: &'a Platform,
-    home: PathBuf,
+pub(crate) struct Developer<'a> {
+    pub(crate) platform: &'a Platform,
+    pub(crate) home: PathBuf,
 }
 
 impl Developer<'_> {
     /// The words of `line` are separated by spaces.
-    fn command(&self, line: &str) -> anyhow::Result<Command> {
+    pub(crate) fn command(&self, line: &str) -> anyhow::Result<Command> {
         let (program, args) = line.split_once(' ').context("no arguments")?;
         let program = if program == "flynn" { binaries()?.join(program) } else { program.into() };
         let mut command = self.platform.node.host.command("env");
@@ -40,7 +40,7 @@ impl Developer<'_> {
     }
 
     /// Returns the output of a command that must succeed.
-    fn run(&self, line: &str) -> anyhow::Result<String> {
+    pub(crate) fn run(&self, line: &str) -> anyhow::Result<String> {
         let output = self.command(line)?.output()?;
         let text =
             String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -48,7 +48,7 @@ impl Developer<'_> {
         Ok(text.into_owned())
     }
 
-    fn is_refused(&self, line: &str, want: &str) -> anyhow::Result<()> {
+    pub(crate) fn is_refused(&self, line: &str, want: &str) -> anyhow::Result<()> {
         let output = self.command(line)?.output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(!output.status.success() && error.contains(want), "{line}: {error}");

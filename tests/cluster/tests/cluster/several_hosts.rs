@@ -6,8 +6,11 @@
 mod crowd;
 mod databases;
 mod faults;
+mod floating_ip;
+mod joining;
 mod members;
 mod recovery;
+mod schedules;
 mod sharing;
 
 use std::time::Duration;
@@ -79,9 +82,14 @@ fn on_three_hosts(
 #[test]
 fn the_cluster_survives_host_failures() {
     on_three_hosts("failing", async |cluster, times| {
+        if std::env::var_os("FLOATING_IP").is_some() {
+            return floating_ip::fails_over(cluster).await;
+        }
+        let minutely = schedules::Minutely::start(cluster, 2).await?;
         faults::leaders_host_is_partitioned(cluster, times).await.context("partition")?;
         faults::databases_host_is_lost(cluster, times).await.context("lost host")?;
         faults::host_flaps(cluster, times).await.context("flapping")?;
+        minutely.check(cluster).await.context("schedule")?;
         faults::disk_is_full(cluster).await.context("full disk")
     });
 }
@@ -97,9 +105,17 @@ fn the_cluster_survives_pauses_and_clock_skew() {
 
 #[test]
 fn the_cluster_grows_shrinks_and_survives_a_power_cut() {
-    on_three_hosts("growing", async |cluster, times| {
+    on_cluster("growing", 1, async |mut cluster| {
+        let (cluster, times) = (&mut cluster, Parameters::from_env());
+        app(cluster).await?;
+        joining::grow_to_three_hosts(cluster).await.context("three hosts")?;
         sharing::schedulers_share_hosts(cluster, times).await.context("two schedulers")?;
-        members::add_voters(cluster, 5).await.context("five hosts")?;
+        if times.long {
+            members::add_voters(cluster, 4).await.context("a manually added host")?;
+            joining::add_fifth_host(cluster).await.context("five hosts")?;
+        } else {
+            members::add_voters(cluster, 5).await.context("five hosts")?;
+        }
         crowd::scale_up_and_down(cluster, times).await.context("many jobs")?;
         members::replace_one_and_remove_two(cluster).await.context("leaving hosts")?;
         faults::power_fails(cluster, times).await.context("power cut")

@@ -6,10 +6,11 @@ use std::path::Path;
 use std::process::Command;
 
 /// Programs that only print their help, and a tool that writes one image.
-const PROGRAMS: [(&str, &str); 4] = [
+const PROGRAMS: [(&str, &str); 5] = [
     ("flynn", "printf 'Commands:\\n    apps  list all apps\\n\\n'"),
     ("flynn-host", "printf 'Commands:\\n  install  Make this machine a server\\n\\n'"),
     ("flynn-init", "exit 1"),
+    ("sdutil", "printf 'Commands:\\n  exec  Run a server\\n\\n'"),
     (
         "flynn-dev",
         r#"mkdir -p "$FLYNN_CACHE/images" "$FLYNN_CACHE/layers"
@@ -58,6 +59,7 @@ fn packages_are_complete_and_reproducible() {
     for file in [
         "usr/bin/flynn",
         "usr/bin/flynn-host",
+        "usr/bin/sdutil",
         "usr/lib/flynn/flynn-init",
         "usr/lib/systemd/system/flynn-backup.timer",
         "usr/lib/systemd/system/flynn-host.service",

@@ -63,8 +63,8 @@ pub(super) async fn requests_and_usage_are_counted(platform: &Platform) -> anyho
     flynn(&["delete", "-y"]).map(drop)
 }
 
-/// Returns the number of requests that the deployment reported. It reports none if an overloaded machine delays the
-/// router's response, so there are several attempts.
+/// Returns the number of requests that the deployment reported. It reports none, or hanging ones, if an
+/// overloaded machine delays the router, so there are several attempts.
 fn deploy(platform: &Platform) -> anyhow::Result<u64> {
     for attempt in 0..5 {
         let variable = format!("ATTEMPT={attempt}");
@@ -72,14 +72,13 @@ fn deploy(platform: &Platform) -> anyhow::Result<u64> {
         let printed = String::from_utf8_lossy(&done.stderr);
         ensure!(done.status.success(), "{printed}");
         let listed = platform.flynn(&["-a", APP, "deployment", "--json"])?;
-        let Some(requests) = serde_json::from_str::<Vec<Deployment>>(&listed)?[0].requests else {
-            continue;
-        };
+        let requests = serde_json::from_str::<Vec<Deployment>>(&listed)?[0].requests;
+        let Some(requests) = requests.filter(|it| it.incomplete == 0) else { continue };
         let sentence = requests.sentence().context("no request was counted")?;
         ensure!(sentence.ends_with(", 0 failed") && printed.contains(&sentence), "{printed}");
         let table = platform.flynn(&["-a", APP, "deployment"])?;
         let row: Vec<_> = table.lines().nth(1).unwrap_or_default().split_whitespace().collect();
-        ensure!(row.ends_with(&[&requests.total.to_string(), "0"]), "{table}");
+        ensure!(row.ends_with(&[&requests.total.to_string(), "0", "0"]), "{table}");
         return Ok(requests.total);
     }
     anyhow::bail!("no deployment reported its requests\n{}", platform.node.log())

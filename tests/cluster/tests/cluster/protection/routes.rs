@@ -20,18 +20,22 @@ pub(super) enum Effect {
 use Effect::{Destructive, Safe};
 
 const CREATES: Effect = Safe("it only adds an object");
+const SCHEDULES: Effect = Safe("system apps have no schedules or runs");
+const NO_BUILDS: Effect = Safe("system apps have no builds");
+const SSH: Effect = Safe("it concerns only a user's access over SSH");
 const EXPORT: Effect = Safe("the platform does not depend on what it sends out");
 const DATABASE: Effect =
     Safe("the database servers refuse it unless it loses nothing, or the loss is accepted");
 
 /// The beginnings of paths that concern only people and their credentials.
-const ACCOUNTS: [&str; 9] = [
+const ACCOUNTS: [&str; 10] = [
     "account/",
     "authorize",
     "cluster-admins/",
     "invit",
     "login",
     "logout",
+    "setup/",
     "teams",
     "tokens",
     "users/",
@@ -39,6 +43,20 @@ const ACCOUNTS: [&str; 9] = [
 
 pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps", CREATES),
+    (
+        "POST",
+        "/apps/{app}/builds",
+        Destructive(|app| vec![(app.path("/builds"), json!({"image": "nginx"}))]),
+    ),
+    ("POST", "/apps/{app}/builds/archive", NO_BUILDS),
+    ("DELETE", "/apps/{app}/builds/{id}", NO_BUILDS),
+    ("POST", "/apps/{app}/deploy-key", NO_BUILDS),
+    ("POST", "/build-claims", NO_BUILDS),
+    ("PUT", "/build-claims/{id}", NO_BUILDS),
+    ("POST", "/keys", CREATES),
+    ("DELETE", "/keys/{id}", SSH),
+    ("POST", "/ssh/logins", SSH),
+    ("POST", "/ssh/logouts", SSH),
     ("POST", "/apps/{app}", Destructive(|app| updates(app, ""))),
     ("DELETE", "/apps/{app}", Destructive(|app| vec![(app.path(""), Value::Null)])),
     (
@@ -63,6 +81,13 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("DELETE", "/apps/{app}/formations/{release}", Destructive(formation_deletion)),
     ("PUT", "/apps/{app}/scale/{release}", Destructive(scale_requests)),
     ("POST", "/apps/{app}/jobs", CREATES),
+    ("POST", "/apps/{app}/schedules", SCHEDULES),
+    ("DELETE", "/apps/{app}/schedules/{id}", SCHEDULES),
+    ("POST", "/apps/{app}/schedules/{id}/pause", SCHEDULES),
+    ("POST", "/apps/{app}/schedules/{id}/resume", SCHEDULES),
+    ("POST", "/apps/{app}/schedules/{id}/runs", SCHEDULES),
+    ("POST", "/apps/{app}/runs", SCHEDULES),
+    ("DELETE", "/apps/{app}/runs/{id}", SCHEDULES),
     ("PUT", "/apps/{app}/jobs/{id}", Safe("it changes a record, which the scheduler corrects")),
     ("DELETE", "/apps/{app}/jobs/{id}", Destructive(kills)),
     ("POST", "/apps/{app}/restart", Destructive(|app| vec![(app.path("/restart"), json!({}))])),
@@ -116,6 +141,8 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/cluster-key/rotate", Safe("components have their own key")),
     ("POST", "/cluster-key/disable", Safe("components have their own key")),
     ("POST", "/cluster-key/enable", Safe("components have their own key")),
+    ("PUT", "/domain", Safe("the former domain keeps its routes and its certificate")),
+    ("PUT", "/blob-storage", Safe("a file is moved only after its copy is verified")),
     ("PUT", "/metrics/push", Safe("it only sends metrics")),
     ("DELETE", "/metrics/push", Safe("it only stops sending metrics")),
     ("POST", "/artifacts", CREATES),
@@ -157,6 +184,14 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/databases/{service}/restores", CREATES),
     ("POST", "/apps/{app}/drains", CREATES),
     ("DELETE", "/apps/{app}/drains/{id}", EXPORT),
+    ("POST", "/apps/{app}/forge", NO_BUILDS),
+    ("PUT", "/apps/{app}/forge", NO_BUILDS),
+    ("DELETE", "/apps/{app}/forge", NO_BUILDS),
+    ("POST", "/apps/{app}/forge/builds", NO_BUILDS),
+    ("POST", "/hooks/{id}", NO_BUILDS),
+    ("POST", "/apps/{app}/previews/{number}/approval", NO_BUILDS),
+    ("DELETE", "/apps/{app}/previews/{number}", NO_BUILDS),
+    ("POST", "/apps/{app}/preview-env", NO_BUILDS),
     ("POST", "/apps/{app}/alert-channels", CREATES),
     ("DELETE", "/apps/{app}/alert-channels/{id}", EXPORT),
     ("POST", "/apps/{app}/alert-channels/{id}/test", EXPORT),

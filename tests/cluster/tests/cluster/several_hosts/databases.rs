@@ -2,6 +2,7 @@
 
 mod faults;
 mod operations;
+mod schedules;
 
 use std::time::Instant;
 
@@ -18,7 +19,7 @@ const SYNC: &str = "/peer/state/sync";
 const ASYNC: &str = "/peer/state/async/0";
 
 /// Scales from one server to three and turns off the primary's host: no acknowledged write is lost. The long form adds
-/// all other faults and operator actions.
+/// all other faults and operator actions. With `SCHEDULE_FAULTS`, a schedule gets the faults instead.
 pub(super) async fn chain_fails_over(
     cluster: &mut Cluster,
     times: Parameters,
@@ -35,6 +36,9 @@ pub(super) async fn chain_fails_over(
         cluster.nodes().all(|node| volumes.contains(&node.host.id)),
         "not on all hosts: {volumes}"
     );
+    if std::env::var_os("SCHEDULE_FAULTS").is_some() {
+        return schedules::survive_faults(cluster, &history).await;
+    }
     faults::primarys_host_is_off(cluster, &history).await?;
     if times.long {
         faults::host_is_lost(cluster, &history).await?;
@@ -87,7 +91,7 @@ fn host_with_role(cluster: &Cluster, role: &str) -> anyhow::Result<usize> {
 }
 
 /// Waits until the primary accepts writes, its sync confirms them, and there is one more copy.
-async fn until_synced(cluster: &Cluster) -> anyhow::Result<()> {
+pub(super) async fn until_synced(cluster: &Cluster) -> anyhow::Result<()> {
     let mut seen = Value::Null;
     let synced = until("all servers have the data", async || {
         let Ok(status) = primary(&cluster.platform.node) else { return false };

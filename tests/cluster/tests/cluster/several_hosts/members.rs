@@ -28,7 +28,7 @@ pub(super) async fn grow_to_three_hosts(cluster: &mut Cluster) -> anyhow::Result
 }
 
 /// Three voters, one of which leads, and a job of the app on each host.
-fn check_voters_and_spread(cluster: &Cluster) -> anyhow::Result<()> {
+pub(super) fn check_voters_and_spread(cluster: &Cluster) -> anyhow::Result<()> {
     let votes: Vec<_> = cluster.nodes().map(|node| vote(cluster, &node.host.id)).collect();
     let leaders = votes.iter().filter(|vote| *vote == "peer (leader)").count();
     let peers = votes.iter().filter(|vote| *vote == "peer").count();
@@ -122,7 +122,7 @@ fn vote(cluster: &Cluster, id: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-fn voters(cluster: &Cluster) -> usize {
+pub(super) fn voters(cluster: &Cluster) -> usize {
     cluster.nodes().filter(|node| vote(cluster, &node.host.id).starts_with("peer")).count()
 }
 

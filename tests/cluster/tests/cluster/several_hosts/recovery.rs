@@ -75,7 +75,7 @@ pub(super) async fn test_job(
 
 /// Waits until the cluster [has recovered](is_recovered).
 pub(super) async fn until_recovered(cluster: &Cluster, after: &str) -> anyhow::Result<()> {
-    until_recovered_with(cluster, 1, after).await
+    until_recovered_with(cluster, cluster.database_servers, after).await
 }
 
 /// The same with this number of database servers.

@@ -1,0 +1,34 @@
+//! The dashboard in a real browser, starting from the link that bootstrap prints. The steps are in `tests/browser`.
+
+use std::io::Write as _;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::{binaries, on_platform};
+use harness::hosts::Hosts;
+
+const RUNNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../browser/run.js");
+
+#[test]
+fn the_dashboard_works_in_a_browser() {
+    on_platform("browsed", async |platform| {
+        let modules = std::env::var_os("FLYNN_TEST_NODE_MODULES");
+        let modules = modules.context("set FLYNN_TEST_NODE_MODULES=$(script/test-browser)")?;
+        let mut words = platform.bootstrap_output.split_whitespace();
+        let link = words.find(|word| word.contains("/setup#")).context("no setup link")?;
+        // Chromium aborts its requests whenever a network interface appears, as one does for each job.
+        let (host, browser) = (&platform.node.host, Hosts::in_sandbox()?.add("browser")?);
+        let mut node = Command::new("nsenter");
+        node.arg(format!("--target={}", browser.init_pid())).args(["--net", "--", "node", RUNNER]);
+        node.env("NODE_PATH", modules).env("SETUP_URL", link);
+        node.env("FLYNN_HOST_IP", host.ip.to_string());
+        node.env("FLYNN_HOST_PID", host.init_pid().to_string());
+        node.env("FLYNN", binaries()?.join("flynn")).env("FLYNN_KEY", platform.key()?);
+        node.env("HOME", platform.home()).env("FLYNNRC", platform.home().join("flynnrc"));
+        let output = tokio::task::spawn_blocking(move || node.output()).await??;
+        // The steps print their durations and measurements.
+        std::io::stderr().write_all(&output.stdout)?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    });
+}
