@@ -1,7 +1,7 @@
 //! DNS over real sockets: the captured answers over UDP and TCP, the cluster's domain, recursion.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use discoverd::{ClusterDomain, Config, DnsConfig};
 use discoverd_api::{Instance, ServiceConfig};
@@ -346,7 +346,7 @@ async fn after_a_recursors_error_the_next_one_is_asked() {
 /// A host's status endpoint with name servers that the test can change.
 async fn host_status(
     tasks: &kit_tasks::Tasks,
-    subnet: &'static str,
+    bridge: Ipv4Addr,
 ) -> (String, tokio::sync::watch::Sender<SocketAddr>) {
     let listener = TcpListener::bind(SocketAddr::from(LOOPBACK)).await.unwrap();
     let url = format!("http://{}/host/status", listener.local_addr().unwrap());
@@ -356,7 +356,8 @@ async fn host_status(
             let (mut stream, _) = listener.accept().await.unwrap();
             let _ = stream.read(&mut [0; 4096]).await;
             let server = *asked.borrow();
-            let body = format!(r#"{{"network":{{"subnet":"{subnet}","resolvers":["{server}"]}}}}"#);
+            let network = format!(r#"{{"subnet":"{bridge}/24","resolvers":["{server}"]}}"#);
+            let body = format!(r#"{{"network":{network}}}"#);
             let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close";
             let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
             let _ = stream.write_all(answer.as_bytes()).await;
@@ -369,12 +370,15 @@ async fn host_status(
 async fn the_hosts_name_servers_are_used_also_after_a_change() {
     let tasks = kit_tasks::Tasks::root("recursors");
     let (first, second) = (recursor(&tasks, 1).await, recursor(&tasks, 2).await);
-    let (url, resolvers) = host_status(&tasks, "127.53.0.1/24").await;
+    // This test also runs on etcd, in another process. Two servers with one address would share its queries.
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let bridge = Ipv4Addr::new(127, 128 | high, middle, low);
+    let (url, resolvers) = host_status(&tasks, bridge).await;
     resolvers.send_replace(first);
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(Config { wait_net_dns: Some(url), ..config(dir.path()) }).await;
     // On the host's bridge, DNS uses its standard port.
-    let dns = SocketAddr::from(([127, 53, 0, 1], 53));
+    let dns = SocketAddr::from((bridge, 53));
     with_timeout("DNS on the bridge", async {
         while TcpStream::connect(dns).await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
