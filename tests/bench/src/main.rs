@@ -78,7 +78,7 @@ enum Bench {
     /// One database server of the two benchmarks above
     #[command(hide = true)]
     Peer { volume: std::path::PathBuf, port: u16 },
-    /// From `git push` to the first answer, split by step
+    /// The time of `git push`, split by step, and of `flynn env set`
     Push {
         /// How many pushes after the first
         #[arg(long, default_value_t = 5)]

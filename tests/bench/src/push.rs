@@ -1,7 +1,8 @@
-//! From `git push` to the first answer of the Node.js example, split into steps by the lines of the push: the
-//! first push of a new platform, then pushes of a changed file.
+//! The time of `git push`, split into steps by the lines that it prints, and of `flynn env set`. Each app is pushed
+//! once, and then again with a changed file.
 
 use std::io::Read as _;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +13,9 @@ use cluster_tests::{DOMAIN, Platform, binaries, on_platform};
 
 use crate::figures::Series;
 
-const APP: &str = "hello";
+/// Examples, each with the file that has the text of its page.
+const NODE: (&str, &str) = ("hello", "server.js");
+const STATIC: (&str, &str) = ("static", "index.html");
 /// How long the page may take to change after the push.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two requests for the page.
@@ -21,9 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The line of the push that ends each step.
 const STEPS: [(&str, &str); 8] = [
     ("receive", "-----> Building"),
-    ("build job start", "Node.js app detected"),
+    ("build job start", " app detected"),
     ("runtime", "-----> Installing dependencies"),
-    ("npm and pruning", "-----> Uploading slug"),
+    ("buildpack", "-----> Uploading slug"),
     ("slug upload", "-----> Compiled slug size"),
     ("end of the build", "-----> Creating release"),
     ("release and deployment", "=====> Application deployed"),
@@ -32,52 +35,79 @@ const STEPS: [(&str, &str); 8] = [
 
 pub(crate) fn measure(rounds: usize) {
     on_platform("bench", async |platform| {
-        let work = WorkingCopy::new(&platform)?;
-        println!("push, cold (first of the platform)");
-        for (step, seconds) in work.push(&platform, 0)? {
-            println!("push, cold, {step}: {seconds:.2} s");
-        }
-        let mut series: Vec<(&str, Series)> = Vec::new();
-        for round in 1..=rounds {
-            for (at, (step, seconds)) in work.push(&platform, round)?.into_iter().enumerate() {
-                if round == 1 {
-                    series.push((step, Series::default()));
-                }
-                if let Some((_, of_step)) = series.get_mut(at) {
-                    of_step.add(seconds);
-                }
-            }
-        }
-        for (step, of_step) in &series {
-            println!("push, warm, {step}: {}", of_step.summary("s"));
-        }
-        Ok(())
-    });
-}
-
-/// A Git working copy of the example, with its app.
-struct WorkingCopy {
-    dir: PathBuf,
-    home: PathBuf,
-}
-
-impl WorkingCopy {
-    fn new(platform: &Platform) -> anyhow::Result<Self> {
         let line =
             platform.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
         let words: Vec<_> = line.context("no cluster add")?.split(' ').skip(3).collect();
         platform.flynn(&[&["cluster", "add", "--force"], &words[..]].concat())?;
+
+        let node = WorkingCopy::new(&platform, "node", NODE)?;
+        node.report_pushes(&platform, "Node.js, first of the platform", 0..=0)?;
+        let second = WorkingCopy::new(&platform, "second", NODE)?;
+        second.report_pushes(&platform, "Node.js, first of a second app", 0..=0)?;
+        second.report_pushes(&platform, "Node.js without an HTTP check", 1..=rounds)?;
+        platform.flynn(&["-a", node.app, "check", "set", "web", "--path", "/"])?;
+        node.report_pushes(&platform, "Node.js with an HTTP check", 1..=rounds)?;
+        let mut changes = Series::default();
+        for round in 0..rounds {
+            let begin = Instant::now();
+            platform.flynn(&["-a", node.app, "env", "set", &format!("ROUND={round}")])?;
+            changes.add(begin.elapsed().as_secs_f64());
+        }
+        println!("env set, with an HTTP check: {}", changes.summary("s"));
+        let site = WorkingCopy::new(&platform, "site", STATIC)?;
+        site.report_pushes(&platform, "static site, first", 0..=0)?;
+        site.report_pushes(&platform, "static site", 1..=rounds)
+    });
+}
+
+/// A Git working copy of an example, with its app.
+struct WorkingCopy {
+    app: &'static str,
+    dir: PathBuf,
+    page: PathBuf,
+    home: PathBuf,
+}
+
+impl WorkingCopy {
+    fn new(
+        platform: &Platform,
+        app: &'static str,
+        (example, page): (&str, &str),
+    ) -> anyhow::Result<Self> {
         let home = platform.home().to_owned();
-        let work = Self { dir: home.join(APP), home };
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(APP);
+        let work = Self { app, dir: home.join(app), page: home.join(app).join(page), home };
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(example);
         let copied =
             std::process::Command::new("cp").arg("-r").arg(&source).arg(&work.dir).status();
         ensure!(copied?.success(), "cannot copy {}", source.display());
         work.run(platform, "git", &["init", "-q", "-b", "master"])?;
         work.run(platform, "git", &["config", "user.name", "Person"])?;
         work.run(platform, "git", &["config", "user.email", "person@example.test"])?;
-        work.run(platform, &binaries()?.join("flynn").to_string_lossy(), &["create", APP])?;
+        work.run(platform, &binaries()?.join("flynn").to_string_lossy(), &["create", app])?;
         Ok(work)
+    }
+
+    /// Pushes once per round, and prints the time of each step.
+    fn report_pushes(
+        &self,
+        platform: &Platform,
+        title: &str,
+        rounds: RangeInclusive<usize>,
+    ) -> anyhow::Result<()> {
+        let mut steps: Vec<(&str, Series)> = Vec::new();
+        for round in rounds {
+            for (step, seconds) in self.push(platform, round)? {
+                let at = steps.iter().position(|(name, _)| *name == step).unwrap_or_else(|| {
+                    steps.push((step, Series::default()));
+                    steps.len() - 1
+                });
+                steps[at].1.add(seconds);
+            }
+        }
+        for (step, series) in &steps {
+            println!("push, {title}, {step}: {}", series.summary("s"));
+        }
+        Ok(())
     }
 
     fn command(&self, platform: &Platform, program: &str, words: &[&str]) -> std::process::Command {
@@ -97,12 +127,11 @@ impl WorkingCopy {
     /// Pushes a page with the number of the round. Returns the seconds of each step, and of the whole push at
     /// the end.
     fn push(&self, platform: &Platform, round: usize) -> anyhow::Result<Vec<(&'static str, f64)>> {
-        let server = self.dir.join("server.js");
-        let text = std::fs::read_to_string(&server)?;
+        let text = std::fs::read_to_string(&self.page)?;
         let (old, new) = (format!("Hello {}from", said(round.checked_sub(1))), said(Some(round)));
         let changed = text.replace(&old, &format!("Hello {new}from"));
         ensure!(changed != text, "no {old:?} in {text}");
-        std::fs::write(&server, changed)?;
+        std::fs::write(&self.page, changed)?;
         self.run(platform, "git", &["add", "-A"])?;
         self.run(platform, "git", &["commit", "-q", "-m", "round"])?;
         let (begin, over) = (Instant::now(), AtomicBool::new(false));
@@ -147,7 +176,7 @@ impl WorkingCopy {
         text: &str,
         over: &AtomicBool,
     ) -> anyhow::Result<Instant> {
-        let url = format!("http://{APP}.{DOMAIN}/");
+        let url = format!("http://{}.{DOMAIN}/", self.app);
         let mut give_up = None;
         loop {
             if platform.fetch(&url).is_ok_and(|page| page.contains(text)) {
