@@ -12,6 +12,8 @@ use crate::{LayerId, ManifestError, TemplateError, layer_url};
 
 /// Meta key of artifacts whose files the cluster's blobstore has.
 pub const BLOBSTORE_META: &str = "blobstore";
+/// Meta key of slugs: the process types that only run the platform's file server, separated by commas.
+pub const STATIC_TYPES_META: &str = "slugbuilder.static_types";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

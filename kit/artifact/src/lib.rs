@@ -11,7 +11,7 @@ mod manifest;
 mod template;
 mod verify;
 
-pub use artifact::{Artifact, ArtifactKind, BLOBSTORE_META};
+pub use artifact::{Artifact, ArtifactKind, BLOBSTORE_META, STATIC_TYPES_META};
 pub use canonical::{canonical_json, canonical_text};
 pub use digest::{HashAlgorithm, Hashes, LayerDigest};
 pub use id::{LayerId, ManifestId, ParseContentIdError};

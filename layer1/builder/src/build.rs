@@ -261,8 +261,7 @@ async fn publish(
     build.stage.set("registering the slug with the controller");
     let config = build.config;
     let StoredLayers { slug, tools } = stored;
-    let types = info.process_types();
-    let image = Image::new(&config.slug, &config.blobstore_url, slug, &types, &tools);
+    let image = Image::new(&config.slug, &config.blobstore_url, slug, info, &tools);
     let image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
     build.store.publish(image).await.map_err(|error| BuildError::Store(Box::new(error)))
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use kit_artifact::{
     Artifact, BLOBSTORE_META, DEFAULT_ENTRYPOINT, Entrypoint, ImageManifest, Layer, ManifestError,
-    Platform, Rootfs,
+    Platform, Rootfs, STATIC_TYPES_META,
 };
 use kit_ids::ArtifactId;
+use slug::SlugInfo;
 
 use crate::config::User;
 
@@ -30,7 +31,7 @@ impl Image {
         slug: &ArtifactId,
         blobstore: &str,
         layers: Vec<Layer>,
-        process_types: &[&str],
+        info: &SlugInfo,
         tools: &[Layer],
     ) -> Result<Self, ManifestError> {
         let has_runtimes = layers.len() > 1 || !tools.is_empty();
@@ -47,8 +48,12 @@ impl Image {
         let mut artifact = Artifact::of_manifest(manifest, manifest_url.as_str(), template)?;
         artifact.id = Some(slug.clone());
         artifact.meta.insert(BLOBSTORE_META.to_owned(), "true".to_owned());
-        if !process_types.is_empty() {
-            artifact.meta.insert(PROCESS_TYPES_META.to_owned(), process_types.join(","));
+        for (key, types) in
+            [(PROCESS_TYPES_META, info.process_types()), (STATIC_TYPES_META, info.static_types())]
+        {
+            if !types.is_empty() {
+                artifact.meta.insert(key.to_owned(), types.join(","));
+            }
         }
         if has_runtimes {
             artifact.meta.insert(slug::META_RUNTIMES_VERIFIED.to_owned(), "true".to_owned());
@@ -85,7 +90,9 @@ mod tests {
         digest.update(b"layer");
         let layer = digest.finish();
         let id = layer.id.to_string();
-        let image = Image::new(&slug, "http://b", vec![layer], &["web", "worker"], &[]).unwrap();
+        let procfile = slug::Procfile::parse("web: /runner/static\nworker: work\n");
+        let info = SlugInfo::new(Some(procfile), slug::Release::default());
+        let image = Image::new(&slug, "http://b", vec![layer], &info, &[]).unwrap();
         let want = format!(
             r#"{{"_type":"application/vnd.flynn.image.manifest.v1+json","entrypoints":{{"_default":{{"args":["/runner/init","bash"],"cwd":"/app","env":{{"HOME":"/app","PATH":"{PATH}","TERM":"xterm"}},"gid":5000,"uid":5000}}}},"meta":{{"slugbuilder.slug":"{slug}"}},"rootfs":[{{"layers":[{{"hashes":{{"sha512_256":"{id}"}},"id":"{id}","length":5,"type":"application/vnd.flynn.image.squashfs.v1"}}],"platform":{{"architecture":"amd64","os":"linux"}}}}]}}"#
         );
@@ -98,9 +105,13 @@ mod tests {
         assert_eq!(wire["layer_url_template"], "http://b/slugs/layers/{id}.squashfs");
         assert_eq!(
             wire["meta"],
-            serde_json::json!({"blobstore": "true", "slugbuilder.process_types": "web,worker"})
+            serde_json::json!({
+                "blobstore": "true",
+                "slugbuilder.process_types": "web,worker",
+                "slugbuilder.static_types": "web",
+            })
         );
-        let without = Image::new(&slug, "http://b", vec![], &[], &[]).unwrap();
+        let without = Image::new(&slug, "http://b", vec![], &SlugInfo::default(), &[]).unwrap();
         assert!(!without.artifact.meta.contains_key(PROCESS_TYPES_META));
     }
 }

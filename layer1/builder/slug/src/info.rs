@@ -2,6 +2,8 @@
 
 use crate::{Procfile, Release};
 
+const FILE_SERVER: &str = "/runner/static";
+
 /// A slug's process types and default environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlugInfo {
@@ -31,6 +33,16 @@ impl SlugInfo {
         }
     }
 
+    /// The types whose command is the platform's file server, with nothing that a shell would interpret.
+    pub fn static_types(&self) -> Vec<&str> {
+        let is_static = |command: &str| {
+            command.split(' ').next() == Some(FILE_SERVER)
+                && command.chars().all(|char| char.is_alphanumeric() || " /._-".contains(char))
+        };
+        let types = self.process_types().into_iter();
+        types.filter(|name| self.command(name).is_some_and(is_static)).collect()
+    }
+
     /// Default environment variables, which the app's own override.
     pub fn defaults(&self) -> impl Iterator<Item = (&str, &str)> {
         self.release.config_vars.iter().map(|(name, value)| (name.as_str(), value.as_str()))
@@ -40,6 +52,16 @@ impl SlugInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_plain_call_of_the_file_server_is_static() {
+        let procfile = Procfile::parse(
+            "web: /runner/static\ndocs-web: /runner/static dist/docs index.html\n\
+             list: /runner/static & exit 1\nother: /runner/statics\nnode: node /runner/static\n",
+        );
+        let info = SlugInfo::new(Some(procfile), Release::default());
+        assert_eq!(info.static_types(), ["web", "docs-web"]);
+    }
 
     #[test]
     fn a_procfile_hides_the_default_types() {

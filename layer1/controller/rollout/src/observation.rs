@@ -24,6 +24,8 @@ pub struct StepRequirements {
     pub unproven: BTreeSet<String>,
     /// The minimum uptime: how long new jobs must stay up before old ones stop.
     pub min_uptime: Duration,
+    /// Process types that need no minimum uptime, because being up shows that their jobs work.
+    pub proven_when_up: BTreeSet<String>,
     /// How long to wait for a program whose own error keeps it from being up.
     pub program_error_timeout: Duration,
     /// By process type, the readiness check that a running job has not passed while it is not up, in words
@@ -198,21 +200,25 @@ pub fn evaluate(requirements: &StepRequirements, observation: &StepObservation) 
     }
 }
 
-/// Whether all unproven types are up and nothing has changed for the minimum uptime.
+/// Whether all unproven types are up and nothing has changed for the minimum uptime. After an exit, that time applies
+/// to every type, so that a crash loop is not mistaken for success between two crashes.
 fn is_proven(requirements: &StepRequirements, observation: &StepObservation) -> bool {
+    let is_long_enough = |name: &String, time: Duration| {
+        requirements.proven_when_up.contains(name) || time >= requirements.min_uptime
+    };
     let quiet = |job: &ObservedJob| match &job.phase {
         JobPhase::StopRequested => true,
-        JobPhase::Up | JobPhase::Ended { .. } => job.since >= requirements.min_uptime,
+        JobPhase::Up => is_long_enough(&job.process_type, job.since),
+        JobPhase::Ended { .. } => job.since >= requirements.min_uptime,
         JobPhase::Pending | JobPhase::Starting => false,
     };
     let mut evaluated =
         observation.jobs.iter().filter(|job| requirements.unproven.contains(&job.process_type));
-    observation.unchanged >= requirements.min_uptime
-        && evaluated.all(quiet)
-        && requirements
-            .unproven
-            .iter()
-            .all(|name| up(observation, name) >= wanted(requirements, name))
+    evaluated.all(quiet)
+        && requirements.unproven.iter().all(|name| {
+            is_long_enough(name, observation.unchanged)
+                && up(observation, name) >= wanted(requirements, name)
+        })
 }
 
 /// The job that has been blocked for the longest time, and its reason.
@@ -346,6 +352,7 @@ mod tests {
             timeout: 30 * SECOND,
             unproven: ["web".to_owned()].into(),
             min_uptime: 5 * SECOND,
+            proven_when_up: BTreeSet::new(),
             program_error_timeout: 25 * SECOND,
             readiness_checks: [(
                 "web".to_owned(),
@@ -443,6 +450,26 @@ mod tests {
         assert_eq!(evaluate(&requirements(), &complete(9, replaced)), StepStatus::InProgress);
         let proven = StepRequirements { unproven: BTreeSet::new(), ..requirements() };
         assert_eq!(evaluate(&proven, &complete(0, vec![])), StepStatus::Succeeded);
+    }
+
+    #[test]
+    fn a_checked_type_is_proven_when_it_is_up_unless_it_has_just_exited() {
+        let checked =
+            StepRequirements { proven_when_up: ["web".to_owned()].into(), ..requirements() };
+        let status = |requirements: &StepRequirements, others: &[ObservedJob]| {
+            let jobs = [&[job(JobPhase::Up, 0)], others].concat();
+            evaluate(requirements, &observation(RequestPhase::Complete, 9, 0, jobs))
+        };
+        let up = || job(JobPhase::Up, 0);
+        assert_eq!(status(&checked, &[up()]), StepStatus::Succeeded);
+        assert_eq!(status(&checked, &[job(JobPhase::Starting, 0)]), StepStatus::InProgress);
+        assert_eq!(status(&checked, &[up(), ended(true, 4)]), StepStatus::InProgress);
+        assert_eq!(status(&checked, &[up(), ended(true, 5)]), StepStatus::Succeeded);
+        let mut with_clock = checked;
+        with_clock.wanted.insert("clock".to_owned(), 1);
+        with_clock.unproven.insert("clock".to_owned());
+        let clock = ObservedJob { process_type: "clock".to_owned(), ..up() };
+        assert_eq!(status(&with_clock, &[up(), clock]), StepStatus::InProgress);
     }
 
     #[test]

@@ -267,6 +267,7 @@ impl DeploymentView {
             timeout: self.timeout(),
             unproven: self.unproven_types(),
             min_uptime: worker.0.config.min_uptime,
+            proven_when_up: self.proven_when_up(&*client).await?,
             program_error_timeout: worker.0.config.program_error_timeout,
             readiness_checks: messages::readiness_checks(&self.new),
         };

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use controller_api::{Deployment, ProcessCounts, ProcessTags, ProcessType, Release, Strategy};
+use controller_api::{App, Deployment, ProcessCounts, ProcessTags, ProcessType, Release, Strategy};
+use kit_artifact::STATIC_TYPES_META;
 use kit_ids::{AppId, DeploymentId};
 use kit_pg::GenericClient;
 use rollout::{Counts, DesiredState};
@@ -37,6 +38,7 @@ pub(super) struct DeploymentView {
     pub(super) app_deleted: bool,
     /// Whether the app's servers hold only the data of other apps, so that the deployment works while they are down.
     pub(super) is_app_database: bool,
+    is_system_app: bool,
     pub(super) meter: super::requests::RequestMeter,
 }
 
@@ -74,6 +76,7 @@ impl DeploymentView {
             proven: proven.into_iter().collect(),
             deployment,
             app_deleted: found.is_none(),
+            is_system_app: found.as_ref().is_some_and(App::is_system),
             is_app_database: found.is_some_and(|app| app.database_process().is_some()),
             meter: super::requests::RequestMeter::default(),
         }))
@@ -148,6 +151,31 @@ impl DeploymentView {
         let running = self.now.new.iter().filter(|(_, count)| **count > 0);
         let names = running.map(|(name, _)| name.clone());
         names.filter(|name| !self.proven.contains(name)).collect()
+    }
+
+    /// Process types that need no minimum uptime: those with an HTTP health check, and those that the platform's file
+    /// server serves. System apps always need it, because a broken one can prevent its own rollback.
+    pub(super) async fn proven_when_up(&self, db: &impl GenericClient) -> Result<BTreeSet<String>> {
+        if self.is_system_app {
+            return Ok(BTreeSet::new());
+        }
+        let slug = match self.new.artifacts.last() {
+            Some(id) => optional(store::artifacts::find(db, id).await)?,
+            None => None,
+        };
+        let of_slug = slug.as_ref().and_then(|slug| slug.meta.get(STATIC_TYPES_META));
+        let is_static = |name: &str, process: &ProcessType| {
+            of_slug.is_some_and(|types| types.split(',').any(|listed| listed == name))
+                && process.args == ["/runner/init", "start", name]
+        };
+        let proven = self.new.processes.iter().filter(|(name, process)| {
+            let mut checks =
+                process.ports.iter().filter_map(|port| port.service.as_ref()?.check.as_ref());
+            checks.any(|check| {
+                matches!(check.kind.as_str(), "http" | "https") || is_static(name, process)
+            })
+        });
+        Ok(proven.map(|(name, _)| name.clone()).collect())
     }
 
     /// How long a step may take.

@@ -22,9 +22,8 @@ const STRATEGIES: [&str; 3] = ["all-at-once", "one-by-one", "in-batches"];
 const SYSTEM_APPS: [&str; 4] = ["logaggregator", "blobstore", "scheduler", "controller"];
 
 /// Each failure mode of the app and the error that its deployment must report.
-const FAILURES: [(&str, &str); 4] = [
+const FAILURES: [(&str, &str); 3] = [
     ("crash", "web job failed to start: it exited with status 3"),
-    ("crash-later", "web job did not stay up: it exited with status 4"),
     ("deaf", "nothing listens on port 8080 yet; the process is running"),
     ("broken", "its health check GET / on port 8080 returned status 500; expected 200"),
 ];
@@ -37,6 +36,10 @@ fn deploys_drop_nothing_and_report_failures() {
         roll_back_and_delete_release(&platform).await?;
         failed_deploys_report_the_cause(&platform).await?;
         scaling_during_a_deploy_is_kept(&platform).await?;
+        platform.flynn(&["-a", APP, "check", "unset", "web"])?;
+        // Without an HTTP check, jobs must stay up for some seconds, which also leaves time to kill the worker.
+        deploy_fails(&platform, "crash-later", "web job did not stay up: it exited with status 4")
+            .await?;
         a_killed_worker_is_replaced(&platform).await?;
         data::volume_lives_as_long_as_the_app(&platform).await?;
         the_platform_deploys_itself(&platform).await
@@ -128,18 +131,22 @@ async fn roll_back_and_delete_release(platform: &Platform) -> anyhow::Result<()>
     Ok(())
 }
 
+async fn deploy_fails(platform: &Platform, mode: &str, reason: &str) -> anyhow::Result<()> {
+    let before = serving_release(platform).await?;
+    let (output, succeeded) = flynn(platform, &["env", "set", &format!("MODE={mode}")]).await?;
+    ensure!(!succeeded && output.contains(reason), "{mode}: {output}\n{}", platform.node.log());
+    until("the old release alone responds", async || {
+        let listed = platform.flynn(&["-a", APP, "ps"]).unwrap_or_default();
+        listed.lines().filter(|line| line.contains(" up ")).count() == 3
+            && serving_release(platform).await.is_ok_and(|release| release == before)
+    })
+    .await
+}
+
 async fn failed_deploys_report_the_cause(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", APP, "deployment", "timeout", TIMEOUT])?;
-    let before = serving_release(platform).await?;
     for (mode, reason) in FAILURES {
-        let (output, succeeded) = flynn(platform, &["env", "set", &format!("MODE={mode}")]).await?;
-        ensure!(!succeeded && output.contains(reason), "{mode}: {output}\n{}", platform.node.log());
-        until("the old release alone responds", async || {
-            let listed = platform.flynn(&["-a", APP, "ps"]).unwrap_or_default();
-            listed.lines().filter(|line| line.contains(" up ")).count() == 3
-                && serving_release(platform).await.is_ok_and(|release| release == before)
-        })
-        .await?;
+        deploy_fails(platform, mode, reason).await?;
     }
     let (listed, _) = flynn(platform, &["deployment"]).await?;
     let failed = listed.lines().filter(|line| line.contains("failed")).count();
