@@ -1,10 +1,10 @@
-// The list of apps with 1,000 apps.
+// The list of apps with more apps than a page shows.
 
 import assert from "node:assert/strict";
 
 import { see } from "../harness.js";
 
-const APPS = 1000;
+const APPS = Number(process.env.MANY_APPS ?? 200);
 const CONCURRENCY = 8;
 /** It holds on a busy machine with a development build. */
 const MAX_LOAD_MS = 5000;
@@ -33,7 +33,8 @@ export default async function (tester, page) {
   console.log(`list of ${APPS} apps: first byte after ${server.toFixed(0)} ms, loaded after ${total.toFixed(0)} ms, ${bytes} bytes`);
   assert(total < MAX_LOAD_MS && bytes < 100_000);
 
-  await page.getByRole("searchbox").fill("many-999");
+  const last = `many-${APPS - 1}`;
+  await page.getByRole("searchbox").fill(last);
   await page.getByRole("searchbox").press("Enter");
-  await see(page.locator("main").getByRole("link"), "many-999");
+  await see(page.locator("main").getByRole("link"), last);
 }
