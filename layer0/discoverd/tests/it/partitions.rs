@@ -179,7 +179,14 @@ async fn a_new_leader_marks_no_instance_down_that_sends_heartbeats() {
 
 #[tokio::test]
 async fn a_paused_leader_is_replaced_and_follows_once_it_resumes() {
-    let mut cluster = TestCluster::running(3).await;
+    let mut cluster = TestCluster::of(3);
+    if let Some(etcd) = &mut cluster.etcd {
+        // The second leader must keep its lease on a busy machine.
+        etcd.lease = Duration::from_secs(15);
+    }
+    for n in 1..=3 {
+        cluster.start(n).await;
+    }
     let paused = cluster.leader().await;
     cluster.client(paused).add_service("web", ServiceConfig::default()).await.unwrap();
     cluster.client(paused).put_instance("web", &instance(1)).await.unwrap();

@@ -99,9 +99,10 @@ async fn the_log_stays_small_and_inside_its_prefix() {
     cluster.start(3).await;
     all_have(&cluster, 45).await;
 
-    let leader = cluster.leader().await;
     let quotes = format!(r#"{{"data":[{}""]}}"#, r#""","#.repeat(300_000));
     until("the refusal of a large write", async || {
+        // Parsing it can cost the leader its short lease.
+        let leader = cluster.leader().await;
         cluster
             .ask(leader, "PUT", "/services/web/meta", &quotes)
             .await
@@ -115,7 +116,7 @@ async fn the_log_stays_small_and_inside_its_prefix() {
         let refused = cluster.ask(3, method, &format!("/raft/{path}"), "").await;
         assert!(refused.status == 409 && refused.body.contains("no voters"), "{refused:?}");
     }
-    let needless = cluster.client(leader).rebuild([].into()).await.unwrap_err();
+    let needless = cluster.client(cluster.leader().await).rebuild([].into()).await.unwrap_err();
     assert_eq!(needless.code(), Some(ErrorCode::Conflict));
 
     let dir = tempfile::tempdir().unwrap();
