@@ -83,8 +83,10 @@ pub(crate) async fn accept(
 
 /// Who issued the link with this code. Fails if it cannot be used.
 async fn issuer(db: &impl GenericClient, code: &str) -> Result<String> {
+    // In this order, because creating the first admin deletes the link: the loser of a race gets the right error.
+    let issuer = store::dashboard::setup_link_issuer(db, &auth::digest(code)).await?;
     require_no_admin(db).await?;
-    store::dashboard::setup_link_issuer(db, &auth::digest(code)).await?.ok_or_else(|| {
+    issuer.ok_or_else(|| {
         let text = "the link is incomplete, expired or replaced by a newer one: \
              run `flynn dashboard --setup` for a new one";
         ApiError::object_not_found(text).with_missing_kind("setup link").into()
