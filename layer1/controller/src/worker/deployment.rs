@@ -200,6 +200,9 @@ impl DeploymentView {
                 {
                     return Ok(StepOutcome::Waiting);
                 }
+                if self.old.is_none() {
+                    traffic::wait_for_routers(worker).await;
+                }
                 finish::complete(self, claim, client).await
             }
             (ChainReadiness::Ready, _) => self.apply(claim, client, step).await,
@@ -267,7 +270,7 @@ impl DeploymentView {
             timeout: self.timeout(),
             unproven: self.unproven_types(),
             min_uptime: worker.0.config.min_uptime,
-            proven_when_up: self.proven_when_up(&*client).await?,
+            proven_when_up: self.proven_when_up(worker, &*client).await?,
             program_error_timeout: worker.0.config.program_error_timeout,
             readiness_checks: messages::readiness_checks(&self.new),
         };

@@ -17,7 +17,7 @@ use crate::store::{self, rows};
 /// host expire within this time.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for routers to receive the deregistration from discoverd.
+/// Time for routers to receive a change from discoverd.
 const PROPAGATION: Duration = Duration::from_millis(300);
 /// The instance metadata with the id of the job, which ends with its UUID.
 const META_JOB: &str = "FLYNN_JOB_ID";
@@ -66,6 +66,13 @@ pub(super) async fn have_left_services(
             return false;
         }
     }
-    tokio::time::sleep(PROPAGATION).await;
+    wait_for_routers(worker).await;
     true
+}
+
+/// Gives the routers time to learn which jobs are registered.
+pub(super) async fn wait_for_routers(worker: &Worker) {
+    if worker.0.config.discoverd.is_some() {
+        tokio::time::sleep(PROPAGATION).await;
+    }
 }

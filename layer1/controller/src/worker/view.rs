@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use controller_api::{App, Deployment, ProcessCounts, ProcessTags, ProcessType, Release, Strategy};
+use controller_api::{
+    App, DEFAULT_TEAM, Deployment, ProcessCounts, ProcessTags, ProcessType, Release, Strategy,
+};
 use kit_artifact::STATIC_TYPES_META;
 use kit_ids::{AppId, DeploymentId};
 use kit_pg::GenericClient;
@@ -39,6 +41,7 @@ pub(super) struct DeploymentView {
     /// Whether the app's servers hold only the data of other apps, so that the deployment works while they are down.
     pub(super) is_app_database: bool,
     is_system_app: bool,
+    is_in_default_network: bool,
     pub(super) meter: super::requests::RequestMeter,
 }
 
@@ -77,6 +80,9 @@ impl DeploymentView {
             deployment,
             app_deleted: found.is_none(),
             is_system_app: found.as_ref().is_some_and(App::is_system),
+            is_in_default_network: found
+                .as_ref()
+                .is_some_and(|app| app.network_team() == DEFAULT_TEAM),
             is_app_database: found.is_some_and(|app| app.database_process().is_some()),
             meter: super::requests::RequestMeter::default(),
         }))
@@ -154,9 +160,18 @@ impl DeploymentView {
     }
 
     /// Process types that need no minimum uptime: those with an HTTP health check, and those that the platform's file
-    /// server serves. System apps always need it, because a broken one can prevent its own rollback.
-    pub(super) async fn proven_when_up(&self, db: &impl GenericClient) -> Result<BTreeSet<String>> {
-        if self.is_system_app {
+    /// server serves.
+    ///
+    /// System apps always need it, because a broken one can prevent its own rollback. So do other teams than the
+    /// default one on several hosts, whose firewalls take some seconds to learn the addresses of new jobs.
+    pub(super) async fn proven_when_up(
+        &self,
+        worker: &Worker,
+        db: &impl GenericClient,
+    ) -> Result<BTreeSet<String>> {
+        let is_reachable_at_once = self.is_in_default_network
+            || worker.0.hosts.count().await.is_ok_and(|count| count == 1);
+        if self.is_system_app || !is_reachable_at_once {
             return Ok(BTreeSet::new());
         }
         let slug = match self.new.artifacts.last() {
@@ -169,8 +184,10 @@ impl DeploymentView {
                 && process.args == ["/runner/init", "start", name]
         };
         let proven = self.new.processes.iter().filter(|(name, process)| {
-            let mut checks =
-                process.ports.iter().filter_map(|port| port.service.as_ref()?.check.as_ref());
+            let services = process.ports.iter().filter_map(|port| port.service.as_ref());
+            // Hosts do not check a service without a name.
+            let named = services.filter(|service| !service.name.is_empty());
+            let mut checks = named.filter_map(|service| service.check.as_ref());
             checks.any(|check| {
                 matches!(check.kind.as_str(), "http" | "https") || is_static(name, process)
             })

@@ -36,6 +36,7 @@ mod listing;
 mod log_search;
 mod maintenance;
 mod metrics;
+mod minimum_uptime;
 mod old_clients;
 mod outages;
 mod ownership;

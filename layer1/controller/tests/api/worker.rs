@@ -6,7 +6,6 @@ use std::time::Duration;
 use controller::worker;
 use controller_api::{DeploymentStatus, Event, EventFilter, EventType, EventsFrom};
 use kit_tasks::Tasks;
-use serde_json::{Value, json};
 
 use crate::fake_scheduler::JobBehaviour;
 use crate::platform::{LEASE, TestPlatform, config, id_of, until_finished, ups_and_downs};
@@ -37,45 +36,6 @@ async fn each_strategy_replaces_the_jobs_in_its_own_order() {
         assert_eq!(platform.counts(&platform.old).await["web"], 0);
         platform.stop().await;
     }
-}
-
-#[tokio::test]
-async fn checked_and_static_types_need_no_minimum_uptime() {
-    let platform = TestPlatform::start_without_worker("{}", 1).await;
-    let never = worker::Config { min_uptime: DEADLINE * 10, ..config(&platform.server) };
-    worker::start(never, &platform.tasks).await.unwrap();
-    let old = platform.server.get(&format!("/releases/{}", platform.old)).await.json();
-    let image = format!("/artifacts/{}", old["artifacts"][0].as_str().unwrap());
-    let image = platform.server.get(&image).await.json();
-    let site = json!({"type": "flynn", "uri": "http://h/site.json", "manifest": image["manifest"],
-        "layer_url_template": image["layer_url_template"], "meta": {"slugbuilder.static_types": "web"}});
-    let site = json!([platform.server.post("/artifacts", &site.to_string()).await.field("id")]);
-    let deploy = async |artifacts: &Value, program: &str, check: &str| {
-        let port = json!({"port": 8080, "proto": "tcp", "service": {"name": "demo-web", "check": {"type": check}}});
-        let web = json!({"args": [program, "start", "web"], "ports": [port]});
-        let body =
-            json!({"app_id": platform.app, "artifacts": artifacts, "processes": {"web": web}});
-        let release = platform.server.post("/releases", &body.to_string()).await.field("id");
-        let events = platform.events().await;
-        (platform.deploy(&release).await, events)
-    };
-    for (artifacts, check) in [(&old["artifacts"], "http"), (&site, "tcp")] {
-        let (id, mut events) = deploy(artifacts, "/runner/init", check).await;
-        // A new stream may still deliver the end of the previous deployment.
-        while until_finished(&mut events).await.1.deployment.unwrap().as_str() != id {}
-        let deployed = platform.server.get(&format!("/deployments/{id}")).await;
-        assert_eq!(deployed.field("status"), "complete", "{check}");
-    }
-    // Another command is not the file server.
-    let (id, _) = deploy(&site, "/other", "tcp").await;
-    let path = format!("/deployments/{id}");
-    let finished = async {
-        while platform.server.get(&path).await.field("status") == "pending" {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(2), finished).await.is_err());
-    platform.stop().await;
 }
 
 #[tokio::test]

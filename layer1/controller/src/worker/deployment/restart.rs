@@ -152,7 +152,7 @@ impl DeploymentView {
             wanted,
             timeout: self.timeout() + stopping,
             min_uptime: worker.0.config.min_uptime,
-            proven_when_up: self.proven_when_up(client).await?,
+            proven_when_up: self.proven_when_up(worker, client).await?,
             program_error_timeout: worker.0.config.program_error_timeout,
             readiness_checks: messages::readiness_checks(&self.new),
         };

@@ -30,7 +30,7 @@ pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> 
     configure_git(&cluster.platform)?;
     let site = Example::new(&cluster.platform, "static")?;
     site.git(&cluster.platform, &["push", "flynn", "main"])?;
-    for (round, delay) in [200, 1200, 4000].map(Duration::from_millis).into_iter().enumerate() {
+    for (round, delay) in [200, 800, 1500].map(Duration::from_millis).into_iter().enumerate() {
         let index = primary_on_another_host(cluster).await?;
         let (platform, loads) = (&cluster.platform, loads(&[&cluster.platform.node])?);
         site.git(platform, &["commit", "-q", "--allow-empty", "-m", "next"])?;
