@@ -7,6 +7,12 @@ const TICKS_PER_SECOND: f64 = 100.0;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Series(Vec<f64>);
 
+impl FromIterator<f64> for Series {
+    fn from_iter<I: IntoIterator<Item = f64>>(values: I) -> Self {
+        Self(values.into_iter().collect())
+    }
+}
+
 impl Series {
     pub(crate) fn add(&mut self, value: f64) {
         self.0.push(value);

@@ -4,6 +4,7 @@
 
 mod figures;
 mod memory;
+mod neighbours;
 mod network;
 mod placement;
 mod postgres;
@@ -25,17 +26,26 @@ enum Bench {
         #[arg(long, default_value_t = 30)]
         rounds: usize,
     },
-    /// Processor time per request of router, nginx and HAProxy
+    /// CPU time per request and latency of the router, nginx and HAProxy
     Router {
         /// How often each
         #[arg(long, default_value_t = 3)]
         rounds: usize,
         /// Seconds of load
-        #[arg(long, default_value_t = 8)]
+        #[arg(long, default_value_t = 3)]
         seconds: u64,
     },
     /// Memory of the idle platform, by process
     Memory,
+    /// The 99th percentile latency of an app beside misbehaving ones
+    Neighbours {
+        /// How many measurements in each situation
+        #[arg(long, default_value_t = 3)]
+        rounds: usize,
+        /// Also measure beside each kind of app alone
+        #[arg(long)]
+        each: bool,
+    },
     /// Throughput and round trip between jobs, on one host and across two, beside bare links
     Network {
         /// How often each
@@ -91,6 +101,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Start { rounds } => start::measure(rounds),
         Bench::Router { rounds, seconds } => router::measure(rounds, seconds),
         Bench::Memory => memory::measure(),
+        Bench::Neighbours { rounds, each } => neighbours::measure(rounds, each),
         Bench::Network { rounds, seconds } => network::measure(rounds, seconds),
         Bench::Registry { rounds, seconds, only_watch } => {
             registry::measure(rounds, seconds, only_watch);

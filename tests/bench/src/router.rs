@@ -1,61 +1,79 @@
-//! Processor time per request of the platform's router with its real table, of nginx and of HAProxy, one
-//! after the other in front of the same job, with 64 connections and answers of 1 KiB.
+//! CPU time per request and latency of the platform's router with its real table, of nginx and of HAProxy, one
+//! after the other in front of the same job, with 64 connections and responses of 1 KiB.
 
-use anyhow::Context as _;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
 use cluster_tests::{DOMAIN, Node, Platform, on_platform, until};
 use discoverd_api::{Client, Servers};
 use serde_json::json;
 
 use crate::figures::{self, Series};
-use crate::proxies::{Proxy, haproxy, nginx};
+use crate::proxies::{self, Ports, haproxy, nginx};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Protocol {
+    Http,
+    Https,
+    Http2,
+}
 
 struct Measured {
     name: &'static str,
-    port: u16,
+    ports: Ports,
     cost: Series,
     rate: Series,
+    p99: Series,
 }
 
 pub(crate) fn measure(rounds: usize, seconds: u64) {
     on_platform("bench", async |platform| {
         let backend = backend(&platform).await?;
         let dir = tempfile::Builder::new().prefix("flynn-t-proxies-").tempdir()?;
-        let node = &platform.node;
-        let peers = [nginx(node, dir.path(), &backend)?, haproxy(node, dir.path(), &backend)?];
-        let mut all = vec![measured("router", 80)];
-        all.extend(peers.iter().map(|peer: &Proxy| measured(peer.name, peer.port)));
-        for port in all.iter().map(|one| one.port) {
-            let page = format!("http://page.{DOMAIN}:{port}/");
-            until("the proxy answers", async || platform.fetch(&page).is_ok()).await?;
+        let (node, dir) = (&platform.node, dir.path());
+        proxies::create_certificate(dir)?;
+        let peers = [nginx(node, dir, &backend)?, haproxy(node, dir, &backend)?];
+        let mut proxies = vec![("router", Ports { http: 80, https: 443 })];
+        proxies.extend(peers.iter().map(|peer| (peer.name, peer.ports)));
+        for (_, ports) in &proxies {
+            let page = format!("http://page.{DOMAIN}:{}/", ports.http);
+            until("the proxy responds", async || platform.fetch(&page).is_ok()).await?;
         }
-        for _ in 0..rounds {
-            for one in &mut all {
-                let before = processor_time(node, one.name);
-                let requests = load(node, one.port, seconds)?;
-                let spent = processor_time(node, one.name) - before;
-                one.cost.add(spent * 1e6 / requests);
-                one.rate.add(requests / seconds as f64);
+        for protocol in [Protocol::Http, Protocol::Https, Protocol::Http2] {
+            let mut all: Vec<_> = proxies.iter().map(Measured::new).collect();
+            for _ in 0..rounds {
+                for one in &mut all {
+                    let before = processor_time(node, one.name);
+                    let latency = load(node, dir, (protocol, one.ports), seconds)?;
+                    let (spent, requests) =
+                        (processor_time(node, one.name) - before, latency.len());
+                    one.cost.add(spent * 1e6 / requests as f64);
+                    one.rate.add(requests as f64 / seconds as f64);
+                    one.p99.add(latency.into_iter().collect::<Series>().percentile(99));
+                }
             }
+            report(protocol, &all);
         }
-        for one in &all {
-            println!(
-                "router, {}: {} at {}",
-                one.name,
-                one.cost.summary("µs/request"),
-                one.rate.summary("requests/s")
-            );
-        }
-        if let [router, nginx, ..] = all.as_slice() {
-            let ratio = router.cost.median() / nginx.cost.median();
-            println!("router, ratio of medians to nginx: {ratio:.2}");
-        }
-        drop(peers);
         Ok(())
     });
 }
 
-fn measured(name: &'static str, port: u16) -> Measured {
-    Measured { name, port, cost: Series::default(), rate: Series::default() }
+impl Measured {
+    fn new(&(name, ports): &(&'static str, Ports)) -> Self {
+        let [cost, rate, p99] = Default::default();
+        Self { name, ports, cost, rate, p99 }
+    }
+}
+
+fn report(protocol: Protocol, all: &[Measured]) {
+    for Measured { name, cost, rate, p99, .. } in all {
+        let (cost, rate) = (cost.summary("µs/request"), rate.summary("requests/s"));
+        println!("router, {protocol:?}, {name}: {cost} at {rate}, p99 {}", p99.summary("ms"));
+    }
+    if let [router, nginx, ..] = all {
+        let ratio = router.cost.median() / nginx.cost.median();
+        println!("router, {protocol:?}, ratio of median CPU time to nginx: {ratio:.2}");
+    }
 }
 
 /// Starts an app with one job and returns the job's address.
@@ -70,7 +88,7 @@ async fn backend(platform: &Platform) -> anyhow::Result<String> {
     Ok(instances.first().context("no instance of the page")?.addr.clone())
 }
 
-/// Processor time of all processes of a proxy, in seconds.
+/// CPU time of all processes of a proxy, in seconds.
 fn processor_time(node: &Node, name: &str) -> f64 {
     let pids = if name == "router" {
         node.host.pids_in_jobs("flynn-core", "router")
@@ -80,13 +98,33 @@ fn processor_time(node: &Node, name: &str) -> f64 {
     pids.into_iter().filter_map(figures::processor_time).sum()
 }
 
-/// Puts load on a proxy and returns the number of answered requests.
-fn load(node: &Node, port: u16, seconds: u64) -> anyhow::Result<f64> {
-    let mut command = node.host.command("wrk");
-    command.args(["-t2", "-c64", &format!("-d{seconds}s"), "-H", &format!("Host: page.{DOMAIN}")]);
-    let done = command.arg(format!("http://127.0.0.1:{port}/")).output().context("wrk")?;
-    let text = String::from_utf8_lossy(&done.stdout).into_owned();
-    let count = text.lines().find_map(|line| line.trim().split_once(" requests in "));
-    let count = count.and_then(|(count, _)| count.parse().ok());
-    count.with_context(|| format!("wrk said: {text}"))
+/// Puts load on a proxy and returns the latency of each request in milliseconds. All requests must succeed.
+fn load(
+    node: &Node,
+    dir: &Path,
+    (protocol, ports): (Protocol, Ports),
+    seconds: u64,
+) -> anyhow::Result<Vec<f64>> {
+    let (scheme, port) = match protocol {
+        Protocol::Http => ("http", ports.http),
+        Protocol::Https | Protocol::Http2 => ("https", ports.https),
+    };
+    let log = tempfile::NamedTempFile::new_in(dir)?;
+    let mut command = node.host.command("h2load");
+    command.args(["--threads=2", "--clients=64", &format!("--duration={seconds}")]);
+    command.args((protocol != Protocol::Http2).then_some("--h1"));
+    command.arg("--tls13-ciphers=TLS_AES_128_GCM_SHA256").arg("--log-file").arg(log.path());
+    command.arg(format!("--connect-to=127.0.0.1:{port}")).arg(format!("{scheme}://page.{DOMAIN}/"));
+    let output = command.output().context("cannot start h2load")?;
+    let output = String::from_utf8_lossy(&output.stdout);
+    let is_http2 = output.contains("Application protocol: h2\n");
+    ensure!(is_http2 == (protocol == Protocol::Http2), "not {protocol:?}: {output}");
+    // Each line has the start time, the status and the duration in microseconds.
+    let latency = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
+        [_, "200", duration] => Ok(duration.parse::<f64>()? / 1e3),
+        _ => anyhow::bail!("a request to port {port} failed: {line}\n{output}"),
+    };
+    let all = std::fs::read_to_string(log)?.lines().map(latency).collect::<Result<Vec<_>, _>>()?;
+    ensure!(!all.is_empty(), "no response from port {port}: {output}");
+    Ok(all)
 }

@@ -5,6 +5,7 @@ mod counts;
 mod history;
 mod jobs;
 mod load;
+pub mod neighbours;
 mod node;
 mod platform;
 mod released;
