@@ -11,6 +11,14 @@ pub(crate) fn of_path(path: &str) -> Option<ArtifactId> {
     path.strip_prefix("/builds/")?.parse().ok()
 }
 
+/// The app and the file that a path of the form `/uploads/APP/slugs/layers/ID.squashfs` names.
+pub(crate) fn upload_of_path(path: &str) -> Option<(AppId, &str)> {
+    let rest = path.strip_prefix("/uploads/")?;
+    let (app, name) = rest.split_at(rest.find('/')?);
+    crate::access::digest(name)?;
+    Some((app.parse().ok()?, name))
+}
+
 /// Revokes the build's token.
 pub(crate) async fn end(pool: &Pool, build: &ArtifactId) -> Result<(), PgError> {
     let query = "INSERT INTO builds (artifact_id, ended) VALUES ($1, true) \

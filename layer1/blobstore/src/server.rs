@@ -252,6 +252,12 @@ async fn directory(store: &Store, request: &Parts, name: &str) -> Result<Respons
 
 async fn file(store: &Store, request: &Parts, name: &str, body: Body) -> Result<Response, Error> {
     let build = store.authorize(request, name).await?;
+    if let Some((app, layer)) = builds::upload_of_path(name)
+        && request.method == Method::PUT
+    {
+        builds::record_upload(&store.pool, &app, layer).await?;
+        return Ok(StatusCode::OK.into_response());
+    }
     match (&request.method, builds::of_path(name)) {
         (&Method::DELETE, Some(ended)) => {
             builds::end(&store.pool, &ended).await?;

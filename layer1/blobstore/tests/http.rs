@@ -410,6 +410,14 @@ async fn a_build_token_reads_its_own_uploads_within_a_quota_until_the_build_ends
     assert_eq!(store.status(get(&layer, &next)).await, 200);
     assert_eq!(store.status(put(&layer, &other, "a guess")).await, 400);
     assert_eq!(store.status(get(&layer, &other)).await, 404);
+    // Only the key shares a layer with an app, or changes the index of shared runtimes.
+    let (share, third) = (format!("/uploads/{}{layer}", id(3)), token(3, 4));
+    let third = [("authorization", third.as_str())];
+    assert_eq!(store.status(put(&share, &third, "")).await, 401);
+    assert_eq!(store.status(put("/repos/runtimes.json", &third, "[]")).await, 401);
+    assert_eq!(store.status(get(&layer, &third)).await, 404);
+    assert_eq!(store.status(put(&share, &key, "")).await, 200);
+    assert_eq!(store.status(get(&layer, &third)).await, 200);
     // The quota is 128 MiB, and each upload counts as at least 8 MiB.
     for _ in 0..15 {
         assert_eq!(store.status(put(&layer, &other, "foo")).await, 200);

@@ -1,23 +1,28 @@
 //! The steps of a build, in order.
 
 use std::io::Read;
+use std::path::Path;
 
 use kit_units::format_iec_size;
-use slug::{Procfile, SlugInfo};
+use slug::{Procfile, RuntimeRequest, SlugInfo};
 
 use crate::agent;
+use crate::buildpack::check_status;
 use crate::cache;
 use crate::config::{Config, User};
 use crate::context::{Build, BuildStage, blocking};
 use crate::disk;
 use crate::dockerfile;
+use crate::environment;
 use crate::error::BuildError;
 use crate::image::Image;
 use crate::layout::{self, Layout};
 use crate::leftovers;
 use crate::libraries;
+use crate::memory;
 use crate::output::Output;
 use crate::pack::{self, GeneratedFile, Packed, TimestampPolicy, Tree};
+use crate::process::Program;
 use crate::runtime;
 use crate::select::{self, Compiled};
 use crate::slugignore;
@@ -41,9 +46,10 @@ pub async fn build(
     }
     let stage = BuildStage::default();
     let steps = async {
-        match &config.dockerfile {
-            Some(file) => dockerfile::build(config, file, source, output, &stage).await,
-            None => steps(config, source, output, &stage).await,
+        match (&config.install, &config.dockerfile) {
+            (Some(request), _) => install_runtime(config, request, output, &stage).await,
+            (None, Some(file)) => dockerfile::build(config, file, source, output, &stage).await,
+            (None, None) => steps(config, source, output, &stage).await,
         }
     };
     let steps = crate::memory_budget::within(output, Box::pin(steps));
@@ -84,6 +90,40 @@ async fn steps(
     let stored = store_layers(&build, known).await?;
     publish(&build, stored, &info).await?;
     cache::save(&build).await
+}
+
+/// Installs a runtime for all apps, and publishes its layers as an artifact. The job has no source and no cache.
+async fn install_runtime(
+    config: &Config,
+    request: &RuntimeRequest,
+    output: &Output,
+    stage: &BuildStage,
+) -> Result<(), BuildError> {
+    let layout = Layout::prepare(config)?;
+    let build = Build::new(config, &layout, output, stage)?;
+    let known = runtime::restore(&build).await;
+    let step = "the installation of a shared runtime";
+    stage.set(step);
+    output.title("Installing a runtime for all apps");
+    let env = environment::for_buildpacks(config, &layout).map_err(BuildError::io(step))?;
+    let script = config.directories.buildpacks.join("lib/install-runtime");
+    let (language, version) = (Path::new(&request.language), Path::new(&request.version));
+    let argv: [&Path; 5] = [&script, &layout.app, &layout.cache, language, version];
+    let (program, kills) =
+        (Program::new(argv, &layout.home, env).user(layout.user), memory::kills());
+    let status = program.run(output).await.map_err(BuildError::io(step))?;
+    check_status(step.to_owned(), status, kills)?;
+    kill_build_code(&build).await?;
+    let runtimes = runtime::pack(&build, &known).await?;
+    for packed in runtimes.to_store() {
+        upload(&build, packed).await?;
+    }
+    let (layers, info) = (runtimes.layers().chain(runtimes.tools()).collect(), SlugInfo::default());
+    let image = Image::new(&config.slug, &config.blobstore_url, layers, &info, &[]);
+    let mut image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
+    let shared = serde_json::json!(runtimes.to_shared(&build)).to_string();
+    image.artifact.meta.insert(slug::META_SHARED.to_owned(), shared);
+    build.store.publish(image).await.map_err(|error| BuildError::Store(Box::new(error)))
 }
 
 /// After this, build code cannot change the files that the builder checks, reads and writes.
@@ -232,7 +272,7 @@ fn accounts(build: &Build<'_>) -> Result<Vec<GeneratedFile>, BuildError> {
             .map_err(BuildError::io(format!("cannot read /etc/{name}"))),
         None => Ok(String::new()),
     };
-    let home = std::path::Path::new("/app");
+    let home = Path::new("/app");
     let passwd = layout::with_account(&read("passwd")?, User::FLYNN, home);
     let group = layout::with_group(&read("group")?, User::FLYNN);
     Ok(vec![

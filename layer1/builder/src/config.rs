@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kit_artifact::Layer;
 use kit_ids::ArtifactId;
 
 use crate::dockerfile::Dockerfile;
@@ -68,8 +69,12 @@ pub struct Config {
     pub ssh: Option<Ssh>,
     /// The submodules to fetch before building.
     pub submodules: slug::Submodules,
-    /// The IDs of the previous slug's runtime layers that are mounted in this job.
+    /// The IDs of the runtime layers that are mounted in this job.
     pub mounted_layers: Vec<String>,
+    /// The mounted runtimes that the platform has installed for all apps.
+    pub shared_runtimes: Vec<slug::SharedRuntime<Layer>>,
+    /// Set to install a runtime for all apps instead of building one app.
+    pub install: Option<slug::RuntimeRequest>,
     /// Certificates (PEM) to trust in addition to the system's.
     pub extra_ca: Option<String>,
     /// Variables that the operator sets for all builds, such as a registry URL.
@@ -131,6 +136,8 @@ pub enum ConfigError {
     Timeout(String),
     #[error("GIT_SUBMODULES is not a valid list of submodules")]
     Submodules(#[source] serde_json::Error),
+    #[error("INSTALL_RUNTIME or SHARED_RUNTIMES is not valid")]
+    Runtimes(#[source] serde_json::Error),
 }
 
 impl Config {
@@ -151,6 +158,8 @@ impl Config {
         };
         let submodules = get(slug::SUBMODULES_VARIABLE).map(|json| serde_json::from_str(&json));
         let mounted = get(slug::MOUNTED_LAYERS_VARIABLE).unwrap_or_default();
+        let shared = get(slug::SHARED_VARIABLE).map(|json| serde_json::from_str(&json));
+        let install = get(slug::INSTALL_VARIABLE).map(|json| serde_json::from_str(&json));
         let dockerfile = get("DOCKERFILE_PATH").zip(get("IMAGE_DESTINATION"));
         let dockerfile = dockerfile.map(|(path, to)| Dockerfile::for_job(path, to));
         let is_fetch = get(slug::FETCH_VARIABLE).is_some();
@@ -173,6 +182,8 @@ impl Config {
                 .map_err(ConfigError::Submodules)?
                 .unwrap_or_default(),
             mounted_layers: mounted.split_terminator(',').map(str::to_owned).collect(),
+            shared_runtimes: shared.transpose().map_err(ConfigError::Runtimes)?.unwrap_or_default(),
+            install: install.transpose().map_err(ConfigError::Runtimes)?,
             extra_ca: get("BUILD_CA_BUNDLE"),
             build_env: build_env(&all),
             timeout,

@@ -42,6 +42,12 @@ pub(crate) fn for_buildpacks(config: &Config, layout: &Layout) -> io::Result<Var
     set("CURL_TIMEOUT", "600");
     set("GIT_TERMINAL_PROMPT", "0");
     set("GIT_SSH_COMMAND", "ssh -o BatchMode=yes -o ConnectTimeout=15");
+    // An installation job has to check for newer releases.
+    if config.install.is_none() && !config.shared_runtimes.is_empty() {
+        let choices = config.shared_runtimes.iter();
+        let choices = choices.map(|runtime| format!("{} {}", runtime.record, runtime.version));
+        set("FLYNN_SHARED_RUNTIMES", &choices.collect::<Vec<_>>().join("\n"));
+    }
     if let Some(limit) = crate::memory_budget::go_memory_limit() {
         set("GOMEMLIMIT", &limit);
     }

@@ -16,6 +16,7 @@ use std::process::Command;
 use kit_artifact::{Layer, verify};
 use kit_units::format_iec_size;
 use serde::{Deserialize, Serialize};
+use slug::SharedRuntime;
 
 use crate::config::User;
 use crate::context::{Build, blocking};
@@ -31,6 +32,8 @@ const USED: &str = "used";
 const MAX_USED: usize = 20;
 /// The list of build-only tools such as compilers. They are kept for the next build but are not part of the slug.
 const TOOLS: &str = "tools";
+/// The directory of the build cache in which `buildpacks/lib/runtimes.sh` records the version chosen for each request.
+const CHOICES: &str = "runtimes";
 /// The maximum size of a restored layer.
 const MAX_SIZE: u64 = 2 << 30;
 /// Runtimes belong to root, so that apps cannot modify them.
@@ -98,6 +101,26 @@ impl Runtimes {
         build.layout.replace_file(&build.layout.cache.join(RECORD), &text).map_err(recording)
     }
 
+    /// Describes the runtimes for other apps' builds, with the buildpack's records of its choices.
+    pub(crate) fn to_shared(&self, build: &Build<'_>) -> Vec<SharedRuntime<Layer>> {
+        let records =
+            fs::read_dir(build.layout.cache.join(CHOICES)).into_iter().flatten().flatten();
+        let records: Vec<(String, String)> = records
+            .filter_map(|file| {
+                Some((file.file_name().into_string().ok()?, fs::read_to_string(file.path()).ok()?))
+            })
+            .collect();
+        let describe = |runtime: &Runtime| {
+            let Runtime { name, version, layer, .. } = runtime.clone();
+            let record = records
+                .iter()
+                .find(|(file, text)| file.starts_with(&name) && text.trim() == version);
+            let record = record.map(|(file, _)| file.clone()).unwrap_or_default();
+            SharedRuntime { name, version, layer, is_tool: self.tools.contains(runtime), record }
+        };
+        self.all.iter().chain(&self.tools).map(describe).collect()
+    }
+
     /// Describes the slug's runtimes for the build output.
     pub(crate) fn lines(&self) -> Vec<String> {
         let line = |runtime: &Runtime| {
@@ -114,8 +137,8 @@ impl Runtime {
     }
 }
 
-/// Restores the previous build's runtimes, downloading those that are not mounted. They belong to root, so they still
-/// match their layers after a buildpack has run.
+/// Restores the shared runtimes and the previous build's, downloading those that are not mounted. They belong to root,
+/// so they still match their layers after a buildpack has run.
 pub(crate) async fn restore(build: &Build<'_>) -> Reusable {
     let record = build.layout.cache.join(RECORD);
     let recorded: Vec<Runtime> = fs::read(&record)
@@ -123,8 +146,17 @@ pub(crate) async fn restore(build: &Build<'_>) -> Reusable {
         .and_then(|text| serde_json::from_slice(&text).ok())
         .unwrap_or_default();
     drop(fs::remove_file(&record));
+    let shared = build.config.shared_runtimes.iter().cloned().map(|shared| Runtime {
+        name: shared.name,
+        version: shared.version,
+        architecture: std::env::consts::ARCH.to_owned(),
+        layer: shared.layer,
+    });
     let mut known = Vec::new();
-    for runtime in recorded.into_iter().filter(is_valid) {
+    for runtime in shared.chain(recorded).filter(is_valid) {
+        if known.contains(&runtime) {
+            continue;
+        }
         if is_directory(&build.layout.runtimes, &runtime.name, &runtime.version) {
             // Any other layer is packed again from the directory.
             let url = build.layer_url(&runtime.layer.id);

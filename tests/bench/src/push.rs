@@ -15,6 +15,8 @@ use crate::figures::Series;
 
 /// Examples, each with the file that has the text of its page.
 const NODE: (&str, &str) = ("hello", "server.js");
+const GO: (&str, &str) = ("go", "main.go");
+const RUST: (&str, &str) = ("rust", "src/main.rs");
 const STATIC: (&str, &str) = ("static", "index.html");
 /// How long the page may take to change after the push.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,8 +28,8 @@ const STEPS: [(&str, &str); 8] = [
     ("receive", "-----> Building"),
     ("build job start", " app detected"),
     ("runtime", "-----> Installing dependencies"),
-    ("buildpack", "-----> Uploading slug"),
-    ("slug upload", "-----> Compiled slug size"),
+    ("buildpack", "-----> Discovering process types"),
+    ("slug packing and upload", "-----> Compiled slug size"),
     ("end of the build", "-----> Creating release"),
     ("release and deployment", "=====> Application deployed"),
     ("ref stored, git ends", ""),
@@ -54,6 +56,16 @@ pub(crate) fn measure(rounds: usize) {
             changes.add(begin.elapsed().as_secs_f64());
         }
         println!("env set, with an HTTP check: {}", changes.summary("s"));
+        let third = WorkingCopy::new(&platform, "third", NODE)?;
+        let checks = r#"{"healthchecks": {"web": [{"type": "startup", "path": "/"}]}}"#;
+        std::fs::write(third.dir.join("app.json"), checks)?;
+        third.report_pushes(&platform, "Node.js, first of a new app with an HTTP check", 0..=0)?;
+        for (app, example, language) in [("golang", GO, "Go"), ("rustlang", RUST, "Rust")] {
+            let work = WorkingCopy::new(&platform, app, example)?;
+            std::fs::write(work.dir.join("app.json"), checks)?;
+            work.report_pushes(&platform, &format!("{language}, first of the platform"), 0..=0)?;
+            work.report_pushes(&platform, &format!("{language} with an HTTP check"), 1..=rounds)?;
+        }
         let site = WorkingCopy::new(&platform, "site", STATIC)?;
         site.report_pushes(&platform, "static site, first", 0..=0)?;
         site.report_pushes(&platform, "static site", 1..=rounds)
@@ -209,6 +221,11 @@ fn split(begin: Instant, marks: &[(String, Instant)], page: Instant) -> Vec<(&'s
         steps.push((step, at.saturating_duration_since(from).as_secs_f64()));
         from = *at;
     }
+    // All but the buildpack and the deployment.
+    let is_platform =
+        |step: &str| !["runtime", "buildpack", "release and deployment"].contains(&step);
+    let share = steps.iter().filter(|(step, _)| is_platform(step)).map(|(_, time)| time).sum();
+    steps.push(("the platform's share", share));
     steps.push(("the whole push", from.saturating_duration_since(begin).as_secs_f64()));
     steps.push(("push to first answer", page.saturating_duration_since(begin).as_secs_f64()));
     steps
@@ -231,6 +248,7 @@ mod tests {
             ("receive", 1.0),
             ("release and deployment", 3.0),
             ("ref stored, git ends", 1.0),
+            ("the platform's share", 2.0),
             ("the whole push", 5.0),
             ("push to first answer", 3.0),
         ];

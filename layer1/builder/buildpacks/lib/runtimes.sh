@@ -85,6 +85,8 @@ provide() {
   record=$cache/runtimes/$name-$(short_hash <<<"$request|$alternative|$key")
   mkdir -p "$cache/runtimes" "$FLYNN_RUNTIMES/$name"
   find "$cache/runtimes" -type f -mmin +1440 -delete
+  # The platform's choices for the shared runtimes that it has mounted, as lines of "RECORD DIRECTORY".
+  [ -s "$record" ] || awk -v record="${record##*/}" '$1 == record { print $2 }' <<<"${FLYNN_SHARED_RUNTIMES:-}" >"$record"
   if [ -s "$record" ] && [ -d "$FLYNN_RUNTIMES/$name/$(cat "$record")" ]; then
     chosen=$(cat "$record")
   else

@@ -11,6 +11,7 @@ mod heroku_yml;
 mod info;
 mod procfile;
 mod release;
+mod shared;
 mod submodules;
 mod text;
 
@@ -22,6 +23,7 @@ pub use heroku_yml::{HerokuYml, HerokuYmlError};
 pub use info::SlugInfo;
 pub use procfile::{Procfile, is_process_type};
 pub use release::{Release, ReleaseError};
+pub use shared::{INSTALL_VARIABLE, META_SHARED, RuntimeRequest, SHARED_VARIABLE, SharedRuntime};
 pub use submodules::{SUBMODULES_VARIABLE, Submodule, Submodules};
 pub use text::text;
 

@@ -51,6 +51,18 @@ test_a_patch_release_is_installed_within_a_day() {
   contains "$(node_is 22.x)" 'chose 22.1.1-official'
 }
 
+test_a_shared_runtime_is_used_without_a_query_and_only_for_its_request() {
+  publish_node 24.1.0 22.1.0
+  mkdir "$TMPDIR"/{empty,installer}
+  contains "$("$packs/lib/install-runtime" "$TMPDIR/empty" "$TMPDIR/installer" node 22.x 2>&1)" 'Downloading Node.js 22.1.0'
+  record=$(ls "$TMPDIR/installer/runtimes")
+  export FLYNN_SHARED_RUNTIMES="$record 22.1.0-official"
+  : >"$scratch/requests"
+  contains "$(in_pack 10-nodejs 'provide --match semver_match used node Node.js 22.x node_official:maker')" 'Using cached Node.js 22.1.0'
+  same "$(cat "$scratch/requests")" ''
+  contains "$(node_is 24.x)" 'chose 24.1.0-official'
+}
+
 test_a_runtime_is_kept_while_security_updates_are_unavailable() {
   contains "$(fallback=22.1.0+patched node_is 22.x)" 'chose 22.1.0+patched-other'
   a_day_passes

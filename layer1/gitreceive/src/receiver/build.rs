@@ -12,13 +12,13 @@ use host_api::frame::ClientFrame;
 use kit_auth::BuildScope;
 use kit_clock::{Clock as _, SystemClock};
 use kit_http::{ClientError, Upgraded};
-use kit_ids::ArtifactId;
+use kit_ids::{AppId, ArtifactId};
 use kit_units::Bytes;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
 use super::attached::{JobError, TERM, listen, send};
-use super::{StageContext, runtimes};
+use super::{StageContext, runtimes, shared};
 use crate::pipe;
 use crate::push_context;
 use crate::settings::BUILD_ENV;
@@ -84,11 +84,16 @@ pub(super) async fn run(
             ))
             .await;
     }
-    let mounts = runtimes::mounts(context, slug).await;
-    let mut request = request(context, slug, mounts.images)?;
-    if !mounts.layers.is_empty() {
-        request.env.insert(slug::MOUNTED_LAYERS_VARIABLE.to_owned(), mounts.layers.join(","));
-    }
+    let mounts = match shared::request(context, &source) {
+        // A job that is left behind runs until it is found to be an orphan, or until its time limit.
+        Some(runtime) => tokio::select! {
+            () = &mut shutdown => return Err(BuildError::Cancelled),
+            mounts = shared::mounts(context, runtime, terminal) => mounts,
+        },
+        None => runtimes::mounts(context, slug).await,
+    };
+    let mut request = request(context, slug, mounts.images.clone())?;
+    request.env.extend(mounts.variables());
     request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();
     let connection = tokio::select! {
@@ -216,13 +221,21 @@ fn env(
 
 /// In place of the cluster's key: good for this slug, and not for long.
 pub(super) fn token(context: &StageContext<'_>, slug: &ArtifactId) -> Result<String, BuildError> {
+    token_for(context.settings, &context.target.id, slug)
+}
+
+pub(super) fn token_for(
+    settings: &Settings,
+    app: &AppId,
+    slug: &ArtifactId,
+) -> Result<String, BuildError> {
     let now = SystemClock::start().wall().since_epoch();
     let scope = BuildScope {
-        app: context.target.id.clone(),
+        app: app.clone(),
         artifact: slug.clone(),
         expires: kit_clock::Wall::from_epoch(now + BuildScope::LIFETIME),
     };
-    context.settings.keys().mint(&scope).ok_or(BuildError::NoKey)
+    settings.keys().mint(&scope).ok_or(BuildError::NoKey)
 }
 
 /// What the release states for builds, else the platform's default.

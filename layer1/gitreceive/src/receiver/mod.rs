@@ -19,6 +19,7 @@ mod reasons;
 mod release;
 mod rollout;
 mod runtimes;
+mod shared;
 mod stack;
 mod token;
 

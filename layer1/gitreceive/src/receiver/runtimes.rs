@@ -1,13 +1,15 @@
 //! The previous build's runtimes and tools: the lower layers of the app's slug, and the layers in its artifact's
 //! metadata. The next build job gets them as images, so its host mounts them and nothing has to be unpacked.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use controller_api::Artifact;
 use futures_util::stream;
 use kit_artifact::{BLOBSTORE_META, ImageManifest, Layer, Platform, Rootfs};
 use kit_diagnostics::with_causes;
 use kit_http::ClientError;
-use kit_ids::ArtifactId;
+use kit_ids::{AppId, ArtifactId};
 
 use super::method::Method;
 use super::release::is_of_slug;
@@ -23,6 +25,48 @@ const MANIFESTS: &str = "/slugs/images/";
 pub(super) struct Mounts {
     pub(super) images: Vec<ArtifactId>,
     pub(super) layers: Vec<String>,
+    /// What the layers hold, if they are not from the app's previous build.
+    pub(super) shared: Vec<slug::SharedRuntime<Layer>>,
+}
+
+impl Mounts {
+    /// Creates images of the layers, owned by `app`.
+    pub(super) async fn new(
+        context: &StageContext<'_>,
+        app: &AppId,
+        tools: Vec<Layer>,
+        runtimes: Vec<Layer>,
+    ) -> Result<Self, ReceiveError> {
+        let (blobs, mut mounts) = (context.settings.blobs()?, Self::default());
+        for (layers, goes_with_slugs) in [(tools, false), (runtimes, true)] {
+            if !layers.is_empty() {
+                mounts.layers.extend(layers.iter().map(|layer| layer.id.to_string()));
+                let image = create(context, &blobs, app, layers, goes_with_slugs).await;
+                mounts.images.extend(image.map_err(ReceiveError::Slug)?);
+            }
+        }
+        Ok(mounts)
+    }
+
+    /// The variables that tell the builder what is mounted.
+    pub(super) fn variables(&self) -> BTreeMap<String, String> {
+        let mut env = BTreeMap::new();
+        if !self.layers.is_empty() {
+            env.insert(slug::MOUNTED_LAYERS_VARIABLE.to_owned(), self.layers.join(","));
+        }
+        if !self.shared.is_empty() {
+            env.insert(
+                slug::SHARED_VARIABLE.to_owned(),
+                serde_json::json!(self.shared).to_string(),
+            );
+        }
+        env
+    }
+}
+
+/// A layer's name in the blob store.
+pub(super) fn layer_path(layer: &Layer) -> String {
+    format!("{LAYERS}{}.squashfs", layer.id)
 }
 
 /// Errors are only logged: without mounts, a build merely takes longer.
@@ -47,7 +91,6 @@ async fn find_mounts(
     if !slug.meta.contains_key(slug::META_RUNTIMES_VERIFIED) {
         return Ok(Mounts::default());
     }
-    let blobs = context.settings.blobs()?;
     let (store, mut tools) = (context.settings.anonymous_blobstore()?, Vec::new());
     for layer in tools_of(&slug) {
         // No slug references these, so they may have been deleted, and the controller has not checked their owner.
@@ -55,15 +98,7 @@ async fn find_mounts(
             tools.push(layer);
         }
     }
-    let mut mounts = Mounts::default();
-    for (layers, goes_with_slugs) in [(tools, false), (runtimes_of(&slug), true)] {
-        if !layers.is_empty() {
-            mounts.layers.extend(layers.iter().map(|layer| layer.id.to_string()));
-            let image = create(context, &blobs, layers, goes_with_slugs).await;
-            mounts.images.extend(image.map_err(ReceiveError::Slug)?);
-        }
-    }
-    Ok(mounts)
+    Mounts::new(context, &context.target.id, tools, runtimes_of(&slug)).await
 }
 
 /// All layers of a slug but the app's own, which is on top.
@@ -85,6 +120,7 @@ pub(super) fn tools_of(slug: &Artifact) -> Vec<Layer> {
 async fn create(
     context: &StageContext<'_>,
     blobs: &Blobs,
+    app: &AppId,
     layers: Vec<Layer>,
     goes_with_slugs: bool,
 ) -> Result<Option<ArtifactId>, ClientError> {
@@ -101,7 +137,7 @@ async fn create(
     }
     let text = stream::iter([Ok(Bytes::from(text))]);
     blobs.put(&path, text, &Version::Missing).await?;
-    let artifacts = format!("/artifacts?app={}", context.target.id);
+    let artifacts = format!("/artifacts?app={app}");
     let known: Artifact = context.platform.http().post_json(&artifacts, &image).await?;
     Ok(known.id)
 }

@@ -169,6 +169,8 @@ fn examples_build_and_deploy() {
         ensure!(output.contains("Using cached Node.js"), "{output}");
         ensure!(output.contains("=====> Application deployed"), "{output}");
 
+        check_shared_runtime(&platform)?;
+
         for (name, text) in [
             ("static", "This page is a file."),
             ("procfile", "Hello from Flynn"),
@@ -180,6 +182,8 @@ fn examples_build_and_deploy() {
             let example = Example::new(&platform, name)?;
             let output = example.git(&platform, &["push", "flynn", "main"])?;
             ensure!(output.contains("=====> Application deployed"), "{output}");
+            let is_shared = !["static", "procfile"].contains(&name);
+            ensure!(output.contains("Using cached ") == is_shared, "{output}");
             example.until_page(&platform, text).await?;
             if name == "python" {
                 // Its second build runs tools from the layers of the first.
@@ -190,6 +194,30 @@ fn examples_build_and_deploy() {
         deploy_ruby(&platform).await?;
         deploy_php(&platform).await
     });
+}
+
+/// A new app gets the platform's Node.js, even after another app's build has recorded its own for the same request.
+fn check_shared_runtime(platform: &Platform) -> anyhow::Result<()> {
+    let changer = Example::with_app_name(platform, "hello", "changer")?;
+    let package = r#"{"engines": {"node": "22.x"}, "scripts": {"build": "bash change.sh"}}"#;
+    let script = r#"set -e
+        if touch "$(echo /runtimes/node/*)/changed"; then exit 1; fi
+        mkdir /runtimes/node/22.999.0-official
+        touch /runtimes/node/22.999.0-official/changed
+        echo node 22.999.0-official >>/runtimes/used
+        for record in /tmp/cache/runtimes/node-*; do echo 22.999.0-official >"$record"; done"#;
+    let files = [("package.json", package), ("change.sh", script), ("Procfile", "job: true")];
+    changer.push_files(platform, &files)?;
+    let find = ["run", "find", "/runtimes", "-maxdepth", "3", "-name", "changed"];
+    ensure!(changer.flynn(platform, &find)?.contains("/changed"));
+
+    let second = Example::with_app_name(platform, "hello", "neighbour")?;
+    let output = second.push_files(platform, &[("Procfile", "job: true")])?;
+    ensure!(output.contains("Using cached Node.js 22."), "{output}");
+    ensure!(!output.contains("Downloading") && !output.contains("for all apps"), "{output}");
+    let changed = second.flynn(platform, &find)?;
+    ensure!(changed.trim().is_empty(), "{changed}");
+    Ok(())
 }
 
 /// The Ruby example with a gem from the repository, because not every machine reaches rubygems.org.
