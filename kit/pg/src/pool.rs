@@ -31,6 +31,8 @@ const IDLE: Duration = Duration::from_secs(1);
 const USES: usize = 16;
 /// Time limit for this check.
 const CHECK: Duration = Duration::from_secs(2);
+/// A connection with more prepared statements discards all of them, because each one uses memory in the server.
+const MAX_PREPARED: usize = 100;
 
 /// A pooled connection, which returns to the pool when dropped.
 pub type Client = deadpool_postgres::Client;
@@ -70,6 +72,7 @@ impl Pool {
             .runtime(Runtime::Tokio1)
             .timeouts(timeouts)
             .pre_recycle(primary_only())
+            .post_recycle(limit_prepared())
             .build();
         pool.map(|pool| Self { pool, outage: Arc::default() })
             .map_err(|_| PgError::Unavailable(None))
@@ -139,6 +142,15 @@ fn primary_only() -> Hook {
     })
 }
 
+fn limit_prepared() -> Hook {
+    Hook::sync_fn(|client, _| {
+        if client.statement_cache.size() > MAX_PREPARED {
+            client.statement_cache.clear();
+        }
+        Ok(())
+    })
+}
+
 async fn is_primary(client: &ClientWrapper) -> bool {
     let asked = tokio::time::timeout(CHECK, client.simple_query("SHOW transaction_read_only"));
     let Ok(Ok(answer)) = asked.await else { return false };
@@ -172,6 +184,17 @@ mod tests {
             seen.push(backend(&pool.client().await.unwrap()).await);
         }
         assert!(!before.contains(seen.last().unwrap()), "{before:?} {seen:?}");
+    }
+
+    #[tokio::test]
+    async fn prepared_statements_are_limited() {
+        let database = TestDatabase::create().await;
+        let pool = Pool::new(database.settings(), 1).unwrap();
+        for number in 0..2 * MAX_PREPARED {
+            let client = pool.client().await.unwrap();
+            client.prepare_cached(&format!("SELECT {number}")).await.unwrap();
+            assert!(client.statement_cache.size() <= MAX_PREPARED + 1);
+        }
     }
 
     #[tokio::test]

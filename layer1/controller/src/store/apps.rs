@@ -7,7 +7,7 @@ use kit_ids::AppId;
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
-use super::{Db, all, execute, exists, one, rows};
+use super::{Db, all, execute, exists, one, rows, single_row};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, name, meta, strategy, release_id::text AS release_id, \
@@ -114,7 +114,7 @@ async fn write_name(
     query: &str,
     values: super::Params<'_>,
 ) -> Result<Row> {
-    let row = match change.tx().query_one(query, values).await.map_err(kit_pg::PgError::from) {
+    let row = match single_row(change.tx(), query, values).await {
         Err(kit_pg::PgError::Unique { constraint }) if constraint == "apps_name" => {
             let text = format!("application {name:?} already exists");
             return Err(kit_http::ApiError::object_exists(text).into());
@@ -162,7 +162,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &AppId) -> Result<()> {
         "DELETE FROM schedules WHERE app_id = $1::text::uuid",
         "DELETE FROM runs WHERE app_id = $1::text::uuid",
     ] {
-        change.tx().execute(query, &[&id.as_str()]).await?;
+        execute(change.tx(), query, &[&id.as_str()]).await?;
     }
     Ok(())
 }
@@ -176,13 +176,20 @@ pub(crate) async fn is_name_taken(db: &impl Db, name: &str) -> Result<bool> {
 /// An app by id, even if it was deleted.
 pub(crate) async fn find_any(db: &impl Db, id: &str) -> Result<App> {
     let query = format!("SELECT {COLUMNS} FROM apps WHERE id = $1::text::uuid");
-    from_row(&db.query_one(&query, &[&id]).await?)
+    from_row(&single_row(db, &query, &[&id]).await?)
+}
+
+/// Like [`find_any`], for several apps.
+pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<String, App>> {
+    let query = format!("SELECT {COLUMNS} FROM apps WHERE id = ANY($1::text[]::uuid[])");
+    let read = |row: &Row| Ok((rows::text(row, "id")?, from_row(row)?));
+    Ok(all(db, &query, &[&ids], read).await?.into_iter().collect())
 }
 
 /// Locks the app, so that deployments and scale requests of one app follow each other, and reads it again: it may
 /// have changed while the lock was awaited.
 pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Result<App> {
     let query = "SELECT 1 FROM apps WHERE id = $1::text::uuid FOR UPDATE";
-    change.tx().execute(query, &[&app.as_str()]).await?;
+    execute(change.tx(), query, &[&app.as_str()]).await?;
     find(change.tx(), app.as_str()).await
 }

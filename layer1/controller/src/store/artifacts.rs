@@ -1,5 +1,6 @@
 //! Queries of artifacts, and the lock that protects their layers in the blob store.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use controller_api::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
@@ -72,6 +73,13 @@ pub(crate) async fn of_release(db: &impl Db, release: &str) -> Result<Vec<Artifa
          WHERE release_id = $1::text::uuid ORDER BY index"
     );
     all(db, &query, &[&release], from_row).await
+}
+
+/// The artifacts with these IDs, deleted ones included.
+pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<String, Artifact>> {
+    let query = format!("SELECT {COLUMNS} FROM artifacts WHERE id = ANY($1::text[]::uuid[])");
+    let read = |row: &Row| Ok((rows::text(row, "id")?, from_row(row)?));
+    Ok(all(db, &query, &[&ids], read).await?.into_iter().collect())
 }
 
 /// Up to a hundred images in the blob store that are older than `age` and have no release, locked. Images of

@@ -76,7 +76,7 @@ impl<'a> Change<'a> {
     /// Writes the events and the audit entry of the current request, and commits.
     pub(crate) async fn commit(self) -> Result<(), PgError> {
         if !self.events.is_empty() {
-            self.tx.execute("SELECT pg_advisory_xact_lock($1)", &[&EVENT_LOCK]).await?;
+            super::query_rows(&self.tx, "SELECT pg_advisory_xact_lock($1)", &[&EVENT_LOCK]).await?;
         }
         let insert = "INSERT INTO events (app_id, object_type, object_id, unique_id, op, data) \
              VALUES ($1::text::uuid, $2, $3, $4, $5, $6) ON CONFLICT (unique_id) DO NOTHING";
@@ -84,7 +84,7 @@ impl<'a> Change<'a> {
             let (kind, data) = (event.kind.as_str(), Json(&event.data));
             let values =
                 params! { event.app, kind, event.object_id, event.unique_id, event.op, data };
-            self.tx.execute(insert, values).await?;
+            super::query_rows(&self.tx, insert, values).await?;
         }
         let app = self.events.iter().find_map(|event| event.app.as_ref()?.parse().ok());
         let Some(entry) = audit::pending_entry(app) else { return Ok(self.tx.commit().await?) };

@@ -10,7 +10,7 @@ use kit_pg::{Json as Jsonb, PgError, Row};
 
 use super::change::{Change, Op};
 use super::desired::DesiredCounts;
-use super::{Db, all, apps, execute, exists, first, rows};
+use super::{Db, all, apps, execute, exists, first, optional_row, rows, single_row};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::text AS old_release_id, \
@@ -33,7 +33,7 @@ pub(crate) struct Progress {
 
 pub(crate) async fn find(db: &impl Db, id: &DeploymentId) -> Result<(Deployment, Progress)> {
     let query = format!("SELECT {COLUMNS} FROM deployments WHERE id = $1::text::uuid");
-    let row = db.query_opt(&query, &[&id.as_str()]).await?.ok_or(Error::NotFound)?;
+    let row = optional_row(db, &query, &[&id.as_str()]).await?.ok_or(Error::NotFound)?;
     let (from_nothing, proven) = (row.try_get("from_nothing")?, row.try_get("proven")?);
     Ok((from_row(&row)?, Progress { from_nothing, proven, failure: row.try_get("failure")? }))
 }
@@ -90,7 +90,7 @@ pub(crate) async fn insert(
         app_id.as_str(), old, new.as_str(), strategy, status.as_str(), app.deploy_timeout, batch,
         processes, tags, from_nothing,
     };
-    match change.tx().query_one(&query, values).await.map_err(PgError::from) {
+    match single_row(change.tx(), &query, values).await {
         Ok(row) => from_row(&row),
         Err(PgError::Unique { constraint }) if constraint == "deployments_unfinished" => {
             Err(already_in_progress())
@@ -130,7 +130,7 @@ pub(crate) async fn finish(
     let query = "UPDATE deployments SET status = $2, finished_at = clock_timestamp(), \
          requests = $3 WHERE id = $1::text::uuid AND finished_at IS NULL";
     let requests = deployment.requests.map(Jsonb);
-    change.tx().execute(query, &[&id, &status.as_str(), &requests]).await?;
+    execute(change.tx(), query, &[&id, &status.as_str(), &requests]).await?;
     let detail = EventDetail { error, job: None };
     announce(change, deployment, status, Op::Update, &detail)
 }

@@ -9,7 +9,7 @@ use kit_ids::AppId;
 use kit_pg::Json as Jsonb;
 
 use super::change::Change;
-use super::{Db, apps, execute, formations, releases, rows};
+use super::{Db, apps, execute, formations, releases, rows, single_row};
 use crate::error::Result;
 
 /// Counts and tags by process type.
@@ -52,6 +52,6 @@ pub(crate) async fn store(change: &Change<'_>, app: &AppId, wanted: &DesiredCoun
 
 async fn stored(db: &impl Db, app: &AppId) -> Result<DesiredCounts> {
     let query = "SELECT processes, tags FROM apps WHERE id = $1::text::uuid";
-    let row = db.query_one(query, &[&app.as_str()]).await?;
+    let row = single_row(db, query, &[&app.as_str()]).await?;
     Ok(DesiredCounts { processes: rows::json(&row, "processes")?, tags: rows::json(&row, "tags")? })
 }

@@ -6,9 +6,10 @@ use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
 use super::{
-    AppFilter, Db, OF_APPS, all, apps, artifacts, execute, releases, rows, scale_requests,
+    AppFilter, Db, OF_APPS, all, apps, artifacts, execute, optional_row, query_rows, releases,
+    rows, scale_requests,
 };
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, processes, tags, created_at, \
      updated_at, deleted_at, (SELECT restart_step FROM deployments WHERE deployments.app_id = formations.app_id \
@@ -25,7 +26,7 @@ pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Expa
          AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
          AND {OF_APPS} ORDER BY updated_at DESC"
     );
-    expand_all(db, &db.query(&query, &[&apps]).await?).await
+    expand_all(db, &query_rows(db, &query, &[&apps]).await?).await
 }
 
 /// The formations of an app, the newest first.
@@ -46,7 +47,7 @@ pub(crate) async fn changed_since(
         "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
          ORDER BY updated_at DESC"
     );
-    expand_all(db, &db.query(&query, &[&since.0]).await?).await
+    expand_all(db, &query_rows(db, &query, &[&since.0]).await?).await
 }
 
 /// A formation as it is now, deleted ones included; none when there never was one.
@@ -56,7 +57,7 @@ pub(crate) async fn expanded(
     release: &str,
 ) -> Result<Option<ExpandedFormation>> {
     match find_row(db, app, release).await? {
-        Some(row) => expand(db, &row).await.map(Some),
+        Some(row) => Ok(expand_all(db, &[row]).await?.pop()),
         None => Ok(None),
     }
 }
@@ -86,7 +87,7 @@ async fn find_row(db: &impl Db, app: &str, release: &str) -> Result<Option<Row>>
         "SELECT {COLUMNS} FROM formations \
          WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid"
     );
-    Ok(db.query_opt(&query, &[&app, &release]).await?)
+    Ok(optional_row(db, &query, &[&app, &release]).await?)
 }
 
 fn from_row(row: &Row) -> Result<Formation> {
@@ -100,30 +101,37 @@ fn from_row(row: &Row) -> Result<Formation> {
     })
 }
 
+/// With app, release and artifacts, which may be deleted while jobs of the formation still run. The scheduler
+/// requests all formations in every round, so the number of queries is constant. They belong together: `db` is a
+/// snapshot.
 async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<ExpandedFormation>> {
-    let mut expanded = Vec::with_capacity(found.len());
-    for row in found {
-        expanded.push(expand(db, row).await?);
-    }
-    Ok(expanded)
-}
-
-/// With app, release and artifacts, which may be deleted while jobs of the formation still run. The
-/// queries belong together: `db` is a snapshot.
-async fn expand(db: &impl Db, row: &Row) -> Result<ExpandedFormation> {
-    let formation = from_row(row)?;
-    let (app, release) = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
-    Ok(ExpandedFormation {
-        app: Some(apps::find_any(db, &app).await?),
-        release: Some(releases::find_any(db, &release).await?),
-        artifacts: artifacts::of_release(db, &release).await?,
-        processes: formation.processes.unwrap_or_default(),
-        tags: formation.tags.unwrap_or_default(),
-        updated_at: rows::time(row, "updated_at")?,
-        deleted: rows::maybe_time(row, "deleted_at")?.is_some(),
-        pending_scale_request: scale_requests::pending(db, &app, &release).await?,
-        restart_step: restart_step(row)?,
-    })
+    let ids =
+        |column| found.iter().map(|row| row.try_get(column)).collect::<Result<Vec<&str>, _>>();
+    let (app_ids, release_ids) = (ids("app_id")?, ids("release_id")?);
+    let apps = apps::find_all(db, &app_ids).await?;
+    let releases = releases::find_all(db, &release_ids).await?;
+    let artifact_ids = releases.values().flat_map(|release| &release.artifacts);
+    let artifact_ids: Vec<&str> = artifact_ids.map(|id| id.as_str()).collect();
+    let artifacts = artifacts::find_all(db, &artifact_ids).await?;
+    let mut pending = scale_requests::pending(db, &release_ids).await?;
+    let expand = |row: &Row| {
+        let formation = from_row(row)?;
+        let key = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
+        let release = releases.get(&key.1).ok_or(Error::NotFound)?;
+        let artifacts = release.artifacts.iter().filter_map(|id| artifacts.get(id.as_str()));
+        Ok(ExpandedFormation {
+            app: Some(apps.get(&key.0).ok_or(Error::NotFound)?.clone()),
+            release: Some(release.clone()),
+            artifacts: artifacts.cloned().collect(),
+            processes: formation.processes.unwrap_or_default(),
+            tags: formation.tags.unwrap_or_default(),
+            updated_at: rows::time(row, "updated_at")?,
+            deleted: rows::maybe_time(row, "deleted_at")?.is_some(),
+            pending_scale_request: pending.remove(&key),
+            restart_step: restart_step(row)?,
+        })
+    };
+    found.iter().map(expand).collect()
 }
 
 /// The old jobs of a complete restart may still be stopping. They stay listed as replaced, because the scheduler would

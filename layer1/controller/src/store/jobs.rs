@@ -6,7 +6,9 @@ use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
 pub(crate) use super::job_names::{resolve, running};
-use super::{AppFilter, Db, OF_APPS, all, apps, exists, job_names, one, rows, scalar};
+use super::{
+    AppFilter, Db, OF_APPS, all, apps, exists, job_names, one, query_rows, rows, scalar, single_row,
+};
 use crate::error::{Error, Result};
 
 pub(super) const COLUMNS: &str = "cluster_id, uuid::text AS uuid, host_id, app_id::text AS app_id, \
@@ -67,7 +69,7 @@ pub(crate) async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Res
         uuid.as_str(), cluster, host, app, release, job.process_type, state, args, volumes, meta,
         job.exit_status, job.host_error, run_at, job.restarts,
     };
-    let row = change.tx().query_one(query, values).await?;
+    let row = single_row(change.tx(), query, values).await?;
     let created_at = rows::maybe_time(&row, "created_at")?;
     let number = match row.try_get("number")? {
         Some(number) => Some(number),
@@ -114,7 +116,7 @@ pub(crate) async fn runs_elsewhere(
 pub(crate) async fn count_running(db: &impl Db, app: &App, kind: &str) -> Result<u32> {
     let query = "SELECT count(*) FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
          AND state IN ('starting', 'up')";
-    let count: i64 = db.query_one(query, &[&apps::id(app)?.as_str(), &kind]).await?.try_get(0)?;
+    let count: i64 = single_row(db, query, &[&apps::id(app)?.as_str(), &kind]).await?.try_get(0)?;
     Ok(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
@@ -129,7 +131,7 @@ pub(crate) async fn count_in_states(
          WHERE release_id = $2::text::uuid AND app_id = $1::text::uuid AND type <> '' \
          AND state = ANY($3) GROUP BY type, state";
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
-    let found = db.query(query, &[&app.as_str(), &id, &states]).await?;
+    let found = query_rows(db, query, &[&app.as_str(), &id, &states]).await?;
     let counted = |row| {
         let count: i64 = Row::try_get(row, "count")?;
         let count = u32::try_from(count).unwrap_or(u32::MAX);

@@ -19,7 +19,9 @@ pub(crate) struct Round {
 }
 
 pub(crate) async fn find(db: &impl Db) -> Result<Option<MetricsPush>> {
-    first(db, "SELECT * FROM metrics_push", &[], |row| {
+    let query =
+        "SELECT settings, pushed_at, points, failures, last_error, last_error_at FROM metrics_push";
+    first(db, query, &[], |row| {
         let settings: MetricsPushSettings = rows::json(row, "settings")?;
         let url = settings.url.parse::<kit_egress::Url>();
         Ok(MetricsPush {

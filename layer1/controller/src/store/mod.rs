@@ -1,6 +1,10 @@
 //! All SQL of the controller, one module per table or topic. Handlers and the worker call these functions and see
 //! no rows. A function that takes a [`change::Change`] is part of the caller's transaction; the caller decides the
 //! order of locks and commits. Lookups skip deleted objects unless they say otherwise.
+//!
+//! The query helpers in this module prepare a statement once per connection. A query must therefore name its result
+//! columns: a prepared `SELECT *` fails after a newer version has added a column. For the same reason, a
+//! migration must not change the type of a column.
 
 /// The parameters of a query, which may have different types.
 macro_rules! params {
@@ -72,7 +76,8 @@ use std::time::Duration;
 
 use kit_backoff::Backoff;
 use kit_http::Status;
-use kit_pg::{GenericClient as Db, Migrations, Pool, Row, Settings, ToSql};
+use kit_pg::{GenericClient as Db, Migrations, PgError, Pool, Row, Settings, ToSql};
+use tokio_postgres::Statement;
 use tokio_postgres::types::FromSqlOwned;
 
 use crate::error::{Error, Result};
@@ -141,13 +146,32 @@ const OF_APPS: &str = "($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))"
 type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
 type Read<T> = fn(&Row) -> Result<T>;
 
+/// PostgreSQL may reuse one plan for all executions of a cached statement. That plan would convert and search an array
+/// parameter for every row, and use no index for an optional filter, so such queries are not cached.
+async fn prepare(db: &impl Db, sql: &str) -> Result<Statement, PgError> {
+    let depends_on_values = ["ANY(", "ALL(", "IS NULL OR"].iter().any(|text| sql.contains(text));
+    Ok(if depends_on_values { db.prepare(sql).await? } else { db.prepare_cached(sql).await? })
+}
+
+async fn query_rows(db: &impl Db, sql: &str, params: Params<'_>) -> Result<Vec<Row>, PgError> {
+    Ok(db.query(&prepare(db, sql).await?, params).await?)
+}
+
+async fn optional_row(db: &impl Db, sql: &str, params: Params<'_>) -> Result<Option<Row>, PgError> {
+    Ok(db.query_opt(&prepare(db, sql).await?, params).await?)
+}
+
+async fn single_row(db: &impl Db, sql: &str, params: Params<'_>) -> Result<Row, PgError> {
+    Ok(db.query_one(&prepare(db, sql).await?, params).await?)
+}
+
 async fn all<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> Result<Vec<T>> {
-    db.query(sql, params).await?.iter().map(read).collect()
+    query_rows(db, sql, params).await?.iter().map(read).collect()
 }
 
 /// Reads the row of a query that returns at most one.
 async fn first<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> Result<Option<T>> {
-    db.query_opt(sql, params).await?.as_ref().map(read).transpose()
+    optional_row(db, sql, params).await?.as_ref().map(read).transpose()
 }
 
 /// Like [`first`], but a missing row is `NotFound`.
@@ -156,13 +180,13 @@ async fn one<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> R
 }
 
 async fn scalar<T: FromSqlOwned>(db: &impl Db, sql: &str, params: Params<'_>) -> Result<T> {
-    Ok(db.query_one(sql, params).await?.try_get(0)?)
+    Ok(single_row(db, sql, params).await?.try_get(0)?)
 }
 
 async fn exists(db: &impl Db, sql: &str, params: Params<'_>) -> Result<bool> {
-    Ok(db.query_opt(sql, params).await?.is_some())
+    Ok(optional_row(db, sql, params).await?.is_some())
 }
 
 async fn execute(db: &impl Db, sql: &str, params: Params<'_>) -> Result<()> {
-    Ok(db.execute(sql, params).await.map(drop)?)
+    Ok(db.execute(&prepare(db, sql).await?, params).await.map(drop)?)
 }

@@ -14,7 +14,7 @@ use kit_pg::{Client, Json};
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
-use super::{Db, execute, rows};
+use super::{Db, execute, optional_row, rows};
 use crate::error::{Error, Result};
 
 /// Characters that are kept of an error's text.
@@ -64,7 +64,9 @@ pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>
            AND (claimed_until IS NULL OR claimed_until < clock_timestamp()) \
            ORDER BY run_at, id FOR UPDATE SKIP LOCKED LIMIT 1) \
          RETURNING id, claimed_by::text AS token, task, failures";
-    let Some(row) = db.query_opt(query, &[&lease.as_secs_f64()]).await? else { return Ok(None) };
+    let Some(row) = optional_row(db, query, &[&lease.as_secs_f64()]).await? else {
+        return Ok(None);
+    };
     let Json(task) = row.try_get("task")?;
     let (id, failures) = (row.try_get("id")?, row.try_get("failures")?);
     Ok(Some(Claim { id, token: rows::text(&row, "token")?, task, failures }))
@@ -84,7 +86,7 @@ impl Claim {
     pub(crate) async fn lock(&self, change: &Change<'_>) -> Result<()> {
         let query =
             "SELECT 1 FROM worker_jobs WHERE id = $1 AND claimed_by = $2::text::uuid FOR UPDATE";
-        let locked = change.tx().query_opt(query, &[&self.id, &self.token]).await?;
+        let locked = optional_row(change.tx(), query, &[&self.id, &self.token]).await?;
         locked
             .map(drop)
             .ok_or_else(|| Error::Api(ApiError::conflict("another worker has claimed the task")))

@@ -8,23 +8,24 @@ use super::change::Change;
 use super::{Db, execute, first, one, rows};
 use crate::error::Result;
 
+const LIMITS: &str = "max_apps, max_memory, max_databases";
 const NOT_SYSTEM: &str = "apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'";
 const JOB_IS_ACTIVE: &str = "jobs.state IN ('pending', 'starting', 'up', 'stopping')";
 
 pub(crate) async fn limits(db: &impl Db, team: &str) -> Result<QuotaLimits> {
-    one(db, "SELECT * FROM teams WHERE name = $1", &[&team], limits_from_row).await
+    one(db, &format!("SELECT {LIMITS} FROM teams WHERE name = $1"), &[&team], limits_from_row).await
 }
 
 /// Locks the team's row until the transaction ends. Foreign keys to it do not wait for this lock.
 pub(crate) async fn lock(db: &impl Db, team: &str) -> Result<QuotaLimits> {
-    one(db, "SELECT * FROM teams WHERE name = $1 FOR NO KEY UPDATE", &[&team], limits_from_row)
-        .await
+    let query = format!("SELECT {LIMITS} FROM teams WHERE name = $1 FOR NO KEY UPDATE");
+    one(db, &query, &[&team], limits_from_row).await
 }
 
 /// The app's team with its limits. None if the team has none, or the app is not counted.
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Option<(String, QuotaLimits)>> {
     let query = format!(
-        "SELECT teams.* FROM apps JOIN teams ON teams.name = apps.team \
+        "SELECT teams.name, {LIMITS} FROM apps JOIN teams ON teams.name = apps.team \
          WHERE apps.id = $1::text::uuid AND apps.deleted_at IS NULL AND {NOT_SYSTEM} \
            AND num_nonnulls(max_apps, max_memory, max_databases) > 0"
     );

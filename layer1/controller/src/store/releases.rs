@@ -1,11 +1,16 @@
 //! Queries of releases, and of each app's current release.
 
+use std::collections::BTreeMap;
+
 use controller_api::{App, AppRelease, EventType, Release, parse_release_number};
 use kit_ids::{AppId, ReleaseId};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::{Change, Op};
-use super::{AppFilter, Db, OF_APPS, all, apps, exists, one, rows};
+use super::{
+    AppFilter, Db, OF_APPS, all, apps, execute, exists, one, optional_row, query_rows, rows,
+    single_row,
+};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, processes, created_at, \
@@ -71,12 +76,19 @@ pub(crate) async fn find_any(db: &impl Db, id: &str) -> Result<Release> {
     one(db, &format!("{SELECT} WHERE id = $1::text::uuid"), &[&id], from_row).await
 }
 
+/// Like [`find_any`], for several releases.
+pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<String, Release>> {
+    let query = format!("{SELECT} WHERE id = ANY($1::text[]::uuid[])");
+    let read = |row: &Row| Ok((rows::text(row, "id")?, from_row(row)?));
+    Ok(all(db, &query, &[&ids], read).await?.into_iter().collect())
+}
+
 /// A release, locked against deletion until the transaction ends: a deletion waits, then checks whether the
 /// release is in use.
 pub(crate) async fn lock_shared(change: &Change<'_>, id: &str) -> Result<Release> {
     if kit_ids::is_uuid(id) {
         let query = "SELECT 1 FROM releases WHERE id = $1::text::uuid FOR SHARE";
-        change.tx().execute(query, &[&id]).await?;
+        execute(change.tx(), query, &[&id]).await?;
     }
     find(change.tx(), id).await
 }
@@ -90,7 +102,7 @@ pub(crate) async fn make_current(
     let (app_id, id) = (apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
     let query =
         "UPDATE apps SET release_id = $2::text::uuid, updated_at = now() WHERE id = $1::text::uuid";
-    change.tx().execute(query, &[&app_id.as_str(), &id.as_str()]).await?;
+    execute(change.tx(), query, &[&app_id.as_str(), &id.as_str()]).await?;
     crate::schedules::app_json::apply(change, app, release).await?;
     let prev_release = match &app.release {
         Some(previous) => find(change.tx(), previous.as_str()).await.ok(),
@@ -110,13 +122,13 @@ pub(crate) async fn insert(change: &Change<'_>, release: Release, app: &AppId) -
     let processes = Jsonb(&release.processes);
     let values =
         params! { id, app.as_str(), env, meta, processes, release.author, release.description };
-    let row = change.tx().query_one(query, values).await?;
+    let row = single_row(change.tx(), query, values).await?;
     let id: ReleaseId = rows::parsed(&row, "id")?;
     let link = "INSERT INTO release_artifacts (release_id, artifact_id, index) \
          SELECT $1::text::uuid, artifact::uuid, position - 1 \
          FROM unnest($2::text[]) WITH ORDINALITY AS given (artifact, position)";
     let artifacts = rows::texts(&release.artifacts);
-    change.tx().execute(link, &[&id.as_str(), &artifacts]).await?;
+    execute(change.tx(), link, &[&id.as_str(), &artifacts]).await?;
     refuse_deleted(change, &artifacts).await?;
     let (created_at, number) = (rows::maybe_time(&row, "created_at")?, row.try_get("number")?);
     Ok(Release { id: Some(id), created_at, number, ..release })
@@ -127,7 +139,7 @@ pub(crate) async fn insert(change: &Change<'_>, release: Release, app: &AppId) -
 async fn refuse_deleted(change: &Change<'_>, artifacts: &[String]) -> Result<()> {
     let query = "SELECT id::text AS id FROM artifacts \
          WHERE id = ANY($1::text[]::uuid[]) AND deleted_at IS NOT NULL LIMIT 1";
-    match change.tx().query_opt(query, &[&artifacts]).await? {
+    match optional_row(change.tx(), query, &[&artifacts]).await? {
         Some(row) => {
             let text = format!("include {}, which was deleted", rows::text(&row, "id")?);
             Err(Error::field("artifacts", text))
@@ -159,7 +171,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
         "UPDATE releases SET deleted_at = now() WHERE id = $1::text::uuid",
         "UPDATE release_artifacts SET deleted_at = now() WHERE release_id = $1::text::uuid",
     ] {
-        change.tx().execute(query, &[&id]).await?;
+        execute(change.tx(), query, &[&id]).await?;
     }
     Ok(())
 }
@@ -169,7 +181,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
 pub(crate) async fn lock(change: &Change<'_>, release: &ReleaseId) -> Result<()> {
     let query =
         "SELECT 1 FROM releases WHERE id = $1::text::uuid AND deleted_at IS NULL FOR UPDATE";
-    let found = change.tx().query_opt(query, &[&release.as_str()]).await?;
+    let found = optional_row(change.tx(), query, &[&release.as_str()]).await?;
     found.map(drop).ok_or(Error::NotFound)
 }
 
@@ -196,6 +208,6 @@ pub(crate) async fn other_apps(
     let query = "SELECT app_id::text AS app_id FROM formations JOIN apps ON apps.id = app_id \
          WHERE formations.release_id = $1::text::uuid AND formations.deleted_at IS NULL \
          AND apps.deleted_at IS NULL AND app_id <> $2::text::uuid ORDER BY app_id";
-    let found = db.query(query, &[&release.as_str(), &app.as_str()]).await?;
+    let found = query_rows(db, query, &[&release.as_str(), &app.as_str()]).await?;
     found.iter().map(|row| rows::parsed(row, "app_id")).collect()
 }

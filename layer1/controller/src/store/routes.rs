@@ -9,7 +9,9 @@ use router_api::{
 };
 
 use super::change::{Change, Op};
-use super::{Db, all, certificates, execute, one, rows, scalar};
+use super::{
+    Db, all, certificates, execute, one, optional_row, query_rows, rows, scalar, single_row,
+};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, port, leader, domain, path, \
@@ -98,7 +100,7 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
         route.disable_keep_alives, certificate, upgrades, log_requests, domain, settings,
         route.redirect_to, strip_prefix, route.restricted,
     };
-    change.tx().execute(query, values).await?;
+    execute(change.tx(), query, values).await?;
     find(change.tx(), id).await
 }
 
@@ -133,7 +135,7 @@ pub(crate) async fn check_conflicts(
     let differs = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'http' \
          AND ($1::text IS NULL OR id <> $1::text::uuid) AND service = $2 AND drain_backends <> $3)";
     let row =
-        change.tx().query_one(differs, &[&own, &route.service, &route.drain_backends]).await?;
+        single_row(change.tx(), differs, &[&own, &route.service, &route.drain_backends]).await?;
     if row.try_get(0)? {
         return Ok(Err(RouteRefusal::Invalid(
             "all routes of one service must have the same drain_backends",
@@ -149,7 +151,8 @@ pub(crate) async fn check_conflicts(
             }
             let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'tcp' \
                  AND ($1::text IS NULL OR id <> $1::text::uuid) AND port = $2)";
-            let is_taken: bool = change.tx().query_one(query, &[&own, &port]).await?.try_get(0)?;
+            let is_taken: bool =
+                single_row(change.tx(), query, &[&own, &port]).await?.try_get(0)?;
             Ok(if is_taken { Err(RouteRefusal::Duplicate) } else { Ok(()) })
         }
     }
@@ -170,7 +173,7 @@ async fn check_site(
            AND (domain = $3 OR domain ~ '[^ -~]')";
     let values = params! { own, route.path, route.domain, PARENT };
     let mut has_root = false;
-    for row in change.tx().query(query, values).await? {
+    for row in query_rows(change.tx(), query, values).await? {
         let (domain, path) = (rows::text(&row, "domain")?, rows::text(&row, "path")?);
         if normal(&domain) != route.domain {
             continue;
@@ -206,7 +209,7 @@ async fn free_port(change: &Change<'_>) -> Result<i64> {
            AND deleted_at IS NULL) \
          ORDER BY EXISTS (SELECT 1 FROM routes WHERE type = 'tcp' AND routes.port = port.port), port LIMIT 1";
     let (first, last) = (i32::from(*TCP_PORTS.start()), i32::from(*TCP_PORTS.end()));
-    let found = change.tx().query_opt(query, &[&first, &last]).await?;
+    let found = optional_row(change.tx(), query, &[&first, &last]).await?;
     let row = found.ok_or_else(|| ApiError::conflict("no free port is left for tcp routes"))?;
     Ok(i64::from(row.try_get::<_, i32>(0)?))
 }
@@ -230,7 +233,7 @@ pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
         route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
         settings, route.redirect_to, route.strips_prefix(), route.restricted,
     };
-    let row = change.tx().query_one(query, values).await?;
+    let row = single_row(change.tx(), query, values).await?;
     Ok(Route {
         id: Some(rows::parsed(&row, "id")?),
         created_at: row.try_get("created_at")?,
@@ -306,7 +309,7 @@ pub(crate) async fn announce_domain(change: &mut Change<'_>, domain: &str) -> Re
     let query = "UPDATE routes SET updated_at = clock_timestamp() \
          WHERE deleted_at IS NULL AND type = 'http' AND path = '/' AND NOT shadowed AND domain = $1 \
          RETURNING id::text AS id";
-    for row in change.tx().query(query, &[&domain]).await? {
+    for row in query_rows(change.tx(), query, &[&domain]).await? {
         let id: RouteId = rows::parsed(&row, "id")?;
         let route = find(change.tx(), &id).await?;
         let app: Option<AppId> =

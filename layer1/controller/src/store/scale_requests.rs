@@ -1,12 +1,14 @@
 //! Queries of scale requests.
 
+use std::collections::BTreeMap;
+
 use controller_api::{EventType, Release, ScaleRequest, ScaleState, Timestamp};
 use kit_ids::{AppId, DeploymentId, ReleaseId};
 use kit_pg::{Json as Jsonb, Row};
 use rollout::RequestPhase;
 
 use super::change::{Change, Op};
-use super::{Db, all, first, rows};
+use super::{Db, all, execute, first, optional_row, query_rows, rows, single_row};
 use crate::error::Result;
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, release_id::text AS release_id, state, \
@@ -37,27 +39,32 @@ pub(crate) async fn set_state(
          AND (state <> 'cancelled' OR $2 = 'cancelled') \
          RETURNING updated_at, coalesce(step_of, left_to) IS NULL AS is_users";
     let values = params! { id, state.as_str(), app.as_str(), release.as_str() };
-    let Some(row) = change.tx().query_opt(query, values).await? else { return Ok(None) };
+    let Some(row) = optional_row(change.tx(), query, values).await? else { return Ok(None) };
     Ok(Some((rows::maybe_time(&row, "updated_at")?, row.try_get("is_users")?)))
 }
 
-/// The request that is waiting for the scheduler. Its `updated_at` is omitted, as clients expect.
-pub(crate) async fn pending(
+/// The newest request that is waiting for the scheduler, by app and release. Its `updated_at` is omitted, as clients
+/// expect.
+pub(super) async fn pending(
     db: &impl Db,
-    app: &str,
-    release: &str,
-) -> Result<Option<ScaleRequest>> {
+    releases: &[&str],
+) -> Result<BTreeMap<(String, String), ScaleRequest>> {
     let query = format!(
-        "SELECT {COLUMNS} FROM scale_requests WHERE app_id = $1::text::uuid \
-         AND release_id = $2::text::uuid AND state = 'pending' AND left_to IS NULL \
-         ORDER BY created_at DESC LIMIT 1"
+        "SELECT {COLUMNS} FROM scale_requests WHERE release_id = ANY($1::text[]::uuid[]) \
+         AND state = 'pending' AND left_to IS NULL ORDER BY created_at"
     );
-    let Some(row) = db.query_opt(&query, &[&app, &release]).await? else { return Ok(None) };
-    let mut request = from_row(&row)?;
+    let read = |row: &Row| {
+        Ok(((rows::text(row, "app_id")?, rows::text(row, "release_id")?), pending_from_row(row)?))
+    };
+    Ok(super::all(db, &query, &[&releases], read).await?.into_iter().collect())
+}
+
+fn pending_from_row(row: &Row) -> Result<ScaleRequest> {
+    let mut request = from_row(row)?;
     request.updated_at = None;
     // Tags are shown only if the request changes them.
     request.new_tags = request.new_tags.filter(Option::is_some);
-    Ok(Some(request))
+    Ok(request)
 }
 
 /// The pending request that was deferred to a deployment.
@@ -94,7 +101,7 @@ pub(crate) async fn settle_deferred(
         DeferredOutcome::OfFormation(release) => {
             let query = "UPDATE scale_requests SET left_to = NULL, release_id = $2::text::uuid \
                  WHERE left_to = $1::text::uuid AND state = 'pending'";
-            change.tx().execute(query, &[&deployment.as_str(), &release]).await?;
+            execute(change.tx(), query, &[&deployment.as_str(), &release]).await?;
             return Ok(());
         }
     };
@@ -102,7 +109,7 @@ pub(crate) async fn settle_deferred(
         "UPDATE scale_requests SET state = $2, updated_at = now() \
          WHERE left_to = $1::text::uuid AND state = 'pending' RETURNING {COLUMNS}"
     );
-    for row in change.tx().query(&query, &[&deployment.as_str(), &state.as_str()]).await? {
+    for row in query_rows(change.tx(), &query, &[&deployment.as_str(), &state.as_str()]).await? {
         let request = from_row(&row)?;
         let id = rows::text_of(request.id.as_ref()).unwrap_or_default();
         change.announce(request.app.as_ref(), kind, id, Op::Update, &request)?;
@@ -144,7 +151,7 @@ pub(crate) async fn insert(
         ScaleOrigin::Deferred(deployment) => (None, Some(deployment.as_str())),
     };
     let values = params! { app, release, old_processes, new_processes, old_tags, new_tags, step_of, left_to };
-    let row = change.tx().query_one(query, values).await?;
+    let row = single_row(change.tx(), query, values).await?;
     Ok(ScaleRequest {
         id: Some(rows::parsed(&row, "id")?),
         created_at: rows::maybe_time(&row, "created_at")?,

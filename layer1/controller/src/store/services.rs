@@ -3,7 +3,7 @@
 use kit_ids::AppId;
 
 use super::change::Change;
-use super::{Db, rows, scalar};
+use super::{Db, execute, optional_row, rows, scalar, single_row};
 use crate::error::Result;
 
 /// Whether a release of an app ($2) names the service ($1).
@@ -21,16 +21,16 @@ pub(crate) async fn other_owner(
     if let Some(name) = service.strip_suffix("-web") {
         let query = "SELECT name FROM apps WHERE (name = $1 OR $1 = ANY(former_names)) \
              AND id <> $2::text::uuid AND deleted_at IS NULL LIMIT 1";
-        if let Some(row) = change.tx().query_opt(query, &[&name, &app.as_str()]).await? {
+        if let Some(row) = optional_row(change.tx(), query, &[&name, &app.as_str()]).await? {
             return rows::text(&row, "name").map(Some);
         }
     }
     let claim = "INSERT INTO services (name, app_id) VALUES ($1, $2::text::uuid) \
          ON CONFLICT (name) DO NOTHING";
-    change.tx().execute(claim, &[&service, &app.as_str()]).await?;
+    execute(change.tx(), claim, &[&service, &app.as_str()]).await?;
     let owner = "SELECT app_id::text AS app_id, apps.name FROM services \
          JOIN apps ON apps.id = app_id WHERE services.name = $1 FOR UPDATE OF services";
-    let row = change.tx().query_one(owner, &[&service]).await?;
+    let row = single_row(change.tx(), owner, &[&service]).await?;
     let owner = rows::text(&row, "app_id")?;
     if owner == app.as_str() {
         return Ok(None);
@@ -41,7 +41,7 @@ pub(crate) async fn other_owner(
         return Ok(Some(rows::text(&row, "name")?));
     }
     let take_over = "UPDATE services SET app_id = $2::text::uuid WHERE name = $1";
-    change.tx().execute(take_over, &[&service, &app.as_str()]).await?;
+    execute(change.tx(), take_over, &[&service, &app.as_str()]).await?;
     Ok(None)
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn is_named(db: &impl Db, app: &str, service: &str) -> Result<b
 /// Whether an app owns the name and one of its releases still uses it.
 pub(crate) async fn is_taken(db: &impl Db, name: &str) -> Result<bool> {
     let query = "SELECT app_id::text AS app_id FROM services WHERE name = $1";
-    let Some(row) = db.query_opt(query, &[&name]).await? else { return Ok(false) };
+    let Some(row) = optional_row(db, query, &[&name]).await? else { return Ok(false) };
     is_named(db, &rows::text(&row, "app_id")?, name).await
 }
 

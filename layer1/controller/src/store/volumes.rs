@@ -8,7 +8,7 @@ use kit_pg::{Json as Jsonb, Row};
 use serde::Deserialize;
 
 use super::change::Change;
-use super::{AppFilter, Db, OF_APPS, all, first, one, rows};
+use super::{AppFilter, Db, OF_APPS, all, execute, first, one, query_rows, rows, single_row};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type, state, \
@@ -25,7 +25,7 @@ pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Volume
     let query = format!(
         "SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes WHERE {OF_APPS} ORDER BY updated_at DESC"
     );
-    let found = db.query(&query, &[&apps]).await?;
+    let found = query_rows(db, &query, &[&apps]).await?;
     let volume = |row: &Row| {
         let (used_at, app_deleted) =
             (rows::maybe_time(row, "used_at")?, row.try_get("app_deleted")?);
@@ -75,7 +75,7 @@ pub(crate) async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -
         id.as_str(), host, kind, state, app, release, job, volume.job_type, volume.path,
         volume.delete_on_stop, meta, volume.size,
     };
-    let row = change.tx().query_one(query, values).await?;
+    let row = single_row(change.tx(), query, values).await?;
     let created_at = rows::maybe_time(&row, "created_at")?;
     Ok(Volume { created_at, updated_at: rows::maybe_time(&row, "updated_at")?, ..volume })
 }
@@ -83,7 +83,7 @@ pub(crate) async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -
 /// `updated_at` is not changed, because the next job gets the volume that was used last.
 pub(crate) async fn grow(change: &Change<'_>, id: &VolumeId, size: i64) -> Result<()> {
     let query = "UPDATE volumes SET size = greatest(size, $2) WHERE id = $1::text::uuid";
-    change.tx().execute(query, &[&id.as_str(), &size]).await?;
+    execute(change.tx(), query, &[&id.as_str(), &size]).await?;
     Ok(())
 }
 
@@ -131,7 +131,7 @@ pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
     let mut list = Vec::new();
     for volume in persistent(db, None).await? {
         let app = volume.app.as_ref().map(|app| app.as_str());
-        let row = db.query_one(query, &[&app, &volume.job_type]).await?;
+        let row = single_row(db, query, &[&app, &volume.job_type]).await?;
         let Jsonb::<BTreeMap<String, String>>(tags) = row.try_get(1)?;
         list.push(SavedVolume { volume, app_name: row.try_get(0)?, tags, error: None });
     }
