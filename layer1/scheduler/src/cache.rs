@@ -95,6 +95,12 @@ impl Cache {
         host.is_some_and(|host| host.report.jobs.iter().any(|active| active.job.id == *job))
     }
 
+    /// The jobs that hosts list.
+    pub(crate) fn listed_jobs(&self) -> BTreeSet<&JobId> {
+        let jobs = self.hosts.values().flat_map(|host| &host.report.jobs);
+        jobs.map(|active| &active.job.id).collect()
+    }
+
     /// Notes a refusal. The pause grows with each repetition.
     pub(crate) fn add_refusal(&mut self, mut refusal: Refusal, now: Mono) {
         let is_same = |known: &RefusalHistory| {

@@ -7,6 +7,7 @@ mod replicas;
 mod starting;
 mod volumes;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,11 +148,15 @@ impl<C: Cluster> Scheduler<C> {
 
     /// Reports the state of each job that a host lists to the controller.
     async fn report_states(&mut self, view: &mut View, now: Mono, wall: Wall) {
-        let answering = self.cache.hosts.values().filter(|host| host.unresponsive_since.is_none());
-        let jobs: Vec<ActiveJob> =
-            answering.flat_map(|host| host.report.jobs.iter().cloned()).collect();
-        let listed: std::collections::BTreeSet<&JobId> =
-            jobs.iter().map(|active| &active.job.id).collect();
+        let responding = self.cache.hosts.values().filter(|host| host.unresponsive_since.is_none());
+        let jobs = responding.flat_map(|host| &host.report.jobs);
+        let listed: BTreeSet<&JobId> = jobs.clone().map(|active| &active.job.id).collect();
+        let is_unchanged = |active: &ActiveJob| match self.cache.reported.get(&active.job.id) {
+            Some(JobState::Up) => !active.status.has_ended(),
+            Some(JobState::Down) => !view.recorded.contains_key(&active.job.id),
+            Some(_) | None => false,
+        };
+        let jobs: Vec<ActiveJob> = jobs.filter(|active| !is_unchanged(active)).cloned().collect();
         let hosts = &self.cache.hosts;
         self.cache.reported.retain(|id, _| {
             let is_unresponsive = id.host_part().parse().is_ok_and(|host: HostId| {
@@ -243,16 +248,14 @@ impl<C: Cluster> Scheduler<C> {
 
     /// Reports the end of jobs that their host does not list any more.
     async fn report_vanished(&mut self, view: &mut View) {
+        let listed = self.cache.listed_jobs();
         let vanished: Vec<JobId> = view
             .recorded
             .iter()
             .filter(|(_, job)| job.state != Some(JobState::Pending))
             .filter(|(id, job)| {
                 let host = records::host_of(job).and_then(|host| self.cache.hosts.get(&host));
-                host.is_some_and(|host| {
-                    host.unresponsive_since.is_none()
-                        && !host.report.jobs.iter().any(|active| active.job.id == **id)
-                })
+                host.is_some_and(|host| host.unresponsive_since.is_none()) && !listed.contains(id)
             })
             .map(|(id, _)| id.clone())
             .collect();
@@ -337,9 +340,14 @@ impl<C: Cluster> Scheduler<C> {
 
     /// Completes scale requests whose number of jobs runs. The jobs' states have been reported before.
     async fn complete_requests(&self, view: &View, snapshot: &Snapshot) {
+        let mut jobs = BTreeMap::<_, Vec<&placement::Job>>::new();
+        for job in snapshot.jobs.iter().filter(|job| job.state.counts()) {
+            jobs.entry(job.formation.as_ref()).or_default().push(job);
+        }
         for (key, formation) in &view.formations {
             let Some(request) = &formation.pending_scale_request else { continue };
-            if !is_fulfilled(key, request, snapshot) {
+            let jobs = jobs.remove(&Some(key)).unwrap_or_default();
+            if !is_fulfilled(key, request, snapshot, &jobs) {
                 continue;
             }
             let (id, state) = (request.id.clone(), Some(ScaleState::Complete));
@@ -377,8 +385,14 @@ fn is_starting(job: &placement::Job, wall: Wall) -> bool {
     }
 }
 
-/// Whether the requested number of jobs runs, for each process type that the request names.
-fn is_fulfilled(key: &FormationKey, request: &ScaleRequest, snapshot: &Snapshot) -> bool {
+/// Whether the requested number of jobs runs, for each process type that the request names. `jobs` are the
+/// formation's jobs that count.
+fn is_fulfilled(
+    key: &FormationKey,
+    request: &ScaleRequest,
+    snapshot: &Snapshot,
+    jobs: &[&placement::Job],
+) -> bool {
     let Some(desired) = snapshot.formations.get(key) else { return false };
     let serving = |process: &placement::Process| {
         let hosts =
@@ -393,9 +407,7 @@ fn is_fulfilled(key: &FormationKey, request: &ScaleRequest, snapshot: &Snapshot)
         |name: &placement::ProcessName| asked.is_none_or(|asked| asked.contains_key(name.as_str()));
     desired.processes.iter().filter(|(name, _)| is_asked(name)).all(|(name, process)| {
         let times = if process.omni { serving(process) } else { 1 };
-        let of_type =
-            |job: &&placement::Job| job.formation.as_ref() == Some(key) && job.process == *name;
-        let jobs = snapshot.jobs.iter().filter(of_type).filter(|job| job.state.counts());
+        let jobs = jobs.iter().filter(|job| job.process == *name);
         let (there, running) = jobs.fold((0, 0), |(there, running), job| {
             (there + 1, running + usize::from(job.state == placement::JobState::Running))
         });

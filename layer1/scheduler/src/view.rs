@@ -6,7 +6,7 @@ use std::time::Duration;
 use controller_api::{ExpandedFormation, Job, JobState, JobUuid, RestartStep, Volume};
 use host_api::{ActiveJob, META_PREDECESSOR};
 use kit_clock::{Mono, Wall};
-use kit_ids::{HostId, JobId, VolumeId};
+use kit_ids::{AppId, HostId, JobId, VolumeId};
 use placement::{FormationKey, Policy, ProcessName, Snapshot, VolumeState};
 
 use crate::cache::Cache;
@@ -27,7 +27,7 @@ pub(crate) struct View {
     /// Records of jobs without a host, by process type.
     pub(crate) waiting: BTreeMap<(FormationKey, ProcessName), Vec<Job>>,
     pub(crate) volumes: Vec<Volume>,
-    /// Jobs that are registered, by service.
+    /// Jobs that are registered, by service. In a service that was not queried, all jobs count as registered.
     answering: BTreeMap<String, BTreeSet<JobId>>,
     /// Jobs that their host has replaced.
     replaced_by_host: BTreeSet<JobId>,
@@ -93,7 +93,7 @@ pub(crate) async fn read_jobs<C: Cluster>(
     cache: &Cache,
     view: &mut View,
 ) -> Result<(), Unavailable> {
-    read_services(cluster, view).await?;
+    read_services(cluster, cache, view).await?;
     let jobs = cache.hosts.values().flat_map(|host| &host.report.jobs);
     view.replaced_by_host =
         jobs.filter_map(|active| active.job.meta(META_PREDECESSOR)?.parse().ok()).collect();
@@ -158,13 +158,61 @@ async fn read_other_formations<C: Cluster>(
     Ok(())
 }
 
-async fn read_services<C: Cluster>(cluster: &C, view: &mut View) -> Result<(), Unavailable> {
-    let processes = view.formations.values().flat_map(|formation| {
+/// The apps whose registrations can change a decision: the platform's, and those that are being scaled or restarted,
+/// and those with a surplus job or one that is not up. The jobs of other apps stay up, so their services are not
+/// queried.
+fn unsettled_apps(cache: &Cache, view: &View) -> BTreeSet<AppId> {
+    let formations = view.formations.iter().filter(|(_, formation)| {
+        formation.pending_scale_request.is_some()
+            || formation.restart_step.is_some()
+            || formation.app.as_ref().is_some_and(|app| app.is_system() || app.is_critical())
+    });
+    let jobs = cache.hosts.values().flat_map(|host| &host.report.jobs).filter(|active| {
+        let recorded = view.recorded.get(&active.job.id).and_then(|job| job.state);
+        if active.status.has_ended() {
+            let reported = cache.reported.get(&active.job.id).copied().or(recorded);
+            reported.is_some_and(|state| state != JobState::Down)
+        } else {
+            recorded != Some(JobState::Up)
+        }
+    });
+    let of_jobs = jobs.filter_map(|active| Some(records::owner(&active.job)?.app));
+    let of_formations = formations.map(|(key, _)| key.app.clone());
+    of_formations.chain(of_jobs).chain(apps_with_surplus_jobs(cache, view)).collect()
+}
+
+/// Which of their jobs is stopped, and when, depends on which are healthy: for example, while a host is drained.
+fn apps_with_surplus_jobs(cache: &Cache, view: &View) -> Vec<AppId> {
+    let mut live = BTreeMap::<_, u32>::new();
+    for active in cache.hosts.values().flat_map(|host| &host.report.jobs) {
+        if !active.status.has_ended()
+            && records::is_formation_job(&active.job)
+            && let Some(key) = records::owner(&active.job)
+        {
+            *live.entry((key, records::process_type(&active.job))).or_default() += 1;
+        }
+    }
+    live.retain(|(key, name), count| {
+        let process = view.desired.get(key).and_then(|formation| formation.processes.get(name));
+        process.is_some_and(|process| *count > process.count)
+    });
+    live.into_keys().map(|(key, _)| key.app).collect()
+}
+
+async fn read_services<C: Cluster>(
+    cluster: &C,
+    cache: &Cache,
+    view: &mut View,
+) -> Result<(), Unavailable> {
+    let apps = unsettled_apps(cache, view);
+    let formations = view.formations.iter().filter(|(key, _)| apps.contains(&key.app));
+    let processes = formations.flat_map(|(_, formation)| {
         let release = formation.release.iter().flat_map(|release| &release.processes);
         release.filter(|(name, _)| formation.processes.get(*name).is_some_and(|count| *count > 0))
     });
     let services: BTreeSet<String> =
         processes.flat_map(|(_, process)| records::services_of(process)).collect();
+    view.answering.clear();
     for service in services {
         let jobs = cluster.answering(&service).await?;
         view.answering.insert(service, jobs);

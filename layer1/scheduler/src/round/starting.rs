@@ -59,16 +59,12 @@ impl<C: Cluster> Scheduler<C> {
         now: Mono,
         (unresponsive, until): (&UnresponsiveHosts, Instant),
     ) {
-        let stopped =
-            |id: &JobId| plan.stops().any(|stop| stop.job == *id) || plan.lost.contains(id);
-        let listed = |id: &JobId| {
-            let mut jobs = self.cache.hosts.values().flat_map(|host| &host.report.jobs);
-            jobs.any(|active| active.job.id == *id)
-        };
+        let mut skipped = self.cache.listed_jobs();
+        skipped.extend(plan.stops().map(|stop| &stop.job).chain(&plan.lost));
         let intents: Vec<(JobId, Job)> = view
             .recorded
             .iter()
-            .filter(|(id, job)| job.state == Some(JobState::Pending) && !stopped(id) && !listed(id))
+            .filter(|(id, job)| job.state == Some(JobState::Pending) && !skipped.contains(id))
             .map(|(id, job)| (id.clone(), job.clone()))
             .collect();
         let scheduler = &*self;
