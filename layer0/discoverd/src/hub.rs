@@ -54,6 +54,8 @@ type Batch = Arc<Vec<SentEvent>>;
 #[derive(Debug, Default)]
 pub(crate) struct Hub {
     watchers: BTreeMap<String, Vec<Watcher>>,
+    /// The number of subscriptions until the next sweep.
+    until_sweep: usize,
 }
 
 #[derive(Debug)]
@@ -79,6 +81,7 @@ impl Hub {
         kinds: Kinds,
         current: Vec<Event>,
     ) -> Subscription {
+        self.sweep_if_due();
         let (queue, live) = mpsc::channel(MAX_QUEUED_BATCHES);
         let blocked = Arc::new(AtomicBool::new(false));
         let watchers = self.watchers.entry(service.to_owned()).or_default();
@@ -86,6 +89,16 @@ impl Hub {
         watchers.retain(|watcher| !watcher.queue.is_closed());
         watchers.push(Watcher { queue, blocked: Arc::clone(&blocked) });
         Subscription { service: service.to_owned(), kinds, current, live, blocked }
+    }
+
+    /// Removes services whose watchers have all left: that of a deleted app never has another event. The cost per
+    /// subscription is constant.
+    fn sweep_if_due(&mut self) {
+        if self.until_sweep == 0 {
+            self.watchers.retain(|_, all| all.iter().any(|watcher| !watcher.queue.is_closed()));
+            self.until_sweep = self.watchers.len() + 1;
+        }
+        self.until_sweep -= 1;
     }
 
     /// Sends events in order to the watchers of their services.

@@ -28,7 +28,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let store = Store::new(config.max_bytes);
     let metrics = config.registration.clone().map(|registration| {
         let own_addr = SocketAddr::new(registration.address, syslog_addr.port()).to_string();
-        metrics::start(&tasks, registration, own_addr, config.metrics.clone())
+        metrics::start(&tasks, registration, own_addr, config.metrics.clone(), store.clone())
     });
     let router = http::router(store.clone(), &tasks, &config.version, metrics.unwrap_or_default());
     kit_http::serve(&tasks, web, router).map_err(listen_error(http_addr))?;

@@ -94,6 +94,19 @@ impl Store {
         (log.newest(&query.filter, query.lines.unwrap_or(0)), lines)
     }
 
+    /// Drops the lines of apps that do not exist, unless they are being followed or have a line after `recent`, in
+    /// seconds since the Unix epoch: such an app may have been created since the apps were listed.
+    pub(crate) fn retain(&self, recent: u64, exists: impl Fn(&str) -> bool) {
+        let mut state = self.lock();
+        state.remove_unused();
+        state.logs.retain(|app, log| {
+            let newest = log.buffer.iter().next_back().map(|line| line.time().timestamp());
+            let is_recent = newest.is_some_and(|time| time.unsigned_abs() > recent);
+            exists(app) || is_recent || !log.followers.is_empty()
+        });
+        state.bytes = state.logs.values().map(|log| log.buffer.bytes()).sum();
+    }
+
     /// The cursor of every host.
     pub(crate) fn cursors(&self) -> BTreeMap<String, CursorBody> {
         let state = self.lock();
@@ -220,6 +233,19 @@ mod tests {
         assert_eq!(seqs(&store.read("b", &query(None))), [2]);
         assert!(store.read("c", &query(None)).is_empty());
         assert_eq!(store.all().len(), 2);
+    }
+
+    #[test]
+    fn lines_of_deleted_apps_are_dropped() {
+        let store = Store::new(1 << 20);
+        for (app, second) in [("existing", 1), ("deleted", 2), ("new", 3)] {
+            store.insert(line(app, "h", second, second.into(), ""));
+        }
+        let recent = line("deleted", "h", 2, 2, "").time().timestamp().unsigned_abs();
+        store.retain(recent, |app| app == "existing");
+        assert_eq!(seqs(&store.all()), [1, 3]);
+        let bytes: usize = store.all().iter().map(|line| line.size()).sum();
+        assert_eq!(store.lock().bytes, bytes);
     }
 
     #[test]

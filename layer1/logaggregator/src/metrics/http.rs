@@ -68,8 +68,13 @@ async fn router_counters(State(collector): Shared, Json(counters): Json<RouterCo
     collector.state.lock().observe_router(&counters, now());
 }
 
-async fn ledger(State(collector): Shared, Json(ledger): Json<Ledger>) {
-    collector.state.lock().ledger.merge(ledger, now().as_secs());
+async fn ledger(State(collector): Shared, Json(mut ledger): Json<Ledger>) {
+    let (mut state, now) = (collector.state.lock(), now().as_secs());
+    // Otherwise, two aggregators would keep restoring each other's counters of a deleted app.
+    if let Some(apps) = &state.apps {
+        ledger.retain(now.saturating_sub(super::UNKNOWN_APP_GRACE), |app| apps.contains(app));
+    }
+    state.ledger.merge(ledger, now);
 }
 
 /// A peer that copied an incomplete state would save it over the complete one.

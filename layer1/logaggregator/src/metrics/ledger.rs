@@ -123,6 +123,16 @@ impl Ledger {
         }
     }
 
+    /// Forgets apps that do not exist and have no reading after `recent`. Routes without an app are kept.
+    pub(super) fn retain(&mut self, recent: u64, exists: impl Fn(&str) -> bool) {
+        for table in [&mut self.processes, &mut self.routes] {
+            table.retain(|app, named| {
+                let mut readings = named.values().flat_map(|counter| counter.sources.values());
+                app.is_empty() || exists(app) || readings.any(|reading| reading.seen > recent)
+            });
+        }
+    }
+
     /// Forgets silent sources, and the counters that have no other.
     pub(super) fn expire(&mut self, now: u64) {
         for table in [&mut self.processes, &mut self.routes] {

@@ -20,12 +20,15 @@ use kit_tasks::Tasks;
 use parking_lot::Mutex;
 
 use self::state::{HOSTS, State};
+use crate::store::Store;
 use crate::{MetricsConfig, Registration};
 
 /// Requests share a poll that started at most this long before them.
 const MAX_AGE: Duration = Duration::from_secs(1);
-/// The history of deleted apps is dropped after this many samples: every ten minutes.
-const SAMPLES_PER_CLEANUP: u32 = 40;
+/// The metrics and lines of deleted apps are dropped after this many samples: every 30 seconds.
+const SAMPLES_PER_CLEANUP: u32 = 2;
+/// Counters and lines of an unknown app are kept for so many seconds after the last one.
+const UNKNOWN_APP_GRACE: u64 = 20;
 /// How long a new aggregator refuses to serve counters without their earlier totals.
 const RESTORE_WAIT: Duration = Duration::from_secs(60);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,6 +41,7 @@ pub(crate) struct Collector {
     config: MetricsConfig,
     started: Instant,
     state: Mutex<State>,
+    logs: Store,
     /// When the last successful poll started. Locked during a poll.
     polled: tokio::sync::Mutex<Option<Instant>>,
     /// Whether the earlier state was loaded, or is known not to exist.
@@ -55,6 +59,7 @@ pub(crate) fn start(
     registration: Registration,
     own_addr: String,
     config: MetricsConfig,
+    logs: Store,
 ) -> axum::Router {
     let collector = Arc::new(Collector {
         registration,
@@ -62,6 +67,7 @@ pub(crate) fn start(
         config,
         started: Instant::now(),
         state: Mutex::new(State::new()),
+        logs,
         polled: tokio::sync::Mutex::default(),
         is_restored: AtomicBool::new(false),
     });
@@ -83,7 +89,7 @@ impl Collector {
                 }
             }
             if let Err(error) = self.drop_deleted_apps().await {
-                tracing::info!(%error, "cannot list the apps: keeping the history of deleted ones");
+                tracing::debug!(%error, "cannot list the apps: keeping the data of deleted ones");
             }
         }
     }
@@ -109,7 +115,13 @@ impl Collector {
         let apps = controller_api::Client::from_http(controller).apps().await?;
         let ids = apps.iter().filter_map(|app| app.id.as_ref()).map(|id| id.as_str());
         let owners: BTreeSet<&str> = ids.chain([HOSTS]).collect();
-        self.state.lock().history.retain(now().as_secs(), |owner| owners.contains(owner));
+        let (now, exists) = (now().as_secs(), |owner: &str| owners.contains(owner));
+        let recent = now.saturating_sub(UNKNOWN_APP_GRACE);
+        self.logs.retain(recent, exists);
+        let mut state = self.state.lock();
+        state.history.retain(now, exists);
+        state.ledger.retain(recent, exists);
+        state.apps = Some(owners.into_iter().map(str::to_owned).collect());
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Turns the responses of hosts and routers into current values and history. It does no I/O, and the time is an
 //! argument: the duration since the Unix epoch.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub(super) struct Responses {
 pub(super) struct State {
     pub(super) ledger: Ledger,
     pub(super) history: Store,
+    /// The IDs of all apps, when the controller last listed them.
+    pub(super) apps: Option<BTreeSet<String>>,
     /// `None` if the unrecorded increases cover an unknown time.
     pub(super) last_sample: Option<Duration>,
     latest: Responses,
@@ -48,6 +50,7 @@ impl State {
         Self {
             ledger: Ledger::default(),
             history: Store::new(LATENCY_BOUNDS_MICROS),
+            apps: None,
             last_sample: None,
             latest: Responses::default(),
             earlier_cpu: VecDeque::new(),
