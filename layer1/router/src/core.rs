@@ -76,6 +76,7 @@ pub(crate) struct Core {
     served: BTreeMap<RouteId, Arc<Route>>,
     table_builder: TableBuilder,
     services: Services,
+    has_unsaved_backends: bool,
 }
 
 /// Where the core sends its results.
@@ -105,6 +106,7 @@ impl Core {
             served: BTreeMap::new(),
             table_builder: TableBuilder::default(),
             services,
+            has_unsaved_backends: false,
         };
         core.status_report().routes_from = "disk";
         core.publish();
@@ -128,6 +130,9 @@ impl Core {
                     while let Ok(next) = events.try_recv() {
                         changed |= self.take(next);
                     }
+                    if std::mem::take(&mut self.has_unsaved_backends) {
+                        self.saved_backends.send_replace(Arc::new(self.services.known()));
+                    }
                     if changed {
                         self.publish();
                         self.save_routes();
@@ -143,9 +148,7 @@ impl Core {
         match event {
             CoreEvent::Routes(update) => self.take_routes(update),
             CoreEvent::Instances(service, instances) => {
-                if self.services.listed(&service, instances) {
-                    self.saved_backends.send_replace(Arc::new(self.services.known()));
-                }
+                self.has_unsaved_backends |= self.services.listed(&service, instances);
                 false
             }
             CoreEvent::RouteSource(state) => {

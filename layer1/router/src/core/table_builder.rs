@@ -45,7 +45,7 @@ impl TableBuilder {
         let mut routes: Vec<&Route> = routes.map(Arc::as_ref).collect();
         // Of two routes with the same match the last one wins. That is the oldest one whose domain is stored
         // in its normal form, so that nobody can take over a domain by another spelling.
-        routes.sort_by_key(|route| {
+        routes.sort_by_cached_key(|route| {
             (normal(&route.domain) == route.domain, Reverse((route.created_at, route.id.clone())))
         });
         let (mut rules, mut unserved) = (Vec::new(), BTreeSet::new());
