@@ -17,6 +17,7 @@ use tokio::runtime::Builder;
 const GRACE: Duration = Duration::from_secs(20);
 
 fn main() -> anyhow::Result<()> {
+    kit_allocator::limit_arenas();
     // The dashboard mostly waits for the controller, and each thread would cost memory.
     let mut runtime = match std::env::args_os().nth(1) {
         Some(command) if command == "dashboard" => Builder::new_current_thread(),
@@ -48,6 +49,7 @@ async fn dispatch() -> anyhow::Result<()> {
 async fn run(component: Component) -> anyhow::Result<()> {
     kit_diagnostics::start_logging();
     let tasks = Tasks::root("flynn-component");
+    tasks.spawn_until_stop("trim memory", kit_allocator::keep_trimming());
     let started = component::start(component, &tasks).await;
     if started.is_ok() {
         kit_tasks::terminate_signal().await?;

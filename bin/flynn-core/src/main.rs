@@ -30,6 +30,7 @@ fn main() -> anyhow::Result<()> {
 async fn run(command: component::Arguments) -> anyhow::Result<()> {
     kit_tls::install_provider();
     let (tasks, grace) = (Tasks::root("flynn-core"), command.grace());
+    tasks.spawn_until_stop("trim memory", kit_allocator::keep_trimming());
     let ended = match component::start(command, &tasks).await {
         Ok(Some(running)) => run_until_stopped(&running).await,
         Ok(None) => Ok(()),

@@ -109,6 +109,7 @@ pub(crate) fn run(args: DaemonArgs) -> anyhow::Result<()> {
     }
     let config = host::Config { flags, isolation, ..config(&args)? };
     let network = network_config(&args, &config)?;
+    kit_allocator::limit_arenas();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(serve(config, network, form, args.force))
 }
@@ -120,6 +121,7 @@ async fn serve(
     force: bool,
 ) -> anyhow::Result<()> {
     let tasks = Tasks::root("flynn-host");
+    tasks.spawn_until_stop("trim memory", kit_allocator::keep_trimming());
     let network = host::open_network(network).await.context("cannot open the network")?;
     let launcher = Arc::new(host::ExecLauncher { init_binary: config.init_binary.clone() });
     let clock = Arc::new(kit_clock::SystemClock::start());
