@@ -65,6 +65,24 @@ pub(crate) fn processor_time(pid: i32) -> Option<f64> {
     Some((number(11)? + number(12)?) as f64 / TICKS_PER_SECOND)
 }
 
+/// Figures with their labels.
+pub(crate) type Column = Vec<(String, f64)>;
+
+/// Prints the rows of the last column beside those of the others, with the ratio of the last to the first.
+pub(crate) fn print_columns(columns: &[(impl AsRef<str>, Column)]) {
+    let Some((_, last)) = columns.last() else { return };
+    let titles: String =
+        columns.iter().map(|(title, _)| format!("{:>12}", title.as_ref())).collect();
+    println!("{:56}{titles}{:>8}", "", "ratio");
+    for (label, value) in last {
+        let find =
+            |column: &Column| column.iter().find(|row| row.0 == *label).map_or(0.0, |row| row.1);
+        let cells: String =
+            columns.iter().map(|(_, column)| format!("{:12.1}", find(column))).collect();
+        println!("{label:56}{cells}{:8.2}", value / find(&columns[0].1));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::Series;

@@ -2,6 +2,7 @@
 //! slow.
 #![expect(clippy::print_stdout, reason = "figures are what it is for")]
 
+mod apps;
 mod figures;
 mod memory;
 mod neighbours;
@@ -13,6 +14,7 @@ mod push;
 mod registry;
 mod router;
 mod runc;
+mod scale;
 mod start;
 
 use clap::Parser;
@@ -35,8 +37,10 @@ enum Bench {
         #[arg(long, default_value_t = 3)]
         seconds: u64,
     },
-    /// Memory of the idle platform, by process
+    /// Memory of the idle platform by process, before and after BENCH_APPS (1,000) deployments and deletions
     Memory,
+    /// Latencies, CPU and memory with BENCH_APPS (1,000) apps on fake hosts, beside a tenth of them
+    Scale,
     /// The 99th percentile latency of an app beside misbehaving ones
     Neighbours {
         /// How many measurements in each situation
@@ -101,6 +105,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Start { rounds } => start::measure(rounds),
         Bench::Router { rounds, seconds } => router::measure(rounds, seconds),
         Bench::Memory => memory::measure(),
+        Bench::Scale => scale::measure(),
         Bench::Neighbours { rounds, each } => neighbours::measure(rounds, each),
         Bench::Network { rounds, seconds } => network::measure(rounds, seconds),
         Bench::Registry { rounds, seconds, only_watch } => {
