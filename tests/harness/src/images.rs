@@ -3,6 +3,8 @@
 //! A Debian layer is cached for a week, by the hash of its definition. A layer with programs takes less than a second and is
 //! named by the hash of its content, so that unchanged programs keep their layer.
 
+mod export;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,6 +17,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+pub use self::export::export;
 use crate::mirrors::Mirrors;
 
 /// Increased when layers are made in another way, so that cached ones are not used.

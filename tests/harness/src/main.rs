@@ -40,6 +40,12 @@ enum Command {
         #[command(flatten)]
         selection: images::Selection,
     },
+    /// Writes the platform's images, as last built, to a directory in the form that the packages ship
+    ExportImages {
+        #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
+        cache: PathBuf,
+        out: PathBuf,
+    },
     /// Starts a virtual machine with Debian 12 and runs programs in it
     Guest {
         #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
@@ -77,6 +83,9 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         Command::BaseLayers { cache, selection } => {
             images::build_bases(&cache, &selection).map(|()| ExitCode::SUCCESS)
+        }
+        Command::ExportImages { cache, out } => {
+            images::export(&cache, &out).map(|()| ExitCode::SUCCESS)
         }
         Command::Guest { cache, programs, .. } if programs.is_empty() => {
             guest::disk(&cache).map(|_| ExitCode::SUCCESS)

@@ -1,0 +1,184 @@
+//! Exports the platform's images for the packages, with the files that several images have in common stored once.
+//!
+//! Each Debian layer is a complete system. Files that are identical in the same set of images move to a layer that only
+//! those images use, so every image keeps exactly its files and needs no whiteouts. The layers are not compressed,
+//! because the package compresses them better as a whole.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use sha2::{Digest as _, Sha256};
+
+use super::{Built, Selection, built, built_path, selected};
+
+/// Every layer costs a mount, so smaller groups of common files stay in each image's own layer.
+const MIN_SHARED_BYTES: u64 = 8 << 20;
+
+/// A regular file. Equal values are interchangeable.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    path: PathBuf,
+    size: u64,
+    /// Mode, user and group.
+    access: [u32; 3],
+    digest: String,
+}
+
+/// Writes `images/NAME.json` and `layers/` below `out`, from the images that were last built in `cache`.
+pub fn export(cache: &Path, out: &Path) -> anyhow::Result<()> {
+    let mut images = Vec::new();
+    for (name, definition) in selected(&Selection { platform: true, ..Selection::default() })? {
+        images.push((built(cache, &name)?, definition.suite.is_some()));
+    }
+    let work = out.join("work");
+    for dir in [&work, &out.join("images"), &out.join("layers")] {
+        fs::create_dir_all(dir)?;
+    }
+    let systems = images.iter().filter(|(_, has_debian)| *has_debian);
+    let systems: Vec<_> = systems.filter_map(|(image, _)| image.layers.first()).collect();
+    let mut parts = split(&systems, &work, &out.join("layers"), MIN_SHARED_BYTES)?.into_iter();
+    for (Built { name, layers }, has_debian) in images {
+        let mut files = has_debian.then(|| parts.next()).flatten().unwrap_or_default();
+        for layer in layers.iter().skip(usize::from(has_debian)) {
+            let file = layer.file_name().context("a layer has no file name")?;
+            fs::write(out.join("layers").join(file), fs::read(layer)?)?;
+            files.push(file.into());
+        }
+        let layers = files.iter().map(|file| Path::new("../layers").join(file)).collect();
+        fs::write(built_path(out, &name), serde_json::to_vec_pretty(&Built { name, layers })?)?;
+    }
+    Ok(fs::remove_dir_all(work)?)
+}
+
+/// For each squashfs file, the names of the new layers in `out` that replace it, bottom to top.
+fn split(
+    systems: &[&PathBuf],
+    work: &Path,
+    out: &Path,
+    min_shared_bytes: u64,
+) -> anyhow::Result<Vec<Vec<PathBuf>>> {
+    let tree = |index: usize| work.join(index.to_string());
+    let mut owners = BTreeMap::<Entry, Vec<usize>>::new();
+    for (index, system) in systems.iter().enumerate() {
+        let files = unpack(system, &tree(index));
+        let hint = || format!("cannot unpack {}: delete it to rebuild it", system.display());
+        for entry in files.with_context(hint)? {
+            owners.entry(entry).or_default().push(index);
+        }
+    }
+    let mut groups = BTreeMap::<Vec<usize>, Vec<Entry>>::new();
+    for (entry, indices) in owners.into_iter().filter(|(_, indices)| indices.len() > 1) {
+        groups.entry(indices).or_default().push(entry);
+    }
+    groups.retain(|_, files| files.iter().map(|file| file.size).sum::<u64>() >= min_shared_bytes);
+    let mut layers = vec![Vec::new(); systems.len()];
+    for (indices, files) in groups {
+        let shared = work.join("shared");
+        for Entry { path, .. } in &files {
+            fs::create_dir_all(shared.join(path).parent().context("a file has no directory")?)?;
+            fs::hard_link(tree(indices[0]).join(path), shared.join(path))?;
+            indices.iter().try_for_each(|index| fs::remove_file(tree(*index).join(path)))?;
+        }
+        let layer = squash(&shared, out)?;
+        indices.iter().for_each(|index| layers[*index].push(layer.clone()));
+    }
+    // An image's own layer still has all its directories. It is on top, so that their owners and modes apply.
+    for (index, layers) in layers.iter_mut().enumerate() {
+        layers.push(squash(&tree(index), out)?);
+    }
+    Ok(layers)
+}
+
+/// Unpacks a layer into a new directory, and returns its files.
+fn unpack(layer: &Path, tree: &Path) -> anyhow::Result<Vec<Entry>> {
+    run(Command::new("unsquashfs").args(["-no-progress", "-d"]).args([tree, layer]))?;
+    Ok(list_files(tree, Path::new(""))?)
+}
+
+fn list_files(root: &Path, dir: &Path) -> io::Result<Vec<Entry>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(root.join(dir))? {
+        let entry = entry?;
+        let (path, metadata) = (dir.join(entry.file_name()), entry.metadata()?);
+        if metadata.is_dir() {
+            files.extend(list_files(root, &path)?);
+        } else if metadata.is_file() {
+            let access = [metadata.mode(), metadata.uid(), metadata.gid()];
+            files.push(Entry { path, size: metadata.len(), access, digest: hash(&entry.path())? });
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn hash(file: &Path) -> io::Result<String> {
+    let mut hasher = Sha256::new();
+    io::copy(&mut File::open(file)?, &mut hasher)?;
+    Ok(hex::encode(hasher.finalize()))
+}
+
+/// Replaces a directory with a layer in `out` that is named by its content.
+fn squash(tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
+    let part = out.join("part");
+    // The kernel requires the declared compressor even if no block uses it.
+    run(Command::new("mksquashfs")
+        .args([tree, &part])
+        .args(["-comp", "lz4", "-noD", "-noF", "-no-progress", "-noappend"])
+        .args(["-all-time", "0", "-mkfs-time", "0"])
+        .env_remove("SOURCE_DATE_EPOCH"))?;
+    // squashfs-tools 4.5 has written a damaged block without an error, and no reader would notice that here.
+    let files = list_files(tree, Path::new(""))?;
+    fs::remove_dir_all(tree)?;
+    ensure!(unpack(&part, tree)? == files, "mksquashfs wrote a damaged layer: try again");
+    let name = format!("debian-{:.16}.squashfs", hash(&part)?);
+    fs::rename(part, out.join(&name))?;
+    fs::remove_dir_all(tree)?;
+    Ok(name.into())
+}
+
+fn run(command: &mut Command) -> anyhow::Result<()> {
+    let status = command.stdout(Stdio::null()).status();
+    let status = status.with_context(|| format!("cannot start {command:?}"))?;
+    ensure!(status.success(), "{command:?} failed: {status}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identical_files_are_stored_once_and_every_image_keeps_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, out) = (dir.path().join("root"), dir.path());
+        let systems = [
+            [("libc", "everywhere"), ("perl", "in two images"), ("status", "the first")],
+            [("libc", "everywhere"), ("perl", "in two images"), ("status", "tiny")],
+            [("libc", "everywhere"), ("perl", "another version"), ("status", "tiny")],
+        ];
+        let systems = systems.map(|files| {
+            fs::create_dir(&root).unwrap();
+            for (name, text) in files {
+                fs::write(root.join(name), text).unwrap();
+            }
+            out.join(squash(&root, out).unwrap())
+        });
+        let layers = split(&systems.each_ref(), out, out, 5).unwrap();
+        let names = |layer: &PathBuf| {
+            let files = unpack(&out.join(layer), &root).unwrap();
+            fs::remove_dir_all(&root).unwrap();
+            files.iter().map(|file| file.path.to_str().unwrap()).collect::<Vec<_>>().join(" ")
+        };
+        let contents = |image: usize| layers[image].iter().map(names).collect::<Vec<_>>();
+        assert_eq!(contents(0), ["perl", "libc", "status"]);
+        assert_eq!(contents(1), ["perl", "libc", "status"]);
+        assert_eq!(contents(2), ["libc", "perl status"]);
+        assert!(layers[0][..2] == layers[1][..2] && layers[0][1] == layers[2][0]);
+        assert_ne!(layers[0][2], layers[1][2]);
+    }
+}
