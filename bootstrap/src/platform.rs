@@ -24,6 +24,9 @@ pub(crate) const BUILD_KEY: &str = "build-key";
 /// The bytes of a component key or a build key.
 pub(crate) const KEY_LENGTH: usize = 32;
 
+/// The images whose Debian layers are in the package `flynn-build`. Without them, the platform builds no apps.
+pub const BUILD_IMAGES: [&str; 2] = ["dockerfile", "stack-build"];
+
 pub(crate) const CORE: &str = "/bin/flynn-core";
 pub(crate) const COMPONENT: &str = "/bin/flynn-component";
 const POSTGRES_PROVIDER: &str = "http://postgres-api.discoverd/databases";
@@ -397,9 +400,9 @@ fn gitreceive() -> AppSpec {
         env: vec![
             component_key(),
             build_key(),
-            ("SLUGBUILDER_18_IMAGE_ID", made("slugbuilder-image", "ID")),
+            ("SLUGBUILDER_18_IMAGE_ID", Value::OptionalArtifact("slugbuilder-image")),
             ("SLUGRUNNER_18_IMAGE_ID", made("slugrunner-image", "ID")),
-            ("DOCKERBUILDER_IMAGE_ID", made("dockerbuilder-image", "ID")),
+            ("DOCKERBUILDER_IMAGE_ID", Value::OptionalArtifact("dockerbuilder-image")),
             ("BUILD_CA_BUNDLE", Value::Env("BUILD_CA_BUNDLE")),
         ],
         env_prefix: Some("BUILD_ENV_"),

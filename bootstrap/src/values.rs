@@ -17,6 +17,8 @@ pub enum Value {
         step: &'static str,
         field: &'static str,
     },
+    /// The ID of the artifact that an earlier step registered; empty if that step was skipped.
+    OptionalArtifact(&'static str),
     /// The discoverd voters as `ip:port,`, sorted, at most five. The number is odd, because an even number tolerates no
     /// more failures.
     Peers(u16),
@@ -62,6 +64,9 @@ impl Value {
             Self::Made { step, field } => {
                 let made = inputs.record.field(step, field).map(str::to_owned);
                 made.ok_or(ValueError::NotMade { step, field })
+            }
+            Self::OptionalArtifact(step) => {
+                Ok(inputs.record.field(step, "ID").unwrap_or_default().to_owned())
             }
             Self::Peers(port) => {
                 let voters = voters(inputs.host_ips.len());

@@ -19,7 +19,7 @@ use crate::{DATA_DIR, ImportImages, start};
 
 #[derive(Debug, Args)]
 pub struct UpdateArgs {
-    /// First install this .deb package on every host, one at a time.
+    /// First install this package, and flynn-build beside it, on every host.
     #[arg(long, value_name = "PACKAGE", conflicts_with = "check")]
     file: Option<PathBuf>,
     /// Update only this host: no other hosts and no components.
@@ -79,25 +79,30 @@ async fn install(
     import_images: impl ImportImages,
 ) -> anyhow::Result<()> {
     let package = Package::open(file)?;
+    let build = package.find_build_package()?;
+    let packages: Vec<_> = [package].into_iter().chain(build).collect();
     let restart = Restart::detect(&args.data_dir).await?;
     let others = if args.this_host {
         OtherHosts::default()
     } else {
-        OtherHosts::find(&start::client()?, package.required_space.saturating_add(package.size))
-            .await?
+        let sizes = packages.iter().flat_map(|package| [package.required_space, package.size]);
+        OtherHosts::find(&start::client()?, sizes.fold(0, u64::saturating_add)).await?
     };
     // A host that only fetched the installed version's layers must name them, or it may lose the old run image.
-    if Path::new(IMAGES).is_dir() {
+    if !packages[0].is_build && Path::new(IMAGES).is_dir() {
         import_images(&args.data_dir, Path::new(IMAGES)).await?;
     }
-    if others.is_empty() {
-        this_host::install(&package, &restart, &args.data_dir).await?;
-    } else {
+    // Daemons accept flynn-build only after their own update.
+    for package in &packages {
+        if others.is_empty() {
+            this_host::install(package, &restart, &args.data_dir).await?;
+            continue;
+        }
         let options = platform_options(&args.data_dir)?;
         let members = Members::find(&options).await?;
         // The local installation must not be cancelled before its rollback, so the lock is only tested before it.
         members.exclusively(&options, async {}).await?;
-        this_host::install(&package, &restart, &args.data_dir).await?;
+        this_host::install(package, &restart, &args.data_dir).await?;
         members.exclusively(&options, others.install(&package.file)).await??;
     }
     let mut next = Command::new(this_host::PROGRAM);

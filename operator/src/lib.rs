@@ -32,8 +32,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 pub use ::bootstrap::{
-    Members, NETWORK_VARIABLE, Options as BootstrapOptions, UpdateMode, has_platform, is_layer0,
-    join_layer0,
+    BUILD_IMAGES, Members, NETWORK_VARIABLE, Options as BootstrapOptions, UpdateMode, has_platform,
+    is_layer0, join_layer0,
 };
 
 pub use self::access::{DirectAccess, KEY_IS_RETIRED};

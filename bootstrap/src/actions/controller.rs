@@ -27,7 +27,7 @@ use crate::steps::{AppSpec, RouteSpec};
 
 pub(crate) use self::engines::name_conflict;
 pub(crate) use self::in_place::{recover, recover_local};
-pub(crate) use self::running::{read_platform, require_images};
+pub(crate) use self::running::{missing_build_image, read_platform, require_images};
 pub(crate) use self::update::{Change, refresh};
 
 const CONTROLLER: &str = "http://controller.discoverd";
@@ -136,6 +136,9 @@ pub(super) async fn create_artifact(
     name: &str,
     context: &mut Context<'_>,
 ) -> Result<(), ActionError> {
+    if let Some(reason) = missing_build_image(name, context.hosts).await? {
+        return Err(ActionError::Skipped(reason));
+    }
     let client = client(context).await?;
     let mut artifact = image(name, context.hosts).await?;
     artifact.meta.insert(META_SYSTEM_IMAGE.to_owned(), "true".to_owned());

@@ -34,7 +34,7 @@ pub struct Updated {
     pub changed: Vec<String>,
     /// Components left on their old release, with the reason.
     pub kept: Vec<(String, String)>,
-    /// Why a database engine or the dashboard was not added.
+    /// Why a database engine, a build image or the dashboard was not added.
     pub skipped: Vec<String>,
     /// Addresses of hosts that did not respond.
     pub offline: Vec<String>,
@@ -194,6 +194,13 @@ async fn update_components(
                 skipped_apps.push(step.id);
                 continue;
             }
+        }
+        if let Action::CreateArtifact { image } = &step.action
+            && let Some(reason) =
+                actions::missing_build_image(image, hosts).await.map_err(failed)?
+        {
+            updated.skipped.push(reason);
+            continue;
         }
         if !record.is_done(step.id) {
             if mode == UpdateMode::Apply {

@@ -28,7 +28,7 @@ pub(crate) struct Args {
     /// Cluster domain. It and its subdomains must resolve to the hosts
     #[arg(long, value_name = "domain")]
     domain: String,
-    /// The Debian package to upload; required unless every host has it installed
+    /// The Debian package to upload, with the flynn-build package beside it; required unless every host has it installed
     #[arg(long, value_name = "file")]
     package: Option<PathBuf>,
     /// Comma-separated addresses at which the hosts reach each other, in the order of the hosts; defaults to those of
@@ -66,23 +66,33 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 async fn install(args: &Args, context: &mut Context<'_>) -> Result<()> {
     let destinations = destinations(args, context)?;
     client::choose_name(args, false, context)?;
-    let package = match &args.package {
-        Some(path) => Some(Package::open(context.environment.directory.join(path)).await?),
-        None => None,
-    };
-    let hosts = checks::check(&destinations, args, package.as_ref(), context).await?;
+    let (mut package, mut build) = (None, None);
+    if let Some(path) = &args.package {
+        let opened = Package::open(context.environment.directory.join(path)).await?;
+        build = opened.find_build_package().await?;
+        package = Some(opened);
+    }
+    let build_size = build.as_ref().map_or(0, |build| build.size);
+    let hosts = checks::check(&destinations, args, package.as_ref(), build_size, context).await?;
     let (first, others) = (&hosts[0], &hosts[1..]);
     let name = client::choose_name(args, !first.facts.has("has-bootstrap"), context)?;
     for Host { ssh, facts, address } in &hosts {
         context.stderr(format!("  {}: {} at {address}", ssh.destination, facts.get("hostname")))?;
+    }
+    if package.is_some() && build.is_none() {
+        context.stderr(
+            "warning: flynn-build_VERSION_amd64.deb is not in the directory of --package: \
+             without it, the cluster cannot build apps",
+        )?;
     }
     if args.check {
         return context.stderr(
             "The hosts passed the checks. The package and the job network were not checked.",
         );
     }
-    if let Some(package) = &package {
-        for host in hosts.iter().filter(|host| host.facts.get("checksum") != package.checksum) {
+    for host in &hosts {
+        let missing = package.iter().filter(|it| host.facts.get("checksum") != it.checksum);
+        for package in missing.chain(&build) {
             package.install(host.ssh, context).await?;
         }
     }

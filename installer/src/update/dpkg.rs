@@ -10,6 +10,8 @@ use anyhow::{Context as _, bail, ensure};
 use kit_units::Bytes;
 
 const NAME: &str = "flynn";
+/// The package with the Debian layers of the build images.
+const BUILD_NAME: &str = "flynn-build";
 /// A format string that recreates the installed package's control file.
 const CONTROL: &str = "Package: ${Package}\nVersion: ${Version}\nArchitecture: ${Architecture}\n\
      Maintainer: ${Maintainer}\nDepends: ${Depends}\nInstalled-Size: ${Installed-Size}\n\
@@ -20,6 +22,8 @@ const CONTROL: &str = "Package: ${Package}\nVersion: ${Version}\nArchitecture: $
 pub(super) struct Package {
     pub(super) file: PathBuf,
     pub(super) version: String,
+    /// Whether it is `flynn-build`, which has no programs.
+    pub(super) is_build: bool,
     /// The size of the file in bytes.
     pub(super) size: u64,
     /// Free bytes needed for its files, and for the old package in case of a rollback.
@@ -35,16 +39,38 @@ impl Package {
         show.args(["--show", "--showformat=${Package} ${Version} ${Installed-Size}"]);
         let fields = output(show.arg(&file));
         let fields = fields.with_context(|| format!("{name} is not a Debian package (.deb)"))?;
-        let [NAME, version, kilobytes] = fields.split(' ').collect::<Vec<_>>()[..] else {
+        let [package @ (NAME | BUILD_NAME), version, kilobytes] =
+            fields.split(' ').collect::<Vec<_>>()[..]
+        else {
             bail!("{name} is not a {NAME} package")
         };
         let unpacked = kilobytes.parse::<u64>().unwrap_or(0).saturating_mul(1024).max(size);
         Ok(Self {
             file,
             version: version.to_owned(),
+            is_build: package == BUILD_NAME,
             size,
             required_space: unpacked.saturating_mul(2),
         })
+    }
+
+    /// The file of `flynn-build` in the same directory, whose name differs only in the package's name.
+    pub(super) fn find_build_package(&self) -> anyhow::Result<Option<Self>> {
+        let rest = self.file.file_name().and_then(|name| name.to_str()?.strip_prefix(NAME));
+        let file = rest.map(|rest| self.file.with_file_name(format!("{BUILD_NAME}{rest}")));
+        let Some(file) = file.filter(|file| file.exists()) else { return Ok(None) };
+        let (build, version) = (Self::open(&file)?, &self.version);
+        ensure!(
+            build.is_build && build.version == *version,
+            "{} is not version {version} of {BUILD_NAME}",
+            file.display()
+        );
+        Ok(Some(build))
+    }
+
+    /// Whether this version of the package is installed.
+    pub(super) fn is_installed(&self) -> bool {
+        version_of(if self.is_build { BUILD_NAME } else { NAME }).as_ref() == Some(&self.version)
     }
 
     pub(super) fn check_free_space(&self, data_dir: &Path) -> anyhow::Result<()> {
@@ -69,7 +95,12 @@ impl Package {
 
 /// The installed version, unless it is only partially installed.
 pub(super) fn installed_version() -> Option<String> {
-    let fields = query(&["--show", "--showformat=${db:Status-Status} ${Version}"]).ok()?;
+    version_of(NAME)
+}
+
+fn version_of(package: &str) -> Option<String> {
+    let args = ["--show", "--showformat=${db:Status-Status} ${Version}", package];
+    let fields = output(Command::new("dpkg-query").args(args)).ok()?;
     fields.strip_prefix("installed ").map(str::to_owned)
 }
 

@@ -27,7 +27,10 @@ pub(super) async fn install(
         std::fs::remove_dir_all(&previous)
             .context("cannot remove the files of an interrupted update")?;
     }
-    if dpkg::installed_version().as_ref() == Some(&package.version) {
+    if package.is_build {
+        return install_build_package(package, data_dir);
+    }
+    if package.is_installed() {
         stdout(&format!("this host already has version {}\n", package.version));
         return restart.ensure_running(Path::new(PROGRAM)).await;
     }
@@ -45,6 +48,21 @@ pub(super) async fn install(
             "jobs keep running; install a working package with apt, then run `flynn-host start`",
         )),
     }
+}
+
+/// Needs no rollback: jobs use the imported copies of its files.
+fn install_build_package(package: &Package, data_dir: &Path) -> anyhow::Result<()> {
+    let version = &package.version;
+    ensure!(
+        dpkg::installed_version().as_ref() == Some(version),
+        "flynn-build {version} needs the same version of the package flynn: update with that file"
+    );
+    if package.is_installed() {
+        return Ok(());
+    }
+    package.check_free_space(data_dir)?;
+    stdout(&format!("installing flynn-build {version} on this host\n"));
+    package.install()
 }
 
 /// One update at a time: a second one would save the files of a half installed package.

@@ -26,6 +26,8 @@ const CA_BUNDLE: &str = "BUILD_CA_BUNDLE";
 const BUILD_TIMEOUT: &str = "BUILD_TIMEOUT";
 /// The image that Dockerfiles are built in.
 const DOCKERBUILDER: &str = "DOCKERBUILDER_IMAGE_ID";
+const NO_BUILD_PACKAGE: &str = "this cluster cannot build apps without the package flynn-build. To install it, run \
+     on a host: flynn-host update --file flynn-build_VERSION_amd64.deb";
 /// How long calls of the controller are repeated while it says that this may help.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
@@ -133,13 +135,16 @@ impl Settings {
         Ok(builder.resolver(Arc::new(DiscoverdResolver::new(discoverd))))
     }
 
-    /// The image that Dockerfiles are built in; platforms that older versions installed have none.
+    /// The image that Dockerfiles are built in.
     pub(crate) fn dockerfile_image(&self) -> Result<ArtifactId, String> {
         self.image(DOCKERBUILDER)
     }
 
     pub(crate) fn image(&self, variable: &str) -> Result<ArtifactId, String> {
-        let id = self.get(variable).ok_or_else(|| format!("{variable} is not set"))?;
+        let id = self.get(variable).ok_or_else(|| match variable {
+            DOCKERBUILDER | "SLUGBUILDER_18_IMAGE_ID" => NO_BUILD_PACKAGE.to_owned(),
+            _ => format!("{variable} is not set"),
+        })?;
         id.parse().map_err(|_| format!("invalid {variable} {id:?}: expected an artifact ID"))
     }
 

@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use host_image::{Image, Images, Layer, LayerStore, import};
 use serde::{Deserialize, Serialize};
 
-use operator::stdout;
+use operator::{BUILD_IMAGES, stdout};
 
 /// Layers imported concurrently, so that one is read while another is hashed.
 const CONCURRENT_IMPORTS: usize = 2;
@@ -48,14 +48,22 @@ pub(super) async fn import_all(
     images: &Images,
     url: &str,
 ) -> anyhow::Result<()> {
-    let mut known = read_record(record);
-    for built in list(dir)? {
+    let (mut known, mut copied) = (read_record(record), BTreeMap::new());
+    for mut built in list(dir)? {
+        let mut below = Vec::new();
+        let is_incomplete = !built.layers.iter().all(|path| path.exists());
+        if is_incomplete && BUILD_IMAGES.contains(&built.name.as_str()) {
+            let Some(debian) = previous_debian_layers(images, &built.name)? else { continue };
+            below = debian;
+            built.layers.drain(..built.layers.len() - 1);
+        }
         let files = built.layers.iter().map(|path| SourceFile::stat(path));
         let files = files.collect::<anyhow::Result<Vec<_>>>()?;
         if is_imported(known.get(&built.name), &files, store, images, &built.name)? {
             continue;
         }
-        let image = Image::of_layers(&built.name, &layers(store, built.layers).await?, url);
+        let all = [below, layers(store, built.layers, &mut copied).await?].concat();
+        let image = Image::of_layers(&built.name, &all, url);
         let manifest = image.manifest_id().unwrap_or_default();
         stdout(&format!("imported {} {manifest}\n", built.name));
         keep_replaced(images, &image)?;
@@ -64,6 +72,23 @@ pub(super) async fn import_all(
         write_record(record, &known)?;
     }
     Ok(())
+}
+
+/// The layers of a build image below its top layer, which has the builder. Without this version of `flynn-build`, the
+/// new builder runs on them, so that an update never disables builds.
+fn previous_debian_layers(images: &Images, name: &str) -> anyhow::Result<Option<Vec<Layer>>> {
+    const CAUSE: &str = "this version of flynn-build is not installed";
+    let Some(previous) = images.get(name)? else {
+        stdout(&format!("skipped {name}: {CAUSE}\n"));
+        return Ok(None);
+    };
+    stdout(&format!(
+        "warning: {name} keeps its previous compilers and tools, because {CAUSE}: run \
+         `flynn-host update --file flynn-build_VERSION_amd64.deb`\n"
+    ));
+    let mut layers = previous.layers()?;
+    layers.pop();
+    Ok(Some(layers))
 }
 
 /// Keeps the replaced image under another name, which protects its layers from garbage collection; only hosts store
@@ -93,15 +118,22 @@ fn is_imported(
         && image.layers()?.iter().all(exists))
 }
 
-async fn layers(store: &LayerStore, paths: Vec<PathBuf>) -> anyhow::Result<Vec<Layer>> {
-    let imports = paths.into_iter().map(|path| {
-        let store = store.clone();
+/// Images share layers: files that are in `copied` are not read again.
+async fn layers(
+    store: &LayerStore,
+    paths: Vec<PathBuf>,
+    copied: &mut BTreeMap<PathBuf, Layer>,
+) -> anyhow::Result<Vec<Layer>> {
+    let imports = paths.clone().into_iter().map(|path| {
+        let (store, known) = (store.clone(), copied.get(&path).cloned());
         async move {
-            let imported = tokio::task::spawn_blocking(move || import::file(&store, &path));
-            Ok::<_, anyhow::Error>(imported.await??)
+            let import = move || known.map_or_else(|| import::file(&store, &path), Ok);
+            Ok::<_, anyhow::Error>(tokio::task::spawn_blocking(import).await??)
         }
     });
-    stream::iter(imports).buffered(CONCURRENT_IMPORTS).try_collect().await
+    let layers: Vec<_> = stream::iter(imports).buffered(CONCURRENT_IMPORTS).try_collect().await?;
+    copied.extend(paths.into_iter().zip(layers.iter().cloned()));
+    Ok(layers)
 }
 
 fn list(dir: &Path) -> anyhow::Result<Vec<Built>> {
@@ -181,6 +213,33 @@ mod tests {
         import().await.unwrap();
         assert_eq!(fs::read(file()).unwrap(), b"another");
         assert!(images.by_manifest(&old).unwrap().is_some(), "releases need the replaced image");
+    }
+
+    #[tokio::test]
+    async fn without_its_package_a_build_image_keeps_its_debian_layers() {
+        let dir = tempfile::tempdir().unwrap();
+        let built = dir.path().join("built");
+        fs::create_dir(&built).unwrap();
+        let store = LayerStore::open(dir.path().join("layers"), Form::Squashfs).unwrap();
+        let images = Images::open(dir.path().join("images.json"));
+        let record = dir.path().join("imported.json");
+        // The layers of the description, those that are installed, and those of the imported image.
+        for (layers, installed, expected) in [
+            (["tools1", "builder1"], "builder1", ""),
+            (["tools1", "builder1"], "tools1", "tools1 builder1"),
+            (["tools2", "builder2"], "builder2", "tools1 builder2"),
+            (["tools2", "builder2"], "unused", "tools1 builder2"),
+            (["tools2", "builder2"], "tools2", "tools2 builder2"),
+        ] {
+            let text = serde_json::json!({"name": "stack-build", "layers": layers}).to_string();
+            fs::write(built.join("a.json"), text).unwrap();
+            fs::write(built.join(installed), installed).unwrap();
+            import_all(&built, &record, &store, &images, "http://host").await.unwrap();
+            let layers = images.get("stack-build").unwrap().map(|image| image.layers().unwrap());
+            let read = |layer: &Layer| fs::read_to_string(store.file(&layer.key().unwrap()));
+            let texts: Vec<_> = layers.iter().flatten().map(|it| read(it).unwrap()).collect();
+            assert_eq!(texts.join(" "), expected);
+        }
     }
 
     #[test]

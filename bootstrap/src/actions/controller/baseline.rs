@@ -45,7 +45,7 @@ impl Baseline {
 /// Whether the version determines a value. The others (secrets, domain, ports, hosts) are set once.
 pub(in crate::actions) fn depends_on_version(value: &Value) -> bool {
     match value {
-        Value::Text(_) => true,
+        Value::Text(_) | Value::OptionalArtifact(_) => true,
         Value::Made { field, .. } => *field == "ID",
         Value::Joined(parts) => parts.iter().all(depends_on_version),
         Value::Env(_)

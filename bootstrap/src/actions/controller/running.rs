@@ -10,17 +10,19 @@ use super::super::{ActionError, Context, call};
 use super::baseline::Baseline;
 use super::{client, engines, is_routed, keys};
 use crate::cluster::Host;
-use crate::platform::CLUSTER_KEY;
+use crate::platform::{BUILD_IMAGES, CLUSTER_KEY};
 use crate::record::Record;
 use crate::steps::{Action, AppSpec, Step};
 use crate::values::Value;
 
-/// Fails unless the local host, which is the first, has every system image.
+/// Fails unless the local host, which is the first, has every system image except those for builds.
 pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(), ActionError> {
     for step in steps {
         let name = if let Action::RunApp(spec) | Action::DeployApp(spec) = &step.action {
             spec.image
-        } else if let Action::CreateArtifact { image } = &step.action {
+        } else if let Action::CreateArtifact { image } = &step.action
+            && !BUILD_IMAGES.contains(image)
+        {
             image
         } else {
             continue;
@@ -31,6 +33,20 @@ pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Why a step is skipped, if it registers a build image that no host has.
+pub(crate) async fn missing_build_image(
+    name: &str,
+    hosts: &[Host],
+) -> Result<Option<String>, ActionError> {
+    match image(name, hosts).await {
+        Err(ActionError::NoImage(_)) if BUILD_IMAGES.contains(&name) => Ok(Some(format!(
+            "no host has the image {name}, which builds need: install it with \
+             `flynn-host update --file flynn-build_VERSION_amd64.deb`"
+        ))),
+        found => found.map(|_| None),
+    }
 }
 
 /// Updates the record to match the platform. Returns the platform's settings as bootstrap variables.
@@ -71,6 +87,7 @@ pub(crate) async fn read_platform(
                 }
                 Value::Domain => drop(settings.insert("CLUSTER_DOMAIN".to_owned(), text)),
                 Value::Made { step, field } => drop(results.entry((*step, *field)).or_insert(text)),
+                Value::OptionalArtifact(step) => drop(results.insert((*step, "ID"), text)),
                 _ => {}
             }
         }

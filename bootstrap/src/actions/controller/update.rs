@@ -88,7 +88,9 @@ async fn refresh_image(
     mut context: Context<'_>,
     mode: UpdateMode,
 ) -> Result<Change, ActionError> {
-    let hosts = this_host(&context).await?;
+    let mut hosts = Vec::from(this_host(&context).await?);
+    // Only other hosts may have the build images.
+    hosts.extend_from_slice(context.hosts);
     let wanted = image(name, &hosts).await?;
     let known = context.record.field(context.step, "ID").map(str::to_owned);
     let client = client(&context).await?;

@@ -35,12 +35,13 @@ pub(super) async fn check<'a>(
     all: &'a [Ssh],
     args: &Args,
     package: Option<&Package>,
+    build_size: u64,
     context: &mut Context<'_>,
 ) -> Result<Vec<Host<'a>>> {
     let port = |port: Option<u16>| port.map(|port| port.to_string()).unwrap_or_default();
     let (http, https) = (port(args.http_port), port(args.https_port));
     let checksum = package.map_or("", |package| &package.checksum);
-    let megabytes = package.map_or(0, |package| package.size >> 20).to_string();
+    let megabytes = package.map_or(0, |package| (package.size + build_size) >> 20).to_string();
     let inspect = ["inspect", &args.domain, &http, &https, checksum, &megabytes];
     let (mut hosts, mut problems) = (Vec::<Host<'a>>::new(), Problems::default());
     // One at a time, because `ssh` may prompt for each.

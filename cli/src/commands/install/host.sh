@@ -8,8 +8,10 @@ export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin DEBIAN_FRONTEND=noninteractive
 data_dir=/var/lib/flynn
 program=/usr/bin/flynn-host
 purge="flynn-host teardown; rm -r $data_dir /etc/flynn"
-# Holds the upload, and then the file "installed" with its checksum and version.
+# Holds the upload, and then a file with its checksum and version: "installed" or "installed-build".
 uploads=/var/lib/flynn-install
+# The steps prepare and unpack take another name as their second argument.
+export package=flynn
 
 fact() { printf 'flynn:%s=%s\n' "$1" "${2//$'\n'/ }"; }
 
@@ -19,10 +21,10 @@ facts() {
   while IFS= read -r line; do fact "$1" "$line"; done
 }
 
-installed_version() { dpkg-query --show --showformat='${db:Status-Status} ${Version}' flynn 2>/dev/null | sed -n 's/^installed //p'; }
+installed_version() { dpkg-query --show --showformat='${db:Status-Status} ${Version}' "$package" 2>/dev/null | sed -n 's/^installed //p'; }
 
 # The checksum of the uploaded package, if that is still the installed one.
-installed_checksum() { awk -v version="$(installed_version)" '$2 "" == version {print $1}' "$uploads/installed" 2>/dev/null; }
+installed_checksum() { awk -v version="$(installed_version)" '$2 "" == version {print $1}' "$uploads/installed${package#flynn}" 2>/dev/null; }
 
 source_address() { ip -4 -o route get "$1" 2>/dev/null | sed -n 's/.* src \([0-9.]*\).*/\1/p'; }
 
@@ -36,7 +38,7 @@ check_system() {
 check_space() {
   local directory device needed free
   local -A sums=()
-  for needed in "$uploads:$package_mb" "/usr:$package_mb" "$data_dir:$([ -d "$data_dir/layers" ] && echo 0 || echo 3000)"; do
+  for needed in "$uploads:$package_mb" "/usr:$((package_mb * 5))" "$data_dir:$([ -d "$data_dir/layers" ] && echo 0 || echo 3000)"; do
     directory=$(existing "${needed%:*}")
     read -r device free < <(df -Pm "$directory" | awk 'NR == 2 {print $1, $4}')
     sums[$device]=$((${sums[$device]:-0} + ${needed#*:}))
@@ -93,6 +95,7 @@ exclusively() {
 
 # Reports where the upload of the package with this checksum continues. Other uploads are deleted.
 step_prepare() {
+  package=${2:-flynn}
   exclusively true || exit
   [ "$(installed_checksum)" != "$1" ] || return 0
   mkdir -p "$uploads" && find "$uploads" -name '*.deb' ! -name "$1.deb" -delete && touch "$uploads/$1.deb" || exit
@@ -102,12 +105,13 @@ step_prepare() {
 
 step_unpack() {
   local file=$uploads/$1.deb
+  package=${2:-flynn}
   if ! sha256sum --check --status <<<"$1  $file"; then
     rm -f "$file"
     fail 'the uploaded package is damaged, and was deleted'
   fi
-  [ "$(dpkg-deb --field "$file" Package Architecture | xargs)" = 'Package: flynn Architecture: amd64' ] ||
-    fail 'the file is not the package flynn for amd64'
+  [ "$(dpkg-deb --field "$file" Package Architecture | xargs)" = "Package: $package Architecture: amd64" ] ||
+    fail "the file is not the package $package for amd64"
   export -f install_package installed_version
   # shellcheck disable=SC2016 # the inner shell expands it
   exclusively bash -c 'install_package "$@"' - "$uploads" "$1"
@@ -121,7 +125,7 @@ install_package() {
     tail -n 20 "$1/apt.log"
     return 1
   fi
-  echo "$2 $(installed_version)" >"$1/installed"
+  echo "$2 $(installed_version)" >"$1/installed${package#flynn}"
   rm "$1/$2.deb"
 }
 

@@ -15,10 +15,13 @@ use crate::progress::Progress;
 
 /// How every Debian package begins.
 const MAGIC: &[u8] = b"!<arch>\ndebian-binary";
+const BUILD_NAME: &str = "flynn-build";
 
 #[derive(Debug)]
 pub(super) struct Package {
     path: PathBuf,
+    /// Whether it is `flynn-build`.
+    is_build: bool,
     pub(super) size: u64,
     /// SHA-256, in hexadecimal.
     pub(super) checksum: String,
@@ -28,6 +31,14 @@ impl Package {
     pub(super) async fn open(path: PathBuf) -> Result<Self> {
         let opened = tokio::task::spawn_blocking(move || Self::read(path)).await;
         opened.map_err(Error::about("could not read the package"))?
+    }
+
+    /// The file of `flynn-build` in the same directory, whose name differs only in the package's name.
+    pub(super) async fn find_build_package(&self) -> Result<Option<Self>> {
+        let rest = self.path.file_name().and_then(|name| name.to_str()?.strip_prefix("flynn"));
+        let path = rest.map(|rest| self.path.with_file_name(format!("{BUILD_NAME}{rest}")));
+        let Some(path) = path.filter(|path| path.exists()) else { return Ok(None) };
+        Ok(Some(Self { is_build: true, ..Self::open(path).await? }))
     }
 
     fn read(path: PathBuf) -> Result<Self> {
@@ -41,23 +52,27 @@ impl Package {
         }
         let mut hasher = Sha256::new();
         let size = io::copy(&mut MAGIC.chain(file), &mut hasher).map_err(unreadable())?;
-        Ok(Self { path, size, checksum: hex::encode(hasher.finalize()) })
+        Ok(Self { path, is_build: false, size, checksum: hex::encode(hasher.finalize()) })
     }
 
     pub(super) async fn install(&self, host: &Ssh, context: &mut Context<'_>) -> Result<()> {
-        let upload = step(host, &["prepare", &self.checksum], context).await?;
+        let (name, words): (_, &[&str]) = if self.is_build {
+            (BUILD_NAME, &[&self.checksum, BUILD_NAME])
+        } else {
+            ("the package", &[&self.checksum])
+        };
+        let upload = step(host, &[&["prepare"], words].concat(), context).await?;
         if !upload.has("file") {
-            return context
-                .stderr(format!("The package is already installed on {}", host.destination));
+            return context.stderr(format!("{} already has {name}", host.destination));
         }
         let offset = upload.get("size").parse().unwrap_or(0).min(self.size);
         if offset < self.size {
             let verb = if offset == 0 { "Uploading" } else { "Continuing to upload" };
-            context.stderr(format!("{verb} the package to {}", host.destination))?;
+            context.stderr(format!("{verb} {name} to {}", host.destination))?;
             self.upload(host, upload.get("file"), offset, context).await?;
         }
-        context.stderr(format!("Installing the package on {}", host.destination))?;
-        step(host, &["unpack", &self.checksum], context).await.map(drop)
+        context.stderr(format!("Installing {name} on {}", host.destination))?;
+        step(host, &[&["unpack"], words].concat(), context).await.map(drop)
     }
 
     async fn upload(

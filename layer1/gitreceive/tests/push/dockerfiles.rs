@@ -87,6 +87,18 @@ async fn heroku_yml_is_followed_until_it_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_missing_build_image_names_its_package() {
+    let world = World::start_with(&[], |_| {}).await;
+    let work = world.repository("work").await;
+    work.write("Dockerfile", "FROM scratch\n");
+    work.write("app.json", r#"{"stack": "container"}"#);
+    work.commit("two").await;
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(!accepted && said.contains("without the package flynn-build"), "{said}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_procfile_with_only_a_worker_starts_no_web_job() {
     let world = World::start_with(&[("DOCKERBUILDER_IMAGE_ID", DOCKERBUILDER)], |_| {}).await;
     let work = world.repository("work").await;

@@ -58,6 +58,7 @@ fn a_cluster_is_installed_over_ssh() {
         ensure!(output.contains("steps were already complete"), "{output}");
         ensure!(output.contains(&format!("https://dashboard.{DOMAIN}/setup#")), "{output}");
         ensure!(!output.contains("the package"), "it was uploaded twice: {output}");
+        ensure!(output.contains("c already has flynn-build"), "{output}");
 
         let hosts = || laptop.run("flynn cluster hosts");
         let ready =
@@ -216,8 +217,8 @@ impl Laptop<'_> {
 }
 
 fn build_package(dir: &Path) -> anyhow::Result<PathBuf> {
-    let (root, file) = (dir.join("package"), dir.join("flynn.deb"));
-    for path in ["DEBIAN", "usr/bin", "usr/lib/flynn", "usr/share/flynn/images"] {
+    let root = dir.join("package");
+    for path in ["usr/bin", "usr/lib/flynn", "usr/share/flynn/images"] {
         fs::create_dir_all(root.join(path))?;
     }
     for (program, path) in [("flynn-host", "usr/bin"), ("flynn-init", "usr/lib/flynn")] {
@@ -227,14 +228,15 @@ fn build_package(dir: &Path) -> anyhow::Result<PathBuf> {
     }
     let cache = std::env::var("FLYNN_CACHE").unwrap_or_else(|_| "/var/cache/flynn".to_owned());
     fs::copy(format!("{cache}/images/core.json"), root.join("usr/share/flynn/images/core.json"))?;
-    let fields =
-        "Package: flynn\nVersion: 1\nArchitecture: amd64\nMaintainer: nobody\nDescription: test\n";
-    fs::write(root.join("DEBIAN/control"), fields)?;
-    let mut build = Command::new("dpkg-deb");
-    ensure!(
-        build.args(["-Znone", "--nocheck", "--build"]).arg(&root).arg(&file).status()?.success()
-    );
-    Ok(file)
+    let fields = "Version: 1\nArchitecture: amd64\nMaintainer: nobody\nDescription: test\n";
+    for (name, root) in [("flynn", root), ("flynn-build", dir.join("empty-package"))] {
+        fs::create_dir_all(root.join("DEBIAN"))?;
+        fs::write(root.join("DEBIAN/control"), format!("Package: {name}\n{fields}"))?;
+        let mut build = Command::new("dpkg-deb");
+        build.args(["-Znone", "--nocheck", "--build"]).arg(root);
+        ensure!(build.arg(dir.join(format!("{name}.deb"))).status()?.success());
+    }
+    Ok(dir.join("flynn.deb"))
 }
 
 /// Gives the host private system directories, with the packages that are unpacked in `root`.

@@ -48,6 +48,9 @@ fn package_updates_are_rolling_and_roll_back() {
         ensure!(versions(nodes)? == ["3", "1", "1"]);
 
         nodes[1].host.run(&["rm", OBSTACLE])?;
+        let build = build_package(dir.path(), "3")?;
+        let output = failure(&nodes[1], &build)?;
+        ensure!(output.contains("needs the same version of the package flynn"), "{output}");
         run(&mut update(&nodes[0], &third))?;
         ensure!(versions(nodes)? == ["3", "3", "3"]);
         ensure!(jobs_of(nodes)? == jobs, "jobs were restarted");
@@ -55,6 +58,7 @@ fn package_updates_are_rolling_and_roll_back() {
             for left in ["update.deb", "previous-package"] {
                 ensure!(!node.data_dir().join(left).exists(), "{left} on {}", node.host.id);
             }
+            node.host.run(&["dpkg-query", "--status", "flynn-build"])?;
             // Schedulers count a host as lost that does not answer for 30 s.
             let log = fs::read_to_string(node.data_dir().join("flynn-host.log"))?;
             ensure!(!log.contains("did not stop in time"), "a daemon ended slowly:\n{log}");
@@ -106,9 +110,18 @@ fn package(dir: &Path, version: &str, program: &Path) -> anyhow::Result<PathBuf>
     for path in [script, root.join("DEBIAN")] {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
     }
-    let file = dir.join(format!("{version}.deb"));
+    let file = dir.join(format!("flynn_{version}.deb"));
     run(Command::new("dpkg-deb").args(["-Znone", "--build"]).arg(&root).arg(&file))?;
     fs::remove_dir_all(root)?;
+    Ok(file)
+}
+
+fn build_package(dir: &Path, version: &str) -> anyhow::Result<PathBuf> {
+    let (root, file) = (dir.join("build"), dir.join(format!("flynn-build_{version}.deb")));
+    fs::create_dir_all(root.join("DEBIAN"))?;
+    let fields = "Package: flynn-build\nArchitecture: amd64\nMaintainer: nobody\nDescription: test";
+    fs::write(root.join("DEBIAN/control"), format!("{fields}\nVersion: {version}\n"))?;
+    run(Command::new("dpkg-deb").args(["--nocheck", "--build"]).arg(&root).arg(&file))?;
     Ok(file)
 }
 

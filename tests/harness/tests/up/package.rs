@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Programs that only print their help, and a tool that writes one image.
+/// Programs that only print their help, and a tool that exports two images.
 const PROGRAMS: [(&str, &str); 5] = [
     ("flynn", "printf 'Commands:\\n    apps  list all apps\\n\\n'"),
     ("flynn-host", "printf 'Commands:\\n  install  Make this machine a server\\n\\n'"),
@@ -13,12 +13,11 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("sdutil", "printf 'Commands:\\n  exec  Run a server\\n\\n'"),
     (
         "flynn-dev",
-        r#"mkdir -p "$FLYNN_CACHE/images" "$FLYNN_CACHE/layers"
-        echo content >"$FLYNN_CACHE/layers/bin-1.squashfs"
-        for file in images/*.toml; do
-          name=$(basename "$file" .toml)
-          printf '{"name": "%s", "layers": ["%s/layers/bin-1.squashfs"]}\n' "$name" "$FLYNN_CACHE" >"$FLYNN_CACHE/images/$name.json"
-        done"#,
+        r#"[ "$1" = export-images ] || exit 0
+        mkdir -p "$4/images" "$4/layers" && cd "$4"
+        for layer in debian-1 debian-2 bin-1; do echo content >"layers/$layer"; done
+        echo '["../layers/debian-1", "../layers/bin-1"]' >images/postgres.json
+        echo '["../layers/debian-1", "../layers/debian-2", "../layers/bin-1"]' >images/stack-build.json"#,
     ),
 ];
 
@@ -47,15 +46,18 @@ fn packages_are_complete_and_reproducible() {
     let sums = pack(dir.path(), "one");
     // Made at another time, and read from a directory that was made anew.
     fs::remove_dir_all(dir.path().join("bin")).unwrap();
-    fs::remove_dir_all(dir.path().join("cache")).unwrap();
     assert_eq!(pack(dir.path(), "two"), sums);
-    assert_eq!(sums.lines().count(), 3, "{sums}");
+    assert_eq!(sums.lines().count(), 4, "{sums}");
 
-    let package = sums.split_whitespace().find(|word| word.ends_with(".deb")).unwrap();
     let root = dir.path().join("root");
-    let mut unpack = Command::new("dpkg-deb");
-    unpack.arg("--extract").arg(dir.path().join("one").join(package)).arg(&root);
-    assert!(unpack.status().unwrap().success());
+    let extract = |prefix: &str| {
+        let mut words = sums.split_whitespace();
+        let package = words.find(|word| word.starts_with(prefix) && word.ends_with(".deb"));
+        let mut unpack = Command::new("dpkg-deb");
+        unpack.arg("--extract").arg(dir.path().join("one").join(package.unwrap())).arg(&root);
+        assert!(unpack.status().unwrap().success());
+    };
+    extract("flynn_");
     for file in [
         "usr/bin/flynn",
         "usr/bin/flynn-host",
@@ -72,8 +74,10 @@ fn packages_are_complete_and_reproducible() {
         assert!(root.join(file).exists(), "{file} is missing");
     }
     let images = root.join("usr/share/flynn/images");
-    let image = fs::read_to_string(images.join("core.json")).unwrap();
-    assert!(image.contains(r#"["../layers/bin-1.squashfs"]"#), "{image}");
-    assert!(images.join("../layers/bin-1.squashfs").exists());
-    assert!(!images.join("test-apps.json").exists(), "an image of tests");
+    let image = fs::read(images.join("stack-build.json")).unwrap();
+    let layers: [String; 3] = serde_json::from_slice(&image).unwrap();
+    let present = || layers.each_ref().map(|layer| images.join(layer).exists());
+    assert_eq!(present(), [true, false, true]);
+    extract("flynn-build_");
+    assert_eq!(present(), [true; 3]);
 }
