@@ -38,18 +38,13 @@ impl Apps {
         self.controller.create_app(&app).await?.id.context("the app has no ID")
     }
 
-    /// Creates a release with a web server that has an HTTP health check. With `host_port` it uses the host's network.
-    pub(crate) async fn release(
-        &self,
-        (app, name): (&AppId, &str),
-        host_port: Option<u16>,
-    ) -> anyhow::Result<ReleaseId> {
+    /// Creates a release with a web server that has an HTTP health check.
+    pub(crate) async fn release(&self, app: &AppId, name: &str) -> anyhow::Result<ReleaseId> {
         let check = json!({"type": "http", "path": "/"});
         let service = json!({"name": format!("{name}-web"), "create": true, "check": check});
         let web = json!({
             "args": ["/bin/test-apps", "ping"],
-            "host_network": host_port.is_some(),
-            "ports": [{"port": host_port.unwrap_or(8080), "proto": "tcp", "service": service}],
+            "ports": [{"port": 8080, "proto": "tcp", "service": service}],
         });
         let release = Release {
             app_id: Some(app.clone()),

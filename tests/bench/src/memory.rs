@@ -1,7 +1,7 @@
 //! Memory of the idle platform, before and after many deployments and deletions: proportional set sizes, so that
 //! shared pages count once.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,10 @@ use crate::figures::{Column, print_columns};
 const SETTLE: Duration = Duration::from_secs(20);
 /// Hosts list stopped jobs for a minute, and log aggregators keep the data of deleted apps as long.
 const SETTLE_AFTER_USE: Duration = Duration::from_secs(80);
-/// No further app is created after this time.
-const TIME_LIMIT: Duration = Duration::from_secs(240);
-/// One in so many apps gets an address of its own. The others use the host's network, because a host has 253
-/// addresses and keeps each in quarantine for a minute.
-const WITH_ADDRESS: u16 = 5;
-const FIRST_HOST_PORT: u16 = 10_000;
+/// A host has 253 addresses, and keeps that of an exited job in quarantine for a minute. So each app waits for the
+/// address of the app this many places before it, which limits the rate of deployments.
+const ADDRESSES: u16 = 220;
+const QUARANTINE: Duration = Duration::from_secs(65);
 
 const POSTGRES: &str = "postgres";
 
@@ -29,19 +27,21 @@ pub(crate) fn measure() {
         sleep(SETTLE).await;
         let idle = by_process(&platform);
         println!("memory, idle, without PostgreSQL: {:.1} MB", total(&idle));
-        let (started, done) = (Instant::now(), Cell::new(0));
-        let numbers = (0..apps::count()?).take_while(|_| started.elapsed() < TIME_LIMIT);
-        apps::concurrently(numbers, async |number| {
+        let (started, count, deleted) = (Instant::now(), apps::count()?, RefCell::new(Vec::new()));
+        apps::concurrently(0..count, async |number| {
+            if let Some(earlier) = number.checked_sub(ADDRESSES) {
+                let released: Instant = deleted.borrow()[usize::from(earlier)];
+                sleep(QUARANTINE.saturating_sub(released.elapsed())).await;
+            }
             let name = format!("app{number}");
             let app = apps.create(&name).await?;
-            let host_port = (number % WITH_ADDRESS != 0).then_some(FIRST_HOST_PORT + number);
-            apps.deploy(&name, &apps.release((&app, &name), host_port).await?, None).await?;
+            apps.deploy(&name, &apps.release(&app, &name).await?, None).await?;
             apps.controller.delete_app(&name).await?;
-            done.set(done.get() + 1);
+            deleted.borrow_mut().push(Instant::now());
             Ok(())
         })
         .await?;
-        println!("memory: {} apps deployed and deleted in {:.0?}", done.get(), started.elapsed());
+        println!("memory: {count} apps deployed and deleted in {:.0?}", started.elapsed());
         let busy = by_process(&platform);
         sleep(SETTLE_AFTER_USE).await;
         let used = by_process(&platform);

@@ -63,7 +63,7 @@ async fn grow(apps: &Apps, from: u16, to: u16) -> anyhow::Result<()> {
     };
     apps::concurrently(from..to, async |number| {
         let name = format!("app{number}");
-        let release = apps.release((&apps.create(&name).await?, &name), None).await?;
+        let release = apps.release(&apps.create(&name).await?, &name).await?;
         apps.controller.set_app_release(&name, &release).await?;
         apps.controller.put_formation(&name, &release, &formation).await?;
         Ok(())
@@ -113,7 +113,7 @@ async fn latencies(apps: &Apps) -> anyhow::Result<Column> {
 
     let deploy = async |_| {
         let current = apps.controller.app(APP).await?.release;
-        apps.deploy(APP, &apps.release((&app, APP), None).await?, current.as_ref()).await
+        apps.deploy(APP, &apps.release(&app, APP).await?, current.as_ref()).await
     };
     column.push(("ms, deployment".to_owned(), median(DEPLOYMENTS, deploy).await?));
     Ok(column)
