@@ -157,6 +157,8 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("growing volumes", crate::disk_reserve::volumes::keep(host.clone()));
     tasks.spawn_until_stop("remote owners", crate::remote_owners::follow(host.clone()));
     tasks.spawn_until_stop("host credential", crate::credential::distribute(host.clone()));
+    let owner = host.clone();
+    tasks.spawn_until_stop("expire jobs", async move { owner.jobs.keep_expiring().await });
     crate::floating_ip::start(&host);
     tracing::info!(url = %host.url, id = %host.config.id, "host is up");
     Ok(Daemon { running: Running { addrs, tasks }, host })

@@ -101,11 +101,12 @@ async fn job_ids(host: &Host) -> Vec<JobId> {
 
 /// The running jobs of apps and builds. One that is being prepared needs its disk.
 async fn jobs(host: &Host) -> Vec<Job> {
-    let jobs = host.jobs.list().await.into_iter().map(|record| record.active);
+    let records = host.jobs.list().await;
+    let jobs = records.iter().map(|record| &record.active);
     let others = jobs.filter(|active| {
         active.status == JobStatus::Running && active.job.partition.parse() != Ok(Partition::System)
     });
-    others.map(|active| active.job).collect()
+    others.map(|active| active.job.clone()).collect()
 }
 
 #[cfg(test)]

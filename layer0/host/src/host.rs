@@ -90,7 +90,8 @@ impl Host {
 
     /// The owners of the running jobs outside partition `system`, by address.
     pub(crate) async fn owners(&self) -> BTreeMap<IpAddr, JobOwner> {
-        let jobs = self.jobs.list().await.into_iter().map(|record| record.active);
+        let records = self.jobs.list().await;
+        let jobs = records.iter().map(|record| &record.active);
         let jobs = jobs.filter(|it| !it.status.has_ended() && it.job.partition != "system");
         let owner = |job: &Job| JobOwner { team: job.team().map(str::to_owned), app: app_of(job) };
         jobs.filter_map(|active| Some((active.internal_ip?, owner(&active.job)))).collect()

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use host_api::{ActiveJob, Event, EventKind, Job, JobStatus, Timestamp};
 use host_job::{
-    Change, EndedJob, JobState, KEPT_PER_APP, Ledger, NotEnoughMemory, Reservation, Status,
-    evictions,
+    Change, EndedJob, JobState, KEPT_PER_APP, KEPT_PER_HOST, Ledger, NotEnoughMemory, Reservation,
+    Status, evictions, expired_jobs,
 };
 use kit_clock::{Clock, Wall};
 use kit_ids::{HostId, JobId};
@@ -19,6 +19,14 @@ use crate::store::{JOBS, OLD_JOBS, Store, StoreError};
 
 /// How many events a slow subscriber may miss before its stream ends with an error.
 const EVENT_QUEUE: usize = 1024;
+
+/// How long an ended job stays in the list at least. Schedulers learn of a crash only from the list, but they have
+/// recorded a stop before they request it.
+const LISTED_AFTER_STOP: Duration = Duration::from_secs(60);
+const LISTED_AFTER_EXIT: Duration = Duration::from_secs(3600);
+/// How often the list is checked for expired jobs, and how many leave it at a time: each one is a write to disk.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+const EXPIRED_AT_ONCE: usize = 100;
 
 /// How long jobs that left the list are stored.
 const HISTORY_MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -56,7 +64,7 @@ pub(crate) struct Record {
 
 #[derive(Debug)]
 struct Entry {
-    record: Record,
+    record: Arc<Record>,
     phase: watch::Sender<Phase>,
 }
 
@@ -105,7 +113,7 @@ impl Jobs {
         for (id, record) in store.all::<Record>(JOBS)? {
             let Ok(id) = id.parse::<JobId>() else { continue };
             let phase = watch::Sender::new(phase_of(&record));
-            jobs.insert(id, Entry { record, phase });
+            jobs.insert(id, Entry { record: Arc::new(record), phase });
         }
         let inner =
             Mutex::new(Inner { jobs, ledger: Ledger::new(capacity), history_swept: Wall::EPOCH });
@@ -139,7 +147,8 @@ impl Jobs {
             return Err(error.into());
         }
         self.emit(EventKind::Create, &record.active);
-        inner.jobs.insert(id, Entry { record, phase: watch::Sender::new(Phase::Preparing) });
+        let (record, phase) = (Arc::new(record), watch::Sender::new(Phase::Preparing));
+        inner.jobs.insert(id, Entry { record, phase });
         self.changed.send_modify(|count| *count += 1);
         Ok(())
     }
@@ -164,10 +173,10 @@ impl Jobs {
         if change == Change::Nothing {
             return Ok(change);
         }
-        let mut record = entry.record.clone();
+        let mut record = Record::clone(&entry.record);
         write_state(&mut record.active, &state);
         self.store.put(JOBS, id.as_str(), &record).await?;
-        entry.record = record;
+        entry.record = Arc::new(record);
         if state.status.has_ended() {
             ledger.release(id);
         }
@@ -194,10 +203,10 @@ impl Jobs {
     ) -> Result<(), StoreError> {
         let mut inner = self.inner.lock().await;
         let Some(entry) = inner.jobs.get_mut(id) else { return Ok(()) };
-        let mut record = entry.record.clone();
+        let mut record = Record::clone(&entry.record);
         change(&mut record.active);
         self.store.put(JOBS, id.as_str(), &record).await?;
-        entry.record = record;
+        entry.record = Arc::new(record);
         Ok(())
     }
 
@@ -213,15 +222,16 @@ impl Jobs {
     pub(crate) async fn cleaned(&self, id: &JobId, silent: bool) -> Result<(), StoreError> {
         let mut inner = self.inner.lock().await;
         if let Some(entry) = inner.jobs.get_mut(id) {
-            let record = Record { cleaned: true, ..entry.record.clone() };
+            let record = Record { cleaned: true, ..Record::clone(&entry.record) };
             self.store.put(JOBS, id.as_str(), &record).await?;
-            entry.record = record;
+            entry.record = Arc::new(record);
             if !silent {
                 self.emit(EventKind::Cleanup, &entry.record.active);
             }
             advance(&entry.phase, Phase::Cleaned);
         }
-        self.evict(&mut inner).await?;
+        let displaced = evictions(&ended_jobs(&inner), KEPT_PER_APP);
+        self.evict(&mut inner, displaced).await?;
         let now = self.clock.wall();
         let is_due = now.since_epoch().saturating_sub(inner.history_swept.since_epoch())
             >= HISTORY_SWEEP_INTERVAL;
@@ -246,20 +256,30 @@ impl Jobs {
         Ok(())
     }
 
-    async fn evict(&self, inner: &mut Inner) -> Result<(), StoreError> {
-        let ended =
-            inner.jobs.iter().filter(|(_, entry)| entry.record.cleaned).map(|(id, entry)| {
-                let active = &entry.record.active;
-                let app = active.job.config.env.get(ENV_APP).cloned().unwrap_or_default();
-                EndedJob { job: id.clone(), app, at: active.ended_at.wall().unwrap_or_default() }
-            });
-        for id in evictions(&ended.collect::<Vec<_>>(), KEPT_PER_APP) {
+    /// Removes expired jobs from the list, for as long as the daemon runs.
+    pub(crate) async fn keep_expiring(&self) {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            let ended = ended_jobs(&*self.inner.lock().await);
+            let expired = expired_jobs(&ended, KEPT_PER_HOST, self.clock.wall());
+            // One at a time, so that requests wait for at most one write.
+            for id in expired.into_iter().take(EXPIRED_AT_ONCE) {
+                if let Err(error) = self.evict(&mut *self.inner.lock().await, vec![id]).await {
+                    tracing::warn!(%error, "cannot remove old jobs from the list, retrying");
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn evict(&self, inner: &mut Inner, jobs: Vec<JobId>) -> Result<(), StoreError> {
+        for id in jobs {
             if let Some(entry) = inner.jobs.get(&id) {
                 let active = &entry.record.active;
                 // The restart of a job needs its complete record.
                 let comes_back = active.job.resurrect && !active.force_stop;
                 let record = if comes_back {
-                    entry.record.clone()
+                    Record::clone(&entry.record)
                 } else {
                     without_environment(&entry.record)
                 };
@@ -273,12 +293,12 @@ impl Jobs {
     /// The record of a job, also of one that left the list.
     pub(crate) async fn get(&self, id: &JobId) -> Result<Option<Record>, StoreError> {
         if let Some(entry) = self.inner.lock().await.jobs.get(id) {
-            return Ok(Some(entry.record.clone()));
+            return Ok(Some(Record::clone(&entry.record)));
         }
         self.store.get(OLD_JOBS, id.as_str())
     }
 
-    pub(crate) async fn list(&self) -> Vec<Record> {
+    pub(crate) async fn list(&self) -> Vec<Arc<Record>> {
         self.inner.lock().await.jobs.values().map(|entry| entry.record.clone()).collect()
     }
 
@@ -329,6 +349,26 @@ impl Jobs {
         // Fails only when nobody has subscribed.
         drop(self.events.send(event));
     }
+}
+
+/// The jobs that can leave the list. Those that a host or a scheduler may start again from their record never expire.
+/// Neither do those with a data volume, whose owner `flynn-host disk` reads from the list.
+fn ended_jobs(inner: &Inner) -> Vec<EndedJob> {
+    let cleaned = inner.jobs.values().filter(|entry| entry.record.cleaned);
+    let ended = cleaned.map(|entry| {
+        let ActiveJob { job, force_stop, ended_at, .. } = &entry.record.active;
+        let at = ended_at.wall().unwrap_or_default();
+        let listed_for = if *force_stop { LISTED_AFTER_STOP } else { LISTED_AFTER_EXIT };
+        let has_data = job.config.volumes.iter().any(|volume| !volume.delete_on_stop);
+        let expires = !job.resurrect && job.partition != "system" && !has_data;
+        EndedJob {
+            job: job.id.clone(),
+            app: job.config.env.get(ENV_APP).cloned().unwrap_or_default(),
+            at,
+            listed_until: expires.then(|| Wall::from_epoch(at.since_epoch() + listed_for)),
+        }
+    });
+    ended.collect()
 }
 
 /// Moves to a later phase; never back.

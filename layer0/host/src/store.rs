@@ -16,6 +16,9 @@ use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition}
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// Bytes of the file that are cached. With redb's default of 1 GiB, the records of all past jobs would stay in memory.
+const CACHE: usize = 1 << 20;
+
 /// A table of JSON values by key.
 pub(crate) type Table = TableDefinition<'static, &'static str, &'static [u8]>;
 
@@ -98,7 +101,7 @@ impl Store {
         let options = fs::OpenOptions::new().create(true).append(true).open(&path)?;
         options.set_permissions(fs::Permissions::from_mode(0o600))?;
         drop(options);
-        Self::opened_by(Box::new(move || Database::create(&path)))
+        Self::opened_by(Box::new(move || Database::builder().set_cache_size(CACHE).create(&path)))
     }
 
     fn opened_by(opener: Box<Opener>) -> Result<Self, StoreError> {

@@ -1,4 +1,5 @@
-//! Decides which ended jobs leave the list: each app keeps its newest few.
+//! Decides which ended jobs leave the list: each app keeps its newest few, and so does the host. Schedulers
+//! read the whole list in every round, so it must not grow with the number of apps that ever ran here.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +8,8 @@ use kit_ids::JobId;
 
 /// How many ended jobs of one app stay in the list.
 pub const KEPT_PER_APP: usize = 25;
+/// How many ended jobs of all apps stay in the list after their [`EndedJob::listed_until`].
+pub const KEPT_PER_HOST: usize = 25;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndedJob {
@@ -14,6 +17,8 @@ pub struct EndedJob {
     /// Its app; jobs without one count as jobs of one app.
     pub app: String,
     pub at: Wall,
+    /// Until when only jobs of its own app can displace it; `None` for no time limit.
+    pub listed_until: Option<Wall>,
 }
 
 /// The jobs that leave the list, oldest first within their app.
@@ -31,11 +36,34 @@ pub fn evictions(ended: &[EndedJob], keep: usize) -> Vec<JobId> {
     leaving
 }
 
+/// The jobs whose time in the list is over, except the newest `keep`. The oldest come first.
+pub fn expired_jobs(ended: &[EndedJob], keep: usize, now: Wall) -> Vec<JobId> {
+    let mut jobs: Vec<&EndedJob> = ended.iter().filter(|job| job.listed_until.is_some()).collect();
+    jobs.sort_by_key(|ended| (ended.at, &ended.job));
+    jobs.truncate(jobs.len().saturating_sub(keep));
+    jobs.retain(|ended| ended.listed_until <= Some(now));
+    jobs.into_iter().map(|ended| ended.job.clone()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
     use std::time::Duration;
+
+    #[test]
+    fn old_jobs_of_any_app_expire() {
+        let time = |seconds| Wall::from_epoch(Duration::from_secs(seconds));
+        let limits = [None, Some(10), Some(11), Some(5), Some(5)];
+        let ended = (0..).zip(limits).map(|(number, until)| EndedJob {
+            job: format!("host1-{number}").parse().unwrap(),
+            app: number.to_string(),
+            at: time(number),
+            listed_until: until.map(time),
+        });
+        let expired = expired_jobs(&ended.collect::<Vec<_>>(), 1, time(10));
+        assert_eq!(expired.iter().map(JobId::as_str).collect::<Vec<_>>(), ["host1-1", "host1-3"]);
+    }
 
     proptest! {
         #[test]
@@ -44,6 +72,7 @@ mod tests {
                 job: format!("host1-{number}").parse().unwrap(),
                 app: app.to_string(),
                 at: Wall::from_epoch(Duration::from_secs(*at)),
+                listed_until: None,
             }).collect();
             let leaving = evictions(&ended, keep);
             for app in ["0", "1", "2"] {

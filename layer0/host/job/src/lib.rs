@@ -13,7 +13,7 @@ mod state;
 
 pub use addresses::{AddressPool, AddressRange, AssignedAddress, NoAddress};
 pub use admission::{Ledger, NotEnoughMemory, Reservation};
-pub use eviction::{EndedJob, KEPT_PER_APP, evictions};
+pub use eviction::{EndedJob, KEPT_PER_APP, KEPT_PER_HOST, evictions, expired_jobs};
 pub use limits::{Limits, Stated, StatedResources, WireDefaults, shares};
 pub use memory::{StarvationDetector, build_memory};
 pub use restart::{Decision, NoRestart, Outcome, RestartRule};

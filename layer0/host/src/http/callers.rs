@@ -114,9 +114,10 @@ pub(super) async fn apps(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAddr,
 
 /// The running job with this address.
 async fn job_at(host: &Host, ip: IpAddr) -> Option<Job> {
-    let mut jobs = host.jobs.list().await.into_iter().map(|record| record.active);
+    let records = host.jobs.list().await;
+    let mut jobs = records.iter().map(|record| &record.active);
     let found = jobs.find(|active| active.internal_ip == Some(ip) && !active.status.has_ended());
-    found.map(|active| active.job)
+    found.map(|active| active.job.clone())
 }
 
 pub(super) fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {

@@ -36,10 +36,10 @@ pub(super) async fn list(
         return event_stream(host.jobs.events(), |_| true);
     }
     let only_active = query.active == "true";
-    let jobs = host.jobs.list().await.into_iter().map(|record| record.active);
+    let records = host.jobs.list().await;
+    let jobs = records.iter().map(|record| &record.active);
     let jobs = jobs.filter(|active| !only_active || !active.status.has_ended());
-    Json(jobs.map(|active| (active.job.id.clone(), active)).collect::<BTreeMap<_, _>>())
-        .into_response()
+    Json(jobs.map(|active| (&active.job.id, active)).collect::<BTreeMap<_, _>>()).into_response()
 }
 
 pub(super) async fn get(

@@ -65,6 +65,8 @@ impl Tail {
                 return Ok(true);
             }
             if !self.leave_if_rotated(each)? {
+                // Sinks keep a reader for every app that has ever logged, and most are idle.
+                self.buffer.shrink_to_fit();
                 return Ok(false);
             }
         }

@@ -32,13 +32,13 @@ pub(super) async fn restart_if_due(host: &Arc<Host>, id: &JobId) -> Result<(), S
 }
 
 /// Whether the record is of a job that should have a successor and has none.
-pub(super) fn is_due(record: &Record, all: &[Record]) -> bool {
+pub(super) fn is_due(record: &Record, all: &[Arc<Record>]) -> bool {
     let active = &record.active;
     let is_wanted = record.cleaned && active.job.resurrect && !active.force_stop;
     is_wanted && !has_successor(&active.job.id, all)
 }
 
-fn has_successor(id: &JobId, all: &[Record]) -> bool {
+fn has_successor(id: &JobId, all: &[Arc<Record>]) -> bool {
     all.iter().any(|other| other.active.job.meta(META_PREDECESSOR) == Some(id.as_str()))
 }
 

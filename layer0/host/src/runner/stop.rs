@@ -75,8 +75,9 @@ pub(crate) async fn shut_down(host: &Arc<Host>) {
 }
 
 async fn running(host: &Host) -> Vec<Job> {
-    let jobs = host.jobs.list().await.into_iter().map(|record| record.active);
-    jobs.filter(|active| !active.status.has_ended()).map(|active| active.job).collect()
+    let records = host.jobs.list().await;
+    let jobs = records.iter().map(|record| &record.active);
+    jobs.filter(|active| !active.status.has_ended()).map(|active| active.job.clone()).collect()
 }
 
 async fn stop_or_log(host: &Arc<Host>, job: JobId) {
