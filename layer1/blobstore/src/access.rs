@@ -57,7 +57,9 @@ fn is_private(name: &str) -> bool {
     name.starts_with("/repos/") || name.starts_with("/metrics/") || name.ends_with("-cache.tgz")
 }
 
+/// The complete archive of an app's build cache, or its delta.
 fn is_cache(name: &str, app: &AppId) -> bool {
+    let name = name.strip_suffix("/delta-cache.tgz").unwrap_or(name);
     name.strip_prefix('/').and_then(|name| name.strip_suffix("-cache.tgz")) == Some(app.as_str())
 }
 
@@ -113,6 +115,13 @@ mod tests {
             (Method::GET, &format!("/{OTHER}-cache.tgz"), None, [false, false, true]),
             (Method::PUT, &format!("/{APP}-cache.tgz"), None, [false, true, true]),
             (Method::PUT, &format!("/{OTHER}-cache.tgz"), None, [false, false, true]),
+            (Method::GET, &format!("/{APP}-cache.tgz/delta-cache.tgz"), None, [false, true, true]),
+            (
+                Method::PUT,
+                &format!("/{OTHER}-cache.tgz/delta-cache.tgz"),
+                None,
+                [false, false, true],
+            ),
             (Method::PUT, &format!("/x/{APP}-cache.tgz"), None, [false, false, true]),
             (Method::PUT, &layer, None, [false, true, true]),
             (Method::PUT, &manifest, None, [false, true, true]),

@@ -72,7 +72,7 @@ async fn steps(
     source::unpack(&build, source).await?;
     crate::submodules::fetch(&build, &build.env).await?;
     source::prepare(&build)?;
-    cache::restore(&build).await;
+    let base = cache::restore(&build).await;
     let known = runtime::restore(&build).await;
     ignore(&build)?;
     let compiled = select::compile(&build).await;
@@ -82,14 +82,14 @@ async fn steps(
     let compiled = match compiled {
         Ok(compiled) => compiled,
         Err(error) => {
-            save_failed_build(&build, known).await;
+            save_failed_build(&build, known, base).await;
             return Err(error);
         }
     };
     let info = process_types(&build, &compiled)?;
     let stored = store_layers(&build, known).await?;
     publish(&build, stored, &info).await?;
-    cache::save(&build).await
+    cache::save(&build, base).await
 }
 
 /// Installs a runtime for all apps, and publishes its layers as an artifact. The job has no source and no cache.
@@ -177,14 +177,14 @@ fn process_types(build: &Build<'_>, compiled: &Compiled) -> Result<SlugInfo, Bui
 }
 
 /// Saves the cache and runtimes of a failed build to speed up the next one. Best effort.
-async fn save_failed_build(build: &Build<'_>, known: runtime::Reusable) {
+async fn save_failed_build(build: &Build<'_>, known: runtime::Reusable, base: Option<cache::Base>) {
     let kept = async {
         let runtimes = runtime::pack_present(build, &known).await?;
         for packed in runtimes.to_store() {
             upload(build, packed).await?;
         }
         runtimes.record(build, &known)?;
-        cache::save(build).await
+        cache::save(build, base).await
     };
     let kept: Result<(), BuildError> = kept.await;
     if let Err(error) = kept {

@@ -1,68 +1,140 @@
-//! The buildpacks' cache: one compressed archive per app in the blob store. Losing it only costs time, so a damaged
-//! cache never fails a build.
+//! The buildpacks' cache: a complete compressed archive per app in the blob store, and a delta with the changes since.
+//! Most builds store only a new delta. Losing the cache only costs time, so a damaged one never fails a build.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, BufRead as _, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::archive::{self, Limits, Links};
 use crate::config::User;
 use crate::context::{Build, blocking};
+use crate::delta::{Header, Snapshot};
 use crate::error::BuildError;
 use crate::pack::{self, TimestampPolicy, Tree};
 
 const LIMITS: Limits = Limits { bytes: 8 << 30, entries: 2_000_000 };
 /// The maximum padding after the end of an archive.
 const PADDING: u64 = 1 << 20;
+/// The delta's name, below the complete archive's so that it is deleted with it. Its ending keeps it private and out of
+/// backups.
+const DELTA: &str = "/delta-cache.tgz";
+const MAX_HEADER: u64 = 64 << 20;
+
+/// The complete archive that a build has restored.
+#[derive(Debug)]
+pub(crate) struct Base {
+    tag: String,
+    snapshot: Snapshot,
+}
 
 /// Restores the previous build's cache, if there is one.
-pub(crate) async fn restore(build: &Build<'_>) {
-    let Some(url) = &build.config.cache_url else { return };
+pub(crate) async fn restore(build: &Build<'_>) -> Option<Base> {
+    let url = build.config.cache_url.as_ref()?;
     build.stage.set("fetching the build cache");
-    let file = build.layout.work.join("old-cache.tgz");
-    match build.store.fetch(url, &file, LIMITS.bytes).await {
-        Ok(true) => {}
-        Ok(false) => return,
-        Err(error) => return tracing::info!(%error, "no build cache"),
-    }
-    let cache = build.layout.cache.clone();
-    let unpacked = blocking(move || {
-        let result = unpack(&file, &cache);
-        drop(fs::remove_file(&file));
-        if result.is_err() {
+    let [file, delta] = ["old-cache", "old-delta"].map(|name| build.layout.work.join(name));
+    let delta_url = format!("{url}{DELTA}");
+    let (tag, has_delta) = tokio::join!(
+        build.store.fetch_with_tag(url, &file, LIMITS.bytes),
+        build.store.fetch(&delta_url, &delta, LIMITS.bytes),
+    );
+    let tag = tag.inspect_err(|error| tracing::info!(%error, "no build cache")).ok()??;
+    let layout = build.layout.clone();
+    let restored = blocking(move || {
+        // Without its delta, the archive is the cache of an earlier build.
+        let changes = has_delta.unwrap_or(false).then_some(delta.as_path());
+        let restored = unpack_both(&file, tag, changes, &layout.cache, layout.user);
+        drop((fs::remove_file(&file), fs::remove_file(&delta)));
+        if restored.is_err() {
             // A buildpack may fail with an incomplete cache.
-            let emptied = fs::remove_dir_all(&cache).and_then(|()| fs::create_dir(&cache));
+            let cache = &layout.cache;
+            let emptied = fs::remove_dir_all(cache).and_then(|()| fs::create_dir(cache));
+            let emptied = emptied.and_then(|()| layout.chown(cache));
             emptied.map_err(BuildError::io("cannot empty the build cache"))?;
         }
-        Ok(result)
+        restored.map_err(BuildError::io("cannot unpack the build cache"))
     });
-    match unpacked.await {
-        Ok(Ok(())) => {}
-        Ok(Err(reason)) => tracing::info!(reason, "the build cache is not usable"),
-        Err(error) => tracing::info!(%error, "the build cache is not usable"),
+    let restored = restored.await;
+    restored.inspect_err(|error| tracing::info!(error = error.report(), "no build cache")).ok()
+}
+
+fn unpack_both(
+    file: &Path,
+    tag: String,
+    delta: Option<&Path>,
+    cache: &Path,
+    owner: Option<User>,
+) -> io::Result<Base> {
+    unpack(File::open(file)?, cache).map_err(io::Error::other)?;
+    let mut snapshot = Snapshot::take(cache, owner)?;
+    if let Some(delta) = delta {
+        let (mut delta, mut line) = (File::open(delta)?, Vec::new());
+        let length = io::BufReader::new((&delta).take(MAX_HEADER)).read_until(b'\n', &mut line)?;
+        let header = serde_json::from_slice::<Header>(&line).ok();
+        if let Some(header) = header.filter(|header| header.base == tag) {
+            snapshot.remove(cache, &header.removed)?;
+            delta.seek(SeekFrom::Start(length as u64))?;
+            unpack(delta, cache).map_err(io::Error::other)?;
+            // Changes the owner of the new entries.
+            Snapshot::take(cache, owner)?;
+        }
     }
-    let layout = build.layout;
-    if let Err(error) = layout.chown_tree(&layout.cache) {
-        tracing::info!(%error, "cannot change the owner of the build cache");
-    }
+    Ok(Base { tag, snapshot })
 }
 
 /// Saves the cache for the next build.
-pub(crate) async fn save(build: &Build<'_>) -> Result<(), BuildError> {
+pub(crate) async fn save(build: &Build<'_>, base: Option<Base>) -> Result<(), BuildError> {
     let Some(url) = &build.config.cache_url else { return Ok(()) };
     build.stage.set("storing the build cache");
     let file = build.layout.work.join("new-cache.tgz");
+    if let Some(base) = base.filter(|base| !base.tag.is_empty()) {
+        match save_delta(build, base, &format!("{url}{DELTA}"), &file).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(error) => tracing::info!(error = error.report(), "cannot save the cache's delta"),
+        }
+    }
     let (cache, to) = (build.layout.cache.clone(), file.clone());
-    let packed =
-        blocking(move || pack(&cache, &to).map_err(BuildError::io("cannot pack the build cache")));
+    let packed = blocking(move || {
+        let packed = File::create(to).and_then(|to| pack(&cache, None, to));
+        packed.map_err(BuildError::io("cannot pack the build cache"))
+    });
     packed.await?;
     build.store.put_file(url, &file).await.map_err(|error| BuildError::Cache(Box::new(error)))
 }
 
-fn unpack(file: &Path, cache: &Path) -> Result<(), String> {
+/// Returns false if too much has changed.
+async fn save_delta(
+    build: &Build<'_>,
+    base: Base,
+    url: &str,
+    file: &Path,
+) -> Result<bool, BuildError> {
+    let (cache, to) = (build.layout.cache.clone(), file.to_owned());
+    let pack_delta = move || -> io::Result<bool> {
+        let Some((removed, added)) = base.snapshot.delta_to(&Snapshot::take(&cache, None)?) else {
+            return Ok(false);
+        };
+        let mut header = serde_json::to_vec(&Header { base: base.tag, removed })?;
+        header.push(b'\n');
+        if header.len() as u64 > MAX_HEADER {
+            return Ok(false);
+        }
+        let mut to = File::create(to)?;
+        to.write_all(&header)?;
+        pack(&cache, Some(&added), to).map(|()| true)
+    };
+    let failed = BuildError::io("cannot pack the build cache");
+    if !blocking(move || pack_delta().map_err(failed)).await? {
+        return Ok(false);
+    }
+    let stored = build.store.put_file(url, file).await;
+    stored.map(|()| true).map_err(|error| BuildError::Cache(Box::new(error)))
+}
+
+/// Unpacks the archive that starts at the file's current position.
+fn unpack(mut archive: File, cache: &Path) -> Result<(), String> {
     let run = || -> io::Result<Result<(), archive::ArchiveError>> {
-        let mut archive = File::open(file)?;
         let program = Compression::detect(&mut archive)?.program();
         let mut unpacking = filter(program, &["-dc"], archive.into(), Stdio::piped())?;
         let mut tar = unpacking.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
@@ -84,15 +156,18 @@ fn unpack(file: &Path, cache: &Path) -> Result<(), String> {
     run().map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-fn pack(cache: &Path, to: &PathBuf) -> io::Result<()> {
+/// Packs the whole cache, or only the given entries.
+fn pack(cache: &Path, only: Option<&[PathBuf]>, to: File) -> io::Result<()> {
     let program = Compression::Zstd.program();
     let options = ["-1", "-T0", "-q"];
-    let mut packing = filter(program, &options, Stdio::piped(), File::create(to)?.into())?;
+    let mut packing = filter(program, &options, Stdio::piped(), to.into())?;
     let tree =
         Tree { directory: cache, name: "", owner: User::FLYNN, timestamps: TimestampPolicy::Kept };
-    let written = match packing.stdin.take() {
-        Some(stdin) => pack::archive(&tree, &[], io::BufWriter::with_capacity(256 << 10, stdin)),
-        None => Err(io::ErrorKind::BrokenPipe.into()),
+    let stdin = packing.stdin.take().map(|stdin| io::BufWriter::with_capacity(256 << 10, stdin));
+    let written = match (stdin, only) {
+        (Some(stdin), None) => pack::archive(&tree, &[], stdin),
+        (Some(stdin), Some(paths)) => pack::archive_entries(&tree, paths, stdin),
+        (None, _) => Err(io::ErrorKind::BrokenPipe.into()),
     };
     let status = packing.wait()?;
     written?;
@@ -114,9 +189,8 @@ impl Compression {
     /// Detects the format from the magic bytes.
     fn detect(file: &mut File) -> io::Result<Self> {
         let mut start = [0; 4];
-        let read = file.read_exact(&mut start);
-        file.rewind()?;
-        read?;
+        file.read_exact(&mut start)?;
+        file.seek(SeekFrom::Current(-4))?;
         match start {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
             [0x28, 0xb5, 0x2f, 0xfd] => Ok(Self::Zstd),
@@ -139,6 +213,10 @@ fn filter(program: &str, arguments: &[&str], from: Stdio, to: Stdio) -> io::Resu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn unpack(file: &Path, cache: &Path) -> Result<(), String> {
+        super::unpack(File::open(file).unwrap(), cache)
+    }
 
     #[test]
     fn caches_of_earlier_releases_can_be_read() {
@@ -170,7 +248,7 @@ mod tests {
             .set_modified(then)
             .unwrap();
         let file = dir.path().join("cache.tgz");
-        pack(&from, &file).unwrap();
+        pack(&from, None, File::create(&file).unwrap()).unwrap();
         unpack(&file, &to).unwrap();
         assert_eq!(fs::read_to_string(to.join("bin/tool")).unwrap(), "tool");
         assert_eq!(fs::metadata(to.join("bin/tool")).unwrap().modified().unwrap(), then);

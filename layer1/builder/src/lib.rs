@@ -10,6 +10,7 @@ mod buildpack;
 mod cache;
 mod config;
 mod context;
+mod delta;
 mod disk;
 mod dockerfile;
 mod environment;

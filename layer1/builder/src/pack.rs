@@ -105,6 +105,24 @@ pub(crate) fn archive(
     writer.builder.into_inner()?.flush()
 }
 
+/// Writes a tar stream of some entries of a tree, given by relative paths. Directories are written without contents.
+pub(crate) fn archive_entries(
+    tree: &Tree<'_>,
+    names: &[PathBuf],
+    to: impl Write,
+) -> io::Result<()> {
+    let mut writer = Writer { builder: Builder::new(to), tree };
+    for name in names {
+        let path = tree.directory.join(name);
+        if fs::symlink_metadata(&path)?.is_dir() {
+            writer.directory_header(&path, name)?;
+        } else {
+            writer.entry(&path, name)?;
+        }
+    }
+    writer.builder.into_inner()?.flush()
+}
+
 /// Yields `a` and `a/b` for `a/b/c`.
 fn parents(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('/').map(|(at, _)| &name[..at])
@@ -119,10 +137,7 @@ impl<W: Write> Writer<'_, W> {
     /// Appends a directory and its contents, sorted bytewise by name.
     fn directory(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
         if !name.as_os_str().is_empty() {
-            let mut header = self.header(&fs::symlink_metadata(directory)?);
-            header.set_entry_type(EntryType::Directory);
-            header.set_size(0);
-            self.builder.append_data(&mut header, with_trailing_slash(name), io::empty())?;
+            self.directory_header(directory, name)?;
         }
         let mut names = Vec::new();
         for entry in fs::read_dir(directory)? {
@@ -133,6 +148,13 @@ impl<W: Write> Writer<'_, W> {
             self.entry(&directory.join(&entry), &name.join(&entry))?;
         }
         Ok(())
+    }
+
+    fn directory_header(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
+        let mut header = self.header(&fs::symlink_metadata(directory)?);
+        header.set_entry_type(EntryType::Directory);
+        header.set_size(0);
+        self.builder.append_data(&mut header, with_trailing_slash(name), io::empty())
     }
 
     /// Appends one entry. Sockets, pipes and devices are skipped.

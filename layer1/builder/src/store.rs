@@ -71,11 +71,23 @@ impl Store {
 
     /// Downloads a blob to a file. Returns false if it does not exist.
     pub(crate) async fn fetch(&self, url: &str, to: &Path, limit: u64) -> Result<bool, StoreError> {
+        Ok(self.fetch_with_tag(url, to, limit).await?.is_some())
+    }
+
+    /// Downloads a blob to a file if it exists. Returns its `ETag`, which is empty if the server sends none.
+    pub(crate) async fn fetch_with_tag(
+        &self,
+        url: &str,
+        to: &Path,
+        limit: u64,
+    ) -> Result<Option<String>, StoreError> {
         let response = match self.blobs.send(self.request(Method::GET, url)?).await {
             Ok(response) => response,
-            Err(error) if error.is_not_found() => return Ok(false),
+            Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(error.into()),
         };
+        let tag = response.headers().get(header::ETAG).and_then(|tag| tag.to_str().ok());
+        let tag = tag.unwrap_or_default().to_owned();
         let failed = |source| StoreError::File { path: to.to_owned(), source };
         let mut file = File::create(to).await.map_err(failed)?;
         let mut pieces = std::pin::pin!(response.into_stream(Some(READ_TIMEOUT)));
@@ -89,7 +101,7 @@ impl Store {
             file.write_all(&piece).await.map_err(failed)?;
         }
         file.flush().await.map_err(failed)?;
-        Ok(true)
+        Ok(Some(tag))
     }
 
     /// Uploads a file, retrying on HTTP errors.

@@ -179,6 +179,39 @@ async fn the_cache_persists_between_builds() {
 }
 
 #[tokio::test]
+async fn small_changes_to_the_cache_are_stored_as_a_delta() {
+    // Prints the cache before and after the app's script has changed it.
+    let compile = r#"set -e; cd "$2"
+        list() { find . -mindepth 1 ! -name '.flynn*' \( -type f -printf '%p %U %m %Ts ' -exec cksum {} \; -o -printf '%p %U %y %l\n' \) | sort; }
+        echo "before $(list | cksum)"; . "$1/change"; echo "after $(list | cksum)""#;
+    let mut fixture = Fixture::with_compile(compile).await;
+    let complete = format!("/{}-cache.tgz", super::fixture::APP);
+    let mut previous = None;
+    for (change, is_complete) in [
+        (
+            "head -c 1M /dev/urandom >big; mkdir -p d/e; echo 1 | tee a b c d/e/f; touch -d @9 a",
+            true,
+        ),
+        ("echo 2 >a; touch -d @9 a; rm b; chmod +x c; mkdir empty; echo new >new", false),
+        ("rm -r d new; ln -s /etc d; mkdir b; echo 3 >b/g", false),
+        ("rm d; mkdir -p d/e", false),
+        ("", false),
+        ("head -c 1M /dev/urandom >other; echo 4 >a", true),
+        ("echo 5 >>a", false),
+        ("", false),
+    ] {
+        let stored = fixture.fakes.blob(&complete);
+        let done = fixture.build(&[("change", change)]).await.ok();
+        let state = |word| done.out.lines().find_map(|line| line.trim().strip_prefix(word));
+        if let Some(previous) = previous.replace(state("after").unwrap().to_owned()) {
+            assert_eq!(state("before").unwrap(), previous, "before {change:?}");
+        }
+        assert_eq!(fixture.fakes.blob(&complete) != stored, is_complete, "{change}");
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
 async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
     let mut fixture = Fixture::new().await;
     let only_by_name = ("bin/detect", "[ $FLYNN_SELECTED = true ] && echo Test");

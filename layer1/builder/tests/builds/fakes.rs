@@ -1,6 +1,7 @@
 //! A fake blob store and controller in one server that records its requests.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -63,7 +64,10 @@ async fn handle(State(fakes): State<Fakes>, request: Request<Body>) -> Response 
             ([("content-type", "application/json")], body).into_response()
         }
         Method::GET | Method::HEAD => match fakes.blob(&name) {
-            Some(bytes) => bytes.into_response(),
+            Some(bytes) => {
+                let tag = BuildHasherDefault::<DefaultHasher>::default().hash_one(&bytes);
+                ([("etag", format!("\"{tag}\""))], bytes).into_response()
+            }
             None => (StatusCode::NOT_FOUND, "NotFound\n").into_response(),
         },
         _ => StatusCode::METHOD_NOT_ALLOWED.into_response(),
