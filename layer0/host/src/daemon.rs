@@ -159,6 +159,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("host credential", crate::credential::distribute(host.clone()));
     let owner = host.clone();
     tasks.spawn_until_stop("expire jobs", async move { owner.jobs.keep_expiring().await });
+    tasks.spawn_until_stop("CPU weights", crate::cpu_weights::keep_adjusting(host.clone()));
     crate::floating_ip::start(&host);
     tracing::info!(url = %host.url, id = %host.config.id, "host is up");
     Ok(Daemon { running: Running { addrs, tasks }, host })

@@ -5,6 +5,7 @@
 
 mod attaches;
 mod config;
+mod cpu_weights;
 mod credential;
 mod daemon;
 mod disk_reserve;

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod admission;
+mod cpu_weight;
 mod eviction;
 mod limits;
 mod memory;
@@ -13,6 +14,7 @@ mod state;
 
 pub use addresses::{AddressPool, AddressRange, AssignedAddress, NoAddress};
 pub use admission::{Ledger, NotEnoughMemory, Reservation};
+pub use cpu_weight::{CpuUse, quiet_allowance};
 pub use eviction::{EndedJob, KEPT_PER_APP, KEPT_PER_HOST, evictions, expired_jobs};
 pub use limits::{Limits, Stated, StatedResources, WireDefaults, shares};
 pub use memory::{StarvationDetector, build_memory};

@@ -371,6 +371,6 @@ pub(crate) fn watched(
 }
 
 /// Parses the partition of a job; `user` when it names none.
-pub(super) fn parse_partition(text: &str) -> Option<Partition> {
+pub(crate) fn parse_partition(text: &str) -> Option<Partition> {
     if text.is_empty() { Some(Partition::User) } else { text.parse().ok() }
 }

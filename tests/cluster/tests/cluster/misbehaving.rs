@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster_tests::neighbours::{JOBS, measure, start_apps, start_jobs, stop_jobs, visitors};
-use cluster_tests::{Platform, alone_on_shared_platform};
+use cluster_tests::{Platform, alone_on_shared_platform, until};
 
 /// Latencies below this always pass, because the machine's CPUs may be shared.
 const FAST: Duration = Duration::from_millis(250);
@@ -18,6 +18,14 @@ fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
     alone_on_shared_platform(async |platform| {
         start_apps(&platform).await?;
         let (before, (system_jobs, memory_before)) = (measure()?, platform_state(&platform).await?);
+
+        until("an idle job has a higher CPU weight", async || {
+            let limits =
+                platform.flynn(&["-a", "sockets", "exec", "web", "/bin/test-apps", "limits"]);
+            // The default is 1024 in cgroup v1 and 39 in v2.
+            limits.ok().and_then(|text| text.lines().nth(1)?.parse().ok()) > Some(1024)
+        })
+        .await?;
 
         let visitors = visitors()?;
         let jobs = start_jobs(&platform, &JOBS).await?;

@@ -148,6 +148,17 @@ impl JobCgroup {
         number(&hierarchy.mount.join(&self.path).join("cpuacct.usage")).map(Duration::from_nanos)
     }
 
+    /// Changes the CPU weight, given as shares of cgroup v1.
+    pub fn set_cpu_shares(&self, shares: u64) -> io::Result<()> {
+        match (self.trees.controller("cpu"), &self.trees.unified) {
+            (Some(hierarchy), _) => {
+                write(&hierarchy.mount.join(&self.path).join("cpu.shares"), &shares.to_string())
+            }
+            (None, Some(unified)) => v2::set_weight(&unified.join(&self.path), shares),
+            (None, None) => Ok(()),
+        }
+    }
+
     /// Processes killed for lack of memory.
     pub fn oom_kills(&self) -> u64 {
         let Some((dir, names)) = self.memory_files() else { return 0 };
