@@ -75,7 +75,7 @@ pub(super) async fn import_all(
 }
 
 /// The layers of a build image below its top layer, which has the builder. Without this version of `flynn-build`, the
-/// new builder runs on them, so that an update never disables builds.
+/// new builder runs on them, so that most builds keep working after an update.
 fn previous_debian_layers(images: &Images, name: &str) -> anyhow::Result<Option<Vec<Layer>>> {
     const CAUSE: &str = "this version of flynn-build is not installed";
     let Some(previous) = images.get(name)? else {

@@ -29,7 +29,7 @@ struct Entry {
     digest: String,
 }
 
-/// Writes `images/NAME.json` and `layers/` below `out`, from the images that were last built in `cache`.
+/// Writes the descriptions and layers of the images that were last built in `cache` to directories below `out`.
 pub fn export(cache: &Path, out: &Path) -> anyhow::Result<()> {
     let mut images = Vec::new();
     for (name, definition) in selected(&Selection { platform: true, ..Selection::default() })? {
