@@ -49,7 +49,7 @@ fn package_updates_are_rolling_and_roll_back() {
 
         nodes[1].host.run(&["rm", OBSTACLE])?;
         let build = build_package(dir.path(), "3")?;
-        let output = failure(&nodes[1], &build)?;
+        let output = format!("{:?}", run(update(&nodes[1], &build).arg("--this-host")));
         ensure!(output.contains("needs the same version of the package flynn"), "{output}");
         run(&mut update(&nodes[0], &third))?;
         ensure!(versions(nodes)? == ["3", "3", "3"]);
