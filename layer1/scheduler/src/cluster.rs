@@ -20,6 +20,8 @@ pub(crate) struct Unavailable(pub(crate) String);
 pub(crate) enum NotAdded {
     /// It refused: another host is to be tried.
     Refused(String),
+    /// It has run the job, which exited so long ago that it is no longer listed.
+    Exited,
     /// It is unknown whether it got the order: the same job is sent again.
     Unavailable(Unavailable),
 }

@@ -305,7 +305,7 @@ pub(crate) async fn add_job(client: &HostClient, job: &host_api::Job) -> Result<
         // Rounds learn of an exit only from the host's list, which drops old jobs.
         Ok(active) if active.status.has_ended() => match client.jobs().await {
             Ok(listed) if listed.contains_key(&job.id) => Ok(()),
-            Ok(_) => Err(NotAdded::Refused("the job has already run and exited".to_owned())),
+            Ok(_) => Err(NotAdded::Exited),
             Err(unclear) => Err(NotAdded::Unavailable(unavailable(unclear))),
         },
         Ok(_) => Ok(()),

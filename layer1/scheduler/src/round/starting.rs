@@ -182,11 +182,11 @@ impl<C: Cluster> Scheduler<C> {
             let sized = (volume, volume_size(view, formation, process, &volume.path));
             match self.prepare_volume(start, host, &uuid, sized, unresponsive).await {
                 Ok(volume) => job.volumes.push(volume),
-                Err(NotAdded::Refused(why)) => return Some((job, Err(NotAdded::Refused(why)))),
                 Err(NotAdded::Unavailable(error)) => {
                     tracing::warn!(job = %id, path = volume.path, %error, "cannot create the volume, retrying");
                     return None;
                 }
+                Err(refused) => return Some((job, Err(refused))),
             }
         }
         let recorded = self.cluster.record(&job).await;
@@ -280,6 +280,12 @@ impl<C: Cluster> Scheduler<C> {
             Ok(()) => self.cache.clear_refusals(&host, &formation, &process),
             Err(NotAdded::Unavailable(error)) => {
                 tracing::warn!(job = %id, %error, "job may not have arrived, sending it again")
+            }
+            Err(NotAdded::Exited) => {
+                let record = Job { state: Some(JobState::Down), ..job.clone() };
+                if let Err(error) = self.cluster.record(&record).await {
+                    tracing::warn!(job = %id, %error, "cannot record the job's exit, retrying");
+                }
             }
             Err(NotAdded::Refused(why)) => {
                 tracing::info!(job = %id, why, "host refused the job");
