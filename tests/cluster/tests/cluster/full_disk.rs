@@ -1,6 +1,8 @@
 //! A host with a full disk: apps keep serving and writes fail with a clear error. Once space is freed, everything
 //! recovers by itself and no acknowledged write is lost.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, bail, ensure};
 use cluster_tests::{DOMAIN, Load, Platform, on_small_host, until};
 use discoverd_api::{Client, Instance, Servers, ServiceConfig};
@@ -10,6 +12,9 @@ use serde_json::json;
 const DISK: &str = "3100m";
 /// Attempts on the full disk; some succeed by reusing free space in existing files.
 const TRIES: u16 = 2000;
+/// The test sends no heartbeats, so its registrations expire after 10 s. Those within half that time of the last one
+/// must be kept.
+const UNEXPIRED: Duration = Duration::from_secs(5);
 
 #[test]
 fn full_disk_drops_no_requests_or_data() {
@@ -37,14 +42,11 @@ fn full_disk_drops_no_requests_or_data() {
         );
         empty(&platform)?;
 
-        works_again(&platform, &registry).await.with_context(|| platform.node.log())?;
+        discoverd_works_again(&registry, &registered).await.with_context(|| platform.node.log())?;
+        works_again(&platform).await.with_context(|| platform.node.log())?;
         let listed = platform.flynn(&["apps"])?;
         for app in apps {
             ensure!(listed.contains(&app), "{app} is not in {listed}");
-        }
-        let found = registry.instances("many").await?;
-        for addr in registered {
-            ensure!(found.iter().any(|one| one.addr == addr), "{addr} is gone");
         }
         let counted = load.stop()?;
         ensure!(counted.succeeded > 0 && counted.failed.is_empty(), "{counted:?}");
@@ -166,7 +168,7 @@ async fn jobs_until_refused(platform: &Platform) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The addresses that were acknowledged.
+/// The addresses that were acknowledged and cannot have expired.
 async fn registrations_until_refused(
     platform: &Platform,
     registry: &Client,
@@ -176,16 +178,18 @@ async fn registrations_until_refused(
         fill(platform)?;
         let instance = Instance::new("tcp", &format!("10.0.0.1:{}", 1000 + number));
         let instance = instance.with_meta("much", &"x".repeat(4 << 10));
-        match registry.put_instance("many", &instance).await {
-            Ok(_) => acknowledged.push(instance.addr),
-            Err(_) => return Ok(acknowledged),
+        let sent = Instant::now();
+        if registry.put_instance("many", &instance).await.is_err() {
+            return Ok(acknowledged.into_iter().map(|(_, addr)| addr).collect());
         }
+        acknowledged.retain(|(earlier, _)| sent.duration_since(*earlier) < UNEXPIRED);
+        acknowledged.push((sent, instance.addr));
     }
     bail!("{TRIES} registrations on a full disk")
 }
 
-/// Every part that writes does so again.
-async fn works_again(platform: &Platform, registry: &Client) -> anyhow::Result<()> {
+/// Checks the registrations first, because a restarted discoverd keeps them for only 20 s.
+async fn discoverd_works_again(registry: &Client, registered: &[String]) -> anyhow::Result<()> {
     let mut last = Ok(());
     let works = until("discoverd takes registrations", async || {
         let instance = Instance::new("tcp", "10.0.0.2:1");
@@ -193,6 +197,15 @@ async fn works_again(platform: &Platform, registry: &Client) -> anyhow::Result<(
         last.is_ok()
     });
     works.await.with_context(|| format!("{last:?}"))?;
+    let found = registry.instances("many").await?;
+    for addr in registered {
+        ensure!(found.iter().any(|one| one.addr == *addr), "{addr} is gone");
+    }
+    Ok(())
+}
+
+/// The controller and the host write again.
+async fn works_again(platform: &Platform) -> anyhow::Result<()> {
     let mut last = Ok(String::new());
     let works = until("the controller creates apps", async || {
         last = platform.flynn(&["create", "--remote", "", "after"]);
