@@ -20,6 +20,7 @@ use crate::servers::{Discoverd, Host, until};
 
 /// The switch's own address.
 pub(crate) const SWITCH: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+const PORT: u16 = 5002;
 /// Time limit for the shutdown of a server.
 const GRACE: Duration = Duration::from_secs(30);
 
@@ -107,7 +108,7 @@ impl Machine {
     pub(crate) async fn start(&mut self, backend: Option<BackendKind>) -> String {
         let configured = self.daemon.configured().len();
         let config = Config {
-            listen: (self.ip, 5002).into(),
+            listen: (self.ip, PORT).into(),
             external_ip: self.ip,
             host_url: self.url.clone(),
             job_id: "host1-flannel".to_owned(),
@@ -139,6 +140,9 @@ impl Machine {
         let (stop, thread) = self.overlay.take().unwrap();
         drop(stop);
         tokio::task::spawn_blocking(move || thread.join().unwrap()).await.unwrap();
+        // A child process of another test holds a copy of the listener between its fork and its exec.
+        let listeners = || self.program("ss", &format!("-Hltn sport = {PORT}"));
+        until("the port to be free", || listeners().is_empty().then_some(())).await;
     }
 
     /// Runs `ip` in the host's namespace.

@@ -13,6 +13,7 @@ use discoverd_api::{Client, Heartbeat, Instance, Servers, ServiceConfig};
 use kit_tasks::Tasks;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,6 +38,8 @@ impl World {
 
     async fn stop_discoverd(&self) {
         self.server.shutdown(TIMEOUT).await;
+        // A child process of another test holds a copy of the listener between its fork and its exec.
+        self.until("the port is free", async || TcpStream::connect(self.addr).await.is_err()).await;
     }
 
     async fn restart_discoverd(&mut self) {

@@ -33,8 +33,15 @@ impl Port {
         Self { number: socket.local_addr().unwrap().port(), _socket: socket }
     }
 
+    /// Retries, because a child process of another test holds a copy of the previous listener until its exec.
     pub(super) async fn listen(&self) -> TcpListener {
-        TcpListener::bind(("127.0.0.1", self.number)).await.unwrap()
+        let mut listener = None;
+        until("the port is free", async || {
+            listener = TcpListener::bind(("127.0.0.1", self.number)).await.ok();
+            listener.is_some()
+        })
+        .await;
+        listener.unwrap()
     }
 
     pub(super) fn url(&self, scheme: &str) -> String {
