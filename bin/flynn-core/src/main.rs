@@ -14,10 +14,10 @@ use kit_tasks::{Running, Tasks};
 fn main() -> anyhow::Result<()> {
     let command = component::Arguments::parse();
     kit_diagnostics::start_logging();
-    // This comes first, because threads inherit the time slice.
-    if command.is_latency_critical()
-        && let Err(error) = time_slice::shorten()
-    {
+    // Both settings must precede the first thread.
+    if !command.is_latency_critical() {
+        kit_allocator::limit_arenas();
+    } else if let Err(error) = time_slice::shorten() {
         tracing::info!(%error, "cannot get a shorter time slice from the scheduler");
     }
     run(command)
