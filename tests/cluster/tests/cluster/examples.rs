@@ -197,17 +197,28 @@ fn examples_build_and_deploy() {
 }
 
 /// A new app gets the platform's Node.js, even after another app's build has recorded its own for the same request.
+/// Global packages go into the slug instead of the runtime.
 fn check_shared_runtime(platform: &Platform) -> anyhow::Result<()> {
     let changer = Example::with_app_name(platform, "hello", "changer")?;
     let package = r#"{"engines": {"node": "22.x"}, "scripts": {"build": "bash change.sh"}}"#;
     let script = r#"set -e
         if touch "$(echo /runtimes/node/*)/changed"; then exit 1; fi
+        npm install --global --install-links ./tool
+        corepack enable
+        command -v yarn
         mkdir /runtimes/node/22.999.0-official
         touch /runtimes/node/22.999.0-official/changed
         echo node 22.999.0-official >>/runtimes/used
         for record in /tmp/cache/runtimes/node-*; do echo 22.999.0-official >"$record"; done"#;
-    let files = [("package.json", package), ("change.sh", script), ("Procfile", "job: true")];
+    let files = [
+        ("package.json", package),
+        ("change.sh", script),
+        ("Procfile", "job: true"),
+        ("tool/package.json", r#"{"name": "tool", "version": "1.0.0", "bin": "tool.sh"}"#),
+        ("tool/tool.sh", "#!/bin/sh\necho the global tool\n"),
+    ];
     changer.push_files(platform, &files)?;
+    ensure!(changer.flynn(platform, &["run", "tool"])?.contains("the global tool"));
     let find = ["run", "find", "/runtimes", "-maxdepth", "3", "-name", "changed"];
     ensure!(changer.flynn(platform, &find)?.contains("/changed"));
 
