@@ -17,6 +17,7 @@ use crate::figures::Series;
 const NODE: (&str, &str) = ("hello", "server.js");
 const GO: (&str, &str) = ("go", "main.go");
 const RUST: (&str, &str) = ("rust", "src/main.rs");
+const JAVA: (&str, &str) = ("java", "src/main/java/hello/Main.java");
 const STATIC: (&str, &str) = ("static", "index.html");
 /// How long the page may take to change after the push.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,7 +61,8 @@ pub(crate) fn measure(rounds: usize) {
         let checks = r#"{"healthchecks": {"web": [{"type": "startup", "path": "/"}]}}"#;
         std::fs::write(third.dir.join("app.json"), checks)?;
         third.report_pushes(&platform, "Node.js, first of a new app with an HTTP check", 0..=0)?;
-        for (app, example, language) in [("golang", GO, "Go"), ("rustlang", RUST, "Rust")] {
+        let compiled = [("golang", GO, "Go"), ("rustlang", RUST, "Rust"), ("jvm", JAVA, "Java")];
+        for (app, example, language) in compiled {
             let work = WorkingCopy::new(&platform, app, example)?;
             std::fs::write(work.dir.join("app.json"), checks)?;
             work.report_pushes(&platform, &format!("{language}, first of the platform"), 0..=0)?;
