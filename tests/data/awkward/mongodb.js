@@ -3,7 +3,7 @@
 (() => {
   const run = (command) => db.runCommand(command);
   const insert = (name, documents) => {
-    const result = run({ insert: name, documents, bypassDocumentValidation: true, bypassEmptyTsReplacement: true });
+    const result = run({ insert: name, documents, bypassDocumentValidation: name === "validated", bypassEmptyTsReplacement: true });
     if (result.writeErrors) throw new Error(`${name}: ${result.writeErrors[0].errmsg}`);
   };
   const index = (name, ...indexes) => run({ createIndexes: name, indexes });
