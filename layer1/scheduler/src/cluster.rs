@@ -118,7 +118,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         &self,
         volume: &Volume,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
-    /// The state of the replicated database whose servers register in `service`.
+    /// The state of the replicated database whose servers register in `service`. It has no servers before the first one starts.
     fn database(
         &self,
         service: &str,

@@ -163,7 +163,10 @@ impl Cluster for Live {
     }
 
     async fn database(&self, service: &str) -> Result<DatabaseCluster, Unavailable> {
-        self.controller.database_cluster(service).await.map_err(unavailable)
+        match self.controller.database_cluster(service).await {
+            Err(error) if error.is_not_found() => Ok(DatabaseCluster::default()),
+            read => read.map_err(unavailable),
+        }
     }
 
     async fn complete(

@@ -2,6 +2,7 @@
 //! requests. Every step may be repeated, and the process may die after any of them.
 
 mod control_plane;
+mod databases;
 mod outage;
 mod replicas;
 mod starting;
@@ -106,7 +107,8 @@ impl<C: Cluster> Scheduler<C> {
         self.has_unresponsive_hosts = hosts::has_unresponsive(&self.cache, &self.policy, now);
         self.report_states(&mut view, now, wall).await;
         self.report_vanished(&mut view).await;
-        let snapshot = view.snapshot(&self.cache, wall);
+        let mut snapshot = view.snapshot(&self.cache, wall);
+        self.read_databases(&view, &mut snapshot, now, wall).await;
         self.has_starting_jobs = snapshot.jobs.iter().any(|job| is_starting(job, wall));
         let plan = placement::plan(&snapshot, &self.policy, now);
         self.report_lost(&mut view, &plan).await;

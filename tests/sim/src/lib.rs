@@ -15,6 +15,7 @@ pub mod overlay;
 mod random;
 pub mod registry;
 mod seeds;
+pub mod stand_ins;
 mod trace;
 
 pub use clock::NodeClock;

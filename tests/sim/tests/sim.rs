@@ -26,6 +26,21 @@ fn chain() {
 }
 
 #[test]
+fn stand_ins_for_one_server() {
+    explore("stand_ins_for_one", 0..40, |seed, trace| sim::stand_ins::run(1, seed, trace));
+}
+
+#[test]
+fn stand_ins_for_two_servers() {
+    explore("stand_ins_for_two", 0..40, |seed, trace| sim::stand_ins::run(2, seed, trace));
+}
+
+#[test]
+fn stand_ins_for_three_servers() {
+    explore("stand_ins_for_three", 0..40, |seed, trace| sim::stand_ins::run(3, seed, trace));
+}
+
+#[test]
 fn a_chain_with_a_flaw_is_caught() {
     for flaw in [Flaw::NoSync, Flaw::NotDetached, Flaw::IncompleteCopy, Flaw::ForgottenGeneration] {
         let caught = (0..300).any(|seed| {

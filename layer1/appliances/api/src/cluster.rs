@@ -13,6 +13,9 @@ pub struct DatabaseCluster {
     /// The primary acknowledges writes without a replica.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub singleton: bool,
+    /// The sync has every acknowledged write.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub synced: bool,
     /// The reason, if the cluster is frozen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub frozen: Option<String>,
@@ -58,6 +61,9 @@ pub struct DatabaseServer {
     pub id: String,
     /// The host of its job.
     pub host: String,
+    /// The id of its job, or of its last known one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub job: String,
     /// The address of the database.
     pub addr: String,
     /// `primary`, `sync`, `async`, `deposed` or `unassigned`.

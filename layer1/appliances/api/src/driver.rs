@@ -42,6 +42,9 @@ pub struct ClusterState {
     /// The last failover, or the last new sync if there was none.
     #[serde(skip_serializing_if = "is_default")]
     pub change: Option<Change>,
+    /// Identifies the data. It changes only when a peer without data becomes the primary. Older drivers omit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub origin: Option<String>,
 }
 
 impl ClusterState {
@@ -118,6 +121,9 @@ pub struct DatabaseStatus {
     /// Set by a replica that knows it has caught up, for engines without a `synced_downstream`.
     #[serde(skip_serializing_if = "is_default")]
     pub caught_up: bool,
+    /// Whether the volume has a complete, possibly outdated copy of the data. Older drivers omit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_data: Option<bool>,
     pub user_exists: bool,
     pub read_write: bool,
 }

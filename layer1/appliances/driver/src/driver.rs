@@ -63,6 +63,7 @@ pub async fn start<E: Engine>(
     discoverd: Client,
     tasks: &Tasks,
 ) -> std::io::Result<Running> {
+    let origin = volume.origin()?;
     let listener = TcpListener::bind(config.http).await?;
     let node = tasks.child(&config.service);
     let stop = node.child("server");
@@ -72,7 +73,9 @@ pub async fn start<E: Engine>(
     let running = status::serve(&node, listener, api, &config.version)?;
 
     let (orders, order) = watch::channel(None);
-    let (condition_sender, conditions) = watch::channel(Condition::default());
+    let has_data = server::has_data(&engine, &volume);
+    let (condition_sender, conditions) =
+        watch::channel(Condition { has_data, ..Condition::default() });
     let work = server::run(engine, volume.clone(), order, condition_sender, stop.clone());
     let guard = StopAfterPanic(node.clone());
     stop.spawn("engine", async move {
@@ -85,7 +88,7 @@ pub async fn start<E: Engine>(
 
     let me = instance(&config, volume.id());
     let driver = Driver {
-        machine: machine(&config, &volume, &me),
+        machine: machine(&config, &volume, origin.clone(), &me),
         codec: Codec { text: E::position_text, parse: E::parse_position, unit: E::POSITION_UNIT },
         clock: SystemClock::start(),
         known: Instances::new(),
@@ -107,7 +110,7 @@ pub async fn start<E: Engine>(
     let (until, guard) = (stop.clone(), StopAfterPanic(driver.tasks.clone()));
     stop.spawn("driver", async move {
         let _guard = guard;
-        driver.run(&until, &volume).await;
+        driver.run(&until, &volume, origin).await;
     });
     Ok(running)
 }
@@ -128,11 +131,11 @@ fn instance(config: &Config, id: &str) -> Instance {
     config.meta.iter().fold(named, |me, (key, value)| me.with_meta(key, value))
 }
 
-fn machine(config: &Config, volume: &Volume, me: &Instance) -> Peer {
+fn machine(config: &Config, volume: &Volume, origin: String, me: &Instance) -> Peer {
     let host = host(me);
     let me = Member { peer: PeerId::new(volume.id()), instance: me.id.to_string() };
     let (generation, has_data) = (volume.generation(), volume.was_alone());
-    Peer::new(sirenia::Config { me, host, setup: config.setup, generation, has_data })
+    Peer::new(sirenia::Config { me, host, setup: config.setup, generation, has_data, origin })
 }
 
 /// How positions are written in the state.
@@ -168,13 +171,14 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(mut self, stop: &Tasks, volume: &Volume) {
+    async fn run(mut self, stop: &Tasks, volume: &Volume, origin: String) {
         let config = ServiceConfig { leader_type: LeaderType::Manual };
         let (service, me) = (self.config.service.clone(), self.me.clone());
         let heartbeat = self.discoverd.announce(&self.tasks, &service, config, me);
         let mut changes = self.discoverd.watch(&service);
+        self.tell_condition();
         if volume.was_alone() {
-            self.resume_alone(volume.generation());
+            self.resume_alone(volume.generation(), origin);
         }
         loop {
             self.carry_out();
@@ -203,7 +207,7 @@ impl Driver {
     }
 
     /// Lets the only server with a copy start before discoverd answers, as after a power cut of all hosts.
-    fn resume_alone(&mut self, generation: u64) {
+    fn resume_alone(&mut self, generation: u64, origin: String) {
         let me = Member { peer: PeerId::new(&self.id), instance: String::new() };
         let state = State {
             generation,
@@ -217,6 +221,7 @@ impl Driver {
             synced: false,
             successor: None,
             change: None,
+            origin: Some(origin),
         };
         self.handle(Event::StateRead { index: 0, state: Some(state) });
     }
@@ -316,10 +321,12 @@ impl Driver {
     }
 
     fn tell_condition(&mut self) {
-        let Condition { configuration, report, copies, .. } = self.conditions.borrow().clone();
+        let Condition { configuration, has_data, report, copies, .. } =
+            self.conditions.borrow().clone();
         let report = report.filter(|report| report.is_answering);
         self.handle(Event::DatabaseReported(Database {
             configuration,
+            has_data,
             online: report.is_some(),
             position: report.map(|report| report.position.0),
             copies,
@@ -369,7 +376,12 @@ impl Driver {
                 upstream.map_or(Task::Stop, follow)
             }
         };
-        Order { number: configuration.number, generation, task }
+        Order {
+            number: configuration.number,
+            generation,
+            origin: configuration.origin.clone(),
+            task,
+        }
     }
 
     fn neighbour(&self, member: &Member) -> Option<Neighbour> {

@@ -71,6 +71,10 @@ pub trait Engine: Send + 'static {
     /// The subcommand of `flynn` for this database, which messages to operators suggest.
     const COMMAND: &'static str = "pg";
 
+    /// Whether the volume has a complete copy of the data, however old. Such a server never follows a primary that
+    /// started empty. The server need not be running.
+    fn has_data(&self) -> bool;
+
     /// Runs the server as the primary: creates the data, starts the server, promotes a replica, or changes
     /// settings. Once this returns, no write is acknowledged that `leadership.sync` does not have. A promoted
     /// replica keeps everything that it had received.

@@ -29,6 +29,8 @@ pub(crate) struct Order {
     pub number: u64,
     /// The generation of the cluster that it belongs to.
     pub generation: u64,
+    /// The origin of the cluster's data.
+    pub origin: String,
     pub task: Task,
 }
 
@@ -46,6 +48,8 @@ pub(crate) enum Task {
 pub(crate) struct Condition {
     /// The number of the newest order that was carried out.
     pub configuration: u64,
+    /// See [`Engine::has_data`].
+    pub has_data: bool,
     /// The server's report; `None` if it does not run.
     pub report: Option<Report>,
     /// The replicas that have all that this server had at some moment since the order was carried out.
@@ -102,9 +106,7 @@ impl<E: Engine> Work<'_, E> {
     }
 
     async fn carry_out(&mut self, order: &Order) -> Result<(), String> {
-        let is_alone = matches!(&order.task, Task::Lead(leadership) if leadership.sync.is_none());
-        let noted = self.volume.note(order.generation, is_alone);
-        noted.map_err(|error| format!("cannot write to the volume: {error}"))?;
+        self.note(order).map_err(|error| format!("cannot write to the volume: {error}"))?;
         let forget = || self.conditions.send_modify(|condition| condition.report = None);
         let is_following =
             self.conditions.borrow().report.as_ref().is_some_and(|report| report.is_following);
@@ -122,10 +124,22 @@ impl<E: Engine> Work<'_, E> {
         done.map_err(|error| with_causes(&error))
     }
 
+    fn note(&self, order: &Order) -> std::io::Result<()> {
+        // A peer that stops because it refuses the cluster's state must refuse it after a restart too.
+        if order.task == Task::Stop && order.generation <= self.volume.generation() {
+            return Ok(());
+        }
+        let is_alone = matches!(&order.task, Task::Lead(leadership) if leadership.sync.is_none());
+        self.volume.note_origin(&order.origin)?;
+        self.volume.note(order.generation, is_alone)
+    }
+
     /// Reports the state of the server until it fails.
     async fn watch(&mut self, order: &Order, pause: &mut Backoff) -> E::Error {
         if order.task == Task::Stop {
-            let stopped = Condition { configuration: order.number, ..Condition::default() };
+            let has_data = has_data(self.engine, self.volume);
+            let stopped =
+                Condition { configuration: order.number, has_data, ..Condition::default() };
             self.conditions.send_replace(stopped);
             return std::future::pending().await;
         }
@@ -152,6 +166,7 @@ impl<E: Engine> Work<'_, E> {
             }
             self.conditions.send_replace(Condition {
                 configuration: order.number,
+                has_data: report.position > Position(0) || has_data(self.engine, self.volume),
                 copies,
                 report: Some(report),
                 problem: None,
@@ -162,6 +177,10 @@ impl<E: Engine> Work<'_, E> {
             }
         }
     }
+}
+
+pub(crate) fn has_data(engine: &impl Engine, volume: &Volume) -> bool {
+    volume.was_alone() || engine.has_data()
 }
 
 pub(crate) async fn operate<E: Engine>(engine: &mut E, task: &Task) -> Result<(), E::Error> {

@@ -45,6 +45,7 @@ pub(crate) fn decode(
             reason: change.reason.clone(),
             failover: change.failover,
         }),
+        origin: stored.origin.clone(),
     })
 }
 
@@ -78,6 +79,7 @@ pub(crate) fn encode(
             reason: change.reason.clone(),
             failover: change.failover,
         }),
+        origin: state.origin.clone(),
     }
 }
 
@@ -174,6 +176,7 @@ mod tests {
                 reason: "the primary was gone".to_owned(),
                 failover: true,
             }),
+            origin: Some("p1.1".to_owned()),
         };
         let state = decode(&stored, KEY, parse).unwrap();
         assert_eq!(encode(&state, &stored), stored);

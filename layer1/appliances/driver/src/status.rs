@@ -145,6 +145,7 @@ fn status_body(snapshot: Snapshot, command: &str) -> StatusBody {
         position: position.map(|at| at.0),
         position_unit: position_unit.to_owned(),
         caught_up: false,
+        has_data: view.is_some().then_some(condition.has_data),
         user_exists: report.as_ref().is_some_and(|report| report.has_account),
         read_write: report.as_ref().is_some_and(|report| report.is_writable),
     };

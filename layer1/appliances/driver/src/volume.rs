@@ -8,6 +8,7 @@ const ID_FILE: &str = "instance_id";
 /// Exists while this peer is the only one with a copy, so that it may start without asking discoverd.
 const ALONE_FILE: &str = "was_primary";
 const GENERATION_FILE: &str = "generation";
+const ORIGIN_FILE: &str = "origin";
 
 /// A data volume with the id that belongs to it.
 #[derive(Clone, Debug)]
@@ -55,6 +56,22 @@ impl Volume {
         written.unwrap_or_else(|| u64::from(self.was_alone()))
     }
 
+    /// Identifies the data. Empty for a new volume, and for data that older versions created.
+    pub(crate) fn origin(&self) -> io::Result<String> {
+        match fs::read_to_string(self.path.join(ORIGIN_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            read => read,
+        }
+    }
+
+    /// Notes the origin of the data, before the server creates or copies it.
+    pub(crate) fn note_origin(&self, origin: &str) -> io::Result<()> {
+        if self.origin()? != origin {
+            kit_atomic_file::replace(&self.path.join(ORIGIN_FILE), origin.as_bytes(), 0o644)?;
+        }
+        Ok(())
+    }
+
     /// Notes the place of this peer, before its data may change accordingly. Nothing is noted while there is no
     /// cluster yet, which has generation 0.
     pub(crate) fn note(&self, generation: u64, is_alone: bool) -> io::Result<()> {
@@ -63,6 +80,8 @@ impl Volume {
         }
         if !is_alone && self.was_alone() {
             fs::remove_file(self.path.join(ALONE_FILE))?;
+            // If a power cut undid this, the peer would start as a primary without asking discoverd.
+            fs::File::open(&self.path)?.sync_all()?;
         }
         let file = self.path.join(GENERATION_FILE);
         if generation > self.generation() || !file.exists() {
@@ -99,5 +118,6 @@ mod tests {
         fs::write(directory.path().join("was_primary"), "").unwrap();
         let volume = Volume::open(directory.path()).unwrap();
         assert_eq!((volume.generation(), volume.was_alone()), (1, true));
+        assert_eq!(volume.origin().unwrap(), "");
     }
 }

@@ -269,6 +269,10 @@ impl Engine for Mariadb {
     const POSITION_UNIT: &'static str = "transactions";
     const COMMAND: &'static str = "mysql";
 
+    fn has_data(&self) -> bool {
+        self.data.is_usable()
+    }
+
     async fn lead(&mut self, leadership: &Leadership) -> Result<(), Error> {
         self.shared.publish(None);
         (self.source, self.needs_copy, self.generation) = (None, false, leadership.generation);

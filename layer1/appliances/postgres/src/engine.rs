@@ -474,6 +474,10 @@ impl Source {
 impl Engine for Postgres {
     type Error = PostgresError;
 
+    fn has_data(&self) -> bool {
+        self.data().is_ok_and(|data| data.is_usable())
+    }
+
     async fn lead(&mut self, leadership: &Leadership) -> Result<(), PostgresError> {
         self.source = None;
         let Leadership { generation, sync, writable } = leadership.clone();

@@ -47,6 +47,10 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> io::Resu
     };
     let listener = TcpListener::bind(listen(API_PORT_OFFSET)).await?;
     let node = Arc::new(Mutex::new(Node::new(config.clone(), data.clone(), volume.id())));
-    kit_http::serve(&tasks.child("api"), listener, api::router(config, data, node.clone()))?;
-    appliance_driver::start(driver, volume, Valkey::new(node)?, discoverd, tasks).await
+    kit_http::serve(
+        &tasks.child("api"),
+        listener,
+        api::router(config, data.clone(), node.clone()),
+    )?;
+    appliance_driver::start(driver, volume, Valkey::new(node, data)?, discoverd, tasks).await
 }

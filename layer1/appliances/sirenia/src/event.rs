@@ -41,6 +41,8 @@ pub struct Instance {
 pub struct Database {
     /// The number of the newest configuration that is in force, with all that it promises; 0 before the first.
     pub configuration: u64,
+    /// Whether the volume has a complete copy of the data, however old. It must be reported before the first state.
+    pub has_data: bool,
     /// Whether it runs and answers.
     pub online: bool,
     /// How much of the log it has on its disk, measured while that configuration was in force.
@@ -70,6 +72,8 @@ pub struct Configuration {
     /// The generation from which it follows. The driver writes it to the volume before it carries anything out,
     /// and passes it to [`Config`](crate::Config) after a restart.
     pub generation: u64,
+    /// The [`State::origin`] of the data that the volume has from now on. The driver keeps it like the generation.
+    pub origin: String,
     /// How the database runs.
     pub mode: Mode,
 }

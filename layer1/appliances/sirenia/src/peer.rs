@@ -31,6 +31,8 @@ pub struct Config {
     pub generation: u64,
     /// Whether the volume has the data of a primary. It may then begin a cluster whose state was lost.
     pub has_data: bool,
+    /// The newest [`Configuration::origin`] that was written to its volume; empty if there is none.
+    pub origin: String,
 }
 
 /// With how many peers a cluster begins.
@@ -61,7 +63,7 @@ pub struct Peer {
     peers: Option<Vec<Instance>>,
     /// The newest state and its index.
     known: Option<(u64, Option<State>)>,
-    /// The last state that was too old to follow, and its index.
+    /// The last state that was too old to follow or belongs to other data, and its index.
     outdated: Option<(u64, State)>,
     /// Whether an operator has ordered this peer to replace that state and continue alone.
     replaces_outdated: bool,
@@ -259,7 +261,7 @@ impl Peer {
             return;
         }
         if let Some(state) = &state
-            && state.generation < self.generation()
+            && (state.generation < self.generation() || self.is_foreign(state))
         {
             if self.outdated.as_ref().is_none_or(|(last, _)| *last < index) {
                 self.outdated = Some((index, state.clone()));
@@ -267,7 +269,23 @@ impl Peer {
             return;
         }
         (self.outdated, self.replaces_outdated) = (None, false);
+        if let Some(state) = &state {
+            self.config.origin = state.origin.clone().unwrap_or_default();
+        }
         self.known = Some((index, state));
+    }
+
+    /// Whether following this state would replace the volume's data by a database that started empty.
+    fn is_foreign(&self, state: &State) -> bool {
+        let me = &self.config.me.peer;
+        // A state without an origin may be either. The only copy of acknowledged writes is not put at risk.
+        let was_alone = self.state().is_some_and(|own| own.singleton && own.primary.peer == *me);
+        let differs = state.origin.as_ref().map_or(was_alone, |it| *it != self.config.origin);
+        differs && self.database.has_data && state.primary.peer != *me
+    }
+
+    fn has_foreign_state(&self) -> bool {
+        self.outdated.as_ref().is_some_and(|(_, state)| self.is_foreign(state))
     }
 
     fn refused(&mut self, now: Mono) {
@@ -390,15 +408,16 @@ impl Peer {
 
     fn step(&self, now: Mono, wall: Wall) -> Step {
         if let Some((_, outdated)) = self.outdated.as_ref().filter(|_| self.replaces_outdated) {
-            let own = State { generation: self.generation(), ..outdated.clone() };
+            let generation = self.generation().max(outdated.generation);
+            let own = State { generation, ..outdated.clone() };
             let situation = self.situation(now, wall).filter(|_| self.write == Write::Idle);
             let next = situation.map(|situation| rules::alone(&own, &situation));
-            return next.map_or(Step::Stay, Step::TakeOver);
+            return next.map_or(Step::Stay, |next| self.take_over(next));
         }
         let (Some((_, known)), Some(situation)) = (&self.known, self.situation(now, wall)) else {
             return Step::Stay;
         };
-        if self.write != Write::Idle {
+        if self.write != Write::Idle || self.has_foreign_state() {
             return Step::Stay;
         }
         let Some(state) = known else {
@@ -411,7 +430,12 @@ impl Peer {
         }
         let next = alone.or_else(|| rules::takeover(state, &situation));
         let newcomers = || rules::with_newcomers(state, &situation).map_or(Step::Stay, Step::Write);
-        next.map_or_else(newcomers, Step::TakeOver)
+        next.map_or_else(newcomers, |next| self.take_over(next))
+    }
+
+    /// A database without data cannot run detached, and no primary counts on it.
+    fn take_over(&self, next: State) -> Step {
+        if self.database.has_data { Step::TakeOver(next) } else { Step::Write(next) }
     }
 
     fn send(&mut self, state: State) {
@@ -423,17 +447,19 @@ impl Peer {
     /// Orders a new configuration if the database needs another one.
     fn configure(&mut self, step: &Step, now: Mono) {
         let mode = match &self.known {
-            _ if self.replaces_outdated => Mode::Detached,
+            _ if self.replaces_outdated && self.database.has_data => Mode::Detached,
+            _ if self.has_foreign_state() => Mode::Stopped,
             Some((_, state)) => self.mode(state.as_ref(), step, now),
             None => return,
         };
-        let generation = self.generation();
+        let (generation, origin) = (self.generation(), &self.config.origin);
         let newest = self.configuration.as_ref();
-        if newest.is_some_and(|last| (last.generation, &last.mode) == (generation, &mode)) {
+        let wanted = (generation, origin, &mode);
+        if newest.is_some_and(|last| (last.generation, &last.origin, &last.mode) == wanted) {
             return;
         }
         let number = newest.map_or(1, |last| last.number + 1);
-        let configuration = Configuration { number, generation, mode };
+        let configuration = Configuration { number, generation, origin: origin.clone(), mode };
         self.configuration = Some(configuration.clone());
         self.effects.retain(|effect| !matches!(effect, Effect::Configure(_)));
         self.effects.push_back(Effect::Configure(configuration));
@@ -486,6 +512,9 @@ impl Peer {
     }
 
     fn waiting(&self) -> Option<Waiting> {
+        if self.has_foreign_state() {
+            return Some(Waiting::OtherData);
+        }
         if let Some((_, state)) = &self.outdated {
             return Some(Waiting::OlderState { read: state.generation, own: self.generation() });
         }

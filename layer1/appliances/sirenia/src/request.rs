@@ -51,4 +51,7 @@ pub enum Refusal {
     /// The peer may lack acknowledged writes.
     #[error("this peer may be missing acknowledged writes; pass --accept-loss to continue with it")]
     MayLoseWrites,
+    /// The peer has never received the data.
+    #[error("this peer has no data; pass --accept-loss to continue with an empty database")]
+    NoData,
 }

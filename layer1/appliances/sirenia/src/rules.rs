@@ -74,6 +74,12 @@ impl Situation<'_> {
     fn change(&self, reason: String, failover: bool) -> Option<Change> {
         Some(Change { at: self.now, reason, failover })
     }
+
+    /// The origin of the data if this peer becomes the primary of `generation`.
+    fn origin(&self, generation: u64) -> Option<String> {
+        let empty = || format!("{}.{generation}", self.me().peer);
+        Some(if self.database.has_data { self.config.origin.clone() } else { empty() })
+    }
 }
 
 fn shares_host(config: &Config, other: &Instance) -> bool {
@@ -109,6 +115,7 @@ pub(crate) fn first_state(situation: &Situation<'_>) -> Option<State> {
         synced: false,
         successor: None,
         change: None,
+        origin: situation.origin(config.generation + 1),
     })
 }
 
@@ -189,6 +196,7 @@ fn with_sync(state: &State, sync: &Member, reason: String, situation: &Situation
         synced: false,
         successor: state.successor.clone(),
         change: last_failover.cloned().or_else(|| situation.change(reason, false)),
+        origin: state.origin.clone(),
     }
 }
 
@@ -263,7 +271,8 @@ pub(crate) fn takeover(state: &State, situation: &Situation<'_>) -> Option<State
 /// The state in which this peer goes on as the only one.
 pub(crate) fn alone(state: &State, situation: &Situation<'_>) -> State {
     let reason = "an operator let this peer continue alone".to_owned();
-    State { singleton: true, ..lead(state, situation, reason) }
+    let next = lead(state, situation, reason);
+    State { singleton: true, origin: situation.origin(next.generation), ..next }
 }
 
 /// A new generation with this peer as the primary, and no others yet.
@@ -289,6 +298,7 @@ fn lead(state: &State, situation: &Situation<'_>, reason: String) -> State {
         synced: false,
         successor: None,
         change: situation.change(reason, failover),
+        origin: state.origin.clone(),
     }
 }
 
@@ -341,6 +351,9 @@ pub(crate) fn may_go_on_alone(
     let can_be_sync = |member: &Member| situation.ready_elsewhere(&member.peer).is_some();
     if better || (has_all && state.asyncs.iter().any(can_be_sync)) {
         return Err(Refusal::NotAlone);
+    }
+    if !accept_loss && !situation.database.has_data {
+        return Err(Refusal::NoData);
     }
     if has_all || accept_loss { Ok(()) } else { Err(Refusal::MayLoseWrites) }
 }

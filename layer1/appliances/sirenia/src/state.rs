@@ -59,6 +59,8 @@ pub struct State {
     pub successor: Option<PeerId>,
     /// The last failover, or the last new sync if there was none.
     pub change: Option<Change>,
+    /// Identifies the data. It changes only when a peer without data becomes the primary. Older versions wrote none.
+    pub origin: Option<String>,
 }
 
 /// Why and since when a state must not change.

@@ -387,6 +387,42 @@ fn an_operator_can_replace_an_outdated_state() {
     }
 }
 
+#[test]
+fn a_peer_without_data_starts_another_origin_and_only_with_consent() {
+    let alone = |accept_loss| Request::Alone { accept_loss };
+    let mut empty = Cluster::of('b', Setup::Growing);
+    empty.database = Database::default();
+    empty.report();
+    check(&mut empty, &[("peers b, state 1: a!", "1: a!, stopped")]);
+    assert_eq!(empty.request(alone(false)), Err(Refusal::NoData));
+    assert_eq!(empty.request(alone(true)), Ok(()));
+    assert_eq!(empty.text(), "2: b! -a, primary alone");
+    assert_eq!(empty.state.1.unwrap().origin.unwrap(), "b.2");
+}
+
+#[test]
+fn data_is_not_replaced_by_that_of_a_primary_that_started_empty() {
+    // The second state was written by a version without origins, the third after discoverd had lost the first.
+    for (text, origin) in [("5: b! a", Some("b.2")), ("5: b! a", None), ("1: b! a", Some("b.1"))] {
+        let mut old = Cluster::of('a', Setup::Growing);
+        check(&mut old, &[("peers a", "1: a!, primary alone")]);
+        let foreign = State { origin: origin.map(str::to_owned), ..state(text) };
+        old.put(foreign.clone());
+        check(&mut old, &[("peers ba, wait", &format!("{text}, stopped"))]);
+        assert_eq!(old.peer.view().waiting, Some(crate::Waiting::OtherData));
+        assert_eq!(old.request(Request::Alone { accept_loss: true }), Ok(()));
+        assert_eq!(old.text(), format!("{}: a! b, primary alone", foreign.generation + 1));
+        assert_eq!(old.state.1.unwrap().origin.unwrap(), "");
+    }
+}
+
+#[test]
+fn a_former_singleton_follows_a_copy_of_its_own_data() {
+    let mut old = Cluster::of('a', Setup::Growing);
+    check(&mut old, &[("peers a", "1: a!, primary alone")]);
+    check(&mut old, &[("state 2: b! a, peers ba", "2: b! a, follows b")]);
+}
+
 struct Cluster {
     peer: Peer,
     name: char,
@@ -403,9 +439,16 @@ struct Cluster {
 
 impl Cluster {
     fn of(name: char, setup: Setup) -> Self {
-        let database = Database { online: true, position: Some(10), ..Database::default() };
-        let config =
-            Config { me: member(name), host: host(name), setup, generation: 0, has_data: false };
+        let database =
+            Database { has_data: true, online: true, position: Some(10), ..Database::default() };
+        let config = Config {
+            me: member(name),
+            host: host(name),
+            setup,
+            generation: 0,
+            has_data: false,
+            origin: String::new(),
+        };
         let mut cluster = Self {
             peer: Peer::new(config),
             name,
@@ -417,6 +460,7 @@ impl Cluster {
             loses_answers: false,
             freeze: "cluster started in singleton mode",
         };
+        cluster.report();
         cluster.tell(Event::StateRead { index: 0, state: None });
         cluster
     }
@@ -430,7 +474,9 @@ impl Cluster {
             setup: self.setup,
             generation,
             has_data,
+            origin: String::new(),
         });
+        self.report();
         self.tell(Event::StateRead { index: 0, state: None });
     }
 
@@ -574,6 +620,7 @@ fn state(text: &str) -> State {
         synced: sync.is_some_and(|sync| sync.ends_with('*')),
         successor: None,
         change: None,
+        origin: Some(String::new()),
     }
 }
 

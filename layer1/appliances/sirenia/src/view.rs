@@ -36,6 +36,13 @@ pub enum Waiting {
          `flynn pg failover --alone --accept-loss --to SERVER`"
     )]
     OlderState { read: u64, own: u64 },
+    /// The volume's data is not what the primary's descends from.
+    #[error(
+        "the primary may have started with an empty database, so this peer does not follow it, and its data is left \
+         unchanged. To return to this peer's data, run `flynn pg failover --alone --accept-loss --to SERVER`. To \
+         discard it, scale the servers down, decommission its volume and scale up again"
+    )]
+    OtherData,
     /// The primary does not list it yet.
     #[error("waiting for the primary to add this peer to the chain")]
     Place,

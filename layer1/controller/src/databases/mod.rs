@@ -2,6 +2,7 @@
 //! because they matter most while there is none.
 
 pub(crate) mod backups;
+mod empty;
 mod servers;
 pub(crate) mod spread;
 
@@ -54,7 +55,7 @@ fn primary(chain: &Chain) -> Result<&Server> {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Alone {
-    /// The id of the server that continues; by default the first reachable one in the chain.
+    /// The id of the server that continues; by default the first reachable one in the chain that has data.
     server: Option<String>,
     /// Also if it may lack acknowledged writes.
     #[serde(default)]
@@ -68,11 +69,17 @@ pub(crate) async fn continue_alone(
     Json(Alone { server, accept_loss }): Json<Alone>,
 ) -> Result<()> {
     let chain = chain(&controller, &service).await?;
-    let chosen = chain.reachable().await;
-    let chosen = chosen.into_iter().find(|one| server.as_ref().is_none_or(|id| *id == one.id));
-    let chosen = chosen.ok_or_else(|| {
-        Error::Api(ApiError::conflict("no matching database server is reachable"))
+    let mut candidates = chain.reachable().await;
+    candidates.retain(|(one, _)| server.as_ref().is_none_or(|id| *id == one.id));
+    let chosen = candidates.iter().min_by_key(|(_, status)| empty::is_empty(status));
+    let (chosen, status) = chosen.ok_or_else(|| {
+        let message = "no matching database server is reachable: start its host. If its data is lost for good, \
+                       decommission its volume, so that an empty server starts";
+        Error::Api(ApiError::conflict(message))
     })?;
+    if empty::is_empty(status) {
+        empty::check_no_data_exists(&controller, &service, &chain, chosen).await?;
+    }
     audit::note("server", &chosen.id);
     audit::note("accept_loss", accept_loss);
     forward(chosen, "/alone", &AloneRequest { accept_loss }).await

@@ -53,11 +53,11 @@ impl Chain {
         self.state.change.as_ref().is_some_and(|change| change.failover)
     }
 
-    /// The servers that can take a request.
-    pub(super) async fn reachable(&self) -> Vec<&Server> {
+    /// The servers that can take a request, with their status.
+    pub(super) async fn reachable(&self) -> Vec<(&Server, Status)> {
         let statuses = join_all(self.servers.iter().map(Server::status)).await;
-        let reachable = self.servers.iter().zip(statuses).filter(|(_, status)| status.is_some());
-        reachable.map(|(server, _)| server).collect()
+        let servers = self.servers.iter().zip(statuses);
+        servers.filter_map(|(server, status)| Some((server, status?))).collect()
     }
 
     /// Queries all servers concurrently.
@@ -77,6 +77,7 @@ impl Chain {
         DatabaseCluster {
             generation: self.state.generation,
             singleton: self.state.singleton,
+            synced: self.state.synced,
             frozen: self.state.freeze.map(|freeze| freeze.reason),
             change: change.map(|Change { at, reason, failover }| DatabaseChange {
                 at: at.parse().ok(),
@@ -135,10 +136,13 @@ impl Server {
         Self { id, instance: instance.clone(), role, is_registered }
     }
 
+    pub(super) fn job(&self) -> Option<JobId> {
+        self.instance.meta.get(META_JOB)?.parse().ok()
+    }
+
     /// The host of its job.
     pub(super) fn host(&self) -> String {
-        let job = self.instance.meta.get(META_JOB).and_then(|job| job.parse::<JobId>().ok());
-        job.map(|job| job.host_part().to_owned()).unwrap_or_default()
+        self.job().map(|job| job.host_part().to_owned()).unwrap_or_default()
     }
 
     async fn status(&self) -> Option<Status> {
@@ -162,6 +166,7 @@ impl Server {
         };
         DatabaseServer {
             host: self.host(),
+            job: self.job().map(|job| job.to_string()).unwrap_or_default(),
             id: self.id,
             addr: self.instance.addr,
             role: self.role.to_owned(),

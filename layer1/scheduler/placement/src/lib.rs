@@ -10,10 +10,12 @@
 //!   replacement to run;
 //! - no start exceeds the memory that a host has left; processors are shared and only used to compare hosts;
 //! - no two jobs use one volume, and no job starts without data while there is some for it;
+//! - a database server without data never replaces the one that has it;
 //! - a job stays unplaced only with a reason, and only when no host could take it;
 //! - no job is stopped to balance the load.
 #![forbid(unsafe_code)]
 
+mod databases;
 mod demand;
 mod fleet;
 mod job_index;
@@ -26,6 +28,7 @@ mod snapshot;
 mod surplus;
 mod volumes;
 
+pub use databases::{Database, VolumeRole, databases_to_read};
 pub use plan::{
     Plan, ProtectedJobs, Start, StartReason, Step, Stop, StopReason, Unplaced, UnplacedReason,
     VolumeUse,

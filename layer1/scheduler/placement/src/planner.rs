@@ -8,6 +8,7 @@ use kit_ids::{AppId, HostId, JobId};
 
 mod data;
 mod reasons;
+mod replicas;
 
 pub(crate) use self::reasons::no_host_reason;
 use self::reasons::{no_room, refused};
@@ -167,6 +168,9 @@ impl<'a> Planner<'a> {
         let leaves =
             |placed: &PlacedJob<'a>| self.reason_to_move(demand.process, *placed).is_some();
         if jobs.len() == wanted && !jobs.iter().any(leaves) {
+            if demand.process.replicated && wanted > 0 && stopping.is_empty() {
+                self.start_displaced_server(demand);
+            }
             return;
         }
         let (mut leaving, mut staying): (Vec<_>, Vec<_>) = jobs.into_iter().partition(leaves);
@@ -180,14 +184,17 @@ impl<'a> Planner<'a> {
             self.stop(placed.job, reason);
         }
         sort_for_stopping(&mut staying);
-        let surplus = staying.len().saturating_sub(wanted);
+        let mut surplus = staying.len().saturating_sub(wanted);
         if surplus > 0 && demand.process.resurrect {
             sort_stand_ins_first(demand, &mut staying);
+        }
+        if demand.process.replicated {
+            surplus = self.spare_data(demand, &mut staying, surplus);
         }
         for placed in staying.drain(..surplus) {
             self.stop(placed.job, StopReason::Surplus);
         }
-        let missing = wanted - staying.len();
+        let missing = wanted.saturating_sub(staying.len());
         let missing = missing - self.wait_for_stopping(demand, missing, stopping.len());
         if missing > 0 {
             self.fill(demand, &staying, missing);

@@ -18,6 +18,9 @@ pub struct Snapshot {
     pub jobs: Vec<Job>,
     /// Volumes with data of formation jobs.
     pub volumes: BTreeMap<VolumeId, Volume>,
+    /// The replicated databases that [`databases_to_read`](crate::databases_to_read) names. While one is missing, it
+    /// gets no stand-in and keeps its surplus servers.
+    pub databases: BTreeMap<(AppId, ProcessName), crate::Database>,
     /// Ended jobs whose replacement has not been started.
     pub retries: Vec<Retry>,
     /// Hosts that refused a job, and until when they are not asked again.

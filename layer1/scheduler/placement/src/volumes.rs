@@ -11,7 +11,9 @@ use kit_ids::{AppId, HostId, JobId, VolumeId};
 
 use crate::demand::ProcessDemand;
 use crate::fleet::{Fleet, HostAvailability};
-use crate::{Job, JobState, ProcessName, Snapshot, Volume, VolumeState, VolumeUse};
+use crate::{
+    Database, Job, JobState, ProcessName, Snapshot, Volume, VolumeRole, VolumeState, VolumeUse,
+};
 
 type TypeKey<'a> = (&'a AppId, &'a ProcessName);
 
@@ -21,19 +23,23 @@ pub(crate) struct StoredVolume<'a> {
     pub(crate) id: &'a VolumeId,
     pub(crate) volume: &'a Volume,
     pub(crate) holder: Option<&'a Job>,
+    /// Its place in the chain of a replicated database.
+    pub(crate) role: Option<VolumeRole>,
 }
 
 /// The volumes of a snapshot by process type, the most recently used first.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes<'a> {
     by_type: BTreeMap<TypeKey<'a>, Vec<StoredVolume<'a>>>,
+    databases: BTreeMap<TypeKey<'a>, &'a Database>,
     assigned: BTreeSet<&'a VolumeId>,
 }
 
 impl<'a> Volumes<'a> {
     pub(crate) fn new(snapshot: &'a Snapshot, fleet: &Fleet<'a>) -> Self {
         let holders = holders(snapshot);
-        let mut volumes = Self::default();
+        let databases = snapshot.databases.iter().map(|((app, name), found)| ((app, name), found));
+        let mut volumes = Self { databases: databases.collect(), ..Self::default() };
         for (id, volume) in &snapshot.volumes {
             let holder = match &volume.state {
                 VolumeState::Free => None,
@@ -47,12 +53,27 @@ impl<'a> Volumes<'a> {
                 VolumeState::Decommissioned => continue,
             };
             let key = (&volume.formation.app, &volume.process);
-            volumes.by_type.entry(key).or_default().push(StoredVolume { id, volume, holder });
+            let role = volumes.databases.get(&key).and_then(|found| found.roles.get(id)).copied();
+            volumes.by_type.entry(key).or_default().push(StoredVolume { id, volume, holder, role });
         }
         for of_type in volumes.by_type.values_mut() {
             of_type.sort_by_key(|stored| std::cmp::Reverse(stored.volume.used));
         }
         volumes
+    }
+
+    /// All volumes of the type that are not decommissioned.
+    pub(crate) fn all(&self, demand: ProcessDemand<'a>) -> &[StoredVolume<'a>] {
+        self.by_type.get(&(&demand.key.app, demand.name)).map_or(&[][..], Vec::as_slice)
+    }
+
+    pub(crate) fn database(&self, demand: ProcessDemand<'a>) -> Option<&'a Database> {
+        self.databases.get(&(&demand.key.app, demand.name)).copied()
+    }
+
+    pub(crate) fn role_of(&self, demand: ProcessDemand<'a>, job: &Job) -> Option<VolumeRole> {
+        let held = |stored: &&StoredVolume<'a>| stored.holder.is_some_and(|it| it.id == job.id);
+        self.all(demand).iter().filter(held).filter_map(|stored| stored.role).max()
     }
 
     /// The volumes that pin a job to their host: those of the type's first path that keeps data, on host `on`
@@ -111,21 +132,25 @@ impl<'a> Volumes<'a> {
     /// The type's volumes for a path that this plan has not assigned yet, the best first: those that became free
     /// after the formation was scaled, then those in use, then older free ones; within each, the most recently
     /// used first. Those of running database servers come last: a deployment chooses which server stops, and frees its
-    /// volume before it scales up.
+    /// volume before it scales up. A free volume with every write of a database comes before all others.
     fn of_type(&self, demand: ProcessDemand<'a>, path: &str) -> Vec<StoredVolume<'a>> {
-        let stored =
-            self.by_type.get(&(&demand.key.app, demand.name)).map_or(&[][..], Vec::as_slice);
         let fits = |stored: &&StoredVolume<'a>| {
             stored.volume.path == path
                 && !self.assigned.contains(stored.id)
                 && (!demand.has_volumes_per_release() || stored.volume.formation == *demand.key)
         };
-        let mut found: Vec<StoredVolume<'a>> = stored.iter().filter(fits).copied().collect();
+        let mut found: Vec<StoredVolume<'a>> =
+            self.all(demand).iter().filter(fits).copied().collect();
         found.sort_by_key(|stored| match stored.holder {
             None if stored.volume.used >= demand.formation.scaled_at => 0,
             Some(job) if demand.process.replicated && job.state != JobState::Stopping => 3,
             Some(_) => 1,
             None => 2,
+        });
+        found.sort_by_key(|stored| {
+            let is_complete =
+                |role: &VolumeRole| *role >= VolumeRole::Sync && stored.holder.is_none();
+            std::cmp::Reverse(stored.role.filter(is_complete))
         });
         found
     }

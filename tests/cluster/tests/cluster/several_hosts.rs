@@ -12,6 +12,7 @@ mod members;
 mod recovery;
 mod schedules;
 mod sharing;
+mod single_servers;
 
 use std::time::Duration;
 
@@ -81,6 +82,11 @@ fn on_three_hosts(
 
 #[test]
 fn the_cluster_survives_host_failures() {
+    if std::env::var_os("SINGLE_SERVERS").is_some() {
+        return on_cluster("single", 1, async |mut cluster| {
+            single_servers::keep_their_data(&mut cluster).await
+        });
+    }
     on_three_hosts("failing", async |cluster, times| {
         if std::env::var_os("FLOATING_IP").is_some() {
             return floating_ip::fails_over(cluster).await;

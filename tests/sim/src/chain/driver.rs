@@ -26,6 +26,7 @@ pub(super) struct Node {
 
     // What the volume keeps.
     generation: u64,
+    origin: String,
     pub(super) log: Log,
     /// Whether the log is not a part of a copy that was never finished.
     pub(super) complete: bool,
@@ -65,6 +66,7 @@ impl Node {
             waiting: Vec::new(),
             boot: 0,
             generation: 0,
+            origin: String::new(),
             log: Log::default(),
             complete: false,
             in_force: (0, Mode::Stopped),
@@ -96,6 +98,7 @@ impl Node {
         let online = self.complete && self.in_force.1 != Mode::Stopped;
         Database {
             configuration,
+            has_data: self.complete,
             online,
             position: online.then_some(self.log.len() as u64),
             copies: copies.map(|(number, _)| peer_id(*number)).collect::<BTreeSet<_>>(),
@@ -145,6 +148,7 @@ impl World {
             setup: self.setup,
             generation: if forgets { 0 } else { node.generation },
             has_data: matches!(node.in_force.1, Mode::Primary { .. }),
+            origin: node.origin.clone(),
         };
         node.peer = Some(Peer::new(config));
         (node.ordered, node.open, node.suspect) = (None, None, None);
@@ -325,6 +329,7 @@ impl World {
         let takes = self.env.random.millis(10, 900);
         let node = &mut self.nodes[number];
         node.generation = configuration.generation;
+        node.origin.clone_from(&configuration.origin);
         let (boot, ordered) = (node.boot, configuration.number);
         node.ordered = Some(configuration);
         self.env.after(takes, Event::Configured { node: number, boot, number: ordered });

@@ -145,6 +145,10 @@ impl Control<'_> {
                 position,
                 position_unit: "seconds".to_owned(),
                 caught_up: set.is_caught_up(member.name()) && set.all_copies_vote(),
+                has_data: Some(
+                    !matches!(view, View::Empty)
+                        && seat.is_none_or(|seat| seat.state != "STARTUP2"),
+                ),
                 user_exists: position.is_some(),
                 read_write: role == "primary",
                 ..DatabaseStatus::default()

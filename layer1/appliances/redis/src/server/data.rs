@@ -61,7 +61,7 @@ impl Data {
         self.aof_directory().join(MANIFEST).try_exists()
     }
 
-    /// The last generation in which the append-only file had the upstream's data.
+    /// The last generation in which the append-only file had the upstream's data; at least 1 once it has led.
     pub(super) fn copied_generation(&self) -> u64 {
         let text = fs::read_to_string(self.peer_directory().join("copied"));
         text.ok().and_then(|text| text.parse().ok()).unwrap_or(0)

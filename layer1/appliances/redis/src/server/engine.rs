@@ -10,17 +10,19 @@ use appliance_driver::{Engine, Following, Leadership, Position, Report};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Mutex;
 
+use super::data::Data;
 use super::node::{Error, Node};
 
 #[derive(Debug)]
 pub(super) struct Valkey {
     node: Arc<Mutex<Node>>,
+    data: Data,
     child_exits: Signal,
 }
 
 impl Valkey {
-    pub(super) fn new(node: Arc<Mutex<Node>>) -> io::Result<Self> {
-        Ok(Self { node, child_exits: signal(SignalKind::child())? })
+    pub(super) fn new(node: Arc<Mutex<Node>>, data: Data) -> io::Result<Self> {
+        Ok(Self { node, data, child_exits: signal(SignalKind::child())? })
     }
 }
 
@@ -28,6 +30,10 @@ impl Engine for Valkey {
     type Error = Error;
 
     const COMMAND: &'static str = "redis";
+
+    fn has_data(&self) -> bool {
+        self.data.copied_generation() > 0
+    }
 
     async fn lead(&mut self, leadership: &Leadership) -> Result<(), Error> {
         self.node.lock().await.lead(leadership).await

@@ -85,6 +85,10 @@ impl Node {
 
     pub(super) async fn lead(&mut self, leadership: &Leadership) -> Result<(), Error> {
         self.start().await?;
+        if self.copied_generation == 0 {
+            self.data.set_copied_generation(1).map_err(Error::Volume)?;
+            self.copied_generation = 1;
+        }
         let was_writable = self.leadership().is_some_and(|before| before.writable);
         self.call(&["REPLICAOF", "NO", "ONE"]).await?;
         self.server()?.role = Role::Primary(leadership.clone());

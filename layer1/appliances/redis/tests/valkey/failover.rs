@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use appliance_api::driver::{ClusterState, FailoverRequest, Status};
+use appliance_api::driver::{AloneRequest, ClusterState, FailoverRequest, Status};
 use appliance_redis::connection::Connection;
 use discoverd_api::ServiceMeta;
 use kit_http::Request;
@@ -223,4 +223,45 @@ async fn a_replica_starts_although_the_state_lacks_the_address_of_its_upstream()
     peers[1 - primary].start();
     let runs = async || peers[1 - primary].admin().await.ok();
     until("the replica runs", runs).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_with_data_does_not_follow_one_that_started_empty() {
+    let tasks = Tasks::root("test");
+    let discoverd = Discoverd::start(&tasks).await;
+    let [mut old, mut empty] = [(); 2].map(|()| Peer::new(SERVICE, &discoverd.servers));
+    let until_waiting = async |peer: &Peer, text: &str| {
+        until(text, async || {
+            let status: Status = peer.api(1).build().ok()?.get_json("/status").await.ok()?;
+            status.peer.waiting?.contains(text).then_some(status.database.has_data)
+        })
+        .await
+    };
+    let continue_with = async |peer: &Peer| {
+        let (api, request) = (peer.api(1).build().unwrap(), AloneRequest { accept_loss: true });
+        until("it leads", async || {
+            let accepted = api.post_json::<_, kit_http::Ignored>("/alone", &request).await;
+            let leader = discoverd.client.leader(SERVICE).await.ok()??;
+            (leader.addr == peer.addr()).then_some(accepted.is_ok())
+        })
+        .await;
+    };
+    old.start();
+    discoverd.call(SERVICE, PASSWORD, &["SET", "kept", "yes"]).await;
+    old.stop();
+    empty.start();
+    assert_eq!(until_waiting(&empty, "waiting for the primary").await, Some(false));
+    continue_with(&empty).await;
+    assert_eq!(discoverd.call(SERVICE, PASSWORD, &["DBSIZE"]).await, "0");
+
+    // It refuses again after a restart.
+    for _ in 0..2 {
+        old.start();
+        assert_eq!(until_waiting(&old, "empty database").await, Some(true));
+        old.stop();
+    }
+    old.start();
+    until_waiting(&old, "empty database").await;
+    continue_with(&old).await;
+    assert_eq!(discoverd.call(SERVICE, PASSWORD, &["GET", "kept"]).await, "yes");
 }

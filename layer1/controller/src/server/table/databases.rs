@@ -56,6 +56,7 @@ fn schemas() -> Vec<Schema> {
             &[
                 ("generation!", "count", ""),
                 ("singleton", "boolean", "The primary acknowledges writes without a replica."),
+                ("synced", "boolean", "The sync has every acknowledged write."),
                 ("frozen", "string", "The reason, if the cluster is frozen."),
                 ("change", "DatabaseChange", ""),
                 ("lag_unit", "string", "What `behind` counts; bytes if absent."),
@@ -73,6 +74,7 @@ fn schemas() -> Vec<Schema> {
             &[
                 ("id!", "string", ""),
                 ("host!", "string", ""),
+                ("job", "string", "The ID of its job, or of its last known one."),
                 ("addr!", "string", ""),
                 ("role!", "string", "`primary`, `sync`, `async`, `deposed` or `unassigned`."),
                 ("is_reachable!", "boolean", ""),
@@ -90,7 +92,11 @@ fn schemas() -> Vec<Schema> {
             "AloneRequest",
             "A request to continue without the other servers.",
             &[
-                ("server", "string?", "A server's ID; the first reachable one by default."),
+                (
+                    "server",
+                    "string?",
+                    "A server's ID; the first reachable one with data by default.",
+                ),
                 ("accept_loss", "boolean", "Even if it may lack acknowledged writes."),
             ],
         ),
@@ -103,6 +109,7 @@ fn schemas() -> Vec<Schema> {
                 ("archived_until!", "time?", ""),
                 ("drill!", "RestoreDrill?", ""),
                 ("problems!", "[string]", ""),
+                ("encrypted", "boolean", "Whether new files are encrypted."),
             ],
         ),
         object(

@@ -14,7 +14,7 @@ use crate::demand::ProcessDemand;
 use crate::fleet::HostAvailability;
 use crate::plan::{StopReason, UnplacedReason};
 use crate::volumes::StoredVolume;
-use crate::{Job, JobState};
+use crate::{Job, JobState, VolumeRole};
 
 impl<'a> Planner<'a> {
     /// Records that this formation wants jobs with data, for the app's other formations, which are planned
@@ -39,11 +39,13 @@ impl<'a> Planner<'a> {
         let requested = self.data_requests.get(&(&demand.key.app, demand.name)).copied();
         let mut pending_starts = pending_starts.into_iter();
         let mut on_lost_hosts = Vec::new();
+        let lacks_source = demand.process.replicated && self.source(demand).is_none();
         for found in self.volumes.pinning(demand, on) {
             let availability = self.fleet.availability(&found.volume.host);
             // Jobs with `resurrect` replicate their data: when the host is lost, they start with an empty
-            // volume.
-            if availability == HostAvailability::Lost && demand.process.resurrect {
+            // volume. A primary that no other server can replace keeps its place.
+            let is_needed = lacks_source && found.role == Some(VolumeRole::Primary);
+            if availability == HostAvailability::Lost && demand.process.resurrect && !is_needed {
                 on_lost_hosts.push(found);
                 continue;
             }
@@ -59,6 +61,12 @@ impl<'a> Planner<'a> {
         // A stand-in for a replica copies all data, so the host first gets time to reboot.
         for found in on_lost_hosts.into_iter().filter(|_| demand.process.replicated) {
             let host = found.volume.host.clone();
+            if lacks_source {
+                if pending_starts.next().is_some() {
+                    self.wait_for_host(demand, found.id, &host);
+                }
+                continue;
+            }
             let until =
                 self.fleet.down_since(&host).map(|since| since + self.policy.stand_in_after);
             if let Some(until) = until.filter(|until| *until > self.now)
@@ -97,7 +105,7 @@ impl<'a> Planner<'a> {
         job.state == JobState::Stopping || self.ending.contains(&job.id)
     }
 
-    fn start_with_volume(
+    pub(super) fn start_with_volume(
         &mut self,
         demand: ProcessDemand<'a>,
         found: StoredVolume<'a>,

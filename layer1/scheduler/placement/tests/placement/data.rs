@@ -246,12 +246,70 @@ fn replicated() -> World {
     let mut world = World::with_hosts(&["a", "b", "c"]);
     world.want(&key(1, 1), "db", Process { resurrect: true, replicated: true, ..with_data(3) });
     round(&mut world);
+    let roles = [VolumeRole::Primary, VolumeRole::Sync, VolumeRole::Replica];
+    let roles = ["a", "b", "c"].map(|host| volume_on(&world, host)).into_iter().zip(roles);
+    let database = Database { read_at: Wall::EPOCH, roles: roles.collect() };
+    world.snapshot.databases.insert((key(1, 1).app, "db".into()), database);
     world
+}
+
+fn volume_on(world: &World, host: &str) -> VolumeId {
+    let mut volumes = world.snapshot.volumes.iter();
+    volumes.find(|(_, volume)| volume.host == host_id(host)).expect("a volume").0.clone()
+}
+
+fn set_count(world: &mut World, count: u32) {
+    world.want(&key(1, 1), "db", Process { resurrect: true, replicated: true, ..with_data(count) });
+}
+
+#[test]
+fn no_stand_in_starts_without_a_server_to_copy_from() {
+    let mut world = replicated();
+    set_count(&mut world, 1);
+    round(&mut world);
+    assert_eq!(holders(&world)[0].0, volume_on(&world, "a"), "the primary stays");
+    let database = world.snapshot.databases.values_mut().next().unwrap();
+    database.roles.retain(|_, role| *role == VolumeRole::Primary);
+    set_state(&mut world, "a", HostState::Unresponsive { since: at(0) });
+    world.now = at(1000);
+    let reason = format!("its data is in volume {} on a, which is lost", volume_on(&world, "a"));
+    assert_eq!(summary(&world.plan()), [format!("1 db unplaced: {reason}")]);
+}
+
+#[test]
+fn surplus_servers_are_not_stopped_so_that_all_others_share_a_host() {
+    let mut world = replicated();
+    set_count(&mut world, 2);
+    for returned in world.snapshot.jobs.iter_mut().filter(|job| job.host != host_id("a")) {
+        returned.state = JobState::Starting;
+    }
+    // After a reboot, the stand-in is as old as the primary beside it.
+    world.job(&key(1, 1), "db", "a", JobState::Running);
+    let rebooted = Wall::from_epoch(std::time::Duration::from_secs(100));
+    world.snapshot.jobs.iter_mut().for_each(|job| job.created = rebooted);
+    round(&mut world);
+    assert!(world.counts("db").iter().all(|(_, count)| *count < 2), "{:?}", world.counts("db"));
+}
+
+#[test]
+fn a_database_that_cannot_be_read_is_left_as_it_is() {
+    let mut world = replicated();
+    world.snapshot.databases.clear();
+    set_state(&mut world, "c", HostState::Unresponsive { since: at(0) });
+    world.now = at(1000);
+    for count in [3, 1] {
+        set_count(&mut world, count);
+        assert_eq!(world.plan().steps, []);
+    }
+    set_count(&mut world, 0);
+    assert_eq!(world.plan().stops().count(), 2);
 }
 
 #[test]
 fn a_new_database_server_takes_the_freed_volume_and_stops_no_other_server() {
     let mut world = replicated();
+    // The primary hands over before it is replaced.
+    world.snapshot.databases.values_mut().for_each(|database| database.roles.clear());
     let mut step = |release, count| {
         scale(&mut world, release, count);
         let formation = world.snapshot.formations.get_mut(&key(1, release)).unwrap();
