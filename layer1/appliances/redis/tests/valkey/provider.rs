@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::controller;
-use crate::support::{Discoverd, TIMEOUT, any_port, is_refused, until};
+use crate::support::{Discoverd, TIMEOUT, any_port, is_refused, program, until};
 
 /// RDB version 9 with the key `old` and no checksum.
 pub(crate) const REDIS_6_DUMP: &[u8] = b"REDIS0009\xfe\0\0\x03old\x04data\xff\0\0\0\0\0\0\0\0";
@@ -71,6 +71,20 @@ impl Platform {
     ) -> Result<Vec<String>, ClientError> {
         let transfer = self.provider.restore(resource, |request| request.body(dump.to_vec()));
         transfer.await?.finish(|_| {}).await
+    }
+
+    /// Runs a script of `tests/data/awkward` as the app.
+    async fn run(&self, resource: &Provisioned, script: &str) -> String {
+        drop(self.connect(resource).await);
+        let leader = self.discoverd.client.leader(&resource.env["FLYNN_REDIS"]).await.unwrap();
+        let url =
+            format!("redis://default:{}@{}", resource.env["REDIS_PASSWORD"], leader.unwrap().addr);
+        let script = std::fs::File::open(format!("../../../tests/data/awkward/{script}")).unwrap();
+        let mut client = tokio::process::Command::new(program("valkey-cli"));
+        let output = client.args(["--no-raw", "-u", &url]).stdin(script).output().await.unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success() && !printed.contains("(error)"), "{printed}");
+        printed
     }
 
     async fn removed(&self) -> Vec<RemovedResource> {
@@ -220,6 +234,33 @@ async fn a_cluster_restore_recreates_a_resource_with_its_settings() {
     platform.provider.recreate(&request(&resource)).await.unwrap();
     assert_eq!(platform.call(&resource, &["GET", "old"]).await, "data");
     assert_eq!(platform.controller.lock().releases.last().unwrap().env["SETTING"], "kept");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn awkward_data_survives_restore_reset_copy_and_cluster_restore() {
+    let platform = Platform::start().await;
+    let (shop, copy) = tokio::join!(platform.create(), platform.create());
+    let fingerprint = async |of: &Provisioned| platform.run(of, "redis-fingerprint.txt").await;
+    let empty = fingerprint(&shop).await;
+    platform.run(&shop, "redis.txt").await;
+    let (expected, dump) = (fingerprint(&shop).await, platform.dump(&shop).await);
+    assert!(expected.contains("15 set set") && expected.contains("awkward"), "{expected}");
+
+    let copied = platform.provider.copy(&copy, &shop).await.unwrap().finish(|_| {}).await;
+    assert_eq!((copied.unwrap(), &fingerprint(&copy).await), (Vec::new(), &expected));
+    assert_eq!(platform.restore(&shop, &dump).await.unwrap(), [""; 0]);
+    assert_eq!(fingerprint(&shop).await, expected);
+    platform.provider.reset(&copy).await.unwrap().finish(|_| {}).await.unwrap();
+    assert_eq!(fingerprint(&copy).await, empty);
+
+    let app = &shop.env["FLYNN_REDIS"];
+    tokio::task::block_in_place(|| platform.controller.lock().lose_servers(app));
+    platform.discoverd.client.remove_service(app).await.unwrap();
+    let request = RecreateRequest { resource: shop.clone(), servers: 1 };
+    platform.provider.recreate(&request).await.unwrap();
+    assert_eq!(platform.restore(&shop, &dump).await.unwrap(), [""; 0]);
+    // The rotation restarts the server, which then reads its files.
+    assert_eq!(fingerprint(&platform.provider.rotate(&shop).await.unwrap()).await, expected);
 }
 
 impl conformance::Subject for Platform {

@@ -26,6 +26,12 @@ pub(crate) fn any_port() -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, 0))
 }
 
+/// A program of the system image.
+pub(crate) fn program(name: &str) -> PathBuf {
+    let root = std::env::var_os("FLYNN_TEST_REDIS_ROOT").unwrap_or("/".into());
+    PathBuf::from(root).join("usr/bin").join(name)
+}
+
 /// The first of three free ports, below the kernel's ephemeral ones.
 fn free_ports() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(21_000);
@@ -99,14 +105,13 @@ impl Peer {
     pub(crate) fn new(service: &str, discoverd: &str) -> Self {
         let readable = std::fs::Permissions::from_mode(0o755);
         let volume = tempfile::Builder::new().permissions(readable).tempdir().unwrap();
-        let root = std::env::var_os("FLYNN_TEST_REDIS_ROOT").unwrap_or("/".into());
         let config = Config {
             service: service.to_owned(),
             listen: Ipv4Addr::LOCALHOST.into(),
             port: 0,
             external_ip: "127.0.0.1".to_owned(),
             volume: volume.path().to_owned(),
-            program: PathBuf::from(root).join("usr/bin/valkey-server"),
+            program: program("valkey-server"),
             account: NOBODY,
             password: Secret(PASSWORD.to_owned()),
             admin_password: Secret("admin".to_owned()),
