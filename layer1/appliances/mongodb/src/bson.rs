@@ -2,13 +2,36 @@
 //!
 //! Commands are written with `json!`, and archives describe their collections in Extended JSON, so one representation
 //! serves both. The documents of apps are never converted: they are copied as bytes.
+//!
+//! Extended JSON cannot express every value that a view or validator may contain, such as a document with duplicate keys
+//! or one that looks like a number. Such a value becomes `{"$bson": BASE64}`, with its type byte and its encoding.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-/// The limit of the JSON parser. MongoDB documents 100 levels.
-const MAX_DEPTH: usize = 128;
+/// Deeper values stay encoded, because the JSON parser accepts 128 levels.
+const MAX_DEPTH: usize = 100;
+const ENCODED: &str = "$bson";
+/// The keys that make an object stand for a value of another type.
+const TYPE_KEYS: [&str; 16] = [
+    ENCODED,
+    "$binary",
+    "$code",
+    "$date",
+    "$dbPointer",
+    "$maxKey",
+    "$minKey",
+    "$numberDecimal",
+    "$numberDouble",
+    "$numberInt",
+    "$numberLong",
+    "$oid",
+    "$regularExpression",
+    "$symbol",
+    "$timestamp",
+    "$undefined",
+];
 const DECIMAL_BIAS: i32 = 6176;
 const DECIMAL_MAX_EXPONENT: i32 = 6111;
 const DECIMAL_DIGITS: u32 = 34;
@@ -100,18 +123,33 @@ fn c_string(bytes: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 fn decode_value(kind: u8, bytes: &[u8], depth: usize) -> Option<Value> {
+    let encoded = || json!({ENCODED: STANDARD.encode([&[kind], bytes].concat())});
     if !matches!(kind, 0x03 | 0x04) {
-        return decode_scalar(kind, bytes);
+        let is_exact = |value: &Value| {
+            let mut again = Vec::new();
+            encode_value(value, &mut again) == Some(kind) && again == bytes
+        };
+        return Some(decode_scalar(kind, bytes).filter(is_exact).unwrap_or_else(encoded));
     }
-    let (mut object, mut array) = (Map::new(), Vec::new());
-    for field in fields(bytes).filter(|_| depth < MAX_DEPTH)? {
+    if depth >= MAX_DEPTH {
+        return Some(encoded());
+    }
+    let (mut object, mut array, mut is_exact) = (Map::new(), Vec::new(), true);
+    for field in fields(bytes)? {
         let value = decode_value(field.kind, field.bytes, depth + 1)?;
         match kind {
-            0x03 => drop(object.insert(field.name.to_owned(), value)),
+            0x03 => {
+                let is_duplicate = object.insert(field.name.to_owned(), value).is_some();
+                is_exact &= !is_duplicate && !TYPE_KEYS.contains(&field.name);
+            }
             _ => array.push(value),
         }
     }
-    Some(if kind == 0x03 { Value::Object(object) } else { Value::Array(array) })
+    Some(match kind {
+        0x03 if is_exact || depth == 0 => Value::Object(object),
+        0x03 => encoded(),
+        _ => Value::Array(array),
+    })
 }
 
 /// Apart from the recursion, because its stack frame is large.
@@ -200,14 +238,41 @@ fn encode_value(value: &Value, out: &mut Vec<u8>) -> Option<u8> {
                 items.iter().enumerate().map(|(at, item)| (at.to_string(), item.clone()));
             encode_document(&numbered.collect(), out).map(|()| 0x04)
         }
-        Value::Object(object) => encode_object(object, out),
+        Value::Object(object) => {
+            let start = out.len();
+            encode_typed(object, out).or_else(|| {
+                out.truncate(start);
+                encode_document(object, out).map(|()| 0x03)
+            })
+        }
     }
 }
 
-fn encode_object(object: &Map<String, Value>, out: &mut Vec<u8>) -> Option<u8> {
-    let only = object.iter().next().filter(|_| object.len() == 1);
-    let (name, value) = only.map_or(("", &Value::Null), |(name, value)| (name.as_str(), value));
-    match name {
+/// Appends an object that stands for a value of another type. `None` for any other object.
+fn encode_typed(object: &Map<String, Value>, out: &mut Vec<u8>) -> Option<u8> {
+    if let (2, Some(code), Some(scope)) = (object.len(), object.get("$code"), object.get("$scope"))
+    {
+        let mut parts = Vec::new();
+        encode_string(code.as_str()?, &mut parts)?;
+        encode_document(scope.as_object()?, &mut parts)?;
+        out.extend(i32::try_from(parts.len() + 4).ok()?.to_le_bytes());
+        return put(0x0f, &parts, out);
+    }
+    let (name, value) = object.iter().next().filter(|_| object.len() == 1)?;
+    match name.as_str() {
+        ENCODED => {
+            let bytes = STANDARD.decode(value.as_str()?).ok()?;
+            let (kind, bytes) = bytes.split_first()?;
+            // It must be exactly one value, or it could add fields to a command.
+            let element = [&[*kind, 0], bytes, &[0]].concat();
+            let size = i32::try_from(element.len() + 4).ok()?.to_le_bytes();
+            fields(&[&size[..], &element].concat()).filter(|fields| fields.len() == 1)?;
+            put(*kind, bytes, out)
+        }
+        "$dbPointer" => {
+            encode_string(value["$ref"].as_str()?, out)?;
+            encode_value(&value["$id"], out).filter(|kind| *kind == 0x07).map(|_| 0x0c)
+        }
         "$numberInt" => put(0x10, &text(value).parse::<i32>().ok()?.to_le_bytes(), out),
         "$numberLong" => put(0x12, &text(value).parse::<i64>().ok()?.to_le_bytes(), out),
         "$numberDouble" => put(0x01, &text(value).parse::<f64>().ok()?.to_le_bytes(), out),
@@ -237,7 +302,7 @@ fn encode_object(object: &Map<String, Value>, out: &mut Vec<u8>) -> Option<u8> {
         "$undefined" => Some(0x06),
         "$maxKey" => Some(0x7f),
         "$minKey" => Some(0xff),
-        _ => encode_document(object, out).map(|()| 0x03),
+        _ => None,
     }
 }
 
@@ -305,17 +370,62 @@ mod tests {
 
     #[test]
     fn json_without_a_bson_form_is_refused() {
-        for value in [json!({"$oid": "12"}), json!({"a\0": 1}), json!({"$numberDecimal": "1E9999"})]
-        {
-            assert_eq!(encode(&json!({"a": value})), Err(Invalid));
+        assert_eq!(encode(&json!({"a\0": 1})), Err(Invalid));
+    }
+
+    /// A document with one field.
+    fn document(kind: u8, name: &str, value: &[u8]) -> Vec<u8> {
+        let rest = [&[kind], name.as_bytes(), &[0], value, &[0]].concat();
+        [&i32::try_from(rest.len() + 4).unwrap().to_le_bytes()[..], &rest].concat()
+    }
+
+    #[test]
+    fn values_without_an_extended_json_form_survive_as_text() {
+        let five = b"\x02\0\0\x005\0";
+        let nested =
+            (0..200).fold(document(0x0a, "a", &[]), |inner, _| document(0x03, "a", &inner));
+        let lookalikes = TYPE_KEYS.map(|key| (0x03, document(0x02, key, five)));
+        let others = [
+            (0x01, f64::NAN.to_bits().wrapping_add(1).to_le_bytes().to_vec()),
+            (0x02, b"\x02\0\0\0\xff\0".to_vec()),
+            (0x03, b"\x0b\0\0\0\x0aa\0\x0aa\0\0".to_vec()),
+            (0x03, nested),
+            (0x0c, [&five[..], &[7; 12]].concat()),
+        ];
+        for (kind, value) in lookalikes.into_iter().chain(others) {
+            let bytes = document(kind, "a", &value);
+            let text = decode(&bytes).unwrap().to_string();
+            assert_eq!(encode(&serde_json::from_str(&text).unwrap()).unwrap(), bytes, "{text}");
         }
     }
 
     #[test]
-    fn nesting_is_limited() {
-        let nested = (0..MAX_DEPTH + 2)
-            .fold(json!(1), |inner, _| Value::Object(Map::from_iter([("a".to_owned(), inner)])));
-        assert_eq!(decode(&encode(&nested).unwrap()), Err(Invalid));
+    fn an_invalid_typed_value_is_a_document() {
+        let two_values = STANDARD.encode(b"\x0a\x0ab\0");
+        for value in [
+            json!({"$oid": "12"}),
+            json!({"$numberDecimal": "1E9999"}),
+            json!({ENCODED: two_values}),
+        ] {
+            let bytes = document(0x03, "a", &encode(&value).unwrap());
+            assert_eq!(encode(&json!({"a": value})), Ok(bytes));
+        }
+    }
+
+    #[test]
+    fn the_deprecated_types_of_mongodump_are_read() {
+        let id = json!({"$oid": "07".repeat(12)});
+        let scoped = b"\x0f\0\0\0\x02\0\0\0f\0\x05\0\0\0\0".to_vec();
+        for (value, kind, bytes) in [
+            (json!({"$code": "f", "$scope": {}}), 0x0f, scoped),
+            (
+                json!({"$dbPointer": {"$ref": "c", "$id": id}}),
+                0x0c,
+                [&b"\x02\0\0\0c\0"[..], &[7; 12]].concat(),
+            ),
+        ] {
+            assert_eq!(encode(&json!({"a": value})), Ok(document(kind, "a", &bytes)));
+        }
     }
 
     proptest! {

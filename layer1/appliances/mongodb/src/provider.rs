@@ -4,6 +4,7 @@
 
 mod archive;
 mod dump;
+mod load;
 mod reset;
 mod restore;
 

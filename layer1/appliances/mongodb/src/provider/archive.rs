@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 
 use appliance_provider::{ApiError, Result, failure};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
@@ -26,6 +27,8 @@ const DATABASE: &str = "app";
 const MAX_DOCUMENT: usize = (16 << 20) + (16 << 10);
 /// The limit for the descriptions of all collections together.
 const MAX_PRELUDE: usize = 8 << 20;
+/// What the server's limit of 255 bytes leaves after the name of a database and a dot.
+const MAX_NAME: usize = 222;
 const BUCKETS: &str = "system.buckets.";
 /// The one system collection with an app's own data.
 pub(super) const FUNCTIONS: &str = "system.js";
@@ -64,10 +67,21 @@ impl Collection {
         }
     }
 
+    /// The name after `prefix`, or its hash if the server would refuse that length.
+    pub(super) fn prefixed(&self, prefix: &str) -> String {
+        if prefix.is_empty() || self.buckets().len() + prefix.len() + self.name.len() <= MAX_NAME {
+            return format!("{prefix}{}", self.name);
+        }
+        format!("{prefix}{}", hex::encode(digest(&SHA256, self.name.as_bytes())))
+    }
+
     /// The collection that stores the documents, if this one's name has `prefix`.
     pub(super) fn storage(&self, prefix: &str) -> String {
-        let buckets = if self.kind() == Kind::TimeSeries { BUCKETS } else { "" };
-        format!("{buckets}{prefix}{}", self.name)
+        format!("{}{}", self.buckets(), self.prefixed(prefix))
+    }
+
+    fn buckets(&self) -> &'static str {
+        if self.kind() == Kind::TimeSeries { BUCKETS } else { "" }
     }
 
     /// Whether the server maintains it by itself.

@@ -14,27 +14,17 @@ use appliance_provider::{ApiError, Database, Progress, Result, Secret, empty_dum
 use serde_json::{Value, json};
 
 use super::archive::{Collection, FUNCTIONS, Kind, Reader};
-use super::{
-    LONG_COMMAND, MongoDb, RETRY_DELAY, records, restriction, server_version, update_record,
-};
-use crate::bson::{self, integer, items, text};
-use crate::disk::Space;
+use super::load::{Loader, create_command, is_transient};
+use super::{LONG_COMMAND, MongoDb, RETRY_DELAY, records, server_version, update_record};
+use crate::bson::{self, items, text};
 use crate::users::{self, LOCKED_OUT};
-use crate::wire::{self, Connection, Cursor, Login, code};
+use crate::wire::{self, Connection, Cursor, Login};
 
 /// The prefix of the collections that a restore is loading.
 pub(super) const STAGED: &str = "flynn_restore_";
 /// The databases of a whole server's dump that hold no data of apps. The oplog has no database.
 const SERVER_DATABASES: [&str; 4] = ["", "admin", "config", "local"];
-/// A batch is sent once it has this size. That keeps it below the server's limit of 100,000 documents.
-const BATCH_BYTES: usize = 1 << 20;
-/// Fields that older servers wrote into archives and that this one refuses, and those that would change the command.
-const DROPPED_OPTIONS: [&str; 6] =
-    ["autoIndexId", "flags", "uuid", "temp", "create", "writeConcern"];
-const DROPPED_INDEX_OPTIONS: [&str; 5] = ["v", "ns", "background", "dropDups", "safe"];
-/// Errors of the network, of time limits, of replication and of elections, which say nothing about the archive.
-const TRANSIENT_CODES: [i64; 14] =
-    [6, 7, 50, 64, 89, 91, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436];
+const MAX_WARNINGS: usize = 100;
 /// Each attempt waits for a primary, so together they outlast several minutes without one.
 const SWAP_ATTEMPTS: usize = 20;
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -72,15 +62,16 @@ pub(super) async fn run(
     let loaded = async {
         let mut owner = provider.connect(&login).await?;
         (owner.timeout, admin.timeout) = (LONG_COMMAND, LONG_COMMAND);
-        Loader { admin, owner, database }.load(&mut archive, &selected, progress).await
+        let loader = Loader { admin, owner, database, warnings: &mut warnings };
+        loader.load(&mut archive, selected, progress).await
     };
     let loaded = loaded.await;
 
     progress.set("replacing the collections");
     let _swapping = provider.swapping.lock().await;
     let committed = async {
-        loaded?;
-        commit(&mut provider.admin().await?, database, &token, count).await
+        let loaded = loaded?;
+        commit(&mut provider.admin().await?, database, &token, &loaded).await
     };
     let committed = committed.await;
     let mut settled = Ok(None);
@@ -104,6 +95,10 @@ pub(super) async fn run(
                 error.message
             )));
         }
+    }
+    if warnings.len() > MAX_WARNINGS {
+        let more = warnings.drain(MAX_WARNINGS..).count();
+        warnings.push(format!("{more} further warnings are not listed"));
     }
     Ok(warnings)
 }
@@ -192,159 +187,27 @@ fn select(archive: &Reader) -> Result<(Vec<Option<Collection>>, Vec<String>)> {
     }
 }
 
-struct Loader<'a> {
-    admin: &'a mut Connection,
-    owner: Connection,
-    database: &'a Database,
-}
-
-impl Loader<'_> {
-    async fn load(
-        &mut self,
-        archive: &mut Reader,
-        selected: &[Option<Collection>],
-        progress: &Progress,
-    ) -> Result<()> {
-        self.check_space().await?;
-        for collection in selected.iter().flatten() {
-            let create =
-                create_command(&format!("{STAGED}{}", collection.name), &collection.options);
-            self.send(collection, create, &[]).await?;
-        }
-        let (mut batch, mut current, mut count) = (Vec::new(), 0, 0_u64);
-        loop {
-            let next = archive.next().await?;
-            let continues = next.as_ref().is_some_and(|(position, _)| *position == current);
-            if let Some(Some(collection)) = selected.get(current)
-                && !batch.is_empty()
-                && (!continues || batch.len() >= BATCH_BYTES)
-            {
-                progress.set(format!("loading {} ({count} documents so far)", collection.name));
-                self.insert(collection, &batch).await?;
-                batch.clear();
-            }
-            let Some((position, document)) = next else { break };
-            if selected[position].is_some() {
-                batch.extend_from_slice(&document);
-                count += 1;
-            }
-            current = position;
-        }
-        for collection in selected.iter().flatten() {
-            let indexes = index_specifications(collection);
-            if !indexes.is_empty() {
-                progress.set(format!("indexing {}", collection.name));
-                // By default, an index build waits for every member, also for one that is down.
-                let name = format!("{STAGED}{}", collection.name);
-                let create =
-                    json!({"createIndexes": name, "indexes": indexes, "commitQuorum": "majority"});
-                self.send(collection, create, &[]).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn insert(&mut self, collection: &Collection, documents: &[u8]) -> Result<()> {
-        self.check_space().await?;
-        let insert = json!({
-            "insert": collection.storage(STAGED), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
-        });
-        self.send(collection, insert, documents).await
-    }
-
-    async fn send(
-        &mut self,
-        collection: &Collection,
-        command: Value,
-        documents: &[u8],
-    ) -> Result<()> {
-        // Only an administrator may write the buckets of a time series.
-        let is_buckets = collection.kind() == Kind::TimeSeries && !documents.is_empty();
-        let connection = if is_buckets { &mut *self.admin } else { &mut self.owner };
-        let Err(error) = connection.exchange(&self.database.name, command, documents).await else {
-            return Ok(());
-        };
-        if error.code() == Some(code::UNAUTHORIZED)
-            && let Some(reason) = restriction(self.admin, self.database).await?
-        {
-            return Err(ApiError::conflict(format!("cannot restore: the database is {reason}")));
-        }
-        if is_transient(&error) {
-            return Err(ApiError::conflict(format!(
-                "the restore was interrupted ({error}): run it again"
-            )));
-        }
-        let cause = error.to_string().replace(STAGED, "");
-        Err(ApiError::validation_plain(format!(
-            "cannot restore the collection {:?}: {cause:.500}",
-            collection.name
-        )))
-    }
-
-    async fn check_space(&mut self) -> Result<()> {
-        // A database without collections has no disk statistics.
-        let stats = self.admin.admin(json!({"dbStats": 1})).await?;
-        let bytes = |name| integer(&stats[name]).unwrap_or(0).cast_unsigned();
-        let size = bytes("fsTotalSize");
-        match Space::new(size.saturating_sub(bytes("fsUsedSize")), size) {
-            Space::Enough => Ok(()),
-            Space::Little | Space::Reserve => Err(ApiError::conflict(
-                "not enough free disk space on the MongoDB server to load the archive beside the existing data",
-            )),
-        }
-    }
-}
-
-fn is_transient(error: &wire::Error) -> bool {
-    error.code().is_none_or(|code| TRANSIENT_CODES.contains(&code))
-}
-
-fn create_command(name: &str, options: &Value) -> Value {
-    let mut command = json!({"create": name});
-    for (key, value) in options.as_object().into_iter().flatten() {
-        if !DROPPED_OPTIONS.contains(&key.as_str()) {
-            command[key] = value.clone();
-        }
-    }
-    command
-}
-
-/// The indexes that are not created with the collection.
-fn index_specifications(collection: &Collection) -> Vec<Value> {
-    let further = collection
-        .indexes
-        .iter()
-        .filter(|index| index["name"] != "_id_" && index["clustered"] != true);
-    let specifications = further.filter_map(Value::as_object).map(|index| {
-        let mut index = index.clone();
-        index.retain(|key, _| !DROPPED_INDEX_OPTIONS.contains(&key.as_str()));
-        // It would otherwise inherit the collection's collation.
-        if collection.options.get("collation").is_some() {
-            index.entry("collation").or_insert(json!({"locale": "simple"}));
-        }
-        Value::Object(index)
-    });
-    specifications.collect()
-}
-
 pub(super) async fn list(admin: &mut Connection, database: &str) -> Result<Vec<Collection>> {
     let entries = admin.query(database, json!({"listCollections": 1})).await?;
     Ok(entries.iter().map(Collection::listed).collect())
 }
 
-/// Decides that the `expected` staged collections replace the data, unless someone has begun to undo the restore.
+/// Decides that the `loaded` collections replace the data, unless someone has begun to undo the restore.
 async fn commit(
     admin: &mut Connection,
     Database { name: database, user, .. }: &Database,
     token: &str,
-    expected: usize,
+    loaded: &[Collection],
 ) -> Result<()> {
     users::lock_out(admin, database, user).await?;
-    let staged = list(admin, database).await?.into_iter().filter_map(|collection| {
-        Some(json!({"name": collection.name.strip_prefix(STAGED)?, "options": collection.options}))
+    let existing = list(admin, database).await?;
+    let staged = loaded.iter().filter_map(|collection| {
+        let name = collection.prefixed(STAGED);
+        let staged = existing.iter().find(|one| one.name == name)?;
+        Some(json!({"name": collection.name, "options": staged.options}))
     });
     let staged: Vec<_> = staged.collect();
-    let is_complete = staged.len() == expected;
+    let is_complete = staged.len() == loaded.len();
     let decision = json!({"loading": null, "swap": Value::Array(staged).to_string()});
     if is_complete
         && update_record(admin, json!({"_id": database, "loading": token}), decision).await?
@@ -387,7 +250,10 @@ pub(super) async fn swap(admin: &mut Connection, database: &str) -> Result<Optio
         .map_err(|_| wire::Error::from(bson::Invalid))?;
     let wanted: Vec<_> = items(&wanted).iter().map(Collection::listed).collect();
     let existing = list(admin, database).await?;
-    let is_staged = |new: &Collection| existing.iter().any(|one| one.name == new.storage(STAGED));
+    let is_staged = |new: &Collection| {
+        let name = new.storage(STAGED);
+        existing.iter().any(|one| one.name == name)
+    };
     for old in existing.iter().filter(|old| !old.is_internal() && !old.name.starts_with(STAGED)) {
         let new = wanted.iter().find(|new| new.name == old.name && new.kind() == old.kind());
         // A collection is replaced by its renaming, and a time series without staged buckets is the new one.

@@ -146,7 +146,7 @@ pub(crate) async fn bad_archives_change_nothing(provider: &Provider) {
     app.insert("items", json!({"_id": "new"})).await.unwrap();
     let before = contents(&mut app).await;
     let (users, plain) = (("admin", "system.users", json!({})), json!({}));
-    let bad_index = json!({"indexes": [{"name": "x", "key": {"a": "unknown"}}]});
+    let (bad_option, no_bson) = (json!({"options": {"x": 1}}), json!({"options": {"x\0": 1}}));
     for (input, message) in [
         (b"PGDMP\x01\x0e".to_vec(), "the file is not a MongoDB archive"),
         (good[..good.len() - 30].to_vec(), "the MongoDB archive is truncated"),
@@ -161,7 +161,11 @@ pub(crate) async fn bad_archives_change_nothing(provider: &Provider) {
             archive("8.0.1", &[("a", "x", plain.clone()), ("b", "x", plain)]),
             "the archive has several databases (a, b)",
         ),
-        (archive("8.0.1", &[("a", "items", bad_index)]), "cannot restore the collection \"items\""),
+        (
+            archive("8.0.1", &[("a", "items", bad_option)]),
+            "cannot restore the collection \"items\"",
+        ),
+        (archive("8.0.1", &[("a", "items", no_bson)]), "cannot restore the collection \"items\""),
     ] {
         let error = restore(provider, &resource, input).await.unwrap_err();
         assert!(error.starts_with(message), "{error}");
@@ -182,6 +186,47 @@ pub(crate) async fn bad_archives_change_nothing(provider: &Provider) {
     let warnings = restore(provider, &resource, cycle).await.unwrap();
     assert!(matches!(&warnings[..], [one] if one.contains("view \"v\" was not")), "{warnings:?}");
     app.insert("items", json!({})).await.unwrap();
+}
+
+pub(crate) async fn one_bad_object_is_a_warning(provider: &Provider) {
+    let resource = provider.create().await;
+    let mut app = provider.connect(&resource).await.unwrap();
+    let indexes = json!([{"name": "x", "key": {"a": "unknown"}}, {"name": "y", "key": {"a": 1}}]);
+    let view = |stage: Value| json!({"options": {"viewOn": "items", "pipeline": [stage]}});
+    // Earlier versions wrote this literal without marking it.
+    let unmarked = json!({"$project": {"a": {"$literal": {"$numberLong": "x"}}}});
+    let objects = [
+        ("a", "items", json!({"options": {"validator": {"$unknown": 1}}, "indexes": indexes})),
+        ("a", "broken", view(json!({"$unknown": 1}))),
+        ("a", "literal", view(unmarked)),
+    ];
+    let warnings = restore(provider, &resource, archive("8.0.1", &objects)).await.unwrap();
+    let objects: Vec<_> =
+        warnings.iter().filter_map(|it| it.split_once(" was not restored: ")).collect();
+    assert_eq!(
+        objects.iter().map(|(object, _)| *object).collect::<Vec<_>>(),
+        ["the validator of \"items\"", "the view \"broken\"", "the index \"x\" of \"items\""]
+    );
+    let restored = contents(&mut app).await;
+    assert_eq!(
+        restored.iter().map(|it| text(&it["name"])).collect::<Vec<_>>(),
+        ["items", "literal"]
+    );
+    assert_eq!(restored[0]["indexes"][1]["name"], "y");
+
+    // A capped collection keeps its documents until the first insert after it was made smaller.
+    for command in [
+        json!({"create": "capped", "capped": true, "size": 4096}),
+        json!({"insert": "capped", "documents": [{}, {}, {}]}),
+        json!({"collMod": "capped", "cappedMax": 1}),
+    ] {
+        app.run(command).await.unwrap();
+    }
+    let warnings = restore(provider, &resource, dump(provider, &resource).await).await.unwrap();
+    assert_eq!(
+        warnings,
+        ["the capped collection \"capped\" has space for only 1 of its 3 documents"]
+    );
 }
 
 /// An administrator's transaction holds up the swap.

@@ -1,6 +1,7 @@
 //! Tests with the real server, which `script/test-mongodb` downloads. They need root and a CPU with AVX.
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod awkward;
 mod dumps;
 mod membership;
 mod packages;

@@ -9,8 +9,8 @@ use appliance_provider::conformance;
 use kit_http::encode_component;
 use serde_json::json;
 
-use crate::dumps;
 use crate::support::{App, Cluster, Member, Provider, TIMEOUT, can_run, login, report, until};
+use crate::{awkward, dumps};
 
 /// One test, because a server takes seconds to start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,6 +23,8 @@ async fn a_provider_with_one_server() {
     mount(&disk, "size=4g,mode=755");
     let member = cluster.add_member("a").await;
     let provider = cluster.add_provider(&member).await;
+    awkward::awkward_data_survives(&provider, &cluster.directory("awkward")).await;
+    dumps::one_bad_object_is_a_warning(&provider).await;
     apps_are_isolated(&provider).await;
     credentials_and_removal(&provider).await;
     let resources = (&provider.create().await, &provider.create().await);

@@ -1,0 +1,227 @@
+//! Loads an archive into staged collections, beside the data that a restore replaces.
+//!
+//! A view, validator or index that the server refuses is a warning, so that it does not cost the documents.
+
+use appliance_provider::{ApiError, Database, Progress, Result};
+use serde_json::{Value, json};
+
+use super::archive::{Collection, Kind, Reader};
+use super::restore::STAGED;
+use super::restriction;
+use crate::bson::{integer, text};
+use crate::disk::Space;
+use crate::wire::{self, Connection, code};
+
+/// A batch is sent once it has this size. That keeps it below the server's limit of 100,000 documents.
+const BATCH_BYTES: usize = 1 << 20;
+/// Fields that older servers wrote into archives and that this one refuses, and those that would change the command.
+const DROPPED_OPTIONS: [&str; 6] =
+    ["autoIndexId", "flags", "uuid", "temp", "create", "writeConcern"];
+const DROPPED_INDEX_OPTIONS: [&str; 5] = ["v", "ns", "background", "dropDups", "safe"];
+/// Errors of the network, of time limits, of replication, of elections and of resources, which say nothing about the archive.
+const TRANSIENT_CODES: [i64; 21] = [
+    6, 7, 24, 50, 64, 89, 91, 112, 146, 175, 189, 262, 276, 9001, 10107, 11600, 11601, 11602,
+    13435, 13436, 14031,
+];
+
+pub(super) struct Loader<'a> {
+    pub admin: &'a mut Connection,
+    pub owner: Connection,
+    pub database: &'a Database,
+    pub warnings: &'a mut Vec<String>,
+}
+
+impl Loader<'_> {
+    /// `selected` has the collections at their positions in the archive. Returns those that were staged.
+    pub(super) async fn load(
+        mut self,
+        archive: &mut Reader,
+        mut selected: Vec<Option<Collection>>,
+        progress: &Progress,
+    ) -> Result<Vec<Collection>> {
+        self.check_space().await?;
+        for slot in &mut selected {
+            if let Some(collection) = slot
+                && !self.create(collection).await?
+            {
+                *slot = None;
+            }
+        }
+        let (mut batch, mut current, mut counts) = (Vec::new(), 0, vec![0; selected.len()]);
+        loop {
+            let next = archive.next().await?;
+            let continues = next.as_ref().is_some_and(|(position, _)| *position == current);
+            if let Some(Some(collection)) = selected.get(current)
+                && !batch.is_empty()
+                && (!continues || batch.len() >= BATCH_BYTES)
+            {
+                let count = counts[current];
+                progress.set(format!("loading {} ({count} documents so far)", collection.name));
+                self.insert(collection, &batch).await?;
+                batch.clear();
+            }
+            let Some((position, document)) = next else { break };
+            if selected[position].is_some() {
+                batch.extend_from_slice(&document);
+                counts[position] += 1;
+            }
+            current = position;
+        }
+        let mut staged = Vec::new();
+        for (collection, count) in selected.into_iter().zip(counts) {
+            let Some(collection) = collection else { continue };
+            if collection.options["capped"] == true {
+                self.check_count(&collection, count).await?;
+            }
+            progress.set(format!("indexing {}", collection.name));
+            self.index(&collection).await?;
+            staged.push(collection);
+        }
+        Ok(staged)
+    }
+
+    /// Returns false for a view that is left out.
+    async fn create(&mut self, collection: &Collection) -> Result<bool> {
+        let name = &collection.name;
+        let mut create = create_command(&collection.prefixed(STAGED), &collection.options);
+        let Some(cause) = self.attempt(collection, create.clone(), &[]).await? else {
+            return Ok(true);
+        };
+        if collection.kind() == Kind::View {
+            self.warnings.push(format!("the view {name:?} was not restored: {cause}"));
+            return Ok(false);
+        }
+        create.as_object_mut().and_then(|options| options.shift_remove("validator"));
+        self.require(collection, create, &[]).await?;
+        self.warnings.push(format!("the validator of {name:?} was not restored: {cause}"));
+        Ok(true)
+    }
+
+    async fn insert(&mut self, collection: &Collection, documents: &[u8]) -> Result<()> {
+        self.check_space().await?;
+        let insert = json!({
+            "insert": collection.storage(STAGED), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
+        });
+        self.require(collection, insert, documents).await
+    }
+
+    async fn check_count(&mut self, collection: &Collection, dumped: i64) -> Result<()> {
+        let count = json!({"count": collection.prefixed(STAGED)});
+        let kept = integer(&self.admin.run(&self.database.name, count).await?["n"]).unwrap_or(0);
+        if kept < dumped {
+            self.warnings.push(format!(
+                "the capped collection {:?} has space for only {kept} of its {dumped} documents",
+                collection.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// Builds all indexes in one scan, or else one at a time.
+    async fn index(&mut self, collection: &Collection) -> Result<()> {
+        let (name, indexes) = (collection.prefixed(STAGED), index_specifications(collection));
+        // By default, an index build waits for every member, also for one that is down.
+        let create = |indexes: &[Value]| json!({"createIndexes": name, "indexes": indexes, "commitQuorum": "majority"});
+        if indexes.is_empty() || self.attempt(collection, create(&indexes), &[]).await?.is_none() {
+            return Ok(());
+        }
+        for index in indexes.chunks(1) {
+            if let Some(cause) = self.attempt(collection, create(index), &[]).await? {
+                self.warnings.push(format!(
+                    "the index {:?} of {:?} was not restored: {cause}",
+                    text(&index[0]["name"]),
+                    collection.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn require(
+        &mut self,
+        collection: &Collection,
+        command: Value,
+        documents: &[u8],
+    ) -> Result<()> {
+        let Some(cause) = self.attempt(collection, command, documents).await? else {
+            return Ok(());
+        };
+        let name = &collection.name;
+        Err(ApiError::validation_plain(format!("cannot restore the collection {name:?}: {cause}")))
+    }
+
+    /// Returns the cause if the command can never succeed. A failure that may pass is an error.
+    async fn attempt(
+        &mut self,
+        collection: &Collection,
+        command: Value,
+        documents: &[u8],
+    ) -> Result<Option<String>> {
+        // Only an administrator may write the buckets of a time series.
+        let is_buckets = collection.kind() == Kind::TimeSeries && !documents.is_empty();
+        let connection = if is_buckets { &mut *self.admin } else { &mut self.owner };
+        let Err(error) = connection.exchange(&self.database.name, command, documents).await else {
+            return Ok(None);
+        };
+        if error.code() == Some(code::UNAUTHORIZED)
+            && let Some(reason) = restriction(self.admin, self.database).await?
+        {
+            return Err(ApiError::conflict(format!("cannot restore: the database is {reason}")));
+        }
+        if is_transient(&error) {
+            return Err(ApiError::conflict(format!(
+                "the restore was interrupted ({error}): run it again"
+            )));
+        }
+        Ok(Some(format!("{:.500}", error.to_string().replace(STAGED, ""))))
+    }
+
+    async fn check_space(&mut self) -> Result<()> {
+        // A database without collections has no disk statistics.
+        let stats = self.admin.admin(json!({"dbStats": 1})).await?;
+        let bytes = |name| integer(&stats[name]).unwrap_or(0).cast_unsigned();
+        let size = bytes("fsTotalSize");
+        match Space::new(size.saturating_sub(bytes("fsUsedSize")), size) {
+            Space::Enough => Ok(()),
+            Space::Little | Space::Reserve => Err(ApiError::conflict(
+                "not enough free disk space on the MongoDB server to load the archive beside the existing data",
+            )),
+        }
+    }
+}
+
+pub(super) fn is_transient(error: &wire::Error) -> bool {
+    match error {
+        wire::Error::Io(_) | wire::Error::Timeout(_) | wire::Error::Protocol => true,
+        wire::Error::Bson(_) => false,
+        wire::Error::Command { code, .. } => TRANSIENT_CODES.contains(code),
+    }
+}
+
+pub(super) fn create_command(name: &str, options: &Value) -> Value {
+    let mut command = json!({"create": name});
+    for (key, value) in options.as_object().into_iter().flatten() {
+        if !DROPPED_OPTIONS.contains(&key.as_str()) {
+            command[key] = value.clone();
+        }
+    }
+    command
+}
+
+/// The indexes that are not created with the collection.
+fn index_specifications(collection: &Collection) -> Vec<Value> {
+    let further = collection
+        .indexes
+        .iter()
+        .filter(|index| index["name"] != "_id_" && index["clustered"] != true);
+    let specifications = further.filter_map(Value::as_object).map(|index| {
+        let mut index = index.clone();
+        index.retain(|key, _| !DROPPED_INDEX_OPTIONS.contains(&key.as_str()));
+        // It would otherwise inherit the collection's collation.
+        if collection.options.get("collation").is_some() {
+            index.entry("collation").or_insert(json!({"locale": "simple"}));
+        }
+        Value::Object(index)
+    });
+    specifications.collect()
+}
