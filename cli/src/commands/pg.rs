@@ -11,6 +11,7 @@ mod statement;
 use std::path::PathBuf;
 
 use controller_api::{NewJob, Release, Resource};
+use kit_ids::ResourceId;
 
 pub(super) use self::fork::parse_time;
 use super::database::{self, Engine, Selection, credentials, transfer};
@@ -19,7 +20,6 @@ use crate::attached::{self, Ends, Source};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::Progress;
 
 pub(super) const ENGINE: Engine = Engine {
     names: controller_api::DatabaseEngine::POSTGRES,
@@ -37,6 +37,11 @@ const NO_DATABASE: &str =
 /// The variables that the client tools need.
 const CONNECTION_VARS: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
 
+/// Exits with [`HIDDEN_ROWS`] if row-level security applies to the app's role. Only the provider can dump such a database.
+const CHECK_ROWS: &str = "[ \"$(psql -XAtc 'SELECT bool_or(row_security_active(oid)) FROM pg_class WHERE relrowsecurity' \
+    2> /dev/null)\" != t ] || exit 77";
+const HIDDEN_ROWS: u8 = 77;
+
 /// Dumps plain SQL without `transaction_timeout`, which older servers reject.
 const PLAIN: &str =
     "set -o pipefail; pg_dump \"$@\" | sed '1,/^SET row_security/{/^SET transaction_timeout = /d}'";
@@ -49,7 +54,7 @@ const PLAIN: &str =
     "restore [-q] [--clean] [-f <file>]",
     "fork [-y] [--at <time>] <app>",
     "backups [--json]",
-    "backups enable [--keep-days <days>] <directory>|s3://<bucket>",
+    "backups enable [--keep-days <days>] [--key-file <file>|--no-encryption] <directory>|s3://<bucket>",
     "backups disable",
     "backups restore [-y] <time>",
 ]))]
@@ -146,9 +151,7 @@ async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Re
         }
         Tool::Dump { quiet, format, file } => {
             let output = transfer::output_file(file, format == "plain", context)?;
-            let progress = transfer::dump_progress(output.as_deref(), quiet);
-            let (job, ends) = (dump(&database, &format), Ends { input: Source::Nothing, output });
-            attached::run_with_progress(&controller, &app, &job, ends, &progress, context).await
+            run_dump((&controller, &app), &database, &format, output, quiet, context).await
         }
         Tool::Restore { quiet, clean, jobs: _, file } => {
             let options = restore::Options { file, clean, quiet };
@@ -158,11 +161,34 @@ async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Re
 }
 
 fn dump(database: &Database, format: &str) -> NewJob {
+    let options = ["--no-owner", "--no-acl", "--encoding=UTF8"];
     if format == "plain" {
-        let rest = ["--format=plain", "--no-owner", "--no-acl", "--clean", "--if-exists"];
-        return database.job("bash", &[&["-c", PLAIN, "dump"][..], &rest].concat());
+        let command = ["-c", PLAIN, "dump", "--format=plain", "--clean", "--if-exists"];
+        return database.job("bash", &[&command[..], &options].concat());
     }
-    database.job("pg_dump", &["--format=custom", "--no-owner", "--no-acl"])
+    let script = format!("{CHECK_ROWS}; exec pg_dump \"$@\"");
+    database.job("bash", &[&["-c", &script, "dump", "--format=custom"][..], &options].concat())
+}
+
+/// Dumps to a file or to standard output: in a job of the app, or through the provider if the app cannot read all rows.
+async fn run_dump(
+    (controller, app): (&Controller, &str),
+    database: &Database,
+    format: &str,
+    output: Option<PathBuf>,
+    quiet: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let progress = transfer::dump_progress(output.as_deref(), quiet);
+    let (job, ends) =
+        (dump(database, format), Ends { input: Source::Nothing, output: output.clone() });
+    match attached::run_with_progress(controller, app, &job, ends, &progress, context).await {
+        Err(Error::Status(HIDDEN_ROWS)) => {
+            let id = database.id_for_provider(controller, app).await?;
+            transfer::dump(controller, (PROVIDER, &id), output.as_deref(), quiet, context).await
+        }
+        done => done,
+    }
 }
 
 /// Dumps the database of these variables to a file, in a job of the app.
@@ -173,9 +199,8 @@ pub(super) async fn dump_to(
     quiet: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let job = dump(&Database::from_vars(controller, app, vars).await?, "custom");
-    let ends = Ends { input: Source::Nothing, output: Some(file) };
-    attached::run_with_progress(controller, app, &job, ends, &Progress::new(quiet), context).await
+    let database = Database::from_vars(controller, app, vars).await?;
+    run_dump((controller, app), &database, "custom", Some(file), quiet, context).await
 }
 
 /// Restores a file into the database of these variables, in a job of the app.
@@ -226,6 +251,14 @@ impl Database {
     async fn resource(&self, controller: &Controller, app: &str) -> Result<Option<Resource>> {
         let all = controller.app_resources(app).await?;
         Ok(all.into_iter().find(|one| one.env.get("PGDATABASE") == self.env.get("PGDATABASE")))
+    }
+
+    /// The ID of the resource, for a dump that the app's role cannot make.
+    async fn id_for_provider(&self, controller: &Controller, app: &str) -> Result<ResourceId> {
+        self.resource(controller, app).await?.and_then(|resource| resource.id).ok_or_else(|| {
+            Error::msg(format!("row-level security hides rows from {app}, and the database is not one of its resources"))
+                .hint("run this command for the app that owns the database")
+        })
     }
 
     /// A job in the database's image with credentials for this database only.

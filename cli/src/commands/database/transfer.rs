@@ -130,7 +130,7 @@ pub(in crate::commands) async fn restore(
 }
 
 /// Waits for the result of a restore or copy, and prints its warnings.
-pub(super) async fn finish(
+pub(in crate::commands) async fn finish(
     started: impl Future<Output = Result<Transfer, ClientError>>,
     progress: &Progress,
     context: &mut Context<'_>,

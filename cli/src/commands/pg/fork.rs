@@ -5,14 +5,16 @@ use std::time::Duration;
 use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
 use controller_api::{DatabaseRestoreRequest, DeploymentStatus, Resource, Timestamp};
 
-use super::{Database, ENGINE, PROVIDER, Vars, backups, names, restore};
+use super::{Database, ENGINE, HIDDEN_ROWS, PROVIDER, Vars, backups, names, restore};
 use crate::attached::{self, Ends, Source};
-use crate::commands::database::current_env;
 use crate::commands::database::fork::Fork;
+use crate::commands::database::{current_env, transfer};
 use crate::commands::deploy;
+use crate::commands::resource::required_id;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::progress::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,7 +50,18 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
             Some(at) => restore_backup(&controller, &from, to.env, at, context).await.map(drop),
             None => {
                 let ends = Ends { input: Source::Nothing, output: None };
-                attached::run(&controller, &app, &restore::copy(&from, &to), ends, context).await
+                let job = restore::copy(&from, &to);
+                match attached::run(&controller, &app, &job, ends, context).await {
+                    Err(Error::Status(HIDDEN_ROWS)) => {
+                        let source = from.id_for_provider(&controller, &args.from).await?;
+                        let started =
+                            controller.copy_resource(PROVIDER, required_id(resource)?, &source);
+                        transfer::finish(started, &Progress::new(false), context)
+                            .await
+                            .map_err(Error::plain)
+                    }
+                    done => done,
+                }
             }
         }
     };

@@ -18,15 +18,23 @@ use crate::progress::Progress;
 /// Restores archives, which need pg_restore of the database's version.
 const ARCHIVE: &str = include_str!("restore.sh");
 
-/// Dumps the database of the variables `FROM_…` into the script `$1`.
-const COPY: &str = "set -o pipefail; PGHOST=$FROM_PGHOST PGUSER=$FROM_PGUSER PGPASSWORD=$FROM_PGPASSWORD \
-    PGDATABASE=$FROM_PGDATABASE pg_dump --format=custom --compress=1 | bash -c \"$1\" restore ''";
+/// Gives a database without settings those of an archive.
+const SETTINGS: &str = include_str!("settings.sql");
+
+/// Runs the script `$1` for the database of the variables `FROM_…`, and dumps it into the script `$2`.
+const COPY: &str = "set -e -o pipefail; \
+    from() { PGHOST=$FROM_PGHOST PGUSER=$FROM_PGUSER PGPASSWORD=$FROM_PGPASSWORD PGDATABASE=$FROM_PGDATABASE \"$@\"; }; \
+    from bash -c \"$1\"; from pg_dump --format=custom --encoding=UTF8 --compress=1 | bash -c \"$2\" restore \"$3\"";
+
+/// Overrides what the app may have set for its role or database, and a dump does not set.
+const SESSION: &str = "SET array_nulls = on; SET exit_on_error = off;";
 
 /// Drops all objects in the database.
 const EMPTY: &str = "DO $flynn$ DECLARE name text; BEGIN \
     FOR name IN SELECT nspname FROM pg_catalog.pg_namespace \
         WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' LOOP \
     EXECUTE pg_catalog.format('DROP SCHEMA %I CASCADE', name); END LOOP; \
+    PERFORM pg_catalog.lo_unlink(oid) FROM pg_catalog.pg_largeobject_metadata; \
     CREATE SCHEMA public; END $flynn$;";
 
 /// Whether the database has no relations, functions or large objects besides those of extensions.
@@ -86,7 +94,7 @@ fn plan(
 ) -> io::Result<(NewJob, InputWriter)> {
     let empty = if clean { EMPTY } else { "" };
     let first = format!(
-        "SELECT pg_catalog.set_config('flynn.was_empty', ({IS_EMPTY})::text, true);\n{empty}"
+        "{SESSION} SELECT pg_catalog.set_config('flynn.was_empty', ({IS_EMPTY})::text, true);\n{empty}"
     );
     Ok(match open(file)? {
         Input::Directory(input) => (archive(database, &first), input),
@@ -111,7 +119,7 @@ fn refuse_empty_dump() -> String {
 
 /// The job that copies one database into another, within the cluster.
 pub(super) fn copy(from: &Database, to: &Database) -> NewJob {
-    let mut job = archive_job(to, &["-c", COPY, "copy", ARCHIVE]);
+    let mut job = archive_job(to, &["-c", COPY, "copy", super::CHECK_ROWS, ARCHIVE, SESSION]);
     job.env.extend(from.env.iter().map(|(name, value)| (format!("FROM_{name}"), value.clone())));
     job
 }
@@ -123,12 +131,15 @@ fn archive(database: &Database, first: &str) -> NewJob {
 /// A shell job with the variables and disk that [`ARCHIVE`] needs.
 fn archive_job(database: &Database, arguments: &[&str]) -> NewJob {
     let mut job = database.job("bash", arguments);
-    job.env.insert("SUSPEND_CHECKS".to_owned(), script::SUSPEND_CHECKS.to_owned());
-    job.env.insert(
-        "RESUME_CHECKS".to_owned(),
-        script::RESUME_CHECKS.to_owned() + &refuse_empty_dump(),
-    );
-    // The archive is read twice, so it is stored on a temporary volume.
+    let scripts = [
+        ("SUSPEND", script::SUSPEND),
+        ("RESUME", script::RESUME),
+        ("ATTEMPT", script::ATTEMPT),
+        ("SETTINGS", SETTINGS),
+        ("LAST", &refuse_empty_dump()),
+    ];
+    job.env.extend(scripts.map(|(name, sql)| (name.to_owned(), sql.to_owned())));
+    // The archive is read several times, so it is stored on a temporary volume.
     NewJob { data: true, ..job }
 }
 
@@ -180,8 +191,8 @@ mod tests {
             let server = TestDatabase::create().await;
             let client = server.pool().client().await.unwrap();
             for sql in [
-                format!("CREATE ROLE {name} LOGIN"),
-                format!("CREATE DATABASE {name} OWNER {name}"),
+                format!("CREATE ROLE \"{name}\" LOGIN"),
+                format!("CREATE DATABASE \"{name}\" OWNER \"{name}\""),
             ] {
                 client.batch_execute(&sql).await.unwrap();
             }
@@ -212,6 +223,14 @@ mod tests {
             let output = self.run(&self.database().job("psql", &args), Box::new(|_| Ok(())));
             assert!(output.status.success(), "{output:?}");
             String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        }
+
+        /// Runs a script of `tests/data/awkward`.
+        fn awkward(&self, script: &str) -> String {
+            let args = ["--no-psqlrc", "--file", &format!("../tests/data/awkward/{script}")];
+            let output = self.run(&self.database().job("psql", &args), Box::new(|_| Ok(())));
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
         }
 
         fn dump(&self, format: &str) -> Vec<u8> {
@@ -390,6 +409,42 @@ mod tests {
             assert_eq!(target.psql("SELECT sum(n), (TABLE words) FROM t"), "8|COMMIT;", "{format}");
             assert_eq!(target.psql(checks), "positive|t|kept\nsmall|f|", "{format}");
         }
+    }
+
+    #[tokio::test]
+    async fn awkward_data_survives_every_format_and_a_copy() {
+        // The roles of apps have such names, which policies refer to.
+        let app = async |digit: &str| Shop::new(&digit.repeat(32)).await;
+        let (shop, forked) = (app("1").await, app("a").await);
+        shop.awkward("postgres.sql");
+        let fork = || forked.run(&copy(&shop.database(), &forked.database()), Box::new(|_| Ok(())));
+        let refused =
+            shop.run(&super::super::dump(&shop.database(), "custom"), Box::new(|_| Ok(())));
+        for output in [refused, fork()] {
+            assert_eq!((output.status.code(), output.stdout.len()), (Some(77), 0));
+        }
+        shop.psql("ALTER TABLE secrets NO FORCE ROW LEVEL SECURITY");
+        let expected = shop.awkward("postgres-fingerprint.sql");
+        let check = |database: &Shop, notes: &str, has_settings: bool| {
+            let found = database.awkward("postgres-fingerprint.sql");
+            let wanted = expected.lines().filter(|it| has_settings || !it.starts_with("setting|"));
+            let differs = wanted.clone().zip(found.lines()).find(|(one, other)| one != other);
+            assert!(wanted.eq(found.lines()), "{differs:#?}\n{notes}");
+            let warnings: Vec<_> = notes.split("WARNING:").skip(1).collect();
+            assert!(
+                warnings.len() == 8 && warnings.iter().all(|it| it.contains("stale")),
+                "{notes}"
+            );
+        };
+        check(&forked, &String::from_utf8(fork().stderr).unwrap(), true);
+        let dumps = [("b", shop.dump("custom"), true), ("c", shop.dump("plain"), false)];
+        for (digit, dump, has_settings) in dumps {
+            let other = app(digit).await;
+            check(&other, &other.notes_of_restore(&dump), has_settings);
+            check(&shop, &shop.notes_of_restore(&dump), true);
+        }
+        assert_eq!(shop.restore(b"CREATE TABLE t (n int)", true), Ok(()));
+        assert_eq!(shop.psql("SELECT count(*) FROM pg_largeobject_metadata"), "0");
     }
 
     #[tokio::test]

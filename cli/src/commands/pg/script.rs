@@ -6,14 +6,17 @@
 
 use std::io::{self, BufRead, Write};
 
-use super::statement::{Action, classify};
+use super::statement::{Action, classify, is_attempted};
 
 /// Longer statements are never skipped, so they are not buffered.
 const MAX_BUFFERED: usize = 64 << 10;
-/// Runs before the first rows of a dump. A CHECK may call a function whose result has changed since a row was written.
-pub(super) const SUSPEND_CHECKS: &str = include_str!("suspend_checks.sql");
-/// Runs at the end of a dump.
-pub(super) const RESUME_CHECKS: &str = include_str!("resume_checks.sql");
+/// Runs before the first rows of a dump, as in a cluster restore.
+pub(super) const SUSPEND: &str =
+    include_str!("../../../../layer1/appliances/postgres/src/load/suspend.sql");
+/// Runs after the last rows.
+pub(super) const RESUME: &str = include_str!("resume.sql");
+/// Runs the statements that create indexes and constraints, and warns of those that do not fit the rows.
+pub(super) const ATTEMPT: &str = include_str!("attempt.sql");
 /// Ends the rows of a table.
 const LAST_ROW: &[u8] = br"\.";
 
@@ -52,8 +55,8 @@ struct Script<'a> {
     escapes: bool,
     /// pg_dump's first comment was seen, and its last one not yet.
     is_unfinished: bool,
-    /// Whether [`SUSPEND_CHECKS`] was written, and [`RESUME_CHECKS`] not yet.
-    checks_suspended: bool,
+    /// Whether [`SUSPEND`] was written, and [`RESUME`] not yet.
+    is_suspended: bool,
 }
 
 /// What the next byte belongs to.
@@ -96,7 +99,7 @@ impl<'a> Script<'a> {
             words: Words::default(),
             escapes: false,
             is_unfinished: false,
-            checks_suspended: false,
+            is_suspended: false,
         }
     }
 
@@ -207,17 +210,15 @@ impl<'a> Script<'a> {
             "-- PostgreSQL database dump" => self.is_unfinished = true,
             "-- PostgreSQL database dump complete" => {
                 self.is_unfinished = false;
-                if std::mem::take(&mut self.checks_suspended) {
-                    write!(self.output, "\n{RESUME_CHECKS}")?;
-                }
+                self.resume()?;
             }
             comment
                 if comment.starts_with("-- Data for Name: ")
                     && self.is_unfinished
-                    && !self.checks_suspended =>
+                    && !self.is_suspended =>
             {
-                self.checks_suspended = true;
-                write!(self.output, "\n{SUSPEND_CHECKS}")?;
+                self.is_suspended = true;
+                write!(self.output, "\n{SUSPEND}")?;
             }
             "-- PostgreSQL database cluster dump" => {
                 return invalid(
@@ -233,7 +234,9 @@ impl<'a> Script<'a> {
         let begins_rows = self.words.begins_rows();
         self.words = Words::default();
         if std::mem::replace(&mut self.is_buffering, true) {
-            match classify(&String::from_utf8_lossy(&self.held)) {
+            let statement = String::from_utf8_lossy(&self.held);
+            match classify(&statement) {
+                Action::Keep if self.is_unfinished && is_attempted(&statement) => self.attempt()?,
                 Action::Keep => self.release()?,
                 Action::Skip => self.held.clear(),
                 Action::Replace(other) => {
@@ -249,6 +252,25 @@ impl<'a> Script<'a> {
             self.text = Text::Rows { line: b"rest".to_vec() };
         }
         Ok(())
+    }
+
+    fn resume(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.is_suspended) {
+            write!(self.output, "\n{RESUME}")?;
+        }
+        Ok(())
+    }
+
+    /// Passes the buffered statement to [`ATTEMPT`].
+    fn attempt(&mut self) -> io::Result<()> {
+        self.resume()?;
+        let (statement, mut tag) = (String::from_utf8_lossy(&self.held), "$flynn".to_owned());
+        while statement.contains(&tag) {
+            tag.push('_');
+        }
+        write!(self.output, "\nSELECT pg_catalog.set_config('flynn.statements', {tag}$")?;
+        self.release()?;
+        write!(self.output, "{tag}$, true);\n{ATTEMPT}")
     }
 
     /// Skips the meta-commands that pg_dump writes. Others are rejected, because they would run in the cluster rather

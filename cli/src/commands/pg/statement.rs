@@ -50,9 +50,27 @@ pub(super) fn classify(statement: &str) -> Action {
         ["create", "extension", name, ..] if *name != "if" => {
             Action::Replace(replaced(statement, "extension", "EXTENSION IF NOT EXISTS"))
         }
+        // The dump qualifies all names and empties the search path, but the app's functions may depend on it.
+        ["select", "pg_catalog.set_config", "'search_path'", "''", "false"] => Action::Skip,
         ["alter", rest @ ..] if changes_owner(rest) => Action::Skip,
         ["set", name, value] if !KNOWN.contains(name) => Action::Replace(set_if_known(name, value)),
         _ => Action::Keep,
+    }
+}
+
+/// Whether `attempt.sql` may tolerate the failure of this statement of `pg_dump`, or has to rewrite it.
+pub(super) fn is_attempted(statement: &str) -> bool {
+    let words = words(statement);
+    match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["alter", "table", rest @ ..] => {
+            rest.iter().any(|word| ["constraint", "cluster", "replica"].contains(word))
+        }
+        ["create" | "alter", "index", ..]
+        | ["create", "unique" | "policy", ..]
+        | ["create", "or", "replace", "view", ..]
+        | ["comment", "on", "index" | "constraint", ..]
+        | ["refresh", ..] => true,
+        _ => false,
     }
 }
 

@@ -45,7 +45,8 @@ pub(crate) async fn restore(
     replace(target, database, Some(to_script(dump).await?)).await
 }
 
-/// Replaces the database with a new one, which is empty without a script. Its settings are kept.
+/// Replaces the database with a new one, which is empty without a script. Its settings are kept; if it has none,
+/// it gets those of the script.
 pub(crate) async fn replace(
     target: Target<'_>,
     database: &Database,
@@ -72,6 +73,11 @@ pub(crate) async fn replace(
         };
         let report = target.load_untrusted(&staged, script).await;
         let report = report.map_err(|error| failure("cannot load the dump", &error))?;
+        if let Some(cause) = report.interruption {
+            return Err(ApiError::conflict(format!(
+                "the restore was interrupted ({cause}): run it again"
+            )));
+        }
         if let Some(error) = report.errors.first() {
             return Err(ApiError::validation_plain(format!("cannot load the dump: {error}")));
         }
@@ -118,7 +124,8 @@ async fn to_script(dump: &Path) -> Result<File> {
     let script =
         tempfile::NamedTempFile::new_in(dump.parent().unwrap_or(dump)).map_err(unusable)?;
     std::os::unix::fs::chown(script.path(), Some(account.uid), None).map_err(unusable)?;
-    command.args(["--no-owner", "--no-acl", "--file"]).arg(script.path());
+    // With --create, the script has the database's settings.
+    command.args(["--no-owner", "--no-acl", "--create", "--file"]).arg(script.path());
     let converted = tool::run(command.stdin(File::open(dump).map_err(unusable)?)).await;
     converted.map_err(|error| ApiError::validation_plain(error.message))?;
     Ok(script.into_file())
@@ -128,14 +135,15 @@ async fn to_script(dump: &Path) -> Result<File> {
 async fn swap(target: Target<'_>, client: &Client, name: &str) -> Result<()> {
     let oid =
         |prefix: &str| format!("(SELECT oid FROM pg_database WHERE datname = '{prefix}{name}')");
+    let (old, new) = (oid(""), oid(STAGED));
     let rename = format!(
-        "UPDATE pg_db_role_setting SET setdatabase = {} WHERE setdatabase = {}; \
-         ALTER DATABASE \"{name}\" RENAME TO {REPLACED}{name}; ALTER DATABASE {STAGED}{name} RENAME TO \"{name}\"",
-        oid(STAGED),
-        oid("")
+        "DELETE FROM pg_db_role_setting WHERE setdatabase = {new} \
+           AND EXISTS (SELECT FROM pg_db_role_setting WHERE setdatabase = {old}); \
+         UPDATE pg_db_role_setting SET setdatabase = {new} WHERE setdatabase = {old}; \
+         ALTER DATABASE \"{name}\" RENAME TO {REPLACED}{name}; ALTER DATABASE {STAGED}{name} RENAME TO \"{name}\""
     );
     let other = connect(target.tasks, target.connection).await?;
-    let found = rows(&other, &format!("SELECT {}", oid("")), &[]).await?;
+    let found = rows(&other, &format!("SELECT {old}"), &[]).await?;
     let old: Option<u32> = found.first().and_then(|row| row.get(0));
     let terminate = async {
         let query = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid = $1";

@@ -4,6 +4,7 @@
 //! expressions and materialized views. So the dump runs in a session of the database's owner. The superuser only creates
 //! the database, the extensions and foreign servers that an operator had set up, and the database's settings.
 
+mod adapt;
 mod cluster;
 mod script;
 mod session;
@@ -13,6 +14,7 @@ use std::io::{Read, Write};
 use kit_tasks::Tasks;
 use serde::Serialize;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 pub use self::cluster::load_cluster;
 use self::script::Script;
@@ -22,7 +24,8 @@ use crate::sql::{self, SqlError};
 
 /// Overrides what an app may have set for its role or database. The timeout ends a statement that would never finish.
 const SESSION_OPTIONS: &str = "-c role=none -c default_transaction_read_only=off -c synchronous_commit=off \
-     -c local_preload_libraries= -c idle_session_timeout=0 -c statement_timeout=12h";
+     -c local_preload_libraries= -c idle_session_timeout=0 -c statement_timeout=12h -c exit_on_error=off \
+     -c array_nulls=on";
 /// The same for `pg_dump`, which connects to an app's database as the superuser.
 pub(crate) const DUMP_OPTIONS: &str = "-c role=none -c search_path=pg_catalog -c local_preload_libraries= -c statement_timeout=0 \
      -c idle_session_timeout=0";
@@ -60,9 +63,24 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// Data that was not loaded.
     pub errors: Vec<String>,
+    /// The first failure that was not the dump's fault, such as a lost connection or a full disk.
+    #[serde(skip)]
+    pub(crate) interruption: Option<String>,
 }
 
 impl Report {
+    /// Describes an error, and records it if it may not recur.
+    fn cause(&mut self, error: &tokio_postgres::Error) -> String {
+        // Lost connections, a read-only database, deadlocks, exhausted resources, shutdowns and I/O errors.
+        const TRANSIENT: [&str; 6] = ["08", "25006", "40", "53", "57P", "58030"];
+        let is_transient =
+            |state: &SqlState| TRANSIENT.iter().any(|it| state.code().starts_with(it));
+        if error.code().is_none_or(is_transient) {
+            self.interruption.get_or_insert_with(|| one_line(&describe(error)));
+        }
+        describe(error)
+    }
+
     fn warn(&mut self, outcome: &str, sql: &str, reason: &str) {
         push_problem(&mut self.warnings, outcome, sql, reason);
     }

@@ -6,9 +6,17 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::script::{Script, copy_target, quote_identifier, split_identifier};
-use super::{LoadError, Report, describe};
+use super::{LoadError, Report, adapt};
 
-const CHECKS: &str = include_str!("checks.sql");
+/// `flynn pg restore` uses this file too.
+const SUSPEND: &str = include_str!("suspend.sql");
+const SUSPENDED: &str = "SELECT * FROM pg_catalog.jsonb_to_recordset(pg_catalog.current_setting('flynn.suspended')::jsonb) \
+     AS (resume text, validate text, comment text)";
+/// The first of these statements after a `COPY` follows the last row.
+const AFTER_ROWS: [&str; 3] = ["CREATE ", "ALTER TABLE ", "REFRESH "];
+/// What `pg_restore --create` writes about the dumped database itself.
+const DATABASE: [&str; 4] =
+    ["CREATE DATABASE ", "COMMENT ON DATABASE ", "ALTER DATABASE ", "ALTER ROLE "];
 /// The connection has a timeout of its own, and an extension comes with its comment. The dump qualifies all names and
 /// empties the search path, but the functions that generated columns and constraints call may depend on it.
 const SKIPPED: [&str; 3] = [
@@ -40,10 +48,12 @@ const EXTENSION_GRANTS: &str = "SELECT format('GRANT %s ON %s TO %I', \
      CASE relkind WHEN 'S' THEN 'SELECT, UPDATE' ELSE 'SELECT, INSERT, UPDATE, DELETE' END, oid::regclass, $2::text) \
      FROM pg_class WHERE oid IN (SELECT unnest(extconfig) FROM pg_extension WHERE extname = $1::text)";
 
-/// A CHECK constraint that is dropped while the rows are loaded.
-struct SuspendedCheck {
-    add: String,
-    comment: String,
+/// How to restore what [`SUSPEND`] has suspended while the rows are loaded.
+struct Suspended {
+    resume: String,
+    /// Whether it is a constraint that can be NOT VALID.
+    is_check: bool,
+    comment: Option<String>,
 }
 
 /// The load of one database. A statement that fails is reported, and the load continues.
@@ -54,12 +64,12 @@ pub(super) struct Session {
     /// runs those statements too.
     admin: Option<Client>,
     owner: String,
-    /// The owner of the dumped database, if it is another role. Its user mappings go to the new owner.
+    /// The owner of the dumped database, if this is a copy. Its user mappings go to the new owner.
     former_owner: Option<String>,
     /// Whether the database may have objects that an extension's script could call.
     has_objects: bool,
-    /// `None` until the first rows are loaded.
-    checks: Option<Vec<SuspendedCheck>>,
+    /// `Some` while rows are loaded.
+    suspended: Option<Vec<Suspended>>,
     report: Report,
 }
 
@@ -70,7 +80,7 @@ impl Session {
         (owner, former_owner): (String, Option<String>),
         report: Report,
     ) -> Self {
-        Self { client, admin, owner, former_owner, has_objects: false, checks: None, report }
+        Self { client, admin, owner, former_owner, has_objects: false, suspended: None, report }
     }
 
     /// Runs a statement, and reads its data from `script` if it is a `COPY`.
@@ -80,11 +90,23 @@ impl Session {
             return Ok(());
         };
         if script.in_copy() {
-            self.suspend_checks().await;
+            self.suspend().await;
             return self.copy(sql, script).await;
         }
         let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| sql.starts_with(prefix));
         if starts_with(&SKIPPED) {
+            return Ok(());
+        }
+        if starts_with(&AFTER_ROWS) {
+            self.resume().await;
+        }
+        let is_copy = self.former_owner.is_some();
+        if is_copy && starts_with(&DATABASE) {
+            for sql in adapt::setting(sql, &self.report.database) {
+                if let Err(error) = self.client.batch_execute(&sql).await {
+                    self.warn(&sql, &error);
+                }
+            }
             return Ok(());
         }
         self.has_objects |= !starts_with(&BEFORE_EXTENSIONS);
@@ -96,30 +118,23 @@ impl Session {
             && sql.contains(" ADD CONSTRAINT ")
         {
             self.add_constraint(sql.trim_end_matches(';')).await
+        } else if is_copy && let Some(policy) = adapt::policy(sql) {
+            self.client.batch_execute(&policy).await
         } else {
             self.client.batch_execute(sql).await
         };
         match result {
             Ok(()) => {}
             Err(error) if starts_with(&["SELECT pg_catalog.lo", "SELECT pg_catalog.setval("]) => {
-                self.report.fail(sql, &describe(&error));
+                self.fail(sql, &error);
             }
             Err(error) => self.warn(sql, &error),
         }
         Ok(())
     }
 
-    /// Restores the CHECK constraints, children first, so that a parent's constraint is merged with theirs.
     pub(super) async fn finish(mut self) -> Report {
-        for check in self.checks.take().unwrap_or_default().into_iter().rev() {
-            let result = match self.add_constraint(&check.add).await {
-                Ok(()) => self.client.batch_execute(&check.comment).await,
-                failed => failed,
-            };
-            if let Err(error) = result {
-                self.warn(&check.add, &error);
-            }
-        }
+        self.resume().await;
         self.report
     }
 
@@ -129,10 +144,15 @@ impl Session {
 
     fn warn(&mut self, sql: &str, error: &tokio_postgres::Error) {
         if self.client.is_closed() {
-            self.report.fail(sql, &describe(error));
-        } else {
-            self.report.warn("not restored", sql, &describe(error));
+            return self.fail(sql, error);
         }
+        let cause = self.report.cause(error);
+        self.report.warn("not restored", sql, &cause);
+    }
+
+    fn fail(&mut self, sql: &str, error: &tokio_postgres::Error) {
+        let cause = self.report.cause(error);
+        self.report.fail(sql, &cause);
     }
 
     async fn copy(&mut self, sql: &str, script: &mut Script) -> Result<(), LoadError> {
@@ -146,7 +166,7 @@ impl Session {
         let refusal = match allowed.await {
             Ok(true) => None,
             Ok(false) => Some("permission denied".to_owned()),
-            Err(error) => Some(describe(&error)),
+            Err(error) => Some(self.report.cause(&error)),
         };
         if let Some(reason) = refusal {
             self.report.fail(sql, &reason);
@@ -161,33 +181,50 @@ impl Session {
             Ok::<_, LoadError>(())
         };
         match copied.await {
-            Err(LoadError::Statement(error)) => self.report.fail(sql, &describe(&error)),
+            Err(LoadError::Statement(error)) => self.fail(sql, &error),
             other => other?,
         }
         Ok(())
     }
 
     /// `COPY` enforces even a NOT VALID constraint, so the only way to load a row that fails one is to drop it.
-    async fn suspend_checks(&mut self) {
-        if self.checks.is_some() {
+    async fn suspend(&mut self) {
+        if self.suspended.is_some() {
             return;
         }
-        let mut checks = Vec::new();
+        let mut suspended = Vec::new();
         let result = async {
-            // With an empty search path, the statements have qualified names.
-            self.client.batch_execute("BEGIN; SET LOCAL search_path = ''").await?;
-            let rows = self.client.query(CHECKS, &[]).await;
-            self.client.batch_execute("COMMIT").await?;
-            for row in rows? {
-                self.client.batch_execute(row.try_get(0)?).await?;
-                checks.push(SuspendedCheck { add: row.try_get(1)?, comment: row.try_get(2)? });
+            self.client.batch_execute("SET flynn.is_new_database = on").await?;
+            self.client.batch_execute(SUSPEND).await?;
+            for row in self.client.query(SUSPENDED, &[]).await? {
+                let is_check = row.try_get::<_, Option<&str>>(1)?.is_some();
+                suspended.push(Suspended {
+                    resume: row.try_get(0)?,
+                    is_check,
+                    comment: row.try_get(2)?,
+                });
             }
             Ok::<_, tokio_postgres::Error>(())
         };
         if let Err(error) = result.await {
-            self.warn("suspend the CHECK constraints", &error);
+            self.warn("suspend the constraints", &error);
         }
-        self.checks = Some(checks);
+        self.suspended = Some(suspended);
+    }
+
+    async fn resume(&mut self) {
+        for Suspended { resume, is_check, comment } in self.suspended.take().unwrap_or_default() {
+            let mut result = match is_check {
+                true => self.add_constraint(&resume).await,
+                false => self.client.batch_execute(&resume).await,
+            };
+            if let (Ok(()), Some(comment)) = (&result, comment) {
+                result = self.client.batch_execute(&comment).await;
+            }
+            if let Err(error) = result {
+                self.warn(&resume, &error);
+            }
+        }
     }
 
     /// Falls back to NOT VALID, which accepts the existing rows and checks new ones.
@@ -196,7 +233,8 @@ impl Session {
         if self.client.batch_execute(&format!("{sql} NOT VALID")).await.is_err() {
             return Err(error);
         }
-        self.report.warn("restored as NOT VALID", sql, &describe(&error));
+        let cause = self.report.cause(&error);
+        self.report.warn("restored as NOT VALID", sql, &cause);
         Ok(())
     }
 

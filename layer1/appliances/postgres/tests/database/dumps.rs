@@ -39,13 +39,17 @@ async fn a_restore_replaces_all_data_or_nothing() {
     run(&copy, "CREATE TABLE old AS SELECT 7").await;
     run(&copy, &format!("ALTER DATABASE \"{}\" SET work_mem = '7MB'", copy.env["PGDATABASE"]))
         .await;
-    let good = dump(&shop).await;
+    let (good, crowded) = (dump(&shop).await, create().await);
+    let disk_full = "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE MATERIALIZED VIEW v AS SELECT f(); \
+                     CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'";
+    run(&crowded, disk_full).await;
 
     for (bad, reason) in [
         (&b"REDIS0011"[..], "not a PostgreSQL dump"),
         (&empty[..], "flynn pg reset"),
         (&good[..good.len() - 100], "end of file"),
         (&dump(&broken).await[..], "data not loaded"),
+        (&dump(&crowded).await[..], "the restore was interrupted"),
     ] {
         let error = restore(bad).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");

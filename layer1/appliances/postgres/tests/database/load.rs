@@ -9,12 +9,13 @@ use serde_json::Value;
 use crate::single_server::{known_volume, provisioner, start, until_running};
 use crate::support::{PASSWORD, TIMEOUT, connection, free_port, query, superuser};
 
-/// A table whose generated column cannot be computed any more.
+/// A partition whose row no longer belongs to it.
 pub(crate) const UNLOADABLE: &str = "
-    CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1';
-    CREATE TABLE broken (a int, b int GENERATED ALWAYS AS (f(a)) STORED);
-    INSERT INTO broken VALUES (0);
-    CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1 / $1';
+    CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+    CREATE TABLE parted (a int) PARTITION BY LIST (f(a));
+    CREATE TABLE broken PARTITION OF parted FOR VALUES IN (1);
+    INSERT INTO parted VALUES (0);
+    CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2; END';
     CREATE TABLE intact AS SELECT 7";
 
 /// Rows that pass their constraints only within this transaction, and objects that are hard to parse or load.
