@@ -27,7 +27,7 @@ struct Link {
 }
 
 pub(crate) fn measure(rounds: usize, seconds: u64) {
-    on_hosts(&["neta", "netb"], "vxlan", |mut several| {
+    on_hosts(&["neta", "netb"], |mut several| {
         let mut links = links(&mut several)?;
         for _ in 0..rounds {
             for link in &mut links {

@@ -6,12 +6,9 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use harness::hosts::{Host, Hosts};
 
-use crate::node::{Node, binaries, in_network, propagate_failure};
+use crate::node::{DISK, Node, binaries, in_network, propagate_failure};
 use crate::platform::Platform;
 use crate::slots::{Demand, Slot};
-
-/// The size of each host's sparse disk.
-const DISK: &str = "8G";
 
 /// A multi-host platform. All clients run in the first host's network namespace.
 #[derive(Debug)]

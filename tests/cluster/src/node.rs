@@ -18,6 +18,9 @@ use crate::slots::{Demand, Slot, print_now};
 /// How long anything may take on a busy machine before a test gives up.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The size of a host's own disk, which is sparse.
+pub(crate) const DISK: &str = "8G";
+
 const IMAGES: &[&str] = &[
     "test-apps",
     "core",
@@ -33,7 +36,7 @@ const IMAGES: &[&str] = &[
     "registry",
 ];
 
-/// A host and its daemon. Dropping the last reference powers the host off.
+/// A host and its daemon. Dropping the last reference kills the host's processes.
 #[derive(Debug)]
 pub struct Node {
     pub host: Arc<Host>,
@@ -67,6 +70,16 @@ where
     T: Future<Output = anyhow::Result<()>>,
 {
     on_prepared_host(id, |_node| Ok(()), test);
+}
+
+/// [`on_bare_host`] with a disk of its own, which a power cut needs. The test sees the files on it only through
+/// [`Host::path_from_outside`].
+pub fn on_host_with_disk<F, T>(id: &str, test: F)
+where
+    F: FnOnce(Node) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_prepared_host(id, |node| node.host.bound_disk(DISK), test);
 }
 
 /// [`on_bare_host`] with the data directory on a tmpfs of `size`, in the syntax of mount(8).
@@ -180,12 +193,13 @@ impl Node {
         Ok(command)
     }
 
-    /// Starts the daemon and waits until it responds.
+    /// Starts the daemon, also after a power cut, and waits until it responds.
     pub async fn start_daemon(&mut self) -> anyhow::Result<()> {
+        self.host.power_on()?;
         self.daemon = Some(self.host.daemon(&binaries()?, "daemon")?.spawn()?);
-        until("the daemon responds", async || self.client.status().await.is_ok())
-            .await
-            .with_context(|| self.log())
+        // The request is made on the host, because the caller's own host may be off.
+        let responds = async || self.get("http://127.0.0.1:1113/host/status").is_ok();
+        until("the daemon responds", responds).await.with_context(|| self.log())
     }
 
     /// SIGKILL to the daemon alone.
@@ -197,13 +211,13 @@ impl Node {
         Ok(())
     }
 
-    /// Kills all processes of the host, then starts the daemon.
+    /// [Cuts the power](Host::power_cut), then starts the daemon.
     pub async fn power_cut(&mut self) -> anyhow::Result<()> {
         self.turn_off()?;
         self.start_daemon().await
     }
 
-    /// Kills all processes of the host.
+    /// [Cuts the power](Host::power_cut). Threads in the host's network reach no other host until its daemon starts.
     pub fn turn_off(&mut self) -> anyhow::Result<()> {
         self.host.power_cut()?;
         self.reap();
@@ -245,9 +259,14 @@ impl Node {
                 self.host.command("cp").args([options, "--remove-destination"]).args(paths),
             )
         };
-        // A host with a disk of its own needs copies.
-        copy("-alT", "layers/files").or_else(|_| copy("-aT", "layers/files"))?;
-        copy("-aT", "images.json")
+        let is_linked = copy("-alT", "layers/files").is_ok();
+        copy("-aT", "images.json")?;
+        if is_linked {
+            return Ok(());
+        }
+        // Hard links cannot reach a host's own disk. An import is durable, so its replacement is too.
+        copy("-asT", "layers/files")?;
+        self.success(self.host.command("sync").arg("--file-system").arg(self.data_dir()))
     }
 
     fn import_into(&self, data: &Path, name: &str, more: &[&Path]) -> anyhow::Result<()> {
@@ -307,7 +326,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         if Arc::strong_count(&self.host) == 1 {
             // Killing the host's init process kills the rest.
-            drop(self.host.power_cut());
+            drop(self.host.kill_processes());
         }
         self.reap();
     }

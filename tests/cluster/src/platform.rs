@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
-use crate::node::{Node, binaries, on_bare_host};
+use crate::node::{Node, binaries, on_bare_host, on_host_with_disk};
 
 /// The domain of every test platform.
 pub const DOMAIN: &str = "flynn.localhost";
@@ -27,6 +27,15 @@ where
     T: Future<Output = anyhow::Result<()>>,
 {
     on_bare_host(id, async |node| test(Platform::bootstrap(node).await?).await);
+}
+
+/// [`on_platform`] on a [host with a disk](on_host_with_disk), which a power cut needs.
+pub fn on_platform_with_disk<F, T>(id: &str, test: F)
+where
+    F: FnOnce(Platform) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_host_with_disk(id, async |node| test(Platform::bootstrap(node).await?).await);
 }
 
 impl Platform {

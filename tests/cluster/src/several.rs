@@ -14,7 +14,7 @@ use harness::hosts::Hosts;
 use host_api::{DiscoverdConfig, Job, Port, VolumeBinding, VolumeInfo};
 use kit_ids::{HostId, JobId};
 
-use crate::node::{Node, in_network, propagate_failure, until};
+use crate::node::{DISK, Node, in_network, propagate_failure, until};
 use crate::slots::{Demand, Slot};
 
 /// Hosts that know each other, each with a subnet.
@@ -24,10 +24,19 @@ pub struct Several {
     pub nodes: Vec<Node>,
 }
 
-/// Runs `test` on hosts with these ids, whose overlays use this backend.
-pub fn on_hosts(
+/// Runs `test` on hosts with these ids.
+pub fn on_hosts(ids: &[&str], test: impl FnOnce(Several) -> anyhow::Result<()> + Send) {
+    on_prepared_hosts(ids, |_node| Ok(()), test);
+}
+
+/// [`on_hosts`] with a disk for each host, which a power cut needs.
+pub fn on_hosts_with_disks(ids: &[&str], test: impl FnOnce(Several) -> anyhow::Result<()> + Send) {
+    on_prepared_hosts(ids, |node| node.host.bound_disk(DISK), test);
+}
+
+fn on_prepared_hosts(
     ids: &[&str],
-    backend: &str,
+    prepare: fn(&Node) -> anyhow::Result<()>,
     test: impl FnOnce(Several) -> anyhow::Result<()> + Send,
 ) {
     let _slot = Slot::acquire(Demand::Host);
@@ -36,7 +45,8 @@ pub fn on_hosts(
         let nodes: anyhow::Result<_> =
             ids.iter().map(|id| Node::on(Arc::new(hosts.add(id)?))).collect();
         let mut several = Several { nodes: nodes? };
-        several.start(backend)?;
+        several.nodes.iter().try_for_each(prepare)?;
+        several.start()?;
         test(several)
     };
     // A host's init process dies with the thread that started it.
@@ -70,7 +80,7 @@ pub fn on_daemons(ids: &[&str], test: impl AsyncFnOnce(&mut [Node]) -> anyhow::R
 }
 
 impl Several {
-    fn start(&mut self, backend: &str) -> anyhow::Result<()> {
+    fn start(&mut self) -> anyhow::Result<()> {
         for node in &mut self.nodes {
             on(node, async |node| {
                 node.boot().await?;
@@ -100,7 +110,7 @@ impl Several {
             on(node, async |node| {
                 let discoverd = DiscoverdConfig { url, ..DiscoverdConfig::default() };
                 node.client.configure_discoverd(&discoverd).await?;
-                start_core(node, "overlay", "CAP_NET_ADMIN", &[("BACKEND", backend)]).await
+                start_core(node, "overlay", "CAP_NET_ADMIN", &[]).await
             })?;
         }
         let count = self.nodes.len();

@@ -61,7 +61,7 @@ pub enum Verb {
     Add { host: String },
     /// Kills a host's processes by name, such as discoverd, flynn-host, scheduler, router, postgres
     Kill { host: String, process: String },
-    /// Kills every process of a host, or of `all` hosts
+    /// Cuts the power of a host, or of `all` hosts: unsynced data is lost, and no connection is closed
     PowerCut { host: String },
     /// Starts a host again after a power cut, or all
     Start { host: String },

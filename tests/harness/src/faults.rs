@@ -43,8 +43,10 @@ impl Hosts {
 
 /// What `ip -json link` says of a link.
 #[derive(Debug, Deserialize)]
-struct Link {
-    ifname: String,
+pub(crate) struct Link {
+    /// Empty for a link that a filter excludes.
+    #[serde(default)]
+    pub(crate) ifname: String,
     #[serde(default)]
     master: String,
 }
@@ -104,29 +106,28 @@ impl Host {
 
     /// Gives the host's data its own disk of `size`, in the notation of truncate(1). Unwritten blocks take no space.
     pub fn bound_disk(&self, size: &str) -> anyhow::Result<()> {
-        let (image, data) = (self.dir.join("disk.img"), self.data_dir());
+        let (image, data) = (self.disk_image(), self.data_dir());
         let image = image.to_string_lossy();
         std::fs::create_dir_all(&data)?;
         command::run(&["truncate", "--size", size, &image])?;
         command::run(&["mkfs.ext4", "-q", "-F", "-m", "0", &image])?;
-        self.run(&["mount", "-o", "loop", &image, &data.to_string_lossy()])
+        self.mount_disk()
     }
 
     /// Replaces the host's [bounded](Self::bound_disk) disk by an empty one. Nothing may run on the host.
     pub fn lose_disk(&self, size: &str) -> anyhow::Result<()> {
-        self.must_be_bounded()?;
-        self.run(&["umount", "--recursive", &self.data_dir().to_string_lossy()])?;
-        std::fs::remove_file(self.dir.join("disk.img"))?;
+        self.open_disk()?;
+        self.unmount_disk()?;
+        std::fs::remove_file(self.disk_image())?;
         self.bound_disk(size)
     }
 
     /// Fills the host's disk completely. It must be a bounded one.
     pub fn fill_disk(&self) -> anyhow::Result<()> {
         let of = format!("of={}", self.data_dir().join(FILLER).display());
-        self.must_be_bounded()?;
+        let disk = self.open_disk()?;
         // Most of it is reserved at once; the rest is written in smaller and smaller blocks until nothing fits.
-        let seen_from_here = format!("/proc/{}/root{}", self.init_pid(), self.data_dir().display());
-        let free = rustix::fs::statvfs(seen_from_here)?;
+        let free = rustix::fs::fstatvfs(disk)?;
         let most = (free.f_bavail * free.f_frsize).saturating_sub(8 << 20).to_string();
         let filler = self.data_dir().join(FILLER);
         if most != "0" {
@@ -147,15 +148,6 @@ impl Host {
     /// Deletes what [`fill_disk`](Self::fill_disk) wrote.
     pub fn free_disk(&self) -> anyhow::Result<()> {
         self.run(&["rm", "--force", &self.data_dir().join(FILLER).to_string_lossy()])
-    }
-
-    fn must_be_bounded(&self) -> anyhow::Result<()> {
-        let data = self.data_dir();
-        let data = data.to_string_lossy();
-        if self.run(&["mountpoint", "--quiet", &data]).is_err() {
-            bail!("the disk of host {} is the machine's own", self.id);
-        }
-        Ok(())
     }
 
     /// Runs a program on the host; any exit status but 0 is an error.

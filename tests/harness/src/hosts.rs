@@ -1,7 +1,7 @@
 //! Hosts of a test cluster as namespaces inside a sandbox.
 //!
 //! A host has a network namespace on a common bridge (with NAT to the sandbox's network), a pinned mount namespace
-//! and a process namespace. A *power cut* ends every process of the host at once; disk and mounts stay.
+//! and a process namespace.
 
 use std::ffi::OsStr;
 use std::io::{Read as _, Write as _};
@@ -128,12 +128,17 @@ fn name_mount_namespace(pin: &Path) -> anyhow::Result<()> {
 }
 
 fn connect(id: &str, ip: Ipv4Addr) -> anyhow::Result<()> {
-    let [a, b, c] = NETWORK;
-    let inside = ["ip", "-n", id];
     let device = link_of(id);
     command::run(&["ip", "netns", "add", id])?;
     outside(&["link", "add", &device, "type", "veth", "peer", "name", "eth0", "netns", id])?;
     outside(&["link", "set", &device, "master", BRIDGE, "up"])?;
+    configure_address(id, ip)
+}
+
+/// Gives a host's link its address and default route.
+pub(crate) fn configure_address(id: &str, ip: Ipv4Addr) -> anyhow::Result<()> {
+    let [a, b, c] = NETWORK;
+    let inside = ["ip", "-n", id];
     for rest in [
         vec!["link", "set", "lo", "up"],
         vec!["addr", "add", &format!("{ip}/24"), "dev", "eth0"],
@@ -160,6 +165,11 @@ impl Host {
     /// The id of the host's first process, as seen by this process.
     pub fn init_pid(&self) -> u32 {
         self.init_pid
+    }
+
+    /// The path by which this process reaches a file of the host, whose mounts it does not see.
+    pub fn path_from_outside(&self, path: &Path) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root{}", self.init_pid, path.display()))
     }
 
     /// Starts the host's first process; the daemons are started by the test.
@@ -282,9 +292,9 @@ impl Host {
         numbers.filter(in_group).collect()
     }
 
-    /// Ends every process of the host but its first one at once, and waits until they have ended. Disk and mounts
-    /// stay.
-    pub fn power_cut(&self) -> anyhow::Result<()> {
+    /// Ends every process of the host but its first one at once, and waits until they have ended. Unlike
+    /// a [power cut](Self::power_cut), this loses no data and closes their connections.
+    pub fn kill_processes(&self) -> anyhow::Result<()> {
         let mut cut = self.command("kill");
         // Inside a process namespace, -1 stands for all processes but its init.
         cut.args(["-KILL", "--", "-1"]).stdin(Stdio::null()).stderr(Stdio::null());
@@ -292,7 +302,7 @@ impl Host {
             drop(cut.status());
             (self.all_pids().into_iter().filter(|pid| lives(*pid)).count() <= 1).then_some(())
         });
-        gone.context("processes of the host outlived the power cut")
+        gone.context("processes of the host outlived SIGKILL")
     }
 
     /// Ends the host's first process, and with it all others.
@@ -312,8 +322,8 @@ impl Drop for Host {
         drop(command::run(&["ip", "netns", "del", &self.id]));
         let pin = self.dir.join("mount-namespace");
         drop(command::run(&["umount", "--lazy", &pin.to_string_lossy()]));
-        // Each has a copy of the system images, and a run has many hosts.
-        drop(std::fs::remove_file(self.dir.join("disk.img")));
+        // Each may take gigabytes, and a run has many hosts.
+        drop(std::fs::remove_file(self.disk_image()));
     }
 }
 

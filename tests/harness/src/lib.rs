@@ -12,5 +12,6 @@ pub mod guest;
 pub mod hosts;
 pub mod images;
 mod mirrors;
+mod power;
 pub mod sandbox;
 pub mod sweep;

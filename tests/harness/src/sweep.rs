@@ -169,7 +169,7 @@ fn detach_loops_below(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// The loop devices whose file is below `dir`.
-fn loops_below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn loops_below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let below = loops()?.into_iter().filter(|(_, file)| file.starts_with(dir));
     Ok(below.map(|(node, _)| node).collect())
 }

@@ -11,7 +11,9 @@ mod writers;
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_cluster, on_platform, on_restored_cluster, until};
+use cluster_tests::{
+    DOMAIN, Platform, on_cluster, on_platform_with_disk, on_restored_cluster, until,
+};
 
 use crate::examples::{Example, configure_git};
 use crate::update::{import_with, update};
@@ -69,7 +71,7 @@ fn database_engines_keep_their_data() {
     let directory = tempfile::tempdir().unwrap();
     let backup = &directory.path().join("backup.tar").to_string_lossy().into_owned();
     let items = ["pushed", "deployed", "restarted", "updated"];
-    on_platform("engines", async |mut platform| {
+    on_platform_with_disk("engines", async |mut platform| {
         push(&platform, engines).await?;
         in_parallel(engines, async |engine| commands::run(&platform, engine).await)?;
         local_clients::run_with_postgres(&platform).await.context("postgres")?;

@@ -337,7 +337,7 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        drop(self.host.power_cut());
+        drop(self.host.kill_processes());
         for process in &mut self.processes {
             drop(process.kill());
             drop(process.wait());

@@ -29,7 +29,7 @@ fn the_floating_ip_follows_a_healthy_host() {
         let routers = nodes.iter().map(Router::start).collect::<anyhow::Result<Vec<_>>>()?;
         let stages = async {
             set(nodes).context("set")?;
-            holder_is_powered_off(nodes).await.context("power cut")?;
+            holder_dies(nodes).await.context("dead holder")?;
             holder_is_partitioned(nodes).await.context("partition")?;
             holders_daemon_restarts(nodes).await.context("restart")?;
             holder_resigns(nodes, &routers).await.context("drain and dead router")?;
@@ -57,16 +57,16 @@ fn set(nodes: &[Node]) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn holder_is_powered_off(nodes: &mut [Node]) -> anyhow::Result<()> {
+async fn holder_dies(nodes: &mut [Node]) -> anyhow::Result<()> {
     let old = holder(nodes.iter(), ADDRESS, None).await?;
     let load = OutsideLoad::start(ADDRESS, "any").await?;
     nodes[old].host.set_connected(false)?;
-    nodes[old].turn_off()?;
-    // The test host's kernel keeps running, so this also shows that the address of a killed daemon expires.
+    nodes[old].host.kill_processes()?;
+    // To the other hosts this is a power cut. The kernel keeps running, so it also shows that the address of a killed daemon expires.
     holder(nodes.iter(), ADDRESS, Some(old)).await?;
     nodes[old].host.set_connected(true)?;
     on(&mut nodes[old], async |node| node.start_daemon().await)?;
-    let report = load.stop("the holder is powered off").await?;
+    let report = load.stop("the holder dies").await?;
     ensure!(report.pause < MAX_PAUSE, "{report:?}");
     Ok(())
 }

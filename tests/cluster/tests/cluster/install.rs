@@ -69,7 +69,7 @@ fn a_cluster_is_installed_over_ssh() {
             run_again(&laptop)?;
         }
         for (node, mut sshd) in servers.iter().zip(daemons) {
-            node.host.power_cut()?;
+            node.host.kill_processes()?;
             sshd.wait()?;
         }
         Ok(())
@@ -203,7 +203,7 @@ impl Laptop<'_> {
         for printed in BufReader::new(child.stderr.take().context("no pipe")?).lines() {
             output += &(printed? + "\n");
             if output.contains(text) {
-                self.0.power_cut()?;
+                self.0.kill_processes()?;
                 break;
             }
         }

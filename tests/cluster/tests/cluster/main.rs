@@ -41,6 +41,7 @@ mod overlay;
 mod packages;
 mod platform;
 mod ports;
+mod power_cut;
 mod promotions;
 mod protection;
 mod pushes;

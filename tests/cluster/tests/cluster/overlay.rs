@@ -10,12 +10,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::several::{Several, in_job, knows, on, on_hosts, start_app};
+use cluster_tests::several::{Several, in_job, knows, on, on_hosts_with_disks, start_app};
 use cluster_tests::{Node, TIMEOUT, until};
 
 #[test]
 fn jobs_connect_across_hosts() {
-    on_hosts(&["ovla", "ovlb", "ovlc"], "", |mut several| {
+    on_hosts_with_disks(&["ovla", "ovlb", "ovlc"], |mut several| {
         let subnets = subnets(&mut several)?;
         let connection = EchoConnection::start(&mut several)?;
         check_partition_rules(&mut several)?;
@@ -167,10 +167,6 @@ fn host_recovers_without_quorum(several: &mut Several, subnets: &[String]) -> an
     several.nodes[0].kill_daemon()?;
     ensure!(several.nodes[0].host.kill_supervisor_of("flynn-core", "discoverd"));
     let cut = &mut several.nodes[1];
-    cut.host.power_cut()?;
-    for device in ["flannel.1", "flynnbr0"] {
-        ensure!(cut.host.command("ip").args(["link", "del", device]).status()?.success());
-    }
     let to = on(cut, async |node| {
         node.power_cut().await?;
         knows(node, 3).await?;

@@ -19,7 +19,7 @@ const OBSTACLE: &str = "/usr/obstacle";
 
 #[test]
 fn package_updates_are_rolling_and_roll_back() {
-    on_hosts(&["pkga", "pkgb", "pkgc"], "", |mut several| {
+    on_hosts(&["pkga", "pkgb", "pkgc"], |mut several| {
         let dir = tempfile::tempdir()?;
         let (works, broken) = (dir.path().join("stripped"), binaries()?.join("test-apps"));
         run(Command::new("strip").arg(binaries()?.join("flynn-host")).arg("-o").arg(&works))?;

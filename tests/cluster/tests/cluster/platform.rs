@@ -5,7 +5,7 @@ mod metrics;
 use std::process::Command;
 
 use anyhow::Context as _;
-use cluster_tests::{DOMAIN, Node, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Node, Platform, on_platform_with_disk, until};
 use serde_json::json;
 
 fn dig(node: &Node, server: &str, name: &str) -> anyhow::Result<String> {
@@ -32,7 +32,7 @@ fn running(platform: &Platform, app: &str, process: &str) -> usize {
 
 #[test]
 fn deployed_app_survives_a_power_cut() {
-    on_platform("platform", async |mut platform| {
+    on_platform_with_disk("platform", async |mut platform| {
         let gateway = bridge_address(&platform).await?;
         let external = platform.node.host.ip.to_string();
         assert_eq!(dig(&platform.node, &gateway, "leader.discoverd.discoverd")?, external);

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{Platform, on_platform, on_shared_platform, until};
+use cluster_tests::{Platform, on_platform_with_disk, on_shared_platform, until};
 use serde_json::json;
 
 const APP: &str = "demo";
@@ -13,7 +13,7 @@ const PROGRAM: &str = "/bin/test-apps";
 
 #[test]
 fn logs_run_and_psql_survive_restarts() {
-    on_platform("talking", async |mut platform| {
+    on_platform_with_disk("talking", async |mut platform| {
         platform.app(APP, &json!({"printer": {"args": [PROGRAM, "printer"]}})).await?;
         log_merges_jobs(&platform).await?;
         one_off_jobs_print_fail_and_are_logged(&platform).await?;
@@ -23,6 +23,10 @@ fn logs_run_and_psql_survive_restarts() {
         no_line_is_lost_with_the_daemon(&mut platform).await?;
         an_attached_job_outlives_the_daemon(&mut platform).await?;
         let job = no_line_is_lost_with_the_aggregator(&platform).await?;
+        // Logs are not synced: the kernel writes them back within about 30 seconds.
+        let logs = platform.node.data_dir().join("logs");
+        let sync = ["find", &logs.to_string_lossy(), "-exec", "sync", "{}", "+"];
+        platform.node.host.run(&sync)?;
         platform.node.power_cut().await?;
         let is_complete =
             || log(&platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(3000));
@@ -229,7 +233,7 @@ async fn psql_dump_and_restore_work(platform: &Platform) -> anyhow::Result<()> {
 
 async fn no_line_is_lost_with_the_daemon(platform: &mut Platform) -> anyhow::Result<()> {
     let count = 8000;
-    let job = detached(platform, &[PROGRAM, "paced", &count.to_string(), "600"])?;
+    let job = detached(platform, &[PROGRAM, "paced", &count.to_string(), "2000"])?;
     let lines = |platform: &Platform| log(platform, &["-j", &job, "-r"]).unwrap_or_default();
     until("the job prints", async || lines(platform).lines().count() > 1000).await?;
     platform.node.kill_daemon()?;

@@ -284,6 +284,7 @@ impl Member {
 
     /// Starts the daemon and waits until it answers.
     fn start(&mut self, bin: &Path) -> anyhow::Result<()> {
+        self.host.power_on()?;
         self.daemon = Some(self.host.daemon(bin, "watch")?.spawn()?);
         let answers = || {
             let mut status = self.host.flynn_host(bin, &["status"]);

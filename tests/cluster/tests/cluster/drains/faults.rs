@@ -40,7 +40,7 @@ pub(super) async fn no_line_is_lost_over_https(
         .await
         .with_context(context)?;
     until("rsyslog stores lines", async || receivers.size(SYSLOG_FILE) > 0).await?;
-    receivers.host.power_cut()?;
+    receivers.host.kill_processes()?;
     // On an overloaded machine, the job may have finished before the fault.
     let failed =
         both(platform, "the drains fail", |it| it.failing || it.sent_lines >= LINES).await?;

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform_with_disk, until};
 use controller_api::{Client, JobState, META_APP_NAME, META_TYPE, Release};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -22,7 +22,7 @@ const POWER_CUTS: usize = 2;
 enum Cut {
     /// Every process of gitreceive.
     Gitreceive,
-    /// Every process of the host.
+    /// The host's power.
     Power,
 }
 
@@ -35,7 +35,7 @@ struct World {
 
 #[test]
 fn interrupted_pushes_are_atomic() {
-    on_platform("cutpushes", async |platform| {
+    on_platform_with_disk("cutpushes", async |platform| {
         let seed: u64 = number("SEED").unwrap_or_else(rand::random);
         println!("SEED={seed}");
         let power_cuts = number("PUSH_CUTS").unwrap_or(POWER_CUTS);
@@ -166,7 +166,8 @@ impl World {
 }
 
 fn names_below(platform: &Platform, dirs: &[&str]) -> Vec<String> {
-    let read = |dir: &&str| std::fs::read_dir(platform.node.data_dir().join(dir));
+    let data = platform.node.host.path_from_outside(&platform.node.data_dir());
+    let read = |dir: &&str| std::fs::read_dir(data.join(dir));
     let entries = dirs.iter().flat_map(read).flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
