@@ -304,11 +304,12 @@ async fn rotate<P: Provider>(
 
 async fn dump<P: Provider>(State(server): Shared<P>, Target(resource): Target) -> Response {
     respond(&server.tasks.clone(), |frames, _| async move {
-        let mut output = Output(Sink::Client(frames.clone()));
+        let mut output = Output::new(Sink::Client(frames.clone()));
         tokio::select! {
-            dumped = server.provider.dump(&resource, &mut output) => dumped.map(|()| Vec::new()),
-            () = frames.closed() => Err(disconnected()),
+            dumped = server.provider.dump(&resource, &mut output) => dumped?,
+            () = frames.closed() => return Err(disconnected()),
         }
+        Ok(output.warnings)
     })
 }
 
@@ -337,12 +338,13 @@ async fn copy<P: Provider>(
     Ok(respond(&server.tasks.clone(), |_, progress| async move {
         let _claim = claim;
         progress.set("dumping");
-        let mut output = Output(Sink::File(Spool::new(&server.config.spool)?));
+        let mut output = Output::new(Sink::File(Spool::new(&server.config.spool)?));
         server.provider.dump(&from, &mut output).await?;
-        let Sink::File(spool) = output.0 else { return Err(ApiError::unknown()) };
+        let Sink::File(spool) = output.sink else { return Err(ApiError::unknown()) };
         let spool = spool.decompress().await?;
         progress.set("restoring");
-        server.provider.restore(&resource, spool.path(), &progress).await
+        output.warnings.extend(server.provider.restore(&resource, spool.path(), &progress).await?);
+        Ok(output.warnings)
     }))
 }
 

@@ -39,7 +39,10 @@ impl Progress {
 
 /// Where a dump goes.
 #[derive(Debug)]
-pub struct Output(pub(crate) Sink);
+pub struct Output {
+    pub(crate) sink: Sink,
+    pub(crate) warnings: Vec<String>,
+}
 
 #[derive(Debug)]
 pub(crate) enum Sink {
@@ -48,8 +51,17 @@ pub(crate) enum Sink {
 }
 
 impl Output {
+    pub(crate) fn new(sink: Sink) -> Self {
+        Self { sink, warnings: Vec::new() }
+    }
+
+    /// Reports something that the dump lacks, or that a restore will skip. All warnings together must stay below 1 MiB.
+    pub fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
     pub async fn write(&mut self, bytes: Bytes) -> Result<()> {
-        match &mut self.0 {
+        match &mut self.sink {
             Sink::Client(frames) => {
                 frames.send(encode(&Ok(Event::Data(bytes)))).await.map_err(|_| disconnected())
             }
