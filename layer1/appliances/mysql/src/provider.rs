@@ -4,10 +4,13 @@
 
 mod dump;
 mod load;
+mod objects;
 mod reset;
 mod rewrite;
 mod script;
 mod swap;
+mod tables;
+mod warnings;
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +23,7 @@ use appliance_provider::{
 use kit_tasks::{Running, Tasks};
 
 use crate::accounts::{ADMIN, DUMPER};
-use crate::wire::{Connection, Row, SqlError, password_hash};
+use crate::wire::{Connection, Row, SqlError, password_hash, quoted};
 
 /// The time limit of statements whose duration depends on the amount of data.
 const SLOW: Duration = Duration::from_secs(24 * 3600);
@@ -64,9 +67,20 @@ impl Databases {
 
     async fn connect(&self) -> Result<Connection> {
         let connection = Connection::open(&self.host, self.port, ADMIN, &self.password.0).await;
-        connection.map_err(|error| {
+        let mut connection = connection.map_err(|error| {
             ApiError::service_unavailable(format!("MariaDB is unavailable: {error}"))
-        })
+        })?;
+        // Otherwise a database cannot be dropped if its tables refer to each other, or a parent sorts before its child.
+        connection.execute("SET foreign_key_checks = 0").await?;
+        Ok(connection)
+    }
+
+    /// Opens a session in the user's database.
+    async fn log_in(&self, Database { user, password, name }: &Database) -> Result<Connection> {
+        let mut session = Connection::open(&self.host, self.port, user, &password.0).await?;
+        session.execute(format!("USE `{name}`")).await?;
+        session.timeout = SLOW;
+        Ok(session)
     }
 
     /// Connects in order to change a resource, after any restore of it has finished.
@@ -161,14 +175,30 @@ async fn find(server: &mut Connection, id: &str, columns: &str) -> Result<Row> {
     row.ok_or_else(|| ApiError::object_not_found("the resource's database does not exist"))
 }
 
-/// The default collation of a database, which implies its character set.
-async fn collation(server: &mut Connection, name: &str) -> Result<String> {
-    let query = format!(
-        "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = '{name}'"
-    );
-    let row = server.query(&query).await?.pop();
-    row.map(|row| row.at(0).to_owned())
-        .ok_or_else(|| ApiError::conflict(format!("the database {name} is missing on the server")))
+/// The settings of a database.
+#[derive(Debug)]
+struct Defaults {
+    /// It implies the character set.
+    collation: String,
+    comment: String,
+}
+
+impl Defaults {
+    async fn read(server: &mut Connection, name: &str) -> Result<Self> {
+        let query = format!(
+            "SELECT default_collation_name, schema_comment FROM information_schema.schemata WHERE schema_name = '{name}'"
+        );
+        let row = server.query(&query).await?.pop();
+        row.map(|row| Self { collation: row.at(0).to_owned(), comment: row.at(1).to_owned() })
+            .ok_or_else(|| {
+                ApiError::conflict(format!("the database {name} is missing on the server"))
+            })
+    }
+
+    /// The options of CREATE DATABASE and ALTER DATABASE.
+    fn options(&self) -> String {
+        format!("COLLATE {} COMMENT {}", self.collation, quoted(&self.comment))
+    }
 }
 
 /// Whether the disk guard has restricted a database.
@@ -221,14 +251,15 @@ impl Provider for Databases {
         let row = find(&mut server, &resource.id, &columns).await?;
         let problem = if is_restricted(&mut server, row.at(0)).await? {
             Some(
-                "the disk is nearly full, so data can only be read and deleted: free up space on the primary's host",
+                "the disk is nearly full, so data can only be read and deleted: free up space on the primary's host".to_owned(),
             )
         } else {
-            (row.at(3) == "1").then_some("a restore is replacing the tables")
+            (row.at(3) == "1")
+                .then(|| format!("a restore is replacing the tables; {}", swap::WAY_OUT))
         };
         Ok(ResourceUsage {
             bytes: row.at(1).parse().unwrap_or(0),
-            problem: problem.map(str::to_owned),
+            problem,
             version: row.at(2).split('-').next().unwrap_or_default().to_owned(),
             connections: Some(Connections {
                 open: row.at(4).parse().unwrap_or(0),
@@ -274,7 +305,17 @@ impl Provider for Databases {
 
     async fn undo_removal(&self, id: &str, password: Secret) -> Result<Provisioned> {
         let (user, name) = Database::parse_id(id)?;
-        self.ensure(&Database { user, password, name }).await
+        let mut server = self.connect_and_lock(&name).await?;
+        if swap::pending(&mut server, &name).await?.is_none() {
+            drop(server);
+            return self.ensure(&Database { user, password, name }).await;
+        }
+        // An unfinished restore must not prevent this, because only a resource that is not removed can be reset.
+        swap::set_password(&mut server, &user, &name, &password).await?;
+        server
+            .execute(format!("UPDATE flynn.resources SET removed_at = NULL WHERE name = '{name}'"))
+            .await?;
+        Ok(self.provisioned(&Database { user, password, name }))
     }
 
     async fn destroy(&self, id: &str) -> Result<()> {

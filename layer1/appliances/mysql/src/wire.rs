@@ -14,6 +14,8 @@ use tokio::net::TcpStream;
 
 /// The longest statement or row: the server's `max_allowed_packet`.
 pub(crate) const MAX_MESSAGE: usize = 256 << 20;
+/// The quotes within which a backslash is an escape character by default.
+pub(crate) const ESCAPING_QUOTES: &[u8] = b"'\"";
 /// A packet of this size is continued by the next one.
 const MAX_PACKET: usize = 0xff_ffff;
 /// The limit for the rows of one result together.
@@ -25,6 +27,8 @@ const UTF8MB4: u8 = 45;
 const COM_QUERY: u8 = 3;
 const COM_BINLOG_DUMP: u8 = 18;
 const MORE_RESULTS: u64 = 8;
+const NO_BACKSLASH_ESCAPES: u64 = 0x200;
+const ANSI_QUOTES: u64 = 0x8000;
 
 /// Why a statement failed.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +43,8 @@ pub enum SqlError {
     Timeout(Duration),
     #[error("the result is larger than {} MiB", MAX_RESULT >> 20)]
     TooLarge,
+    #[error("a row is larger than {} MiB", MAX_MESSAGE >> 20)]
+    RowTooLarge,
     #[error("an earlier statement of this connection was interrupted")]
     Interrupted,
 }
@@ -72,6 +78,22 @@ impl Row {
     }
 }
 
+/// A row whose values need not be text.
+#[derive(Debug)]
+pub(crate) struct RawRow(Vec<u8>);
+
+impl RawRow {
+    pub(crate) fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    /// `None` is NULL. Reading more values than the row has is an error.
+    pub(crate) fn values(&self) -> impl Iterator<Item = Result<Option<&[u8]>, SqlError>> {
+        let mut fields = Fields(&self.0);
+        std::iter::repeat_with(move || fields.value())
+    }
+}
+
 /// A session on a server.
 #[derive(Debug)]
 pub struct Connection {
@@ -79,6 +101,9 @@ pub struct Connection {
     sequence: u8,
     /// Whether a response may be outstanding, which the next statement would take for its own.
     is_busy: bool,
+    /// The server's status flags after the last statement that succeeded.
+    status: u64,
+    warning_count: u64,
     /// The time limit of each statement.
     pub timeout: Duration,
 }
@@ -96,7 +121,8 @@ impl Connection {
             )?;
             socket.set_tcp_user_timeout(Some(Duration::from_secs(30)))?;
             let (stream, timeout) = (BufStream::new(stream), Duration::from_secs(60));
-            let mut connection = Self { stream, sequence: 0, is_busy: false, timeout };
+            let mut connection =
+                Self { stream, sequence: 0, is_busy: false, status: 0, warning_count: 0, timeout };
             connection.log_in(user, password).await?;
             Ok(connection)
         })
@@ -142,6 +168,40 @@ impl Connection {
         within(self.timeout, self.run(sql.as_ref(), None)).await
     }
 
+    /// Starts a SELECT of any size. [`next_row`](Self::next_row) must then be called until it returns `None`.
+    pub(crate) async fn start_rows(&mut self, sql: &str) -> Result<(), SqlError> {
+        if std::mem::replace(&mut self.is_busy, true) {
+            return Err(SqlError::Interrupted);
+        }
+        within(self.timeout, async {
+            self.sequence = 0;
+            self.send(&[&[COM_QUERY], sql.as_bytes()].concat()).await?;
+            let _column_count = self.receive().await?;
+            self.receive_columns().await.map(drop)
+        })
+        .await
+    }
+
+    pub(crate) async fn next_row(&mut self) -> Result<Option<RawRow>, SqlError> {
+        let message = within(self.timeout, self.receive_row()).await?;
+        self.is_busy = message.is_some();
+        Ok(message.map(RawRow))
+    }
+
+    /// How many warnings the last statement caused, if it succeeded.
+    pub(crate) fn warning_count(&self) -> u64 {
+        self.warning_count
+    }
+
+    /// The quotes within which a backslash is an escape character, in the session's SQL mode.
+    pub(crate) fn escaping_quotes(&self) -> &'static [u8] {
+        match (self.status & NO_BACKSLASH_ESCAPES, self.status & ANSI_QUOTES) {
+            (0, 0) => ESCAPING_QUOTES,
+            (0, _) => b"'",
+            _ => b"",
+        }
+    }
+
     /// Requests the binary log from a position, without a server id, and disconnects after the first event.
     pub(crate) async fn request_binlog(mut self, file: &str, offset: u32) -> Result<(), SqlError> {
         let (non_blocking, server_id) = (1_u16.to_le_bytes(), [0; 4]);
@@ -176,38 +236,22 @@ impl Connection {
         loop {
             let first = self.receive().await?;
             let mut fields = Fields(&first);
-            let status = match fields.length()?.ok_or(SqlError::Protocol)? {
+            match fields.length()?.ok_or(SqlError::Protocol)? {
                 0 => {
                     let (_affected, _insert_id) = (fields.length()?, fields.length()?);
-                    fields.integer(2)?
+                    (self.status, self.warning_count) = (fields.integer(2)?, fields.integer(2)?);
                 }
                 _columns => self.receive_rows(rows.as_deref_mut()).await?,
-            };
-            if status & MORE_RESULTS == 0 {
+            }
+            if self.status & MORE_RESULTS == 0 {
                 return Ok(());
             }
         }
     }
 
-    /// Returns the server's status flags.
-    async fn receive_rows(&mut self, mut rows: Option<&mut Vec<Row>>) -> Result<u64, SqlError> {
-        let is_end = |message: &[u8]| message.first() == Some(&0xfe) && message.len() == 5;
-        let mut columns = Vec::new();
-        loop {
-            let message = self.receive().await?;
-            if is_end(&message) {
-                break;
-            }
-            let mut fields = Fields(&message);
-            // The name follows the catalog, the schema and two names of the table.
-            columns.extend((0..5).map(|_| fields.text()).last().transpose()?);
-        }
-        let (columns, mut size): (Arc<[String]>, _) = (columns.into(), 0);
-        loop {
-            let message = self.receive().await?;
-            if is_end(&message) {
-                return Fields(&message[3..]).integer(2);
-            }
+    async fn receive_rows(&mut self, mut rows: Option<&mut Vec<Row>>) -> Result<(), SqlError> {
+        let (columns, mut size) = (self.receive_columns().await?, 0);
+        while let Some(message) = self.receive_row().await? {
             if let Some(rows) = &mut rows {
                 size += message.len() + size_of::<Row>() + columns.len() * size_of::<String>();
                 if size > MAX_RESULT {
@@ -218,6 +262,29 @@ impl Connection {
                 rows.push(Row { columns: columns.clone(), values });
             }
         }
+        Ok(())
+    }
+
+    async fn receive_columns(&mut self) -> Result<Arc<[String]>, SqlError> {
+        let mut columns = Vec::new();
+        while let Some(message) = self.receive_row().await? {
+            let mut fields = Fields(&message);
+            // The name follows the catalog, the schema and two names of the table.
+            columns.extend((0..5).map(|_| fields.text()).last().transpose()?);
+        }
+        Ok(columns.into())
+    }
+
+    /// The next row or description of a column, or `None` after the last one.
+    async fn receive_row(&mut self) -> Result<Option<Vec<u8>>, SqlError> {
+        let message = self.receive().await?;
+        let [0xfe, end @ ..] = &message[..] else { return Ok(Some(message)) };
+        if end.len() != 4 {
+            return Ok(Some(message));
+        }
+        let mut fields = Fields(end);
+        (self.warning_count, self.status) = (fields.integer(2)?, fields.integer(2)?);
+        Ok(None)
     }
 
     async fn send(&mut self, mut message: &[u8]) -> Result<(), SqlError> {
@@ -240,7 +307,7 @@ impl Connection {
             let length = u32::from_le_bytes([low, middle, high, 0]) as usize;
             let start = message.len();
             if start + length > MAX_MESSAGE {
-                return Err(SqlError::Protocol);
+                return Err(SqlError::RowTooLarge);
             }
             message.resize(start + length, 0);
             self.stream.read_exact(&mut message[start..]).await?;
@@ -286,10 +353,13 @@ impl<'a> Fields<'a> {
         }
     }
 
+    fn value(&mut self) -> Result<Option<&'a [u8]>, SqlError> {
+        let Some(length) = self.length()? else { return Ok(None) };
+        self.take(usize::try_from(length).map_err(|_| SqlError::Protocol)?).map(Some)
+    }
+
     fn text(&mut self) -> Result<String, SqlError> {
-        let length =
-            usize::try_from(self.length()?.unwrap_or(0)).map_err(|_| SqlError::Protocol)?;
-        Ok(String::from_utf8_lossy(self.take(length)?).into_owned())
+        Ok(String::from_utf8_lossy(self.value()?.unwrap_or_default()).into_owned())
     }
 }
 
@@ -301,6 +371,29 @@ pub(crate) fn password_hash(password: &str) -> String {
 /// Quotes the name of a table or another object.
 pub(crate) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
+}
+
+/// A readable string literal, for sessions without NO_BACKSLASH_ESCAPES.
+pub(crate) fn quoted(text: &str) -> String {
+    let mut sql = Vec::new();
+    push_quoted(&mut sql, text.as_bytes());
+    String::from_utf8_lossy(&sql).into_owned()
+}
+
+/// Appends what [`quoted`] returns.
+pub(crate) fn push_quoted(sql: &mut Vec<u8>, text: &[u8]) {
+    sql.push(b'\'');
+    for byte in text {
+        match byte {
+            b'\'' | b'\\' => sql.extend([b'\\', *byte]),
+            b'\0' => sql.extend(b"\\0"),
+            b'\n' => sql.extend(b"\\n"),
+            b'\r' => sql.extend(b"\\r"),
+            0x1a => sql.extend(b"\\Z"),
+            _ => sql.push(*byte),
+        }
+    }
+    sql.push(b'\'');
 }
 
 /// A string literal that means the same in every SQL mode.

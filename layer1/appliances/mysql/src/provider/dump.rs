@@ -1,20 +1,51 @@
-//! Dumps a database with `mariadb-dump`, without the names of the database and its user.
+//! Dumps a database as SQL from one snapshot, without the names of the database and its user.
+//!
+//! `mariadb-dump` is not used, because it rounds `FLOAT` values, converts all text to one character set, and stops at a
+//! broken view. Its snapshot cannot be shared with a second session that would read those values.
 
-use std::process::Stdio;
+mod columns;
+mod objects;
+mod tables;
 
-use appliance_provider::{ApiError, Database, Output, Result, Secret, failure, tool};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use appliance_provider::{ApiError, Database, Output, Result, Secret};
 
-use super::{Databases, collation, create_user, find};
+use super::swap::WAY_OUT;
+use super::warnings::Warnings;
+use super::{Databases, Defaults, create_user, find};
 use crate::accounts::{self, DUMPER};
-use crate::installed;
-use crate::wire::{Connection, MAX_MESSAGE};
+use crate::wire::{Connection, quoted};
 
 /// The first line of a dump. Only such a dump may be empty, if the database is too.
 pub(super) const FIRST_LINE: &str = "-- Dump of a Flynn MySQL resource";
 const CHUNK: usize = 64 << 10;
-/// The longest row whose statement can be restored.
-const MAX_LINE: usize = MAX_MESSAGE - (1 << 20);
+/// With these, the server accepts every row that a table can hold, in any order.
+const LOAD_SETTINGS: &str = "SET NAMES utf8mb4;
+SET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';
+SET foreign_key_checks = 0, unique_checks = 0, autocommit = 0;
+/*M!101100 SET check_constraint_checks = 0, system_versioning_insert_history = 1 */;
+";
+/// The server waits for an hour while the dump's client does not read.
+const DUMP_SETTINGS: &str = "SET sql_mode = '', time_zone = '+00:00', net_write_timeout = 3600";
+
+/// A dump that is being written.
+struct Dump<'a> {
+    session: Connection,
+    database: &'a str,
+    output: &'a mut Output,
+    /// What has not been written to the output yet.
+    buffer: Vec<u8>,
+    warnings: Warnings,
+}
+
+impl Dump<'_> {
+    async fn write(&mut self, text: impl AsRef<[u8]>) -> Result<()> {
+        self.buffer.extend_from_slice(text.as_ref());
+        if self.buffer.len() >= CHUNK {
+            self.output.write(std::mem::take(&mut self.buffer).into()).await?;
+        }
+        Ok(())
+    }
+}
 
 impl Databases {
     /// The account that dumps a database. The app's own may have no free connection, and the platform's must not read
@@ -26,86 +57,38 @@ impl Databases {
     }
 
     pub(super) async fn write_dump(&self, id: &str, output: &mut Output) -> Result<()> {
-        let (user, name) = Database::parse_id(id)?;
+        let (_, name) = Database::parse_id(id)?;
         let restores = self.count_restores(id).await?;
-        let collation = collation(&mut self.connect().await?, &name).await?;
-        let header = format!("{FIRST_LINE}\n/*!40101 ALTER DATABASE COLLATE {collation} */;\n");
         let dumper = self.dumper(&name);
-        if Connection::open(&self.host, self.port, &dumper.user, &dumper.password.0).await.is_err()
-        {
+        let mut session = match self.log_in(&dumper).await {
+            Ok(session) => session,
             // The platform's password, from which this one is derived, may have changed.
-            create_user(&mut self.connect().await?, &dumper, 0).await?;
-        }
-        let mut command = tool::command(installed("bin/mariadb-dump"));
-        command.args([
-            "--no-defaults",
-            "--ssl",
-            "--skip-ssl-verify-server-cert",
-            "--user",
-            &dumper.user,
-        ]);
-        command.args(["--host", &self.host, "--port", &self.port.to_string()]);
-        command.args([
-            "--single-transaction",
-            "--routines",
-            "--events",
-            "--hex-blob",
-            "--no-tablespaces",
-            "--skip-add-locks",
-        ]);
-        command.args([
-            "--default-character-set=utf8mb4",
-            "--max-allowed-packet=1G",
-            "--dump-history",
-            &name,
-        ]);
-        command.env("MYSQL_PWD", &dumper.password.0).stdout(Stdio::piped()).stderr(Stdio::piped());
-
-        let broken = |error: std::io::Error| failure("cannot run mariadb-dump", &error);
-        let mut child = command.spawn().map_err(broken)?;
-        let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
-            return Err(ApiError::unknown());
-        };
-        let names = [format!("DEFINER=`{user}`@`%`"), format!("`{name}`.")];
-        let copy = async {
-            let mut lines = BufReader::with_capacity(CHUNK, stdout);
-            let (mut chunk, mut line) = (header.into_bytes(), Vec::new());
-            while (&mut lines)
-                .take(MAX_LINE as u64)
-                .read_until(b'\n', &mut line)
-                .await
-                .map_err(broken)?
-                > 0
-            {
-                if line.len() >= MAX_LINE {
-                    let limit = MAX_LINE >> 20;
-                    return Err(ApiError::conflict(format!(
-                        "a row needs more than {limit} MiB in a dump, so it could not be restored"
-                    )));
-                }
-                remove_names(&mut line, &names);
-                chunk.append(&mut line);
-                if chunk.len() >= CHUNK {
-                    output.write(std::mem::take(&mut chunk).into()).await?;
-                }
+            Err(_) => {
+                create_user(&mut self.connect().await?, &dumper, 0).await?;
+                self.log_in(&dumper).await?
             }
-            Ok::<_, ApiError>(chunk)
         };
-        let errors = async {
-            let (mut start, mut stderr) = (Vec::new(), stderr);
-            (&mut stderr).take(1000).read_to_end(&mut start).await.map_err(broken)?;
-            tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await.map_err(broken)?;
-            Ok(start)
-        };
-        let (end, errors) = tokio::try_join!(copy, errors)?;
-        if !child.wait().await.map_err(broken)?.success() {
-            let errors = String::from_utf8_lossy(&errors);
-            return Err(ApiError::conflict(format!("the dump failed: {}", errors.trim())));
-        }
+        session.execute(DUMP_SETTINGS).await?;
+        let version = session.row("SELECT @@version").await?.at(0).to_owned();
+        let Defaults { collation, comment } = Defaults::read(&mut session, &name).await?;
+        let header = format!(
+            "{FIRST_LINE}\n-- Server version\t{version}\n\n{LOAD_SETTINGS}ALTER DATABASE COLLATE {collation};\n\
+             /*M!100500 ALTER DATABASE COMMENT {} */;\n",
+            quoted(&comment)
+        );
+        let (buffer, warnings) = (header.into_bytes(), Warnings::default());
+        let mut dump = Dump { session, database: &name, output, buffer, warnings };
+        // All rows come first, so that no trigger fires and no broken object stops a client before it has loaded them.
+        dump.write_tables().await?;
+        dump.write_objects(&collation).await?;
         if self.count_restores(id).await? != restores {
             return Err(being_restored());
         }
-        output.write(end.into()).await
+        let Dump { mut buffer, warnings, .. } = dump;
+        let now = chrono::Utc::now().format("%F %T");
+        buffer.extend(format!("\n-- Dump completed on {now}\n").bytes());
+        warnings.into_vec().into_iter().for_each(|warning| output.warn(warning));
+        output.write(buffer.into()).await
     }
 
     /// Fails while a restore replaces the tables, because a dump would miss some.
@@ -116,16 +99,7 @@ impl Databases {
 }
 
 fn being_restored() -> ApiError {
-    ApiError::conflict("a restore replaced the database during the dump: try again")
-}
-
-/// Rows are left alone: each is on a line of its own.
-fn remove_names(line: &mut Vec<u8>, names: &[String]) {
-    if line.starts_with(b"(") || line.starts_with(b"INSERT ") {
-        return;
-    }
-    if let Ok(text) = std::str::from_utf8(line) {
-        *line =
-            names.iter().fold(text.to_owned(), |text, name| text.replace(name, "")).into_bytes();
-    }
+    ApiError::conflict(format!(
+        "a restore replaced the database during the dump: try again; {WAY_OUT}"
+    ))
 }

@@ -1,4 +1,9 @@
 //! Checks a dump and runs its statements in a session.
+//!
+//! A routine, view, trigger, event or foreign key that cannot be created causes a warning, as does a row that violates a CHECK.
+//! Any other failure, and any change of a value, refuses the dump.
+
+mod changes;
 
 use std::path::Path;
 
@@ -6,9 +11,14 @@ use appliance_provider::{ApiError, Progress, Result, failure};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 use super::dump::FIRST_LINE;
-use super::rewrite::{Action, adapt, unqualify};
+use super::objects::{Name, not_restored};
+use super::rewrite::{
+    Action, adapt, created_object, default_sequences, split_foreign_keys, unqualify,
+};
 use super::script::{Item, Splitter};
-use crate::wire::{Connection, MAX_MESSAGE, SqlError};
+use super::tables::placeholder_option;
+use super::warnings::{Warnings, excerpt};
+use crate::wire::{Connection, MAX_MESSAGE, SqlError, identifier};
 
 /// The first bytes of other engines' files.
 const FOREIGN: [(&[u8], &str); 5] = [
@@ -20,8 +30,10 @@ const FOREIGN: [(&[u8], &str); 5] = [
 ];
 /// The server's errors for a full disk, a full table and too many temporary files.
 const DISK_FULL: [u16; 5] = [28, 201, 1021, 1114, 1026];
-/// The server's errors for a shutdown, a read-only server and a killed session.
-pub(super) const INTERRUPTED: [u16; 4] = [1053, 1290, 1317, 1927];
+/// The server's errors for a shutdown, a lock that it could not get, a read-only server and a killed session.
+const INTERRUPTED: [u16; 6] = [1053, 1205, 1213, 1290, 1317, 1927];
+const NO_SUCH_TABLE: u16 = 1146;
+const CANNOT_CREATE_TABLE: u16 = 1005;
 /// The server's errors for missing privileges on a database, table or routine.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1370];
 /// The starts of lines that `2>&1` or a terminal, as in `docker exec -t`, mixes into a dump. Errors are not among them.
@@ -33,8 +45,6 @@ const CHATTER: [&str; 6] = [
     "WARNING: ",
     "Enter password:",
 ];
-/// How much of the server's message is shown.
-const MAX_ERROR: usize = 300;
 
 /// What the comments and statements of a dump say about it.
 #[derive(Debug, Default)]
@@ -50,11 +60,13 @@ struct Checks {
     dumped: Option<String>,
 }
 
-/// Returns whether the dump was made by this provider.
+/// Loads a dump into `staging`, the session's database. Returns whether the dump was made by this provider.
 pub(super) async fn load(
     session: &mut Connection,
+    staging: &str,
     dump: &Path,
     progress: &Progress,
+    warnings: &mut Warnings,
 ) -> Result<bool> {
     let unreadable = |error: std::io::Error| failure("cannot read the dump", &error);
     let file = tokio::fs::File::open(dump).await.map_err(unreadable)?;
@@ -70,6 +82,10 @@ pub(super) async fn load(
         ));
     }
     let version = session.row("SELECT @@version").await?.at(0).to_owned();
+    let max_warnings = changes::MAX_WARNINGS;
+    session
+        .execute(format!("SET check_constraint_checks = 0, max_error_count = {max_warnings}"))
+        .await?;
     let (mut splitter, mut checks, mut line, mut read) =
         (Splitter::new(), Checks::default(), Vec::new(), 0);
     loop {
@@ -89,14 +105,19 @@ pub(super) async fn load(
         {
             line.splice(..0, *b"-- ");
         }
+        splitter.escaping_quotes = session.escaping_quotes();
         for item in splitter.push(&line) {
             match item {
                 Item::Comment(text) => checks.comment(&text, &version)?,
                 Item::Statement(line, sql) => {
                     let Some(sql) = checks.statement(sql)? else { continue };
                     progress.set(format!("loading: {}%", read * 100 / size));
-                    let executed = execute(session, &sql, checks.source()).await;
-                    executed.map_err(|error| failed_statement(line, &error))?;
+                    let ran = run(session, staging, (line, &sql), &checks, warnings).await;
+                    // Users do not know the staging database.
+                    ran.map_err(|error| ApiError {
+                        message: without_name(&error.message, staging),
+                        ..error
+                    })?;
                 }
             }
         }
@@ -108,7 +129,109 @@ pub(super) async fn load(
         return Err(invalid("the dump is truncated: its last lines are missing"));
     }
     session.execute("COMMIT").await?;
+    progress.set("checking the constraints");
+    check_constraints(session, warnings).await?;
     Ok(checks.is_own)
+}
+
+fn without_name(message: &str, staging: &str) -> String {
+    message.replace(&format!("`{staging}`."), "").replace(&format!("{staging}."), "")
+}
+
+async fn run(
+    session: &mut Connection,
+    staging: &str,
+    (line, sql): (u64, &[u8]),
+    checks: &Checks,
+    warnings: &mut Warnings,
+) -> Result<()> {
+    let (object, failed) = (created_object(sql), |error| failed_statement(line, &error));
+    let skipped = |name: &Name, error: &SqlError| {
+        format!("{}, at line {line}", not_restored(name, &without_name(&excerpt(error), staging)))
+    };
+    changes::check_encoding(session, (line, sql), warnings).await.map_err(failed)?;
+    if object.is_some() {
+        // An error can roll back the whole transaction of a bulk insert.
+        session.execute("COMMIT").await.map_err(failed)?;
+        // Only a note says that an event was dropped because its time has passed.
+        session.execute("SET sql_notes = 1, note_verbosity = DEFAULT").await.map_err(failed)?;
+    }
+    match (execute(session, sql, checks.source()).await, object) {
+        (Err(error), Some(object)) if is_permanent(&error) => {
+            warnings.push(skipped(&object, &error));
+            return Ok(());
+        }
+        (Err(error), None) if error.code() == Some(NO_SUCH_TABLE) => {
+            if !create_missing_sequences(session, staging, sql, warnings).await.map_err(failed)? {
+                return Err(failed(error));
+            }
+            execute(session, sql, checks.source()).await.map_err(failed)?;
+        }
+        // A foreign key outlives the index of its parent, but cannot be created without it.
+        (Err(error), None) if error.code() == Some(CANNOT_CREATE_TABLE) => {
+            let (table, keys) = split_foreign_keys(sql);
+            execute(session, &table, checks.source()).await.map_err(failed)?;
+            changes::check(session, (line, &table), checks.is_own, warnings).await?;
+            for (key, add) in keys {
+                match execute(session, &add, checks.source()).await {
+                    Err(error) if is_permanent(&error) => warnings.push(skipped(&key, &error)),
+                    added => added.map_err(failed)?,
+                }
+            }
+            return Ok(());
+        }
+        (executed, _) => executed.map_err(failed)?,
+    }
+    changes::check(session, (line, sql), checks.is_own, warnings).await
+}
+
+/// A table outlives the sequence of its default, but cannot be created without it. Returns whether `sql` has such a default.
+async fn create_missing_sequences(
+    session: &mut Connection,
+    staging: &str,
+    sql: &[u8],
+    warnings: &mut Warnings,
+) -> Result<bool, SqlError> {
+    let sequences = default_sequences(sql);
+    for sequence in &sequences {
+        let create =
+            format!("CREATE SEQUENCE {} {}", identifier(sequence), placeholder_option(staging));
+        match session.execute(create).await {
+            Ok(()) => warnings.push(format!(
+                "the sequence {sequence:?} does not exist, but the default of a column uses it"
+            )),
+            Err(error) if is_permanent(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(!sequences.is_empty())
+}
+
+/// Warns of each CHECK constraint that a loaded row violates.
+async fn check_constraints(session: &mut Connection, warnings: &mut Warnings) -> Result<()> {
+    session.execute("SET sql_mode = DEFAULT, time_zone = DEFAULT, NAMES utf8mb4").await?;
+    // The catalog has four question marks for an emoji, so such a condition cannot be tested.
+    let list = "SELECT table_name, constraint_name, check_clause FROM information_schema.check_constraints \
+                WHERE constraint_schema = DATABASE() AND check_clause NOT LIKE '%????%' ORDER BY 1, 2";
+    for constraint in session.query(list).await? {
+        let (table, name, clause) = (constraint.at(0), constraint.at(1), constraint.at(2));
+        let query = format!("SELECT 1 FROM {} WHERE NOT ({clause}) LIMIT 1", identifier(table));
+        let is_violated = match session.query(&query).await {
+            Err(error) if is_permanent(&error) => true,
+            rows => !rows?.is_empty(),
+        };
+        if is_violated {
+            warnings.push(format!(
+                "rows of the table {table:?} violate the constraint {name:?}: they were restored, and it applies when they are updated"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the server refused a statement because of what it says, so that repeating it would not help.
+pub(super) fn is_permanent(error: &SqlError) -> bool {
+    error.code().is_some_and(|code| !INTERRUPTED.contains(&code) && !DISK_FULL.contains(&code))
 }
 
 /// A statement may name the `source` database. The name is removed only after a refusal, because a table or an alias may
@@ -201,14 +324,17 @@ fn failed_statement(line: u64, error: &SqlError) -> ApiError {
     if error.code().is_some_and(|code| DISK_FULL.contains(&code)) {
         return disk_full();
     }
-    if error.code().is_none_or(|code| INTERRUPTED.contains(&code)) {
+    if !is_permanent(error) {
         return temporary(format!(
             "the server became unavailable at line {line} of the dump: {error}"
         ));
     }
     let is_denied = error.code().is_some_and(|code| DENIED.contains(&code));
-    let hint = if is_denied { ": remove the names of other databases from the dump" } else { "" };
-    let printable = |character: char| if character.is_control() { ' ' } else { character };
-    let error: String = error.to_string().chars().take(MAX_ERROR).map(printable).collect();
+    let error = excerpt(error);
+    let hint = if is_denied {
+        ": remove the names of other databases from the dump".to_owned()
+    } else {
+        changes::encoding_hint(&error)
+    };
     invalid(format!("line {line} of the dump failed: {error}{hint}"))
 }

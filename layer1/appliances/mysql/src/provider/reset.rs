@@ -2,17 +2,19 @@
 
 use appliance_provider::{Database, Result};
 
-use super::{Databases, SLOW, collation, find};
+use super::{Databases, Defaults, SLOW, find, swap};
 use crate::accounts::DUMPER;
 
 impl Databases {
     /// A crash of the server may leave some tables, or no database. Repeating the call repairs both.
+    ///
+    /// An unfinished restore is discarded, so this is the way out of one that cannot be finished.
     pub(super) async fn delete_data(&self, id: &str) -> Result<()> {
         let (user, name) = Database::parse_id(id)?;
-        let mut server = self.connect_for_change(&name).await?;
+        let mut server = self.connect_and_lock(&name).await?;
         find(&mut server, id, "1").await?;
         // After an interrupted reset, the database may be missing.
-        let kept = collation(&mut server, &name).await.map(|it| format!("COLLATE {it}"));
+        let kept = Defaults::read(&mut server, &name).await.map(|it| it.options());
         let options = kept.unwrap_or_default();
         // A dump that overlaps either end of the reset fails when it sees that this count has changed.
         let count =
@@ -25,6 +27,7 @@ impl Databases {
         self.check_prepared_transactions(&name).await?;
         server.timeout = SLOW;
         server.execute(format!("CREATE OR REPLACE DATABASE `{name}` {options}")).await?;
+        swap::discard(&mut server, &user, &name).await?;
         Ok(server.execute(count).await?)
     }
 }

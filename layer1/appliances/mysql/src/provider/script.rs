@@ -1,5 +1,7 @@
 //! Splits SQL text into statements, as the `mariadb` client does. No client command but DELIMITER is interpreted.
 
+use crate::wire::ESCAPING_QUOTES;
+
 /// A part of a script.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Item {
@@ -18,6 +20,8 @@ enum Context {
 
 #[derive(Debug)]
 pub(super) struct Splitter {
+    /// The quotes within which a backslash is an escape character. They depend on the SQL mode.
+    pub(super) escaping_quotes: &'static [u8],
     delimiter: Vec<u8>,
     context: Context,
     /// The unfinished statement. Comments before it are left out.
@@ -28,8 +32,14 @@ pub(super) struct Splitter {
 
 impl Splitter {
     pub(super) fn new() -> Self {
-        let delimiter = b";".to_vec();
-        Self { delimiter, context: Context::Code, statement: Vec::new(), line: 0, first_line: 0 }
+        Self {
+            escaping_quotes: ESCAPING_QUOTES,
+            delimiter: b";".to_vec(),
+            context: Context::Code,
+            statement: Vec::new(),
+            line: 0,
+            first_line: 0,
+        }
     }
 
     /// The size of the unfinished statement.
@@ -93,7 +103,7 @@ impl Splitter {
     fn advance(&mut self, line: &[u8]) -> (usize, bool) {
         match self.context {
             Context::Quoted(quote) => {
-                let end = closing_quote(line, quote);
+                let end = closing_quote(line, quote, self.escaping_quotes);
                 self.context = end.map_or(self.context, |_| Context::Code);
                 (end.unwrap_or(line.len()), true)
             }
@@ -139,12 +149,12 @@ pub(super) fn comment_end(text: &[u8]) -> Option<usize> {
 }
 
 /// The offset after the closing quote, in text that follows the opening one.
-pub(super) fn closing_quote(text: &[u8], quote: u8) -> Option<usize> {
+pub(super) fn closing_quote(text: &[u8], quote: u8, escaping_quotes: &[u8]) -> Option<usize> {
     let mut at = 0;
     while at < text.len() {
         match text[at] {
             byte if byte == quote => return Some(at + 1),
-            b'\\' if quote != b'`' => at += 2,
+            b'\\' if escaping_quotes.contains(&quote) => at += 2,
             _ => at += 1,
         }
     }

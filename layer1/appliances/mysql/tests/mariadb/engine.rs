@@ -67,7 +67,7 @@ fn leadership(generation: u64, sync: Option<&str>, writable: bool) -> Leadership
 }
 
 /// Repeats the call after an error, as the driver does.
-async fn follow(replica: &mut Mariadb, generation: u64, upstream: &Neighbour) {
+pub(crate) async fn follow(replica: &mut Mariadb, generation: u64, upstream: &Neighbour) {
     let following = Following { generation, upstream: upstream.clone() };
     until("the replica follows", async || {
         replica.follow(&following).await.is_ok()

@@ -1,7 +1,9 @@
 //! Tests with real MariaDB servers on loopback.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod awkward;
 mod dumps;
 mod engine;
 mod resources;
 mod support;
+mod swaps;
