@@ -2,9 +2,13 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+pub mod age;
 mod databases;
+mod names;
+mod platform;
 mod reader;
 mod resources;
+mod source;
 mod writer;
 
 use serde::{Deserialize, Serialize};
@@ -12,8 +16,11 @@ use serde::{Deserialize, Serialize};
 pub use databases::{
     DATABASES, DatabaseEntry, FORMAT_1_SCRIPT, ROLES, database_entry, describe_database,
 };
+pub use names::{BackupName, cluster_id, expired_backups};
+pub use platform::Addresses;
 pub use reader::{Backup, BackupError, Stream};
 pub use resources::{RESOURCES, ResourceEntry};
+pub use source::{Source, SourceError};
 pub use writer::{Splitter, Writer};
 
 /// The format that this version writes. It also reads the earlier ones.
