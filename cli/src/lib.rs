@@ -27,6 +27,7 @@ mod text;
 mod wrong_app;
 
 pub use attached::status_of_signal;
+pub use commands::cluster::backup::job::run_scheduled_backup;
 pub use connection::ignore_proxy;
 pub use context::Streams;
 pub use environment::Environment;

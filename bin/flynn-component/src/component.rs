@@ -23,6 +23,10 @@ pub(crate) struct Arguments {
 pub(crate) enum Program {
     #[command(flatten)]
     Component(Component),
+    /// Stores a scheduled cluster backup
+    Backup,
+    /// Loads the newest scheduled backup into scratch databases
+    BackupDrill,
     /// Builds the source on standard input into a slug
     Builder,
     /// Downloads or uploads one file of the blob store
@@ -104,7 +108,7 @@ async fn dashboard(tasks: &Tasks) -> anyhow::Result<Running> {
     Ok(dashboard::start(dashboard::Config::from_env(variable)?, tasks).await?)
 }
 
-const CONTROLLER: &str = "http://controller.discoverd";
+pub(crate) const CONTROLLER: &str = "http://controller.discoverd";
 /// How long a host may be unresponsive before its jobs are started elsewhere.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
@@ -132,7 +136,7 @@ fn scheduler_config() -> anyhow::Result<scheduler::Config> {
     })
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 

@@ -1,7 +1,8 @@
 //! The binary for components that can restart without interrupting apps: controller, scheduler, blobstore, gitreceive,
-//! registry, log aggregator, dashboard, builder and file transfers. Each is a library. When invoked as `pre-receive` or
+//! registry, log aggregator, dashboard, builder, backups and file transfers. Each is a library. When invoked as `pre-receive` or
 //! `flynn-receiver`, it runs gitreceive's hook or receiver.
 
+mod backup_job;
 mod builder_job;
 mod component;
 mod file_job;
@@ -39,6 +40,8 @@ async fn dispatch() -> anyhow::Result<()> {
     kit_tls::install_provider();
     match arguments.program {
         Program::Component(component) => run(component).await,
+        Program::Backup => backup_job::back_up().await,
+        Program::BackupDrill => backup_job::drill().await,
         Program::Builder => builder_job::run().await,
         Program::File { command } => {
             file_job::run(command, std::env::var("CONTROLLER_KEY").ok()).await

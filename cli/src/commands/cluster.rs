@@ -1,10 +1,11 @@
 //! `flynn cluster`: manages the configured clusters and the default one.
 
 pub(super) mod add;
-mod backup;
+pub(crate) mod backup;
 mod blobs;
 mod doctor;
 mod egress;
+mod hold;
 mod key;
 mod log_sink;
 mod migrate_domain;
@@ -25,13 +26,16 @@ use crate::rc::Cluster;
     flynn cluster migrate-domain [-y] [--tls-cert <file> --tls-key <file> [--ca-cert <file>]] <domain>\n\
     flynn cluster hosts [--json]\n\
     flynn cluster doctor [--json]\n\
+    flynn cluster hold [--json | release]\n\
     flynn cluster key [--json | rotate [--grace <duration>] | disable | enable]\n\
     flynn cluster log-sink [--json | remove <id>]\n\
     flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url> [<prefix>]\n\
     flynn cluster egress [--json | allow <network> | remove <network>]\n\
     flynn cluster blobs [--json | move [--keep-days <days>] [--detach] s3://<bucket>/<prefix>|postgres]\n\
     flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
-    flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list [--json]]")]
+    flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list [--json]]\n\
+    flynn cluster backup schedule [--json | run [-d] | drill [-d] | off]\n\
+    flynn cluster backup schedule --to s3://<bucket> [--keep <count>] [--cron <expression>] [--encrypt-to <key>]")]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
     /// Print JSON
@@ -52,7 +56,7 @@ enum Action {
     },
     /// Back up all apps with their code, settings and databases
     ///
-    /// Restore it with `flynn-host bootstrap --from-backup`. The backup contains the cluster's
+    /// Restore it with `flynn install --from-backup`. The backup contains the cluster's
     /// keys.
     Backup(backup::Args),
     /// Move the cluster to another domain
@@ -69,6 +73,8 @@ enum Action {
     /// Runs the checks of `flynn-host doctor` through the controller, and changes nothing. The exit status is 1 for
     /// critical findings and warnings.
     Doctor(doctor::Args),
+    /// Show or release the hold of a cluster that was restored with --hold
+    Hold(hold::Args),
     /// Show, rotate, disable or enable the cluster key
     Key(key::Args),
     /// List, add or remove syslog servers that get the log lines of all apps
@@ -94,6 +100,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Blobs(args)) => blobs::run(args, context).await,
         Some(Action::Hosts(args)) => doctor::hosts(args, context).await,
         Some(Action::Doctor(args)) => doctor::diagnose(args, context).await,
+        Some(Action::Hold(args)) => hold::run(args, context).await,
         Some(Action::Key(args)) => key::run(args, context).await,
         Some(Action::LogSink(args)) => log_sink::run(args, context).await,
         Some(Action::Egress(args)) => egress::run(args, context).await,

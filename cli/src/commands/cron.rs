@@ -5,6 +5,7 @@ mod wait;
 
 use controller_api::{ClientError, Concurrency, NewSchedule, Schedule, short_id};
 
+pub(super) use self::list::time;
 pub(super) use self::wait::wait_for;
 use super::limit;
 use crate::context::Context;

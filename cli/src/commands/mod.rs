@@ -8,7 +8,7 @@ mod archive;
 mod audit;
 mod build;
 mod check;
-mod cluster;
+pub(crate) mod cluster;
 mod completion;
 mod cp;
 mod create;

@@ -1,4 +1,4 @@
-//! `flynn cluster backup` with volumes that are excluded or cannot be read.
+//! `flynn cluster backup` with volumes that are excluded or cannot be read, its outcomes, and its schedule.
 
 use serde_json::json;
 use sha2::{Digest as _, Sha512};
@@ -15,7 +15,9 @@ const EXCLUDED: &str = "Not in the backup: the files in demo web:/data";
 async fn cluster(request: &str, body: &str, failures: &[&str]) -> Controller {
     let controller = Controller::start().await;
     let sum = hex::encode(Sha512::digest(ARCHIVE));
-    let status = json!({ "status": "complete", "sha512": sum, "failed_databases": failures });
+    let status = json!({
+        "id": "b1", "status": "complete", "sha512": sum, "failed_databases": failures, "awaits_outcome": true,
+    });
     let volume = json!({ "app": A, "type": "data", "job_type": "web", "path": "/data" });
     controller
         .answer_headers(request, 200, &[("flynn-backup", "b1")], body)
@@ -23,6 +25,7 @@ async fn cluster(request: &str, body: &str, failures: &[&str]) -> Controller {
             "GET /events?object_types=cluster_backup&object_id=b1&count=1",
             &json!([{ "data": status }]).to_string(),
         )
+        .answer("POST /backup/outcomes", "{}")
         .answer("GET /apps/controller", &json!({ "id": Q }).to_string())
         .answer("GET /apps", &json!([{ "id": A, "name": "demo" }]).to_string())
         .answer("GET /volumes", &json!([volume]).to_string());
@@ -91,4 +94,38 @@ async fn a_truncated_backup_is_not_stored() {
     let output = user.flynn("cluster backup --to backups").await;
     assert!(output.status == 1 && output.err.contains("checksum mismatch"), "{output:?}");
     assert_eq!(std::fs::read_dir(user.home.path().join("backups")).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn the_controller_learns_whether_a_backup_was_stored() {
+    let controller = cluster("GET /backup", ARCHIVE, &["no volume"]).await;
+    let user = TestUser::with(&controller);
+    std::fs::write(user.home.path().join("file"), "").unwrap();
+    for to in ["file/backups", "backups"] {
+        assert_eq!(user.flynn(&format!("cluster backup --to {to}")).await.status, 1);
+    }
+    let body = |call: &String| -> serde_json::Value {
+        serde_json::from_str(call.strip_prefix("POST /backup/outcomes ").unwrap()).unwrap()
+    };
+    let outcomes: Vec<_> = controller.changes().iter().map(body).collect();
+    let [failed, stored] = &outcomes[..] else { panic!("{outcomes:?}") };
+    let error = failed["error"].as_str().unwrap();
+    assert!(error.starts_with("nothing was stored in file/backups: cannot create"), "{error}");
+    assert_eq!((&stored["id"], &stored["missing"]), (&json!("b1"), &json!(["no volume"])));
+    assert_eq!(std::fs::read_to_string(stored["location"].as_str().unwrap()).unwrap(), ARCHIVE);
+}
+
+#[tokio::test]
+async fn the_schedule_is_shown_with_its_failures() {
+    let controller = Controller::start().await;
+    let user = TestUser::with(&controller);
+    let old =
+        ["2| error: this cluster does not support backup schedules", "2| hint: update the cluster"];
+    TestUser::check(&user.flynn("cluster backup schedule").await, 1, &old);
+    let drill = json!({ "id": A, "state": "failed", "error": "no rows" });
+    let schedule = json!({ "settings": { "location": "s3://b/p" }, "last_drill": drill });
+    controller.answer("GET /backup/schedule", &schedule.to_string());
+    let shown = user.flynn("cluster backup schedule").await;
+    let last = format!("Last Drill:    failed (run {}): no rows\n", &A[..8]);
+    assert!(shown.status == 1 && shown.out.ends_with(&last), "{shown:?}");
 }

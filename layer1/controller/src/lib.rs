@@ -34,6 +34,7 @@ mod error;
 mod events;
 mod forges;
 mod formations;
+mod hold;
 mod hosts;
 mod hub;
 mod jobs;
@@ -57,6 +58,7 @@ mod transfer;
 mod volumes;
 pub mod worker;
 
+pub use backup::drill::{DrillError, run as run_backup_drill};
 pub use certificate_orders::{CertificateSettings, CertificateSettingsError, Routers};
 pub use config::{Config, ConfigError};
 pub use doctor::Doctor;

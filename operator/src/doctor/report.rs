@@ -173,6 +173,7 @@ pub(crate) struct Platform {
     pub(crate) backups: Option<Backups>,
     pub(crate) app_databases: Vec<AppDatabase>,
     pub(crate) failing_receivers: Vec<FailingReceiver>,
+    pub(crate) is_held: bool,
     /// The current names of renamed apps, by former name.
     pub(crate) renamed: BTreeMap<String, String>,
     /// The teams of apps, by app name.
@@ -219,6 +220,13 @@ pub(crate) struct Backups {
     pub(crate) last_error: Option<String>,
     /// The providers whose data the last backup does not include.
     pub(crate) excluded: Vec<String>,
+    /// Whether the last stored backup was requested without the apps' volumes.
+    pub(crate) omits_volumes: bool,
+    /// Whether the cluster has a backup schedule that is not paused.
+    pub(crate) is_scheduled: bool,
+    /// Why the last drill of a scheduled backup failed.
+    pub(crate) backup_drill_error: Option<String>,
+    /// The same for the continuous backup.
     pub(crate) drill_error: Option<String>,
     pub(crate) continuous_problems: Vec<String>,
     /// What is wrong with the blob store's buckets.

@@ -1,9 +1,10 @@
 //! `flynn cluster backup`: downloads the archive from which a new cluster can be restored.
 
 mod encryption;
+pub(crate) mod job;
 mod place;
 mod reserve;
-mod retention;
+mod schedule;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write};
@@ -12,9 +13,12 @@ use std::path::{Path, PathBuf};
 
 use chrono::{SubsecRound as _, Utc};
 use controller_api::{
-    BackupStatus, ClusterBackup, EventFilter, EventType, Volume, VolumeState, VolumeType,
+    BackupOutcome, BackupStatus, ClusterBackup, EventFilter, EventType, Volume, VolumeState,
+    VolumeType,
 };
 use futures_util::StreamExt as _;
+use kit_backup::BackupName;
+use kit_backup::age::{Encryptor, Recipient};
 use kit_http::Response;
 use kit_storage::Storage;
 use sha2::{Digest as _, Sha512};
@@ -22,14 +26,14 @@ use sha2::{Digest as _, Sha512};
 use self::encryption::Encryption;
 use self::place::Place;
 use self::reserve::IsFull;
-use self::retention::{BackupName, CLUSTER_ID_LENGTH};
 use crate::attached::Output;
 use crate::connection::{Controller, optional};
-use crate::context::Context;
+use crate::context::{Context, write_all};
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 
 #[derive(Clone, Debug, Default, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct Args {
     /// Output file (default: standard output)
     #[arg(short, long)]
@@ -47,7 +51,7 @@ pub(super) struct Args {
     /// Print the list as JSON
     #[arg(long, requires = "list")]
     json: bool,
-    /// Encrypt the backup for this age or SSH public key; requires age
+    /// Encrypt the backup for this age or SSH public key; SSH keys require age
     #[arg(long, value_name = "KEY", conflicts_with = "list")]
     encrypt_to: Vec<String>,
     /// Exclude the files of app volumes
@@ -56,62 +60,99 @@ pub(super) struct Args {
     /// Print only errors and warnings
     #[arg(short, long)]
     quiet: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
 }
 
-pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let directory = context.environment.directory.clone();
-    let place = args.to.as_deref().map(|to| Place::new(to, &directory)).transpose()?;
-    if let Some(place) = place.as_ref().filter(|_| args.list) {
-        return place.print(args.json, context).await;
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Action {
+    /// Show or set the schedule on which the cluster backs itself up to a bucket
+    ///
+    /// The cluster keeps the schedule and the bucket's credentials, and tests the newest backup every week. Without
+    /// options, the exit status is 1 if the last backup or drill failed.
+    Schedule(schedule::Args),
+}
+
+pub(super) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()> {
+    if let Some(Action::Schedule(args)) = args.action {
+        return schedule::run(args, context).await;
     }
-    let file = args.file.as_ref().filter(|file| file.as_os_str() != "-");
-    let file = file.map(|file| directory.join(file));
-    if place.is_none() && file.is_none() && std::io::stdout().is_terminal() {
+    let directory = context.environment.directory.clone();
+    if let Some(to) = args.to.as_ref().filter(|_| args.list) {
+        return Place::new(to, &directory)?.print(args.json, context).await;
+    }
+    args.file.take_if(|file| file.as_os_str() == "-");
+    let uses_stdout = args.to.is_none() && args.file.is_none();
+    if uses_stdout && std::io::stdout().is_terminal() {
         return Err(Error::msg("refusing to write a backup to a terminal")
             .hint("use --file or redirect the output"));
     }
-    if place.is_none() && file.is_none() && !args.encrypt_to.is_empty() {
+    if uses_stdout && !args.encrypt_to.is_empty() {
         return Err(Error::msg("--encrypt-to requires --file or --to")
             .hint("to encrypt standard output, pipe it to age"));
     }
     let controller = context.controller()?;
-    let report = |line: &str, context: &mut Context<'_>| {
-        if args.quiet { Ok(()) } else { context.stderr(line) }
-    };
-    report("Creating cluster backup...", context)?;
-    let backup = match (&place, &file) {
-        (None, None) => receive(&controller, &mut *context.streams.out, &args).await?,
-        (None, Some(file)) => write_file(&controller, file, &args).await?,
-        (Some(place), _) => {
-            let (name, backup) = store(&controller, place, &args, &reserve::is_reached).await?;
-            if let Some(keep) = args.keep {
-                let foreign = place.delete_expired(&name, usize::from(keep)).await?;
-                if foreign > 0 {
-                    let kept = "backups of other clusters or earlier versions";
-                    report(
-                        &format!("--keep does not count or delete {kept}: {foreign} found."),
-                        context,
-                    )?;
-                }
-            }
-            backup
+    create(&controller, &args, &directory, context.streams.out, context.streams.err).await
+}
+
+/// Creates a backup, and reports its outcome to the controller. Paths are relative to `directory`.
+async fn create(
+    controller: &Controller,
+    args: &Args,
+    directory: &Path,
+    stdout: &mut dyn Write,
+    stderr: &mut dyn Write,
+) -> Result<()> {
+    let mut print = |line: &str| write_all(stderr, format!("{line}\n"));
+    if !args.quiet {
+        print("Creating cluster backup...")?;
+    }
+    let (backup, location, stored) = match (&args.to, &args.file) {
+        (None, None) => (receive(controller, stdout, args).await?, "standard output".into(), None),
+        (None, Some(file)) => {
+            let file = directory.join(file);
+            (write_file(controller, &file, args).await?, file.display().to_string(), None)
+        }
+        (Some(to), _) => {
+            let (place, name, backup) = store_or_report(controller, to, directory, args).await?;
+            let location = match &place.0 {
+                Storage::Folder(folder) => folder.join(name.file_name()).display().to_string(),
+                Storage::Bucket(_) => format!("{}/{}", to.trim_end_matches('/'), name.file_name()),
+            };
+            (backup, location, Some((place, name)))
         }
     };
+    // Older controllers expect no outcome.
+    if backup.awaits_outcome {
+        let (id, missing) = (backup.id.clone(), backup.failed_databases.clone());
+        let outcome = BackupOutcome { id, location, missing, ..BackupOutcome::default() };
+        if let Err(error) = controller.report_backup(&outcome).await {
+            let error = Error::from(error).description();
+            print(&format!(
+                "warning: the backup is saved, but the cluster does not know: {error}"
+            ))?;
+        }
+    }
+    if let Some(((place, name), keep)) = stored.zip(args.keep) {
+        let foreign = place.delete_expired(&name, usize::from(keep)).await?;
+        if foreign > 0 && !args.quiet {
+            let kept = "backups of other clusters or earlier versions";
+            print(&format!("--keep does not count or delete {kept}: {foreign} found."))?;
+        }
+    }
     for warning in &backup.warnings {
-        context.stderr(format!("warning: {warning}"))?;
+        print(&format!("warning: {warning}"))?;
     }
     // Older controllers lack this endpoint, and do not include volumes in their backups.
     if (args.no_volumes || optional(controller.persistent_volumes("controller").await)?.is_none())
-        && let Some(names) = volume_names(&controller).await?
+        && let Some(names) = volume_names(controller).await?
     {
         let excluded = format!("Not in the backup: the files in {names}");
-        if args.no_volumes {
-            report(&excluded, context)?;
-        } else {
+        if !args.no_volumes {
             // The user expects these files, so --quiet does not hide this.
-            context.stderr(format!(
-                "warning: this cluster's version cannot back up volumes. {excluded}"
-            ))?;
+            print(&format!("warning: this cluster's version cannot back up volumes. {excluded}"))?;
+        } else if !args.quiet {
+            print(&excluded)?;
         }
     }
     if !backup.failed_databases.is_empty() {
@@ -120,7 +161,28 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             backup.failed_databases.join("\n")
         )));
     }
-    report("Backup complete.", context)
+    if args.quiet { Ok(()) } else { print("Backup complete.") }
+}
+
+/// Such backups are usually unattended, so the controller learns of a failure, for `doctor` and alerts.
+async fn store_or_report(
+    controller: &Controller,
+    to: &str,
+    directory: &Path,
+    args: &Args,
+) -> Result<(Place, BackupName, ClusterBackup)> {
+    let stored = async {
+        let place = Place::new(to, directory)?;
+        let (name, backup) = store(controller, &place, args, &reserve::is_reached).await?;
+        Ok::<_, Error>((place, name, backup))
+    };
+    let stored = stored.await;
+    if let Some(error) = stored.as_ref().err().filter(|error| !error.is_connect()) {
+        let error = format!("nothing was stored in {to}: {}", error.description());
+        // The first error is the one to print.
+        drop(controller.report_backup(&BackupOutcome { error, ..BackupOutcome::default() }).await);
+    }
+    stored
 }
 
 /// Stores a new backup in a directory or bucket. Returns its name and its record.
@@ -194,13 +256,9 @@ async fn write_within_reserve(
     Err(Error::msg(format!("no backup was made: {full}")).hint(hint))
 }
 
-/// Identifies a cluster by its controller app. That app keeps its id in a restore, so the restore gives it another one in
-/// its metadata: a restored copy must not delete the backups of the original.
 async fn cluster_id(controller: &Controller) -> Result<String> {
-    let mut app = controller.app("controller").await?;
-    let id = app.meta.remove("flynn-cluster-id").or(app.id.map(|id| id.to_string()));
-    let id = id.ok_or_else(|| Error::msg("the controller app has no id"))?;
-    Ok(hex::encode(Sha512::digest(id)).chars().take(CLUSTER_ID_LENGTH).collect())
+    let id = controller.app("controller").await?.cluster_id();
+    Ok(kit_backup::cluster_id(&id.ok_or_else(|| Error::msg("the controller app has no id"))?))
 }
 
 /// Writes a new backup to a file that appears only once its checksum is verified.
@@ -209,6 +267,15 @@ async fn write_file(controller: &Controller, file: &Path, args: &Args) -> Result
     if args.encrypt_to.is_empty() {
         let backup = receive(controller, &mut output, args).await?;
         return output.finish().map(|()| backup);
+    }
+    // Other kinds of keys need the program.
+    if let Ok(keys) =
+        args.encrypt_to.iter().map(|key| key.parse()).collect::<Result<Vec<Recipient>, _>>()
+    {
+        let failed = || Error::io("cannot write the backup");
+        let mut encryptor = Encryptor::new(&keys, output).map_err(failed())?;
+        let backup = receive(controller, &mut encryptor, args).await?;
+        return encryptor.finish().map_err(failed())?.finish().map(|()| backup);
     }
     let mut encryption = Encryption::start(&args.encrypt_to, output)?;
     let received = receive(controller, &mut encryption.input, args).await;
@@ -223,7 +290,7 @@ async fn receive(
     output: &mut dyn Write,
     args: &Args,
 ) -> Result<ClusterBackup> {
-    let (id, response) = controller.download_backup(!args.no_volumes).await?;
+    let (id, response) = controller.begin_backup(!args.no_volumes).await?;
     let sum = copy(response, output, args.quiet).await;
     // A truncated response may end without an error, so compare checksums.
     let status = final_status(controller, &id).await;

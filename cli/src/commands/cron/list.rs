@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::render::{ago, go_duration};
 
-pub(super) fn time(at: Timestamp) -> String {
+pub(crate) fn time(at: Timestamp) -> String {
     at.0.format("%F %R UTC").to_string()
 }
 

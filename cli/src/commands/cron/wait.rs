@@ -21,7 +21,7 @@ pub(crate) async fn wait_for(
 ) -> Result<()> {
     let id = short_id(&run.id);
     context.stderr(format!("Waiting for run {id}..."))?;
-    let message = format!("run {id} continues: to stop it, use `flynn cron cancel {id}`");
+    let message = format!("run {id} continues: to stop it, use `flynn -a {app} cron cancel {id}`");
     let last = unless_interrupted(&message, follow(controller, app, &run.id, context)).await?;
     if last.state == RunState::Succeeded {
         return Ok(());

@@ -123,10 +123,12 @@ pub struct Failover {
 
 #[derive(Clone, Debug)]
 pub struct Backups {
-    /// When the last cluster backup without errors completed, or else when the cluster was created.
+    /// When the last cluster backup without errors was stored, or else when the cluster was created.
     pub protected_at: Wall,
-    /// The error of the last finished cluster backup.
+    /// The error of the last scheduled cluster backup, or else of the last finished one.
     pub last_error: Option<String>,
+    /// The error of the last drill of a scheduled backup.
+    pub drill_error: Option<String>,
     pub continuous: ContinuousBackup,
 }
 

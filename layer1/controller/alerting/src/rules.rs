@@ -46,7 +46,7 @@ const BAD_RUN_WINDOW: Duration = Duration::from_secs(5 * MINUTE);
 /// The most characters in each text of a problem.
 const MAX_TEXT: usize = 500;
 
-const BACK_UP: &str = "flynn cluster backup --to DIRECTORY";
+const BACK_UP: &str = "flynn cluster backup schedule";
 
 /// Applies all rules to the facts.
 pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
@@ -96,6 +96,7 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
             readings.add(Kind::BackupFailed, None, subject, failed);
             readings.add(Kind::BackupMissing, None, subject, missing);
         }
+        readings.add(Kind::BackupFailed, None, "drill", backup_drill(backups));
     }
     readings
 }
@@ -270,6 +271,12 @@ fn cluster_backup(backups: &Backups, now: Wall) -> [Reading; 2] {
         problem("the cluster has no recent backup", &cause, BACK_UP)
     });
     [failed, missing].map(|problem| problem.map_or(Good, Bad))
+}
+
+fn backup_drill(backups: &Backups) -> Reading {
+    backups.drill_error.as_ref().map_or(Good, |error| {
+        Bad(problem("the drill of the cluster backup failed", error, BACK_UP))
+    })
 }
 
 /// Whether it has failed, and whether it is missing.

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
 use crate::wire::{absent, blank_as_none, lenient};
+use crate::{App, Timestamp};
 
 /// The newest backup, or an event about one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,15 @@ pub struct ClusterBackup {
     /// One message for each provider whose resources cannot be dumped, so that their data is not included.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub warnings: Vec<String>,
+    /// Whether the client has yet to report if it stored the backup. Until then, the backup does not count.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub awaits_outcome: bool,
+    /// Where the client stored it. Empty for clients that report no outcome.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub location: String,
+    /// Whether apps have volumes, and the client requested a backup without them.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub omits_volumes: bool,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
     /// When this was last changed.
@@ -38,6 +47,37 @@ pub struct ClusterBackup {
     pub updated_at: Option<Timestamp>,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub completed_at: Option<Timestamp>,
+}
+
+/// The body of `POST /backup/outcomes`: what the client did with a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupOutcome {
+    /// The ID of the backup that was stored.
+    #[serde(skip_serializing_if = "absent")]
+    pub id: String,
+    /// The file or URL where it was stored.
+    #[serde(skip_serializing_if = "absent")]
+    pub location: String,
+    /// A message for each database or volume that it should contain and does not.
+    #[serde(skip_serializing_if = "absent")]
+    pub missing: Vec<String>,
+    /// Why no backup was stored. It excludes the other fields.
+    #[serde(skip_serializing_if = "absent")]
+    pub error: String,
+}
+
+impl BackupOutcome {
+    /// The header of `GET /backup` with which a client announces an outcome.
+    pub const HEADER: &str = "flynn-backup-outcome";
+}
+
+impl App {
+    /// For the app `controller`: what identifies its cluster. The app keeps its ID in a restore, so the restore gives it
+    /// another one in its metadata: a restored copy must not delete the backups of the original.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.meta.get("flynn-cluster-id").cloned().or(self.id.as_ref().map(ToString::to_string))
+    }
 }
 
 crate::names::text_enum! {

@@ -16,6 +16,7 @@ mod artifact;
 mod audit;
 mod authorize;
 mod backup;
+mod backup_schedule;
 mod blob_storage;
 mod build;
 mod client;
@@ -32,6 +33,7 @@ mod event;
 mod exec;
 mod forge;
 mod formation;
+mod hold;
 mod job;
 mod job_builder;
 mod limit_text;
@@ -82,7 +84,8 @@ pub use app_status::{
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
 pub use audit::{AuditEntry, AuditFilter, AuditVerification};
 pub use authorize::{Action, Authorization, AuthorizeRequest, Requester};
-pub use backup::{BackupStatus, ClusterBackup};
+pub use backup::{BackupOutcome, BackupStatus, ClusterBackup};
+pub use backup_schedule::{BackupSchedule, BackupScheduleUpdate, BackupSettings};
 pub use blob_storage::{BlobStorage, BlobStorageUpdate, BlobUsage};
 pub use build::{
     Build, BuildClaim, BuildInput, BuildKind, BuildOutcome, BuildOutput, BuildReport, BuildState,
@@ -118,6 +121,7 @@ pub use formation::{
     DeprecatedScale, ExpandedFormation, Formation, MAX_PROCESS_COUNT, ProcessCounts, ProcessTags,
     ScaleRequest, ScaleState,
 };
+pub use hold::{CONTINUOUS_BACKUP_APP, Hold};
 pub use job::{
     Job, JobState, JobUuid, NewJob, Partition, SCHEDULER_TURN, SchedulerTurn, WaitReason,
 };
@@ -153,7 +157,7 @@ pub use service::{free_service_name, service_name, taken_service};
 pub use ssh::{NewSshKey, SSH_PORT, SSH_SERVICE, SshKey, SshLogin, SshSecret, SshServer};
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use variable_name::check_variable_name;
-pub use volume::{ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
+pub use volume::{OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
 pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 
 pub use access::Role;

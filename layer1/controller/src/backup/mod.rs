@@ -3,14 +3,18 @@
 
 mod archive;
 mod bucket;
+pub(crate) mod drill;
 mod dump_job;
+pub(crate) mod job;
+pub(crate) mod outcome;
 mod resources;
+pub(crate) mod schedule;
 mod volumes;
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use chrono::Utc;
-use controller_api::{BackupStatus, ClusterBackup, EventType, Timestamp};
+use controller_api::{BackupOutcome, BackupStatus, ClusterBackup, EventType, Timestamp};
 use http::header::{ACCEPT, CONTENT_DISPOSITION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName};
 use kit_diagnostics::with_causes;
@@ -47,11 +51,16 @@ pub(crate) async fn get(
         return Ok(Json(newest).into_response());
     }
     let archive = Archive::begin(&controller).await?;
+    let with_volumes = options.volumes.unwrap_or(true);
+    let omits_volumes = !with_volumes
+        && !store::volumes::list_for_backup(&controller.client().await?).await?.is_empty();
     let now = Utc::now();
     let name = format!("flynn-backup-{}", now.format("%Y-%m-%d_%H%M%S"));
     let backup = ClusterBackup {
         id: kit_ids::AppId::random().to_string(),
         status: Some(BackupStatus::Running),
+        awaits_outcome: headers.contains_key(BackupOutcome::HEADER),
+        omits_volumes,
         created_at: Some(Timestamp(now)),
         updated_at: Some(Timestamp(now)),
         ..ClusterBackup::default()
@@ -65,7 +74,6 @@ pub(crate) async fn get(
     let tasks = controller.tasks().clone();
     tasks.spawn("backup", async move {
         let mut outlet = Outlet::new(pieces);
-        let with_volumes = options.volumes.unwrap_or(true);
         let done = archive.write(&controller, with_volumes, &name, now, &mut outlet).await;
         let ended = ended(backup, done.as_ref().map_err(|error| with_causes(error)), &outlet);
         if let Err(error) = announce(&controller, &ended, Op::Update).await {
@@ -95,7 +103,8 @@ fn ended(backup: ClusterBackup, done: Result<&Summary, String>, outlet: &Outlet)
         }
         Err(error) => {
             tracing::warn!(error, "a backup failed");
-            ClusterBackup { status: Some(BackupStatus::Error), error, updated_at: now, ..backup }
+            let status = Some(BackupStatus::Error);
+            ClusterBackup { status, error, awaits_outcome: false, updated_at: now, ..backup }
         }
     }
 }

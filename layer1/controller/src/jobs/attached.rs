@@ -77,6 +77,10 @@ impl Attached {
         })
     }
 
+    pub(crate) fn into_attachment(self) -> Attachment {
+        self.attachment
+    }
+
     /// Forwards frames both ways in a task, once the client's connection is upgraded. If the caller loses access, the
     /// connection is closed and the job is stopped.
     pub(crate) fn relay(self, controller: &Controller, caller: &Caller, upgrading: Upgrading) {

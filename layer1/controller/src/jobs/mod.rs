@@ -1,6 +1,6 @@
 //! Records of jobs: the scheduler writes them, everybody reads them. `run` starts one-off jobs.
 
-mod attached;
+pub(crate) mod attached;
 pub(crate) mod exec;
 pub(crate) mod fencing;
 pub(crate) mod host_call;

@@ -24,6 +24,11 @@ const ABANDONED: Duration = provisioning::TIMEOUT.saturating_mul(2);
 /// How long [`settle`] retries a request that gets no valid response from the provider.
 const GIVEN_UP: Duration = Duration::from_secs(24 * 3600);
 
+/// The configuration of a database that a backup drill needs only briefly.
+pub(crate) fn scratch_config() -> Value {
+    serde_json::json!({ "flynn_backup_drill": true })
+}
+
 /// A request to a provider for one resource.
 #[derive(Debug)]
 pub(crate) struct ProvisionRequest {
@@ -68,7 +73,7 @@ impl ProvisionRequest {
     }
 
     async fn provision(&self, controller: &Controller) -> Outcome {
-        provisioning::provision(controller.http(), &self.provider, &self.config, &self.id).await
+        provisioning::provision(controller, &self.provider, &self.config, &self.id).await
     }
 
     async fn store(
@@ -127,8 +132,8 @@ impl ProvisionRequest {
                     return Ok(());
                 }
                 // The provider keeps the data: the resource may be a restored one.
-                let http = controller.http();
-                provisioning::deprovision(http, provider, external_id, Data::Keep).await?;
+                let data = if self.config == scratch_config() { Data::Destroy } else { Data::Keep };
+                provisioning::deprovision(controller, provider, external_id, data).await?;
             }
             self.delete(controller).await;
             Ok(())
@@ -152,6 +157,10 @@ impl ProvisionRequest {
 /// Removes the resources of requests whose task stopped before the provider responded.
 pub(crate) async fn settle(controller: &Controller) -> Result<()> {
     let client = controller.client().await?;
+    // A refusal would count as the provider's response, and drop the request.
+    if store::hold::is_held(&client).await? {
+        return Ok(());
+    }
     let mut abandoned = Vec::new();
     for claimed in store::provision_requests::claim(&client, ABANDONED, GIVEN_UP).await? {
         let Abandoned { id, provider, config, is_old } = claimed;

@@ -39,7 +39,9 @@ pub(super) async fn spec(db: &impl GenericClient, claimed: &Claimed) -> Result<J
     };
     let id = release.id.as_ref().map_or("", |id| id.as_str());
     let artifacts = JobSpec::artifacts(db, &request, id).await?;
-    if request.release.is_none() {
+    if app.is_system() {
+        crate::backup::job::prepare(db, &run.command, &mut request).await?;
+    } else if request.release.is_none() {
         set_command(&mut request, &run.command, &release, artifacts.last());
     }
     request.env.insert("FLYNN_RUN_ID".to_owned(), run.id.clone());

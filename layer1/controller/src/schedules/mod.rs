@@ -6,7 +6,7 @@ mod job;
 mod output;
 pub(crate) mod runner;
 pub(crate) mod runs;
-mod settings;
+pub(crate) mod settings;
 
 use axum::extract::Path;
 use controller_api::{App, NewSchedule, Role, Run, Schedule, short_id};
@@ -133,7 +133,7 @@ async fn commit(change: Change<'_>, stored: StoredSchedule) -> Result<Json<Sched
     Ok(Json(shown(stored, None)))
 }
 
-/// Their jobs would need the platform's partition, and updates replace their releases.
+/// The only schedule of a system app is that of [`crate::backup::schedule`].
 fn refuse_system_app(app: &App) -> Result<()> {
     if app.is_system() {
         let text =

@@ -7,13 +7,13 @@ use timetable::{DEFAULT_TIME_LIMIT, DEFAULT_TIMEZONE, START_WINDOW, Timetable};
 use crate::store::runs::Order;
 use crate::store::schedules::StoredSchedule;
 
-pub(super) fn timetable(settings: &NewSchedule, now: Wall) -> Result<Timetable, String> {
+pub(crate) fn timetable(settings: &NewSchedule, now: Wall) -> Result<Timetable, String> {
     let zone = settings.timezone.as_deref().unwrap_or(DEFAULT_TIMEZONE);
     Timetable::parse(&settings.schedule, zone, now).map_err(|error| error.to_string())
 }
 
 /// The settings with their defaults, and their first due time. The error is a sentence for the user.
-pub(super) fn complete(
+pub(crate) fn complete(
     given: NewSchedule,
     now: Wall,
 ) -> Result<(NewSchedule, Option<Wall>), String> {
@@ -44,7 +44,7 @@ pub(super) fn is_same(one: &NewSchedule, other: &NewSchedule) -> bool {
 }
 
 /// A run of the schedule that may start from `now` on.
-pub(super) fn order(schedule: &StoredSchedule, now: Wall) -> Order {
+pub(crate) fn order(schedule: &StoredSchedule, now: Wall) -> Order {
     let NewSchedule { command, concurrency_policy, time_limit, retries, resources, .. } =
         schedule.settings.clone();
     Order {

@@ -135,7 +135,7 @@ pub(crate) async fn database_services(db: &impl Db) -> Result<Vec<String>> {
 /// `None` before the first app exists. An enabled continuous backup is `Unavailable` until it has been queried.
 pub(crate) async fn backups(db: &impl Db) -> Result<Option<Backups>> {
     let query = "WITH finished AS (SELECT id, created_at, nullif(data ->> 'error', '') AS error FROM events \
-           WHERE object_type = 'cluster_backup' AND data ->> 'status' <> 'running') \
+           WHERE object_type = 'cluster_backup' AND data ->> 'status' <> 'running' AND NOT data ? 'awaits_outcome') \
          SELECT coalesce((SELECT max(created_at) FROM finished WHERE error IS NULL), min(created_at)) AS protected_at, \
            (SELECT error FROM finished ORDER BY id DESC LIMIT 1) AS last_error, \
            EXISTS (SELECT 1 FROM formations JOIN apps AS owner ON owner.id = app_id \
@@ -148,9 +148,16 @@ pub(crate) async fn backups(db: &impl Db) -> Result<Option<Backups>> {
             false => ContinuousBackup::Disabled,
         };
         let protected_at = wall(row, "protected_at")?;
-        Ok(Backups { protected_at, last_error: row.try_get("last_error")?, continuous })
+        let last_error = row.try_get("last_error")?;
+        Ok(Backups { protected_at, last_error, drill_error: None, continuous })
     };
-    first(db, query, &[&META_SYSTEM_APP], read).await
+    let schedule = super::backup_schedule::status(db).await?.unwrap_or_default();
+    Ok(first(db, query, &[&META_SYSTEM_APP], read).await?.map(|backups| Backups {
+        // A backup that somebody has downloaded since does not repair the schedule.
+        last_error: schedule.backup_error().or(backups.last_error),
+        drill_error: schedule.drill_error(),
+        ..backups
+    }))
 }
 
 fn app(row: &Row) -> Result<App> {

@@ -77,10 +77,18 @@ pub(crate) async fn newest_backup(db: &impl Db) -> Result<ClusterBackup> {
     Ok(backup)
 }
 
-/// When the last backup that contains any of these resources began.
+/// The current record of a backup.
+pub(crate) async fn backup(db: &impl Db, id: &str) -> Result<Option<ClusterBackup>> {
+    let query = "SELECT data FROM events WHERE object_type = $1 AND object_id = $2 \
+         ORDER BY id DESC LIMIT 1";
+    let values = params! { EventType::ClusterBackup.as_str(), id };
+    first(db, query, values, |row| rows::json(row, "data")).await
+}
+
+/// When the last stored backup that contains any of these resources began.
 pub(crate) async fn last_backup_of(db: &impl Db, resources: &[&str]) -> Result<Option<Timestamp>> {
     let query = "SELECT data FROM events WHERE object_type = $1 AND data -> 'resources' ?| $2 \
-         ORDER BY id DESC LIMIT 1";
+         AND NOT data ? 'awaits_outcome' ORDER BY id DESC LIMIT 1";
     let values = params! { EventType::ClusterBackup.as_str(), resources };
     let backup = first(db, query, values, |row| rows::json::<ClusterBackup>(row, "data")).await?;
     Ok(backup.and_then(|backup| backup.created_at))

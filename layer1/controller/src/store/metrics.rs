@@ -90,12 +90,12 @@ pub(crate) async fn certificates(db: &impl Db) -> Result<Vec<RouteCertificate>> 
     Ok(certificates.await?.into_iter().flatten().collect())
 }
 
-/// The start of the last cluster backup that contains each resource, by the resource's ID.
+/// The start of the last stored cluster backup that contains each resource, by the resource's ID.
 pub(crate) async fn backup_times(db: &impl Db) -> Result<BTreeMap<String, Timestamp>> {
     let query = "SELECT resource, max((data ->> 'created_at')::timestamptz) AS at \
          FROM events, jsonb_array_elements_text(data -> 'resources') AS resource \
          WHERE object_type = $1 AND jsonb_typeof(data -> 'resources') = 'array' AND data ? 'created_at' \
-         GROUP BY resource";
+         AND NOT data ? 'awaits_outcome' GROUP BY resource";
     let kind = EventType::ClusterBackup.as_str();
     let times =
         all(db, query, &[&kind], |row| Ok((rows::text(row, "resource")?, rows::time(row, "at")?)))

@@ -23,6 +23,7 @@ pub(crate) mod app_status;
 pub(crate) mod apps;
 pub(crate) mod artifacts;
 pub(crate) mod audit;
+pub(crate) mod backup_schedule;
 pub(crate) mod builds;
 pub(crate) mod certificate_orders;
 pub(crate) mod certificates;
@@ -42,6 +43,7 @@ pub(crate) mod forges;
 pub(crate) mod formations;
 pub(crate) mod github_apps;
 pub(crate) mod grants;
+pub(crate) mod hold;
 pub(crate) mod invitations;
 mod job_names;
 pub(crate) mod jobs;
@@ -117,6 +119,8 @@ pub(crate) const MIGRATIONS: Migrations = &[
     ("V28__schedules", include_str!("../../migrations/V28__schedules.sql")),
     ("V29__first_admin", include_str!("../../migrations/V29__first_admin.sql")),
     ("V30__domain_migrations", include_str!("../../migrations/V30__domain_migrations.sql")),
+    ("V31__backup_schedule", include_str!("../../migrations/V31__backup_schedule.sql")),
+    ("V32__hold", include_str!("../../migrations/V32__hold.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

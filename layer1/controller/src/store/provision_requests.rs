@@ -21,6 +21,12 @@ pub(crate) async fn delete(db: &impl Db, id: &str) -> Result<()> {
     execute(db, "DELETE FROM resource_orders WHERE id = $1::text::uuid", &[&id]).await
 }
 
+/// Shows that a task is still working on the request.
+pub(crate) async fn renew(db: &impl Db, id: &str) -> Result<()> {
+    execute(db, "UPDATE resource_orders SET tried_at = now() WHERE id = $1::text::uuid", &[&id])
+        .await
+}
+
 /// Deletes all requests to restore a resource.
 pub(crate) async fn delete_restores(
     change: &Change<'_>,

@@ -131,7 +131,7 @@ pub(crate) async fn delete(change: &Change<'_>, schedule: &StoredSchedule) -> Re
     super::runs::trim(change, &schedule.app, None).await
 }
 
-/// The last failed and the last missed run of each schedule that is not paused.
+/// The last failed and the last missed run of each schedule that is not paused. Backups have their own alerts.
 pub(crate) async fn alert_facts(db: &impl Db) -> Result<Vec<alerting::BadRun>> {
     let query = "SELECT apps.id::text AS app_id, apps.name AS app, schedules.id::text AS schedule, \
            settings ->> 'schedule' AS expression, is_missed, last.id::text AS id, last.finished_at, last.count, \
@@ -144,7 +144,8 @@ pub(crate) async fn alert_facts(db: &impl Db) -> Result<Vec<alerting::BadRun>> {
            WHERE schedule_id = schedules.id AND CASE WHEN is_missed \
              THEN state IN ('missed', 'skipped') AND due_at IS NOT NULL ELSE state = 'failed' END \
            ORDER BY position DESC LIMIT 1) AS last \
-         WHERE NOT is_paused AND apps.deleted_at IS NULL";
+         WHERE NOT is_paused AND apps.deleted_at IS NULL \
+           AND schedules.id NOT IN (SELECT schedule_id FROM backup_schedule)";
     let read = |row: &Row| {
         let short = |column| row.try_get(column).map(|id| controller_api::short_id(id).to_owned());
         Ok(alerting::BadRun {

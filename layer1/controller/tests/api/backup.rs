@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::Path;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
-use controller_api::{ClusterBackup, SavedVolume};
+use controller_api::{BackupOutcome, ClusterBackup, SavedVolume};
 use host_api::frame::{ClientFrame, Greeting, ServerFrame, Stream};
 use http::header::ACCEPT;
 use kit_backup::{Backup, database_entry};
@@ -108,7 +108,10 @@ fn host(
         response
     };
     let files = |Path(id): Path<String>| async move {
-        if id == READABLE { Ok("files") } else { Err(ApiError::conflict("input/output error")) }
+        let mut warnings = host_api::WarningWriter::default();
+        warnings.add("\"log\" changed", false);
+        let files = [b"files".to_vec(), warnings.finish()].concat();
+        if id == READABLE { Ok(files) } else { Err(ApiError::conflict("input/output error")) }
     };
     Router::new()
         .route("/attach", post(attach))
@@ -148,9 +151,9 @@ async fn dump(
 }
 
 fn content(backup: &Backup, entry: &str) -> Option<String> {
-    let mut text = String::new();
-    backup.stream(entry).ok()?.read_to_string(&mut text).unwrap();
-    Some(text)
+    let mut bytes = Vec::new();
+    backup.stream(entry).ok()?.read_to_end(&mut bytes).unwrap();
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// The listed volume with this id, and its files.
@@ -172,7 +175,9 @@ async fn an_unreadable_volume_is_reported_as_missing_and_the_rest_is_saved() {
     let (bad, files) = saved(&backup, UNREADABLE);
     assert_eq!((bad.error.as_deref(), files), (Some(cause), None));
     let (good, files) = saved(&backup, READABLE);
-    assert_eq!((good.error, files.as_deref()), (None, Some("files")));
+    assert_eq!(report.warnings, [format!("{good}: \"log\" changed")]);
+    assert_eq!((good.error, good.warnings.len()), (None, 1));
+    assert!(files.unwrap().starts_with("files"));
     platform.stop().await;
 }
 
@@ -218,7 +223,7 @@ async fn every_resource_is_saved_or_named_as_missing() {
     assert_eq!(report.failed_databases, [failure]);
     let warning =
         "the data of provider old (1 resource(s)) is not in the backup: it does not support dumps";
-    assert_eq!(report.warnings, [warning]);
+    assert_eq!(report.warnings, ["the database of app demo (fake): a view is broken", warning]);
     let (good, broken): (Vec<_>, Vec<_>) =
         backup.resources().unwrap().into_iter().partition(|it| it.error.is_none());
     assert_eq!((good.len(), broken.len()), (1, 1));
@@ -235,6 +240,44 @@ async fn every_resource_is_saved_or_named_as_missing() {
     server.sql("UPDATE providers SET url = 'http://127.0.0.1:1/db' WHERE name = 'fake'").await;
     let (_, report) = platform.back_up("/backup").await;
     assert_eq!((report.failed_databases.len(), report.warnings.len()), (2, 1), "{report:?}");
+    platform.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_counts_only_once_its_client_has_stored_it() {
+    let platform = Platform::start(&[], &[READABLE], DEADLINE).await;
+    let (server, url) = (&platform.server, start_provider(&platform.tasks, Arc::default()).await);
+    let (api, resources) = (server.api(), add_provider(server, "fake", &url, &["good"]).await);
+    let usage = async || api.resource_usage("fake", resources[0].id.as_ref().unwrap()).await;
+    let newest = async || -> ClusterBackup {
+        let report = send(&server.http, accepting("/backup", "application/json")).await;
+        serde_json::from_value(report.json()).unwrap()
+    };
+    let (id, response) = api.begin_backup(false).await.unwrap();
+    response.bytes().await.unwrap();
+    let sent = newest().await;
+    assert!(sent.awaits_outcome && sent.omits_volumes, "{sent:?}");
+    assert_eq!(usage().await.unwrap().backed_up_at, None);
+
+    let refused = BackupOutcome { error: "403".to_owned(), ..BackupOutcome::default() };
+    api.report_backup(&refused).await.unwrap();
+    assert_eq!(newest().await.error, "403");
+    assert_eq!(usage().await.unwrap().backed_up_at, None);
+
+    let (location, missing) = ("/backups/a.tar".to_owned(), vec!["no volumes".to_owned()]);
+    let stored = BackupOutcome { id, location, missing, error: String::new() };
+    let unknown = BackupOutcome { id: "other".to_owned(), ..stored.clone() };
+    for invalid in [unknown, BackupOutcome::default()] {
+        let code = api.report_backup(&invalid).await.unwrap_err().api_code();
+        assert_eq!(code, Some(kit_http::ErrorCode::Validation));
+    }
+    // A client repeats a request whose response was lost.
+    for _ in 0..2 {
+        api.report_backup(&stored).await.unwrap();
+        let ClusterBackup { awaits_outcome, location, error, .. } = newest().await;
+        assert_eq!((awaits_outcome, &*location, &*error), (false, "/backups/a.tar", "no volumes"));
+    }
+    assert_eq!(usage().await.unwrap().backed_up_at, sent.created_at);
     platform.stop().await;
 }
 

@@ -119,6 +119,22 @@ async fn what_a_killed_controller_ordered_is_undone_by_the_next_one() {
 }
 
 #[tokio::test]
+async fn the_scratch_database_of_a_killed_drill_is_destroyed() {
+    let (server, provider, tasks) = start().await;
+    let left_over = r#"INSERT INTO resource_orders (provider_id, config, tried_at)
+         SELECT id, '{"flynn_backup_drill": true}', now() - interval '1 hour' FROM providers"#;
+    server.sql(left_over).await;
+    let next = Tasks::root("next");
+    controller::start(config(&server.database), &next).await.unwrap();
+    provider.go_on.notify_one();
+    until("the order is settled", async || count(&server, "resource_orders").await == 0).await;
+    assert_eq!(provider.removals()[0]["now"], "true");
+    next.shutdown(DEADLINE).await;
+    tasks.shutdown(DEADLINE).await;
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_removed_resource_is_listed_with_its_apps_and_can_be_had_back() {
     let (server, provider, tasks) = start().await;
     let api = server.api();

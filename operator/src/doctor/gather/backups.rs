@@ -6,8 +6,8 @@ use kit_http::Client;
 
 use crate::doctor::report::Backups;
 
-/// How many events are searched for the last complete backup. Each backup emits two.
-const EVENTS: u32 = 200;
+/// How many events are searched for the last complete backup. Each backup emits up to three.
+const EVENTS: u32 = 300;
 
 /// None if the controller does not return its events. `is_continuous` says whether the backup service is enabled.
 pub(super) async fn observe(client: &Client, apps: &[App], is_continuous: bool) -> Option<Backups> {
@@ -18,6 +18,12 @@ pub(super) async fn observe(client: &Client, apps: &[App], is_continuous: bool) 
         events.iter().filter_map(|event| event.data_as().ok()).collect();
     let installed = apps.iter().filter_map(|app| app.created_at).min()?;
     let mut backups = summarize(&history, installed.0, Utc::now());
+    if let Ok(schedule) = controller.backup_schedule().await {
+        backups.is_scheduled = schedule.next_run_at.is_some();
+        // A backup that somebody has downloaded since does not repair the schedule.
+        backups.last_error = schedule.backup_error().or(backups.last_error);
+        backups.backup_drill_error = schedule.drill_error();
+    }
     if is_continuous
         && let Ok(found) = client.get_json::<DatabaseBackups>("/databases/postgres/backups").await
     {
@@ -31,14 +37,17 @@ pub(super) async fn observe(client: &Client, apps: &[App], is_continuous: bool) 
 }
 
 fn summarize(history: &[ClusterBackup], installed: DateTime<Utc>, now: DateTime<Utc>) -> Backups {
-    let finished = || history.iter().filter(|backup| backup.status != Some(BackupStatus::Running));
-    let complete = finished().filter(|backup| backup.error.is_empty());
-    let complete = complete.filter_map(|backup| backup.completed_at).max().map(|at| at.0);
+    let is_finished =
+        |it: &&ClusterBackup| it.status != Some(BackupStatus::Running) && !it.awaits_outcome;
+    let finished = || history.iter().filter(is_finished);
+    let newest = finished().filter(|it| it.error.is_empty()).max_by_key(|it| it.completed_at);
+    let complete = newest.and_then(|backup| backup.completed_at).map(|at| at.0);
     let last = finished().max_by_key(|backup| backup.updated_at);
     Backups {
         has_complete: complete.is_some(),
         unprotected_for: (now - complete.unwrap_or(installed)).to_std().unwrap_or_default(),
         excluded: last.map(|backup| backup.warnings.clone()).unwrap_or_default(),
+        omits_volumes: newest.is_some_and(|backup| backup.omits_volumes),
         last_error: last.map(|backup| backup.error.clone()).filter(|error| !error.is_empty()),
         ..Backups::default()
     }
@@ -53,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_backup_without_errors_counts() {
+    fn only_a_stored_backup_without_errors_counts() {
         let at = |seconds| DateTime::from_timestamp(seconds, 0).unwrap();
         let backup = |seconds, status, error: &str| ClusterBackup {
             status: Some(status),
@@ -64,6 +73,7 @@ mod tests {
         };
         let history = [
             backup(90, BackupStatus::Running, ""),
+            ClusterBackup { awaits_outcome: true, ..backup(85, BackupStatus::Complete, "") },
             backup(80, BackupStatus::Complete, "shop is missing"),
             backup(30, BackupStatus::Complete, ""),
         ];

@@ -9,9 +9,12 @@ const DAY: u64 = 24 * 60 * 60;
 /// A nightly backup may be missed once.
 const MAX_AGE: Duration = Duration::from_secs(2 * DAY);
 const BACK_UP: &str = "flynn cluster backup --to DIRECTORY";
+const SCHEDULE: &str = "flynn cluster backup schedule --to s3://BUCKET/PREFIX";
+const SHOW_SCHEDULE: &str = "flynn cluster backup schedule";
 
 pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let Some(backups) = &report.platform.backups else { return Vec::new() };
+    let back_up = if backups.is_scheduled { "flynn cluster backup schedule run" } else { BACK_UP };
     let old = (backups.unprotected_for > MAX_AGE).then(|| {
         let days = backups.unprotected_for.as_secs() / DAY;
         let seen = if backups.has_complete {
@@ -21,12 +24,28 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
         };
         Finding::warning("backup-old", seen)
             .why("if the hosts are lost, so is everything since the last backup")
-            .next(BACK_UP)
+            .next(back_up)
+    });
+    let none = (old.is_none() && !backups.has_complete && !backups.is_scheduled).then(|| {
+        Finding::note("backup-none", "the cluster has no backup yet, and no backup schedule")
+            .why("if the hosts are lost, so are all apps and their data")
+            .next(SCHEDULE)
+    });
+    let volumes = backups.omits_volumes.then(|| {
+        Finding::note("backup-without-volumes", "the last cluster backup was made without volumes")
+            .why("the files in volumes need a backup of their own")
+            .next(SHOW_SCHEDULE)
+    });
+    let backup_drill = backups.backup_drill_error.as_ref().map(|error| {
+        let seen = format!("the last drill of a cluster backup failed: {error}");
+        Finding::warning("backup-drill-failed", seen)
+            .why("a restore from that backup will probably fail too")
+            .next("flynn cluster backup schedule drill")
     });
     let failed = backups.last_error.as_ref().map(|error| {
         Finding::warning("backup-failed", format!("the last cluster backup failed: {error}"))
             .why("data missing from the backup cannot be restored")
-            .next(BACK_UP)
+            .next(back_up)
     });
     let drill = backups.drill_error.as_ref().map(|error| {
         Finding::warning("drill-failed", format!("the last restore drill failed: {error}"))
@@ -49,10 +68,12 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     });
     let excluded = backups.excluded.iter().map(|warning| {
         Finding::note("backup-excludes", warning)
-            .why("that data needs a backup of its own")
+            .why("that data may be missing or inconsistent after a restore")
             .next("flynn provider")
+            .or_if("it is in a volume", "flynn -a APP volume")
     });
-    [old, failed, drill, continuous].into_iter().flatten().chain(buckets).chain(excluded).collect()
+    let findings = [old, failed, backup_drill, drill, continuous, none, volumes];
+    findings.into_iter().flatten().chain(buckets).chain(excluded).collect()
 }
 
 #[cfg(test)]
@@ -68,12 +89,18 @@ mod tests {
 
     #[test]
     fn old_and_failing_backups_are_reported() {
-        assert!(codes(Backups { unprotected_for: MAX_AGE, ..Backups::default() }).is_empty());
+        let fresh = Backups { unprotected_for: MAX_AGE, ..Backups::default() };
+        assert!(codes(Backups { has_complete: true, ..fresh.clone() }).is_empty());
+        assert!(codes(Backups { is_scheduled: true, ..fresh.clone() }).is_empty());
+        assert_eq!(codes(fresh), ["backup-none"]);
         let bad = Backups {
             has_complete: true,
             unprotected_for: MAX_AGE * 2,
             last_error: Some("disk full".to_owned()),
             excluded: vec!["the data of provider mail is not in the backup".to_owned()],
+            omits_volumes: true,
+            is_scheduled: true,
+            backup_drill_error: Some("no rows".to_owned()),
             drill_error: Some("permission denied".to_owned()),
             continuous_problems: vec!["bucket unavailable".to_owned()],
             bucket_problems: vec!["access denied".to_owned()],
@@ -83,8 +110,10 @@ mod tests {
             [
                 "backup-old",
                 "backup-failed",
+                "backup-drill-failed",
                 "drill-failed",
                 "database-backup-failing",
+                "backup-without-volumes",
                 "blob-storage",
                 "backup-excludes"
             ]

@@ -4,13 +4,15 @@ mod accounts;
 mod automation;
 mod bucket;
 mod domain;
+mod hold;
+pub(crate) mod schedule;
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    History, Node, Platform, on_bare_host, on_platform, on_restored_cluster, until,
+    History, Node, Platform, on_bare_host, on_platform, on_prepared_cluster, until,
 };
 
 use crate::archives::{save_image, wait_for_page};
@@ -138,12 +140,14 @@ fn backup_restores_on_empty_hosts() {
     let (user_home, mut saved) = (dir.path().join("user"), None);
     // `script/soak restore` migrates the domain before the backup, so that it is restored and updated too.
     let (migrates_first, mut old_bootstrap) = (std::env::var_os("MIGRATE_FIRST").is_some(), None);
+    let mut has_schedule = false;
     on_platform("original", async |platform| {
         create_image_app(&platform).await?;
         accounts::create(&platform, &user_home)?;
         automation::create(&platform, &user_home)?;
+        hold::change_settings(&platform)?;
         // The image is moved to the bucket, and the site is pushed there.
-        let _s3 = bucket::move_blobs(&platform).await?;
+        let s3 = bucket::move_blobs(&platform).await?;
         configure_git(&platform)?;
         let site = Example::new(&platform, SITE)?;
         site.git(&platform, &["push", "flynn", "main"])?;
@@ -152,6 +156,10 @@ fn backup_restores_on_empty_hosts() {
             old_bootstrap = Some(platform.bootstrap_output.clone());
         }
         let commit = site.git(&platform, &["rev-parse", "HEAD"])?;
+        if let Some(s3) = &s3 {
+            schedule::check(&platform, s3).await?;
+            has_schedule = true;
+        }
         refuses_full_disk(&platform)?;
 
         let history = History::start(&platform, APP)?;
@@ -181,41 +189,51 @@ fn backup_restores_on_empty_hosts() {
     let (sums, commit, history, begun) = saved.unwrap();
     on_bare_host("damaged", async |node| rejects_corrupt_backup(&node, &file));
     let hosts = std::env::var("RESTORE_HOSTS").map_or(3, |count| count.parse().unwrap());
-    on_restored_cluster("restored", hosts, &file.to_string_lossy(), async |cluster| {
-        let platform = &cluster.platform;
-        // Key and pin are the old ones, so that nobody has to add the cluster again.
-        std::fs::copy(&settings, platform.home().join("flynnrc"))?;
-        wait_for_page(platform, APP).await?;
-        bucket::check_restored(platform)?;
-        history.check(platform, begun)?;
-        let nodes: Vec<_> = cluster.nodes().collect();
-        let found = checksums(platform, &nodes)?;
-        ensure!(found == sums, "{found:?} is not {sums:?}");
-        let env = platform.flynn(&["-a", APP, "env", "get", "GREETING"])?;
-        ensure!(env.trim() == "it's kept", "{env}");
-        let meta = platform.flynn(&["-a", "controller", "meta"])?;
-        ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
-        configure_git(platform)?;
-        if let Some(output) = &old_bootstrap {
-            domain::add_old_cluster(platform, output)?;
-        }
-        let site = Example::clone_app(platform, SITE)?;
-        site.until_page(platform, "This page is a file.").await?;
-        ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
+    let options = ["--from-backup", &file.to_string_lossy(), "--hold"].map(str::to_owned);
+    on_prepared_cluster(
+        "restored",
+        hosts,
+        async || Ok(((), options.into())),
+        async |cluster, ()| {
+            let platform = &cluster.platform;
+            // Key and pin are the old ones, so that nobody has to add the cluster again.
+            std::fs::copy(&settings, platform.home().join("flynnrc"))?;
+            let nodes: Vec<_> = cluster.nodes().collect();
+            let found = checksums(platform, &nodes)?;
+            ensure!(found == sums, "{found:?} is not {sums:?}");
+            hold::check_and_release(platform, has_schedule)?;
+            wait_for_page(platform, APP).await?;
+            bucket::check_restored(platform)?;
+            if has_schedule {
+                schedule::check_restored(platform)?;
+            }
+            history.check(platform, begun)?;
+            let env = platform.flynn(&["-a", APP, "env", "get", "GREETING"])?;
+            ensure!(env.trim() == "it's kept", "{env}");
+            let meta = platform.flynn(&["-a", "controller", "meta"])?;
+            ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
+            configure_git(platform)?;
+            if let Some(output) = &old_bootstrap {
+                domain::add_old_cluster(platform, output)?;
+            }
+            let site = Example::clone_app(platform, SITE)?;
+            site.until_page(platform, "This page is a file.").await?;
+            ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
 
-        let last = cluster.others.last().unwrap_or(&platform.node);
-        last.import_platform()?;
-        import_on(last, "gitreceive", "etc/next-version")?;
-        update_on(last, &[])?;
-        let checked = update_on(last, &["--check"])?;
-        ensure!(checked.ends_with("all components are up to date\n"), "{checked}");
-        site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
-        site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
-        platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;
-        if migrates_first {
-            domain::responds(platform)?;
-        }
-        automation::check(platform, &user_home).await?;
-        accounts::check(platform, &user_home).await
-    });
+            let last = cluster.others.last().unwrap_or(&platform.node);
+            last.import_platform()?;
+            import_on(last, "gitreceive", "etc/next-version")?;
+            update_on(last, &[])?;
+            let checked = update_on(last, &["--check"])?;
+            ensure!(checked.ends_with("all components are up to date\n"), "{checked}");
+            site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
+            site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
+            platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;
+            if migrates_first {
+                domain::responds(platform)?;
+            }
+            automation::check(platform, &user_home).await?;
+            accounts::check(platform, &user_home).await
+        },
+    );
 }

@@ -5,7 +5,7 @@ use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, on_cluster, until};
 use serde_json::Value;
 
-/// The codes of doctor's findings, except those about the test machine's disk and memory.
+/// The codes of doctor's findings, except those about the test machine's disk and memory, and the missing backup.
 fn codes(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
     let mut command = cluster.platform.node.operator(&["doctor", "--json"])?;
     let output = command.output()?;
@@ -13,8 +13,8 @@ fn codes(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
         .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
     let findings = report["findings"].as_array().context("no findings")?;
     let codes = findings.iter().filter_map(|finding| finding["code"].as_str());
-    let of_machine = ["disk-full", "disk-low", "memory-low"];
-    Ok(codes.filter(|code| !of_machine.contains(code)).map(str::to_owned).collect())
+    let ignored = ["disk-full", "disk-low", "memory-low", "backup-none"];
+    Ok(codes.filter(|code| !ignored.contains(code)).map(str::to_owned).collect())
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! selects engines. `FAULTS=short` skips the single host, and `FAULTS=long` also adds the faults of `script/soak`.
 
 mod commands;
+mod drill;
 mod faults;
 mod local_clients;
 mod writers;
@@ -90,6 +91,9 @@ fn database_engines_keep_their_data() {
         replace_servers(&platform, engines).await?;
         check(&platform, 3).context("after an update")?;
         note("the data survived an update");
+
+        drill::run(&platform, engines).await?;
+        note("the drill loaded all dumps");
 
         platform.flynn(&["cluster", "backup", "-f", backup])?;
         for engine in engines {

@@ -4,12 +4,12 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use kit_backup::{BackupName, expired_backups};
 use kit_storage::Storage;
 use kit_terminal::Table;
 use kit_units::format_size;
 use serde_json::json;
 
-use super::retention::{self, BackupName};
 use crate::context::Context;
 use crate::error::Result;
 
@@ -37,7 +37,7 @@ impl Place {
     /// do not name one.
     pub(super) async fn delete_expired(&self, new: &BackupName, keep: usize) -> Result<usize> {
         let stored: Vec<_> = self.backups().await?.into_iter().map(|(name, _)| name).collect();
-        for name in retention::expired(&stored, new, keep) {
+        for name in expired_backups(&stored, new, keep) {
             self.0.delete(&name.file_name()).await?;
         }
         Ok(stored.iter().filter(|name| name.cluster != new.cluster).count())

@@ -1,6 +1,6 @@
 //! Requests about the replicated databases behind resources: failover, backups and restores.
 
-use kit_http::{ClientError, Ignored, Request, Response};
+use kit_http::{ClientError, Ignored};
 use serde_json::json;
 
 use super::{Client, path};
@@ -49,18 +49,5 @@ impl Client {
         id: &str,
     ) -> Result<DatabaseRestore, ClientError> {
         self.http.get_json(&path(&["databases", service, "restores", id])).await
-    }
-
-    /// Starts a cluster backup. Returns its id and the response whose body is the tar archive. The body may end early
-    /// without an error: compare its digest with that in the backup's last event.
-    pub async fn download_backup(
-        &self,
-        with_volumes: bool,
-    ) -> Result<(String, Response), ClientError> {
-        let url = if with_volumes { "/backup" } else { "/backup?volumes=false" };
-        let request = Request::get(url).header(http::header::ACCEPT, "application/tar")?;
-        let response = self.http.send(request).await?;
-        let id = response.headers().get("flynn-backup").and_then(|id| id.to_str().ok());
-        Ok((id.unwrap_or_default().to_owned(), response))
     }
 }

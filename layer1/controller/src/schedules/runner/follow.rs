@@ -12,7 +12,8 @@ use timetable::{DEFAULT_TIME_LIMIT, START_WINDOW};
 
 use super::Runner;
 use super::due::UNAVAILABLE;
-use super::start::{Sent, send};
+use super::start::{Sent, build, send};
+use crate::backup;
 use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::schedules::{job, output};
@@ -63,16 +64,20 @@ async fn observe(claimed: &mut Claimed, host: &Host, active: &ActiveJob) {
         claimed.finish(RunState::Failed, "stopped by `flynn kill`, or by a shutdown of its host");
     } else {
         let exited = || format!("exited with status {}", active.exit_status.unwrap_or(1));
-        claimed.fail(active.error.clone().unwrap_or_else(exited));
+        let reported =
+            claimed.output.as_ref().and_then(|output| backup::job::failure(active, output));
+        claimed.fail(active.error.clone().or(reported).unwrap_or_else(exited));
     }
 }
 
 /// Sends a job whose ID was committed, but which has not reached its host. The first request may still arrive, so
 /// the job cannot go to another host, and a refusal is not retried.
 async fn resend(runner: &Runner, claimed: &mut Claimed, host: &Host, id: JobId) -> Result<()> {
-    let spec = job::spec(&runner.pool.client().await?, claimed).await;
-    let (release, job) = match spec.and_then(|it| Ok((it.release.id.clone(), it.build(id, false)?)))
-    {
+    let built = async {
+        let spec = job::spec(&runner.pool.client().await?, claimed).await?;
+        Ok((spec.release.id.clone(), build(&spec, id, host).await?))
+    };
+    let (release, job) = match built.await {
         Ok(built) => built,
         Err(Error::Api(error)) if error.code == ErrorCode::Validation => {
             miss(claimed, &error.message);

@@ -18,9 +18,9 @@ use super::{LEASE, Runner};
 use crate::error::{Error, Result};
 use crate::hosts::Host;
 use crate::jobs::run::JobSpec;
-use crate::quotas;
 use crate::schedules::job;
 use crate::store::runs::{self, Claimed};
+use crate::{backup, quotas};
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -87,7 +87,10 @@ async fn is_admitted(runner: &Runner, claimed: &mut Claimed) -> Result<bool> {
 /// Sends the job to the best host, and to the next one while hosts refuse it.
 async fn place(runner: &Runner, claimed: &mut Claimed) -> Result<()> {
     let spec = job::spec(&runner.pool.client().await?, claimed).await?;
-    let (process, hosts) = (spec.process()?, runner.hosts.candidates().await?);
+    let (process, mut hosts) = (spec.process()?, runner.hosts.candidates().await?);
+    if spec.app.is_system() {
+        backup::job::keep_hosts_with_space(&mut hosts).await;
+    }
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
     let mut refusal = None;
@@ -100,7 +103,7 @@ async fn place(runner: &Runner, claimed: &mut Claimed) -> Result<()> {
                 return Ok(());
             }
         };
-        let job = spec.build(JobId::random(&host.id), false)?;
+        let job = build(&spec, JobId::random(&host.id), host).await?;
         let reservation =
             quotas::reserve_job(&runner.pool, &spec.app, &spec.release, &spec.request, &job)
                 .await?;
@@ -118,6 +121,14 @@ async fn place(runner: &Runner, claimed: &mut Claimed) -> Result<()> {
         forget_job(claimed);
         claimed.run.state = RunState::Pending;
     }
+}
+
+pub(super) async fn build(spec: &JobSpec, id: JobId, host: &Host) -> Result<Job> {
+    let mut job = spec.build(id, false)?;
+    if spec.app.is_system() {
+        backup::job::size_scratch(host, &mut job).await;
+    }
+    Ok(job)
 }
 
 /// Clears what the run has of its previous job.

@@ -1,12 +1,12 @@
 //! The cluster as a whole, and the server itself.
 
-use controller_api::BackupStatus;
+use controller_api::{BackupOutcome, BackupStatus};
 
 use super::Topic;
-use super::row::{Row, get};
+use super::row::{Row, get, post};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{Authenticated, ClusterAdmin, Public};
-use crate::backup;
+use crate::backup::{self, outcome};
 use crate::server::{about, openapi};
 
 pub(super) fn topic() -> Topic {
@@ -18,8 +18,20 @@ fn rows() -> Vec<Row> {
         get("/backup", ClusterAdmin, backup::get, "Download a cluster backup")
             .note("Describes the last backup instead if the client accepts JSON.")
             .query("volumes", "boolean", "False leaves out the files of volumes.")
+            .header(
+                BackupOutcome::HEADER,
+                "string",
+                "With this header, the backup counts only once its outcome is reported.",
+            )
             .downloads("application/tar")
             .returns("ClusterBackup"),
+        post("/backup/outcomes", ClusterAdmin, outcome::report, "Report the outcome of a backup")
+            .takes("BackupOutcome")
+            .returns("ClusterBackup"),
+        get("/hold", Authenticated, crate::hold::get, "Check whether the cluster is held")
+            .returns("Hold"),
+        super::row::delete("/hold", ClusterAdmin, crate::hold::release, "Release the hold")
+            .note("The status is 409 if the cluster is not held."),
         get("/ca-cert", Public, about::ca_cert, "Get the cluster's CA certificate")
             .downloads(about::CERTIFICATE),
         get("/ping", Public, about::ping, "Check that the controller responds"),
@@ -49,9 +61,27 @@ fn schemas() -> Vec<Schema> {
                 ),
                 ("resources", "[string]", "The IDs of the resources that it contains."),
                 ("warnings", "[string]", ""),
+                ("awaits_outcome", "boolean", "Whether its client has yet to report an outcome."),
+                ("location", "string", "Where its client stored it."),
+                ("omits_volumes", "boolean", "Whether volumes were left out on request."),
                 ("created_at", "time", ""),
                 ("updated_at", "time", ""),
                 ("completed_at", "time", ""),
+            ],
+        ),
+        object(
+            "Hold",
+            "A cluster that was restored with `--hold` starts no apps and contacts nothing outside.",
+            &[("held!", "boolean", ""), ("since", "time", "The time of the restore.")],
+        ),
+        object(
+            "BackupOutcome",
+            "Where a client stored a backup, or why it stored none.",
+            &[
+                ("id", "string", "The ID of the stored backup."),
+                ("location", "string", "Its file or URL."),
+                ("missing", "[string]", "A message for each database or volume that it lacks."),
+                ("error", "string", "In place of the other fields."),
             ],
         ),
         one_of("BackupStatus", "The state of a backup.", BackupStatus::ALL),

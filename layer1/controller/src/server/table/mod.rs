@@ -9,6 +9,7 @@ mod alerts;
 mod apps;
 mod audit;
 mod authorize;
+mod backup_schedule;
 mod blob_storage;
 mod builds;
 mod cluster;
@@ -68,6 +69,7 @@ pub(super) fn topics() -> Vec<Topic> {
         authorize::topic(),
         audit::topic(),
         cluster_key::topic(),
+        backup_schedule::topic(),
         blob_storage::topic(),
         domain::topic(),
         hosts::topic(),

@@ -143,6 +143,7 @@ async fn each_source_fires_and_only_a_working_source_resolves() {
     it.exit(1, 137, Some("killed: out of memory (limit 1 GB)")).await;
     it.deployment("failed").await;
     it.backup(&json!({"status": "error", "error": "no space"})).await;
+    it.backup(&json!({"status": "complete", "awaits_outcome": true})).await;
     let route = |days| json!({"type": "http", "domain": "shop.test", "service": "demo-web", "certificate": certificate(days)});
     let route_id = it.server.post("/apps/demo/routes", &route(10).to_string()).await.field("id");
     let age = "UPDATE apps SET created_at = now() - interval '3 days'; \

@@ -229,6 +229,8 @@ fn volumes() -> Vec<Case> {
             .body("files"),
         case("DELETE /apps/$app/volumes?type=web&path=/data", Admin),
         case("POST /apps/$app/volumes/restore?type=web&path=/removed", Admin),
+        case("GET /apps/$app/volumes/orphaned", Admin),
+        case("POST /apps/$app/volumes/adopt?from=gone&type=web&path=/data", Admin).status(400),
         case("POST /apps/$app/volumes/resize?type=web&path=/data", Admin)
             .body(r#"{"size": 2147483648}"#),
         // The ID in the path is ignored.
@@ -378,6 +380,8 @@ fn drains() -> Vec<Case> {
 
 fn cluster() -> Vec<Case> {
     vec![
+        case("GET /hold", Anybody),
+        case("DELETE /hold", ClusterAdmin),
         case("POST /authorize", Anybody).body(r#"{"action": "login"}"#),
         case("POST /authorize", Deployer).body(r#"{"action": "pull", "app": "$app"}"#),
         case("POST /authorize", Deployer).body(r#"{"action": "push", "app": "$app"}"#),
@@ -409,6 +413,15 @@ fn cluster() -> Vec<Case> {
             .body(r#"{"old_domain": "other.test", "domain": "new.test"}"#)
             .status(400),
         // There is no blob store.
+        case("POST /backup/outcomes", ClusterAdmin).body(r#"{"error": "no space"}"#),
+        // There is no backup schedule, and none without a bucket.
+        case("GET /backup/schedule", ClusterAdmin).status(404),
+        case("PUT /backup/schedule", ClusterAdmin)
+            .body(r#"{"settings": {"location": "/tmp"}, "variables": {}}"#)
+            .status(400),
+        case("DELETE /backup/schedule", ClusterAdmin).status(404),
+        case("POST /backup/schedule/runs", ClusterAdmin).status(404),
+        case("POST /backup/schedule/drills", ClusterAdmin).status(404),
         case("GET /blob-storage", ClusterAdmin).status(503),
         case("PUT /blob-storage", ClusterAdmin).body(r#"{"location": "postgres"}"#).status(503),
         case("GET /cluster-key", ClusterAdmin),

@@ -1,5 +1,6 @@
 //! Schedules and runs, with two workers and two fake hosts. Time passes by moving stored times back.
 
+mod backups;
 mod faults;
 mod lifecycle;
 

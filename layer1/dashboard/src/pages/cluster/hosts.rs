@@ -119,6 +119,7 @@ impl HostsPage {
 fn backup_state(backup: &ClusterBackup) -> Badge {
     match backup.status {
         Some(BackupStatus::Running) => Tone::Busy.badge("Running"),
+        Some(BackupStatus::Complete) if backup.awaits_outcome => Tone::Busy.badge("Not stored yet"),
         Some(BackupStatus::Complete) if backup.error.is_empty() => Tone::Success.badge("Complete"),
         Some(BackupStatus::Complete) => Tone::Warning.badge("Incomplete"),
         Some(BackupStatus::Error) | None => Tone::Danger.badge("Failed"),

@@ -1,0 +1,156 @@
+//! `flynn cluster backup schedule`: backups that the cluster makes and tests by itself.
+
+use chrono::Utc;
+use controller_api::{
+    BackupSchedule, BackupScheduleUpdate, BackupSettings, ClientError, Run, short_id,
+};
+use kit_storage::BUCKET_VARIABLES;
+use kit_terminal::Table;
+
+use crate::commands::cron::{time, wait_for};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::render::ago;
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(super) struct Args {
+    /// Create or replace the schedule, with this bucket. It needs AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
+    /// AWS_REGION or AWS_ENDPOINT_URL in the environment
+    #[arg(long, value_name = "s3://BUCKET/PREFIX")]
+    to: Option<String>,
+    /// Keep this many complete backups of this cluster and delete older ones [default: 14]
+    #[arg(long, value_name = "COUNT", requires = "to", value_parser = clap::value_parser!(u16).range(1..))]
+    keep: Option<u16>,
+    /// When to back up, as a cron expression in quotes [default: "0 3 * * *"]
+    #[arg(long, value_name = "EXPRESSION", requires = "to")]
+    cron: Option<String>,
+    /// The time zone of the expression, for example Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", requires = "to")]
+    timezone: Option<String>,
+    /// Encrypt the backups for this age public key, and for a key that the cluster keeps for drills
+    #[arg(long, value_name = "KEY", requires = "to")]
+    encrypt_to: Vec<String>,
+    /// Exclude the files of app volumes
+    #[arg(long, requires = "to")]
+    no_volumes: bool,
+    /// Do not test a backup every week, and keep no key that decrypts the backups
+    #[arg(long, requires = "to")]
+    no_drill: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Action {
+    /// Back up now with the schedule's settings, and wait for the result
+    Run(Wait),
+    /// Load the newest backup into scratch databases now, and wait for the result
+    Drill(Wait),
+    /// Remove the schedule and its credentials. The stored backups stay
+    Off,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct Wait {
+    /// Print the run's ID, and do not wait
+    #[arg(short, long)]
+    detached: bool,
+}
+
+pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let controller = context.controller()?;
+    let (run, wait) = match (&args.action, &args.to) {
+        (Some(Action::Run(wait)), _) => (controller.run_scheduled_backup().await, wait),
+        (Some(Action::Drill(wait)), _) => (controller.run_backup_drill().await, wait),
+        (Some(Action::Off), _) => {
+            let removed = controller.delete_backup_schedule().await.map_err(failed)?;
+            let location = removed.settings.location;
+            return context
+                .stderr(format!("Removed the schedule. The backups in {location} stay."));
+        }
+        (None, Some(to)) => {
+            let schedule = controller.set_backup_schedule(&update(to, &args)).await;
+            show(&schedule.map_err(failed)?, args.json, context)?;
+            return context.stderr("To back up now, run `flynn cluster backup schedule run`.");
+        }
+        (None, None) => {
+            let schedule = controller.backup_schedule().await.map_err(failed)?;
+            show(&schedule, args.json, context)?;
+            // Monitoring can run the command.
+            let has_failed = schedule.backup_error().or(schedule.drill_error()).is_some();
+            return if has_failed { Err(Error::Status(1)) } else { Ok(()) };
+        }
+    };
+    let run = run.map_err(failed)?;
+    if wait.detached {
+        return context.stdout(short_id(&run.id));
+    }
+    wait_for(&controller, BackupSchedule::APP, &run, context).await
+}
+
+fn update(to: &str, args: &Args) -> BackupScheduleUpdate {
+    let default = BackupSettings::default();
+    let settings = BackupSettings {
+        location: to.to_owned(),
+        keep: args.keep.unwrap_or(default.keep),
+        schedule: args.cron.clone().unwrap_or(default.schedule),
+        timezone: args.timezone.clone().unwrap_or(default.timezone),
+        encrypt_to: args.encrypt_to.clone(),
+        volumes: !args.no_volumes,
+        drill: !args.no_drill,
+    };
+    let variable = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
+    let variables = BUCKET_VARIABLES.into_iter().filter_map(variable).collect();
+    BackupScheduleUpdate { settings, variables }
+}
+
+fn show(schedule: &BackupSchedule, json: bool, context: &mut Context<'_>) -> Result<()> {
+    if json {
+        return context.json(schedule);
+    }
+    let BackupSchedule { settings, next_run_at, active, last_backup, last_drill } = schedule;
+    let keys = Some(settings.encrypt_to.join(", ")).filter(|keys| !keys.is_empty());
+    let last = |run: Option<&Run>| run.map_or_else(|| "never".to_owned(), describe);
+    let rows = [
+        ("Location:", settings.location.clone()),
+        ("Schedule:", format!("{} ({})", settings.schedule, settings.timezone)),
+        ("Keep:", settings.keep.to_string()),
+        ("Encrypted To:", keys.unwrap_or_else(|| "not encrypted".to_owned())),
+        ("Volumes:", if settings.volumes { "included" } else { "excluded" }.to_owned()),
+        ("Drill:", if settings.drill { "weekly" } else { "off" }.to_owned()),
+        ("Next Backup:", next_run_at.map_or_else(|| "paused".to_owned(), time)),
+        ("Last Backup:", last(last_backup.as_ref())),
+        ("Last Drill:", last(last_drill.as_ref())),
+    ];
+    let active = active.iter().map(|run| ("Active:", format!("{} {}", run.command, describe(run))));
+    let mut table = Table::new();
+    for (label, value) in rows.into_iter().chain(active) {
+        table.row([label.to_owned(), value]);
+    }
+    context.print(&table.render())
+}
+
+fn describe(run: &Run) -> String {
+    let when = run.finished_at.map(|at| format!(" {}", ago(Some(at.0), Utc::now())));
+    let error =
+        run.error.as_ref().map(|error| format!(": {}", error.replace(char::is_control, " ")));
+    let (when, error) = (when.unwrap_or_default(), error.unwrap_or_default());
+    format!("{}{when} (run {}){error}", run.state, short_id(&run.id))
+}
+
+/// A missing endpoint has no API error.
+fn failed(error: ClientError) -> Error {
+    match (error.is_not_found(), error.api().is_some()) {
+        (true, true) => Error::from(error)
+            .plain()
+            .hint("create one with `flynn cluster backup schedule --to s3://BUCKET/PREFIX`"),
+        (true, false) => {
+            Error::msg("this cluster does not support backup schedules").hint("update the cluster")
+        }
+        (false, _) => Error::from(error).plain(),
+    }
+}

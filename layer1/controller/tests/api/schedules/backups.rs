@@ -1,0 +1,181 @@
+//! The cluster's backup schedule, with a fake bucket.
+
+use axum::body::Bytes;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::any;
+use controller_api::{BackupScheduleUpdate, BackupSettings};
+use http::{Method, StatusCode, Uri};
+use kit_backup::age::Identity;
+
+use super::*;
+
+const SECRET: &str = "secret-of-the-bucket";
+const LISTING: &str =
+    r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></ListBucketResult>"#;
+
+type Files = Arc<Mutex<BTreeMap<String, Bytes>>>;
+
+/// The bucket `append-only` refuses deletions.
+async fn bucket(State(files): State<Files>, method: Method, uri: Uri, body: Bytes) -> Response {
+    let (mut files, name) = (files.lock(), uri.path().to_owned());
+    if method == Method::GET {
+        return files.get(&name).cloned().unwrap_or(LISTING.into()).into_response();
+    } else if method == Method::PUT {
+        files.insert(name, body);
+    } else if files.remove(&name).is_some() && name.starts_with("/append-only/") {
+        return (StatusCode::FORBIDDEN, "<Message>Access Denied</Message>").into_response();
+    }
+    [("etag", "1")].into_response()
+}
+
+impl Fixture {
+    /// Adds the app `controller` and a bucket. Returns a valid request for a schedule that never becomes due by itself.
+    async fn prepare_backups(&self, files: &Files) -> BackupScheduleUpdate {
+        let server = &self.server;
+        let app = json!({ "name": "controller", "meta": { "flynn-system-app": "true" } });
+        let app = server.post("/apps", &app.to_string()).await.field("id");
+        let artifacts = self.api.release(&self.release.parse().unwrap()).await.unwrap().artifacts;
+        let release = json!({ "app_id": app, "artifacts": artifacts });
+        let release =
+            json!({ "id": server.post("/releases", &release.to_string()).await.field("id") });
+        server.put("/apps/controller/release", &release.to_string()).await.field("id");
+        let addr = serve(
+            &self.tasks,
+            Router::new().route("/{*name}", any(bucket)).with_state(files.clone()),
+        )
+        .await;
+        let variables = [
+            ("AWS_ENDPOINT_URL", &*format!("http://{addr}")),
+            ("AWS_ACCESS_KEY_ID", "id"),
+            ("AWS_SECRET_ACCESS_KEY", SECRET),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = BackupSettings {
+            location: "s3://backups/flynn".to_owned(),
+            schedule: rare("").schedule,
+            encrypt_to: vec![Identity::generate().unwrap().recipient().unwrap().to_string()],
+            ..BackupSettings::default()
+        };
+        BackupScheduleUpdate { settings, variables: variables.into() }
+    }
+
+    /// Makes the schedule daily, and due at the time that was `minutes` ago.
+    async fn make_backup_due(&self, minutes: u32) {
+        let sql = format!(
+            "UPDATE schedules SET next_at = at, \
+               settings = settings || jsonb_build_object('schedule', to_char(at AT TIME ZONE 'UTC', 'MI HH24 * * *')) \
+             FROM (SELECT date_trunc('minute', min(created_at)) - interval '{minutes} minutes' AS at FROM apps) AS due"
+        );
+        self.server.sql(&sql).await;
+    }
+
+    /// Waits for the job of a run with this command, lets it exit, and waits until the run has finished.
+    async fn finish_run(&self, command: &str, status: i32) -> Job {
+        let started = async || {
+            let active = self.api.backup_schedule().await.unwrap().active?;
+            active.started_at.and(Some(active))
+        };
+        let run = until("a run starts", started).await;
+        let job = self.hosts.jobs.lock()[run.job.unwrap().as_str()].job.clone();
+        assert_eq!(job.config.args, ["/bin/flynn-component", command]);
+        self.exit(&job, status);
+        let finished = async || self.api.run("controller", &run.id).await.unwrap().finished_at;
+        until("the run finishes", finished).await;
+        job
+    }
+
+    /// Alerts about backups fire after a delay, so this reads those that are pending too.
+    async fn until_backup_alerts(&self, count: i64, subject: &str) {
+        let rows = format!("alerts WHERE kind = 'backup-failed' AND subject = '{subject}'");
+        until(&rows, async || (self.count(&rows).await == count).then_some(())).await;
+    }
+}
+
+#[tokio::test]
+async fn a_schedule_needs_valid_settings_and_a_usable_bucket() {
+    let (test, files) = (Fixture::start().await, Files::default());
+    let valid = test.prepare_backups(&files).await;
+    let private = Identity::generate().unwrap().expose();
+    let refusal = async |change: &dyn Fn(&mut BackupScheduleUpdate), want: &str| {
+        let mut update = valid.clone();
+        change(&mut update);
+        let error = test.api.set_backup_schedule(&update).await.unwrap_err().to_string();
+        assert!(
+            error.contains(want) && !error.contains(SECRET) && !error.contains(&private),
+            "{error}"
+        );
+    };
+    for location in ["/var/backups", "s3://", "s3:///prefix", "s3://a?b"] {
+        refusal(&|it| it.settings.location = location.to_owned(), "invalid location").await;
+    }
+    refusal(&|it| it.settings.keep = 0, "at least 1").await;
+    refusal(&|it| it.settings.schedule = "61 * * * *".to_owned(), "61").await;
+    refusal(&|it| it.settings.encrypt_to = vec![private.clone()], "invalid public key").await;
+    refusal(&|it| drop(it.variables.insert("PATH".into(), "/".into())), "can only be").await;
+    refusal(&|it| drop(it.variables.remove("AWS_ACCESS_KEY_ID")), "ID is required").await;
+    let denied = "cannot delete from s3://append-only: the storage returned 403";
+    refusal(&|it| it.settings.location = "s3://append-only".to_owned(), denied).await;
+    assert!(test.api.backup_schedule().await.unwrap_err().is_not_found());
+
+    for keep in [3, 5] {
+        let settings = BackupSettings { keep, ..valid.settings.clone() };
+        let update = BackupScheduleUpdate { settings: settings.clone(), ..valid.clone() };
+        assert_eq!(test.api.set_backup_schedule(&update).await.unwrap().settings, settings);
+    }
+    assert_eq!((test.count("schedules").await, files.lock().len()), (1, 0));
+    test.server.sql("INSERT INTO hold DEFAULT VALUES").await;
+    refusal(&|_| (), "held").await;
+    for refused in [test.api.run_scheduled_backup().await, test.api.run_backup_drill().await] {
+        assert!(refused.unwrap_err().is_conflict());
+    }
+    test.api.delete_backup_schedule().await.unwrap();
+    assert_eq!(test.count("backup_schedule").await + test.count("schedules").await, 0);
+    test.stop().await;
+}
+
+#[tokio::test]
+async fn backups_are_followed_by_weekly_drills_and_failures_are_reported() {
+    let test = Fixture::start().await;
+    let update = test.prepare_backups(&Files::default()).await;
+    test.api.set_backup_schedule(&update).await.unwrap();
+    // Only a channel of the cluster makes the worker evaluate its alerts.
+    test.server.sql("UPDATE alert_channels SET app_id = NULL").await;
+    test.api.run_scheduled_backup().await.unwrap();
+    assert!(test.api.run_backup_drill().await.unwrap_err().is_conflict());
+    test.finish_run("backup", 1).await;
+    test.until_backup_alerts(1, "cluster").await;
+
+    test.make_backup_due(1).await;
+    let (backup, drill) =
+        (test.finish_run("backup", 0).await, test.finish_run("backup-drill", 1).await);
+    test.until_backup_alerts(1, "drill").await;
+    let status = test.api.backup_schedule().await.unwrap();
+    assert_eq!((status.backup_error(), status.drill_error().is_some()), (None, true));
+
+    // Only the drill can decrypt, and only the jobs have the credentials.
+    let (env, key) = (&backup.config.env, &drill.config.env["BACKUP_DRILL_KEY"]);
+    assert!(env["AWS_SECRET_ACCESS_KEY"] == SECRET && !env.contains_key("BACKUP_DRILL_KEY"));
+    let given: BackupSettings = serde_json::from_str(&env[BackupSettings::VARIABLE]).unwrap();
+    let public = key.parse::<Identity>().unwrap().recipient().unwrap().to_string();
+    assert_eq!(given.encrypt_to, [update.settings.encrypt_to[0].clone(), public]);
+    let app = ["schedules", "runs", "jobs"].map(|path| format!("/apps/controller/{path}"));
+    for path in app.iter().map(String::as_str).chain(["/backup/schedule", "/audit"]) {
+        let response = test.server.get(path).await;
+        let is_clean = !response.body.contains(SECRET) && !response.body.contains(key);
+        assert!(response.status == 200 && is_clean, "{path}: {response:?}");
+    }
+
+    // A failed drill is repeated the next night, and one that succeeded after a week.
+    for (minutes, days, has_drill) in [(2, 1, true), (3, 7, true), (4, 6, false), (5, 0, false)] {
+        let age = format!("UPDATE runs SET created_at = created_at - interval '{days} days'");
+        test.server.sql(&age).await;
+        test.make_backup_due(minutes).await;
+        test.finish_run("backup", 0).await;
+        if has_drill {
+            test.finish_run("backup-drill", 0).await;
+        }
+    }
+    assert_eq!(test.count("runs WHERE command = 'backup-drill'").await, 3);
+    assert_eq!(test.count("alerts WHERE kind = 'schedule-failed'").await, 0);
+    test.stop().await;
+}
