@@ -39,7 +39,7 @@ const DATABASES: [(&str, &[&str]); 4] = [
     ("FLYNN_MONGO", &["mongodb"]),
     ("FLYNN_REDIS", &["redis"]),
 ];
-const APP_NAME: &str = "flynn-controller.app_name";
+pub(crate) const APP_NAME: &str = "flynn-controller.app_name";
 /// Metadata of instances: the app that registered them.
 const META_APP: &str = "FLYNN_APP_NAME";
 /// Metadata of instances: that app's ID. Running jobs keep the old name when their app is renamed.

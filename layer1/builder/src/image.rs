@@ -56,7 +56,10 @@ impl Image {
             }
         }
         if has_runtimes {
-            artifact.meta.insert(slug::META_RUNTIMES_VERIFIED.to_owned(), "true".to_owned());
+            artifact.meta.insert(
+                slug::META_RUNTIMES_VERIFIED.to_owned(),
+                slug::RUNTIMES_READ_BACK.to_owned(),
+            );
         }
         if !tools.is_empty()
             && let Ok(tools) = serde_json::to_string(tools)

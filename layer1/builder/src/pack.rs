@@ -3,19 +3,16 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
-use std::io::{self, BufWriter, Read as _, Write};
+use std::io::{self, Read as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use kit_artifact::{Layer, LayerDigest};
+use kit_squashfs::Times;
 use tar::{Builder, EntryType, Header};
 
 use crate::config::User;
-
-/// Limits sqfstar's memory use, which counts towards the build's limit.
-const QUEUE: &str = "128M";
 
 /// A directory, and how it is written to an archive.
 #[derive(Clone, Debug)]
@@ -52,34 +49,13 @@ pub(crate) struct Packed {
     pub layer: Layer,
 }
 
-/// Creates a squashfs layer from a directory and generated files.
+/// Creates and verifies a squashfs layer from a directory and generated files.
 pub(crate) fn layer(
     tree: &Tree<'_>,
     generated: &[GeneratedFile],
     file: PathBuf,
 ) -> io::Result<Packed> {
-    // sqfstar would append to an existing file.
-    drop(fs::remove_file(&file));
-    let mut sqfstar = Command::new("sqfstar")
-        .args(["-comp", "lz4", "-no-progress", "-quiet", "-mem", QUEUE])
-        .args(["-root-mode", "755", "-root-uid", "0", "-root-gid", "0"])
-        .arg(&file)
-        .env("SOURCE_DATE_EPOCH", "0")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot start sqfstar: {error}")))?;
-    let written = match sqfstar.stdin.take() {
-        Some(stdin) => archive(tree, generated, BufWriter::with_capacity(256 << 10, stdin)),
-        None => Err(io::ErrorKind::BrokenPipe.into()),
-    };
-    let output = sqfstar.wait_with_output()?;
-    if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(io::Error::other(format!("sqfstar failed ({}): {stderr}", output.status)));
-    }
-    written?;
+    kit_squashfs::from_tar(&file, Times::Zero, |to| archive(tree, generated, to))??;
     Ok(Packed { layer: digest(&file)?, file })
 }
 

@@ -74,8 +74,8 @@ pub(crate) fn digest(file: &str) -> Option<Digest> {
 }
 
 /// The squashfs file converted from the tar archive with this digest.
-pub(crate) fn layer(tar: &Digest) -> String {
-    LAYERS.replace("{id}", tar.hex())
+pub(crate) fn layer(id: &kit_artifact::LayerId) -> String {
+    LAYERS.replace("{id}", id.as_str())
 }
 
 /// The JSON description of a layer.

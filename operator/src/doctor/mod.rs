@@ -5,6 +5,7 @@
 
 mod finding;
 mod gather;
+mod layers;
 mod remote;
 mod report;
 mod rules;
@@ -31,6 +32,9 @@ pub struct DoctorArgs {
     /// Print the findings as JSON.
     #[arg(long)]
     json: bool,
+    /// Also read every stored layer to find damaged files. This can take minutes.
+    #[arg(long)]
+    layers: bool,
     /// Additional hosts to query (comma-separated IP addresses).
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
@@ -53,7 +57,11 @@ pub(crate) struct LostQuorum {
 
 /// Prints the findings. The exit status is 1 if the cluster is not healthy.
 pub(crate) async fn run(args: DoctorArgs, target: &Target) -> ExitCode {
-    let diagnosis = examine(target, &args.peer_ips).await;
+    let mut diagnosis = examine(target, &args.peer_ips).await;
+    if args.layers {
+        diagnosis.findings.extend(layers::check(&diagnosis.report).await);
+        diagnosis.findings.sort_by_key(|finding| finding.severity);
+    }
     if args.json {
         stdout(&format!("{:#}\n", diagnosis.json()));
     } else {

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use kit_squashfs::Times;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -21,7 +22,7 @@ pub use self::export::export;
 use crate::mirrors::Mirrors;
 
 /// Increased when layers are made in another way, so that cached ones are not used.
-const RECIPE: u32 = 3;
+const RECIPE: u32 = 4;
 /// An older Debian layer is built again, so that it gets security updates.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -241,21 +242,16 @@ fn make_base(
     bootstrap.args([suite, "-"]).args(sources);
     bootstrap.env("SOURCE_DATE_EPOCH", "0").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut bootstrap = bootstrap.spawn().context("cannot start mmdebstrap")?;
-    let tar = bootstrap.stdout.take().context("its output was asked for")?;
-    let squashed = Command::new("sqfstar")
-        .args(["-comp", "lz4", "-no-progress", "-quiet"])
-        .args(["-root-mode", "755", "-root-uid", "0", "-root-gid", "0"])
-        .arg(&part)
-        .env("SOURCE_DATE_EPOCH", "0")
-        .stdin(tar)
-        .stdout(Stdio::null())
-        .status()
-        .context("cannot start sqfstar")?;
+    let mut tar = bootstrap.stdout.take().context("its output was asked for")?;
+    let squashed =
+        kit_squashfs::from_tar(&part, Times::Zero, move |to| std::io::copy(&mut tar, to));
     let bootstrapped = bootstrap.wait()?;
-    if !bootstrapped.success() || !squashed.success() {
+    if !bootstrapped.success() {
         drop(std::fs::remove_file(&part));
-        bail!("making the {suite} layer failed: mmdebstrap {bootstrapped}, sqfstar {squashed}");
+        let cause = squashed.err().map(|error| format!("; {error}")).unwrap_or_default();
+        bail!("cannot create the {suite} layer: mmdebstrap {bootstrapped}{cause}");
     }
+    squashed.with_context(|| format!("cannot create the {suite} layer"))??;
     File::open(&part)?.sync_all()?;
     Ok(std::fs::rename(&part, path)?)
 }
@@ -388,25 +384,14 @@ fn copy_tree(from: &Path, to: &Path) -> std::io::Result<()> {
 fn squash(cache: &Path, staged: &Path) -> anyhow::Result<PathBuf> {
     let part = cache.join("layers").join(format!("part-{}", std::process::id()));
     std::fs::create_dir_all(cache.join("layers"))?;
-    drop(std::fs::remove_file(&part));
-    let status = Command::new("mksquashfs")
-        .args([staged, &part])
-        .args(["-comp", "lz4", "-no-progress", "-quiet"])
-        .args(["-all-root", "-noappend", "-all-time", "0"])
-        .args(["-mkfs-time", "0"])
-        .env_remove("SOURCE_DATE_EPOCH")
-        .stdout(Stdio::null())
-        .status()
-        .context("cannot start mksquashfs")?;
-    if !status.success() {
-        bail!("mksquashfs failed: {status}");
-    }
+    kit_squashfs::from_directory(staged, &part, &["-comp", "lz4", "-all-root"])?;
     let digest = hex::encode(Sha256::digest(std::fs::read(&part)?));
     let path = cache.join("layers").join(format!("bin-{}.squashfs", &digest[..16]));
     // The same content keeps its file, so that an import can tell that nothing has changed.
     if path.exists() {
         std::fs::remove_file(&part)?;
     } else {
+        File::open(&part)?.sync_all()?;
         std::fs::rename(&part, &path)?;
     }
     Ok(path)

@@ -4,9 +4,8 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use tokio::process::Command;
+use kit_squashfs::Times;
 
 use crate::store::io_error;
 use crate::{Layer, LayerStore, StoreError};
@@ -20,9 +19,9 @@ pub enum ImportError {
     /// Neither a directory nor a known kind of file.
     #[error("{} is neither a directory nor a .tar, .squashfs or .sqsh file", .0.display())]
     Kind(PathBuf),
-    /// The squashfs tool failed.
-    #[error("{tool} failed: {stderr}")]
-    Tool { tool: &'static str, stderr: String },
+    /// The layer could not be packed, or differs from its source.
+    #[error(transparent)]
+    Pack(#[from] kit_squashfs::Error),
 }
 
 /// Imports whatever `path` is.
@@ -41,24 +40,19 @@ pub async fn path(store: &LayerStore, path: &Path) -> Result<Layer, ImportError>
 /// Imports the files below a directory, with their owners and modes.
 pub async fn directory(store: &LayerStore, dir: &Path) -> Result<Layer, ImportError> {
     let part = Part::new(store)?;
-    let mut command = Command::new("mksquashfs");
-    command.arg(dir).arg(part.path()).args(["-noappend", "-no-exports", "-no-progress", "-quiet"]);
-    command.args(["-comp", "zstd", "-Xcompression-level", "9"]);
-    // Sets the time of the file system and of every entry to zero.
-    command.args(["-mkfs-time", "0", "-all-time", "0"]).stdin(Stdio::null());
-    run(command, "mksquashfs").await?;
+    let (dir, file) = (dir.to_owned(), part.path().to_owned());
+    let options = ["-no-exports", "-comp", "zstd", "-Xcompression-level", "9"];
+    blocking(move || kit_squashfs::from_directory(&dir, &file, &options)).await?;
     part.into_layer(store)
 }
 
 /// Imports the entries of a tar file.
 pub async fn tar(store: &LayerStore, file: &Path) -> Result<Layer, ImportError> {
     let part = Part::new(store)?;
-    let mut command = Command::new("sqfstar");
-    // The file exists already. sqfstar 4.5 accepts no compression level.
-    command.args(["-no-progress", "-quiet", "-force", "-comp", "zstd"]);
-    command.args(["-mkfs-time", "0", "-all-time", "0"]).arg(part.path());
-    command.stdin(File::open(file).map_err(io_error("open", file))?);
-    run(command, "sqfstar").await?;
+    let mut archive = File::open(file).map_err(io_error("open", file))?;
+    let to = part.path().to_owned();
+    let pack = move || kit_squashfs::from_tar(&to, Times::Zero, |to| io::copy(&mut archive, to));
+    blocking(pack).await?.map_err(io_error("read", file))?;
     part.into_layer(store)
 }
 
@@ -91,17 +85,9 @@ impl Part {
     }
 }
 
-async fn run(mut command: Command, tool: &'static str) -> Result<(), ImportError> {
-    command.kill_on_drop(true).env_remove("SOURCE_DATE_EPOCH");
-    let output = command.output().await;
-    let output = output.map_err(|source: io::Error| StoreError::Io {
-        action: "run",
-        path: tool.into(),
-        source,
-    })?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(ImportError::Tool { tool, stderr })
+async fn blocking<T: Send + 'static>(
+    pack: impl FnOnce() -> Result<T, kit_squashfs::Error> + Send + 'static,
+) -> Result<T, ImportError> {
+    let packed = tokio::task::spawn_blocking(pack).await;
+    Ok(packed.unwrap_or_else(|error| Err(kit_squashfs::Error::Input(io::Error::other(error))))?)
 }

@@ -118,6 +118,12 @@ impl Layer {
         Ok(())
     }
 
+    /// Whether a file has the digest in `key`.
+    pub(crate) fn has_key(file: &mut impl Read, key: &LayerKey) -> io::Result<bool> {
+        let digest = key.0.rsplit('-').next();
+        Ok(Digests::read(file)?.by_algorithm().iter().any(|(_, got)| Some(got.as_str()) == digest))
+    }
+
     /// Computes the description of a file.
     pub fn of_file(file: &mut impl Read) -> io::Result<Self> {
         let digests = Digests::read(file)?;

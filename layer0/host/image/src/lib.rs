@@ -2,6 +2,7 @@
 //! Supervisors combine layers to the root file systems of jobs.
 #![doc = include_str!("../README.md")]
 
+mod check;
 mod collect;
 mod fetch;
 mod image;
@@ -12,6 +13,7 @@ mod mounts;
 mod store;
 mod unpack;
 
+pub use check::Damage;
 pub use collect::{StoredLayer, Watermark, layers_to_remove};
 pub use fetch::{FetchError, Fetcher};
 pub use image::{Image, ImageError, Images};

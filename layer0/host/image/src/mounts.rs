@@ -13,7 +13,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::mount::UnmountFlags;
 
-use crate::unpack::unpack;
+use crate::unpack::{self, unpack};
 use crate::{FileSystem, Form, LayerKey, LayerStore, mount_file};
 
 /// How many layers stay mounted without a user: those of a few images.
@@ -83,12 +83,25 @@ impl LayerMounts {
         Self { most_idle, ..self }
     }
 
-    /// Mounts a layer of the store unless it is mounted.
+    /// Mounts a layer of the store unless it is mounted. An unpacked layer without users is repaired if necessary.
     pub fn acquire(&self, key: &LayerKey) -> Result<Mounted, MountError> {
+        self.add_user(key, self.store.form() == Form::Directory)
+    }
+
+    /// Like [`Self::acquire`], for a job that is already running on the layer, which must therefore not be replaced.
+    pub fn adopt(&self, key: &LayerKey) -> Result<Mounted, MountError> {
+        self.add_user(key, false)
+    }
+
+    fn add_user(&self, key: &LayerKey, may_repair: bool) -> Result<Mounted, MountError> {
         let mut users = self.users();
         let path = self.store.mount_point(key);
-        if !users.counts.contains_key(key) && !self.is_there(&path)? {
-            self.make(key, &path)?;
+        if !users.counts.contains_key(key) {
+            if !self.is_there(&path)? {
+                self.make(key, &path)?;
+            } else if may_repair {
+                unpack::repair(&self.store.file(key), &path, self.store.dir())?;
+            }
         }
         users.idle.retain(|idle| idle != key);
         *users.counts.entry(key.clone()).or_default() += 1;
@@ -109,7 +122,8 @@ impl LayerMounts {
         }
     }
 
-    /// Unmounts layers of an earlier daemon that have no users, and returns their number.
+    /// Unmounts layers of an earlier daemon that have no users, and returns their number. Also deletes what it was
+    /// unpacking or removing.
     pub fn sweep(&self) -> Result<usize, MountError> {
         let users = self.users();
         let mut unmounted = 0;
@@ -122,6 +136,7 @@ impl LayerMounts {
                 unmounted += 1;
             }
         }
+        unpack::sweep(self.store.dir()).map_err(io_error("clean up", self.store.dir()))?;
         Ok(unmounted)
     }
 

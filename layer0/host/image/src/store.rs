@@ -6,7 +6,9 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::{Layer, LayerError, LayerKey};
+use kit_atomic_file::unless_missing;
+
+use crate::{Layer, LayerError, LayerKey, unpack};
 
 const FILES: &str = "files";
 const PARTS: &str = "parts";
@@ -138,18 +140,10 @@ impl LayerStore {
     /// Removes a layer that is not mounted.
     pub fn remove(&self, key: &LayerKey) -> Result<(), StoreError> {
         let unpacked = self.dir.join(DIRECTORIES).join(key.as_str());
-        for (path, result) in [
-            (self.file(key), fs::remove_file(self.file(key))),
-            (unpacked.clone(), fs::remove_dir_all(&unpacked)),
-        ] {
-            match result {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(io_error("remove", &path)(error));
-                }
-                Ok(()) | Err(_) => {}
-            }
-        }
-        Ok(())
+        unless_missing(unpack::remove(&unpacked, &self.dir))
+            .map_err(io_error("remove", &unpacked))?;
+        let file = self.file(key);
+        unless_missing(fs::remove_file(&file)).map_err(io_error("remove", &file))
     }
 }
 

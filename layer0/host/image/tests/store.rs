@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use host_image::{Fetcher, Form, Image, Images, Layer, LayerMounts, LayerStore, import};
+use host_image::{Damage, Fetcher, Form, Image, Images, Layer, LayerMounts, LayerStore, import};
 use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
 
 fn tree(dir: &Path) {
@@ -121,6 +121,81 @@ async fn a_layer_can_be_a_directory() {
     drop(mounted);
     store.remove(&key).unwrap();
     assert!(!store.mount_point(&key).exists() && !store.has(&key));
+}
+
+/// A power failure left such a directory behind when layers were not synced.
+#[tokio::test]
+async fn an_unsynced_directory_with_empty_files_is_unpacked_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, layer) = imported(dir.path(), Form::Directory).await;
+    let (key, mounts) = (layer.key().unwrap(), LayerMounts::new(store.clone()));
+    tree(&store.mount_point(&key));
+    let name = store.mount_point(&key).join("etc/name");
+    fs::write(&name, "").unwrap();
+    let running = mounts.adopt(&key).unwrap();
+    drop(mounts.acquire(&key).unwrap());
+    assert_eq!(fs::read_to_string(&name).unwrap(), "", "a layer in use is not replaced");
+    let damage = store.check(&key).unwrap();
+    assert!(
+        matches!(&damage, Some(Damage::Unpacked(text)) if text.contains("/etc/name")),
+        "{damage:?}"
+    );
+    drop(running);
+    drop(mounts.acquire(&key).unwrap());
+    assert_eq!(fs::read_to_string(&name).unwrap(), "hello\n");
+    assert_eq!(store.check(&key).unwrap(), None);
+
+    let interrupted = store.dir().join("unpack-interrupted");
+    tree(&interrupted);
+    mounts.sweep().unwrap();
+    assert!(!interrupted.exists() && name.exists());
+}
+
+/// The copy of a mounted file system's image has what was on its disk at that moment.
+#[tokio::test]
+async fn an_unpacked_layer_survives_a_power_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |words: &[&str]| {
+        let mut command = std::process::Command::new(words[0]);
+        assert!(
+            command.args(&words[1..]).current_dir(&dir).status().unwrap().success(),
+            "{words:?}"
+        );
+    };
+    run(&["mkdir", "before", "after"]);
+    run(&["mkfs.ext4", "-q", "disk", "16M"]);
+    run(&["mount", "-o", "loop", "disk", "before"]);
+    let (store, layer) = imported(&dir.path().join("before"), Form::Directory).await;
+    let key = layer.key().unwrap();
+    drop(LayerMounts::new(store.clone()).acquire(&key).unwrap());
+    // This commits the journal with the rename, but writes no file contents.
+    fs::File::open(store.mount_point(&key)).unwrap().sync_all().unwrap();
+    run(&["cp", "disk", "copy"]);
+    run(&["mount", "-o", "loop", "copy", "after"]);
+    let name = dir.path().join(format!("after/store/dirs/{key}/etc/name"));
+    let text = fs::read_to_string(name);
+    run(&["umount", "before", "after"]);
+    assert_eq!(text.unwrap(), "hello\n");
+}
+
+#[tokio::test]
+async fn a_check_tells_a_corrupt_layer_from_a_changed_file() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("source")).unwrap();
+    fs::write(dir.path().join("source/big"), "compressible ".repeat(50_000)).unwrap();
+    let (store, layer) = imported(dir.path(), Form::Squashfs).await;
+    let key = layer.key().unwrap();
+    assert_eq!(store.check(&key).unwrap(), None);
+    let mut bytes = fs::read(store.file(&key)).unwrap();
+    bytes[110..140].fill(0xff);
+    fs::write(store.file(&key), bytes).unwrap();
+    assert_eq!(store.check(&key).unwrap(), Some(Damage::Digest));
+    let corrupt = import::file(&store, &store.file(&key)).unwrap().key().unwrap();
+    let damage = store.check(&corrupt).unwrap();
+    assert!(
+        matches!(&damage, Some(Damage::Unreadable(text)) if text.contains("big")),
+        "{damage:?}"
+    );
 }
 
 #[tokio::test]

@@ -6,14 +6,58 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
+use host_api::{LayerCheck, LayerDamage, Mountspec};
+use host_image::{Damage, LayerKey};
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, StatusCode};
 use kit_http::{ApiError, Json};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
+use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 
 use crate::host::Host;
+use crate::registration_proxy::APP_NAME;
+
+/// Checks run one at a time, because each keeps a CPU and the disk busy.
+static CHECKS: Semaphore = Semaphore::const_new(1);
+
+/// The keys of all stored layers.
+pub(super) async fn list(State(host): State<Arc<Host>>) -> Result<Json<Vec<String>>, ApiError> {
+    let layers = host.layers.list().map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(layers.iter().map(|layer| layer.key.to_string()).collect()))
+}
+
+/// Reads a stored layer, and reports damage.
+pub(super) async fn check(
+    State(host): State<Arc<Host>>,
+    Path(id): Path<String>,
+) -> Result<Json<LayerCheck>, ApiError> {
+    let missing = || ApiError::object_not_found(format!("no layer with id {id:?}"));
+    let key: LayerKey = id.parse().map_err(|_| missing())?;
+    let permit = CHECKS.acquire().await;
+    let (store, checked) = (host.layers.clone(), key.clone());
+    let checking = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        store.check(&checked)
+    });
+    let damage = checking.await.map_err(|error| ApiError::internal(&error))?;
+    // The layer may also have been removed during the check.
+    if !host.layers.has(&key) {
+        return Err(missing());
+    }
+    let damage = damage.map_err(|error| ApiError::internal(&error))?.map(|damage| match damage {
+        Damage::Digest => LayerDamage::Digest,
+        Damage::Unreadable(detail) => LayerDamage::Unreadable { detail },
+        Damage::Unpacked(detail) => LayerDamage::Unpacked { detail },
+    });
+    let is_layer = |spec: &Mountspec| spec.hashes.values().any(|digest| id.ends_with(digest));
+    let records = host.jobs.list().await;
+    let jobs = records.iter().map(|record| &record.active.job);
+    let users = jobs.filter(|job| job.mountspecs.iter().any(is_layer));
+    let apps = users.filter_map(|job| job.meta(APP_NAME).map(str::to_owned)).collect();
+    Ok(Json(LayerCheck { damage, apps }))
+}
 
 /// A layer's squashfs file. `Range: bytes=N-` continues a broken download.
 pub(super) async fn layer(

@@ -101,7 +101,7 @@ async fn hold_layers(host: &Arc<Host>, record: &Record) {
         })
         .collect();
     let acquired = tokio::task::spawn_blocking(move || {
-        keys.iter().map(|key| mounts.acquire(key)).collect::<Result<Vec<_>, _>>()
+        keys.iter().map(|key| mounts.adopt(key)).collect::<Result<Vec<_>, _>>()
     });
     match acquired.await {
         Ok(Ok(layers)) => host.hold(&job.id, layers),

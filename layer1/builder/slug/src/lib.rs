@@ -34,5 +34,7 @@ pub const COMPOSE_FILES: [&str; 4] =
 pub const META_TOOLS: &str = "slugbuilder.tools";
 /// Artifact metadata: present if the builder ensured that each runtime and tool layer holds nothing but its runtime.
 pub const META_RUNTIMES_VERIFIED: &str = "slugbuilder.runtimes_verified";
+/// Its value if those layers were also compared with their files. Layers with the earlier value, `true`, may be corrupt.
+pub const RUNTIMES_READ_BACK: &str = "read-back";
 /// The variable of a build job that lists the IDs of its mounted runtime and tool layers, separated by commas.
 pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";

@@ -84,7 +84,7 @@ fn assert_genuine(fixture: &Fixture) {
     let slug = fixture.newest_slug();
     assert_eq!(slug["runtimes/lang/1/program"], "genuine\n");
     assert!(!slug.contains_key("etc/extra"));
-    assert_eq!(fixture.newest_artifact()["meta"]["slugbuilder.runtimes_verified"], "true");
+    assert_eq!(fixture.newest_artifact()["meta"]["slugbuilder.runtimes_verified"], "read-back");
 }
 
 #[tokio::test]

@@ -87,8 +87,10 @@ async fn find_mounts(
         return Ok(Mounts::default());
     };
     let slug = context.platform.artifact(slug).await.map_err(ReceiveError::Slug)?;
-    // Earlier builders let build code name any layer, which could add a file such as /etc/ld.so.preload.
-    if !slug.meta.contains_key(slug::META_RUNTIMES_VERIFIED) {
+    // Earlier builders let build code name any layer, which could add a file such as /etc/ld.so.preload, or could
+    // write a corrupt one.
+    if slug.meta.get(slug::META_RUNTIMES_VERIFIED).is_none_or(|how| how != slug::RUNTIMES_READ_BACK)
+    {
         return Ok(Mounts::default());
     }
     let (store, mut tools) = (context.settings.anonymous_blobstore()?, Vec::new());

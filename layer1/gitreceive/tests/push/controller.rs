@@ -82,7 +82,7 @@ pub(crate) struct Plan {
     /// The layers of slugs, and a layer that only builds need.
     pub(crate) layers: Vec<Value>,
     pub(crate) tools: Vec<Value>,
-    /// Whether slugs look like those of a builder that did not verify runtimes.
+    /// Whether slugs look like those of a builder that did not read its runtime layers back.
     pub(crate) is_unverified: bool,
 }
 
@@ -238,9 +238,8 @@ async fn artifact(State(controller): World, Path(id): Path<String>) -> Response 
     if !state.plan.tools.is_empty() {
         meta["slugbuilder.tools"] = json!(json!(state.plan.tools).to_string());
     }
-    if !state.plan.is_unverified {
-        meta["slugbuilder.runtimes_verified"] = json!("true");
-    }
+    let verified = if state.plan.is_unverified { "true" } else { "read-back" };
+    meta["slugbuilder.runtimes_verified"] = json!(verified);
     let manifest = json!({"_type": "application/vnd.flynn.image.manifest.v1+json",
         "rootfs": [{"layers": state.plan.layers}],
         "entrypoints": {"_default": {"args": ["/serve"]}}});

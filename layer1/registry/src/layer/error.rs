@@ -37,14 +37,14 @@ pub(crate) enum LayerError {
     Write(#[source] io::Error),
     #[error("cannot {doing}")]
     Local { doing: &'static str, source: io::Error },
-    #[error("sqfstar failed: {0}")]
-    Sqfstar(String),
+    #[error(transparent)]
+    Squashfs(#[from] kit_squashfs::Error),
 }
 
 impl LayerError {
     /// Whether the archive is at fault, not the registry.
     pub(crate) fn is_client_error(&self) -> bool {
-        !matches!(self, Self::Local { .. } | Self::Write(_) | Self::Sqfstar(_))
+        !matches!(self, Self::Local { .. } | Self::Write(_) | Self::Squashfs(_))
     }
 
     pub(crate) fn local(doing: &'static str) -> impl FnOnce(io::Error) -> Self {

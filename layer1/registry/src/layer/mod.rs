@@ -1,5 +1,6 @@
 //! Converts pushed archives to layers and stores them in the blob store. A layer's ID is the digest of its uncompressed
-//! archive, so identical layers are converted once and shared between images and apps.
+//! archive, so identical layers are converted once and shared between images and apps. If an unverified file
+//! has that ID, the digest of the new file is used instead.
 
 mod error;
 mod members;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use kit_artifact::Layer;
 use kit_http::ClientError;
 use kit_oci::Digest;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::config::Limits;
@@ -35,6 +37,16 @@ pub(crate) struct Layers {
     limits: Limits,
     slots: Arc<Semaphore>,
     locks: Locks<Digest>,
+}
+
+/// The stored description of an archive's layer.
+#[derive(Debug, Deserialize, Serialize)]
+struct Description {
+    #[serde(flatten)]
+    layer: Layer,
+    /// Whether the layer was compared with its archive. Others may be corrupt, and are converted again.
+    #[serde(default)]
+    verified: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -79,9 +91,11 @@ impl Layers {
         let Some(text) = self.store.read(&names::layer_description(tar)).await? else {
             return Ok(None);
         };
-        let Ok(layer) = serde_json::from_slice::<Layer>(&text.bytes) else { return Ok(None) };
+        let Ok(Description { layer, verified: true }) = serde_json::from_slice(&text.bytes) else {
+            return Ok(None);
+        };
         // Descriptions and files are deleted one after the other.
-        let size = self.store.size(&names::layer(tar)).await?;
+        let size = self.store.size(&names::layer(&layer.id)).await?;
         Ok(Some(layer).filter(|layer| size == Some(layer.length)))
     }
 
@@ -114,16 +128,18 @@ impl Layers {
 
     /// Stores the file before its description, so that a description implies the file.
     async fn keep(&self, made: Squashed) -> Result<Layer, ClientError> {
-        let Squashed { layer, tar, file } = made;
-        let name = names::layer(&tar);
-        if !self.store.put_file(&name, &file, Replace::Nothing).await? {
-            // Another instance stored it first. Its file may differ from ours and may already be referenced.
+        let Squashed { mut layer, content_id, tar, file } = made;
+        if !self.store.put_file(&names::layer(&layer.id), &file, Replace::Nothing).await? {
             if let Some(known) = self.find(&tar).await? {
+                // Another instance stored it first.
                 return Ok(known);
             }
-            self.store.put_file(&name, &file, Replace::Anything).await?;
+            // The existing file is not verified, but releases may reference it.
+            layer.id = content_id;
+            self.store.put_file(&names::layer(&layer.id), &file, Replace::Nothing).await?;
         }
-        let text = serde_json::to_vec(&layer).map_err(ClientError::Encode)?;
+        let description = Description { layer: layer.clone(), verified: true };
+        let text = serde_json::to_vec(&description).map_err(ClientError::Encode)?;
         self.store.put(&names::layer_description(&tar), "application/json", text).await?;
         tracing::info!(%tar, bytes = layer.length, "layer created");
         Ok(layer)

@@ -1,7 +1,7 @@
-//! Converts an archive to a squashfs file with sqfstar, decompressing and hashing it as a stream. Blocking.
+//! Converts an archive to a verified squashfs file, decompressing and hashing it as a stream. Blocking.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Seek as _};
+use std::io::{self, BufReader, Read, Seek as _};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use flate2::read::MultiGzDecoder;
 use kit_artifact::{Layer, LayerDigest, LayerId};
 use kit_oci::{Algorithm, Compression, Digest, Hasher};
+use kit_squashfs::Times;
 use tempfile::TempPath;
 
 use super::error::LayerError;
@@ -17,13 +18,13 @@ use super::tree::LayerLimits;
 
 /// Metadata of a layer: the tar that it was made from. The controller deletes a layer's description by it.
 const META_TAR: &str = "tar.layer_id";
-/// The memory limit of sqfstar's block queues.
-const QUEUE: &str = "128M";
 
 /// A layer and its file.
 #[derive(Debug)]
 pub(crate) struct Squashed {
     pub(crate) layer: Layer,
+    /// The digest of the file.
+    pub(crate) content_id: LayerId,
     /// The digest of the uncompressed archive.
     pub(crate) tar: Digest,
     pub(crate) file: TempPath,
@@ -41,15 +42,16 @@ pub(crate) fn squash(
     // Only an archive in which entries replace others needs the second pass, which returns no plan.
     loop {
         let mut source = Source::open(archive, limits.size.0, deadline, time_limit)?;
-        let mut made = Sqfstar::start(dir)?;
-        let fed = made.feed(|input| match &plan {
+        let file = tempfile::Builder::new().prefix("layer-").tempfile_in(dir);
+        let file = file.map_err(LayerError::local("create a file for the layer"))?.into_temp_path();
+        let written = kit_squashfs::from_tar(&file, Times::Kept, |input| match &plan {
             None => rewrite(&mut source, input, limits),
             Some(plan) => rewrite_planned(&mut source, input, limits, plan).map(|()| None),
         });
-        let (next, file) = made.finish(fed.map_err(|error| source.explain(error)))?;
+        let next = written?.map_err(|error| source.explain(error))?;
         let tar = source.finish()?;
         if next.is_none() {
-            return Ok(Squashed { layer: layer(&file, &tar)?, tar, file });
+            return describe(file, tar);
         }
         plan = next;
     }
@@ -67,10 +69,10 @@ pub(crate) fn archive_digest(
     source.finish()
 }
 
-fn layer(file: &Path, tar: &Digest) -> Result<Layer, LayerError> {
+fn describe(path: TempPath, tar: Digest) -> Result<Squashed, LayerError> {
     let (mut digest, mut buffer) = (LayerDigest::new(), vec![0; 256 << 10]);
     let failed = LayerError::local;
-    let mut file = File::open(file).map_err(failed("open the new layer"))?;
+    let mut file = File::open(&path).map_err(failed("open the new layer"))?;
     loop {
         match file.read(&mut buffer).map_err(failed("read the new layer"))? {
             0 => break,
@@ -81,7 +83,7 @@ fn layer(file: &Path, tar: &Digest) -> Result<Layer, LayerError> {
     let id: LayerId =
         tar.hex().parse().map_err(|_| LayerError::Archive("its digest is not a valid layer ID"))?;
     let meta = [(META_TAR.to_owned(), tar.hex().to_owned())].into();
-    Ok(Layer { id, meta, ..made })
+    Ok(Squashed { content_id: made.id.clone(), layer: Layer { id, meta, ..made }, tar, file: path })
 }
 
 /// Reads and hashes the uncompressed archive, with limits on size and time.
@@ -181,76 +183,8 @@ impl Zstd {
 
 impl Drop for Zstd {
     fn drop(&mut self) {
-        kill(&mut self.child);
+        // The process may have exited already.
+        drop(self.child.kill());
+        drop(self.child.wait());
     }
-}
-
-/// A running sqfstar process and its output file.
-struct Sqfstar {
-    child: Child,
-    file: TempPath,
-    /// A file, because an unread pipe would block the process.
-    stderr: File,
-}
-
-impl Sqfstar {
-    fn start(dir: &Path) -> Result<Self, LayerError> {
-        let file = tempfile::Builder::new().prefix("layer-").tempfile_in(dir);
-        let file = file.map_err(LayerError::local("create a file for the layer"))?.into_temp_path();
-        // sqfstar would append to an existing file.
-        std::fs::remove_file(&file).map_err(LayerError::local("create a file for the layer"))?;
-        let stderr = tempfile::tempfile_in(dir);
-        let stderr = stderr.map_err(LayerError::local("create a file for the layer"))?;
-        let errors =
-            stderr.try_clone().map_err(LayerError::local("create a file for the layer"))?;
-        let child = Command::new("sqfstar")
-            .args(["-comp", "lz4", "-no-progress", "-quiet", "-mem", QUEUE])
-            .args(["-root-mode", "755", "-root-uid", "0", "-root-gid", "0"])
-            .arg(&file)
-            .env_remove("SOURCE_DATE_EPOCH")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(errors)
-            .spawn();
-        Ok(Self { child: child.map_err(LayerError::local("start sqfstar"))?, file, stderr })
-    }
-
-    fn feed<T>(
-        &mut self,
-        write: impl FnOnce(&mut dyn io::Write) -> Result<T, LayerError>,
-    ) -> Result<T, LayerError> {
-        let Some(input) = self.child.stdin.take() else {
-            return Err(LayerError::Sqfstar("its stdin is closed".to_owned()));
-        };
-        write(&mut BufWriter::with_capacity(256 << 10, input))
-    }
-
-    /// Waits for sqfstar. If it failed, the error contains its stderr.
-    fn finish<T>(mut self, fed: Result<T, LayerError>) -> Result<(T, TempPath), LayerError> {
-        let fed = match fed {
-            Ok(_) | Err(LayerError::Write(_)) => fed,
-            Err(error) => {
-                kill(&mut self.child);
-                return Err(error);
-            }
-        };
-        let status = self.child.wait().map_err(LayerError::local("wait for sqfstar"))?;
-        if !status.success() {
-            let mut stderr = String::new();
-            // The exit status is reported even if stderr cannot be read.
-            drop(
-                self.stderr
-                    .rewind()
-                    .and_then(|()| self.stderr.take(4096).read_to_string(&mut stderr)),
-            );
-            return Err(LayerError::Sqfstar(format!("{status} {}", stderr.trim())));
-        }
-        Ok((fed?, self.file))
-    }
-}
-
-/// Kills and reaps a process that may have exited already.
-fn kill(child: &mut Child) {
-    drop(child.kill());
-    drop(child.wait());
 }

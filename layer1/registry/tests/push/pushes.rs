@@ -51,6 +51,34 @@ async fn a_pushed_image_is_deployed_and_the_next_one_replaces_it() {
 }
 
 #[tokio::test]
+async fn an_unverified_layer_is_converted_again_and_keeps_its_file() {
+    let world = World::start().await;
+    let image = Image::new(&[&["run"]], &json!({"Cmd": ["/run"]}));
+    let (tar, corrupt) = (image.tars[0].hex(), b"corrupt");
+    let path = |id: &str, kind| format!("/tarreceive/layers/{id}.{kind}");
+    let described = json!({
+        "id": tar, "type": "application/vnd.flynn.image.squashfs.v1", "length": corrupt.len(),
+        "hashes": {"sha512_256": "0".repeat(64)}, "meta": {"tar.layer_id": tar},
+    });
+    world.files.put(&path(tar, "squashfs"), corrupt.to_vec());
+    world.files.put(&path(tar, "json"), described.to_string().into_bytes());
+    assert_eq!(world.push(NAME, "latest", &image).await.status, StatusCode::CREATED);
+    let artifact = world.controller.state().artifacts[0].clone();
+    let layer = &artifact["manifest"]["rootfs"][0]["layers"][0];
+    assert_eq!(layer["id"], layer["hashes"]["sha512_256"]);
+    let file = world.files.get(&path(layer["id"].as_str().unwrap(), "squashfs")).unwrap();
+    assert!(file.starts_with(b"hsqs"));
+    assert_eq!(
+        world.files.get(&path(tar, "squashfs")).unwrap(),
+        &corrupt[..],
+        "old releases use it"
+    );
+    let found = world.send(axum::http::Method::GET, &format!("/layer/{tar}"), "").await;
+    assert_eq!(found.json(), *layer);
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn push_retries_after_conflicts() {
     let world = World::start().await;
     world.controller.state().conflicts = 2;

@@ -126,15 +126,7 @@ fn hash(file: &Path) -> io::Result<String> {
 fn squash(tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
     let part = out.join("part");
     // The kernel requires the declared compressor even if no block uses it.
-    run(Command::new("mksquashfs")
-        .args([tree, &part])
-        .args(["-comp", "lz4", "-noD", "-noF", "-no-progress", "-noappend"])
-        .args(["-all-time", "0", "-mkfs-time", "0"])
-        .env_remove("SOURCE_DATE_EPOCH"))?;
-    // squashfs-tools 4.5 has written a damaged block without an error, and no reader would notice that here.
-    let files = list_files(tree, Path::new(""))?;
-    fs::remove_dir_all(tree)?;
-    ensure!(unpack(&part, tree)? == files, "mksquashfs wrote a damaged layer: try again");
+    kit_squashfs::from_directory(tree, &part, &["-comp", "lz4", "-noD", "-noF"])?;
     let name = format!("debian-{:.16}.squashfs", hash(&part)?);
     fs::rename(part, out.join(&name))?;
     fs::remove_dir_all(tree)?;
