@@ -100,10 +100,9 @@ pub(super) async fn follow(
     };
     follower.follow_to_end(supervisor).await;
     let Follower { mut pump, exit, .. } = follower;
-    let exit = match exit {
-        Some(exit) => Some(exit),
-        None => read_leftovers(host, job, &mut pump).await,
-    };
+    // A supervisor whose job exited before the output was requested reports the exit first.
+    drain(host, job, &mut pump);
+    let exit = exit.or_else(|| read_exit(&host.job_dir(job)));
     end(host, job, pump, exit).await
 }
 
@@ -210,10 +209,9 @@ impl Follower<'_> {
             }
             SupervisorFrame::Notice(Notice::State(report)) => self.handle_state(*report).await,
             SupervisorFrame::Notice(Notice::Dropped { stream, bytes, .. }) => {
-                self.write_to_init_log(&format!(
-                    "{bytes} bytes of {} were dropped: they were not read in time",
-                    stream.name()
-                ));
+                if let Some(pump) = &mut self.pump {
+                    log_dropped(self.host, pump, stream, bytes);
+                }
             }
             // The supervisor has written it to the job's init log.
             SupervisorFrame::Notice(Notice::OutOfMemory { used, limit, .. }) => {
@@ -322,12 +320,12 @@ impl Follower<'_> {
             pump.write_for_app(self.host, &text);
         }
     }
+}
 
-    fn write_to_init_log(&mut self, text: &str) {
-        if let Some(pump) = &mut self.pump {
-            pump.write_to_init_log(self.host, text);
-        }
-    }
+fn log_dropped(host: &Host, pump: &mut Pump, stream: SupervisorStream, bytes: u64) {
+    let text =
+        format!("{bytes} bytes of {} were dropped: they were not read in time", stream.name());
+    pump.write_to_init_log(host, &text);
 }
 
 async fn record_start(host: &Arc<Host>, job: &JobId, pid: Option<u32>) -> Result<(), StoreError> {
@@ -377,16 +375,6 @@ async fn pump_of(host: &Arc<Host>, job: &JobId, log: LogStart) -> Option<Pump> {
     Some(Pump::open(host, host.origin(&record.active.job), log).await)
 }
 
-/// Reads what a supervisor that ended without a report left on disk.
-async fn read_leftovers(
-    host: &Arc<Host>,
-    job: &JobId,
-    pump: &mut Option<Pump>,
-) -> Option<ExitRecord> {
-    drain(host, job, pump);
-    read_exit(&host.job_dir(job))
-}
-
 /// The record of the job's end, if there is one.
 pub(super) fn read_exit(job_dir: &Path) -> Option<ExitRecord> {
     host_container::client::read_exit(job_dir).unwrap_or_else(|error| {
@@ -417,6 +405,9 @@ fn drain_stream(host: &Host, job: &JobId, pump: &mut Pump, stream: SupervisorStr
         let Ok(found) = spool.read(offset, &mut chunk[..room]) else { return };
         if found.count == 0 {
             return;
+        }
+        if found.offset > offset {
+            log_dropped(host, pump, stream, found.offset - offset);
         }
         pump.push(host, wire_stream(stream), found.offset, &chunk[..found.count]);
         offset = found.offset + found.count as u64;

@@ -79,6 +79,50 @@ async fn a_job_survives_a_restart_of_the_daemon_with_a_complete_log() {
 }
 
 #[tokio::test]
+async fn a_job_that_exits_while_the_daemon_restarts_has_a_complete_log() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let steps = ["say", "start\n", "meet", "", "say", "end\n", "exit", "0", "meet", ""];
+    let job = machine.job("host1-brief", &steps).await;
+    let mut events = host.client.events(Some(&job.id)).await.unwrap();
+    host.client.add_job(&job).await.unwrap();
+    kinds_until(&mut events, EventKind::Start).await;
+    host.stop().await;
+    machine.supervisors.meet().await;
+    machine.supervisors.meet().await;
+    // The supervisor greets the new daemon with the exit, before any output.
+    let host = machine.start().await;
+    let attached = host.client.attach(&AttachReq::new(&job.id, ALL)).await.unwrap();
+    assert_eq!(read_all(attached.established().await.unwrap()).await.0, "start\nend\n");
+    host.stop().await;
+}
+
+#[tokio::test]
+async fn a_client_that_reconnects_as_its_job_exits_gets_the_rest_of_the_output() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let steps = [
+        ["say", "start\nend\n"],
+        ["meet", ""],
+        ["exit unreported", "3"],
+        ["meet", ""],
+        ["meet", ""],
+        ["exit", "3"],
+    ];
+    let mut job = machine.job("host1-direct", steps.as_flattened()).await;
+    job.config.disable_log = true;
+    host.client.add_job(&job).await.unwrap();
+    machine.supervisors.meet().await;
+    machine.supervisors.meet().await;
+    let mut request = AttachReq::new(&job.id, AttachFlags::STDOUT | AttachFlags::STREAM);
+    request.offsets.get_or_insert_default().stdout = "start\n".len() as u64;
+    let attached = host.client.attach(&request).await.unwrap().established().await.unwrap();
+    machine.supervisors.meet().await;
+    assert_eq!(read_all(attached).await, ("end\n".to_owned(), Some(ServerFrame::Exit(3))));
+    host.stop().await;
+}
+
+#[tokio::test]
 async fn a_job_starts_if_the_daemon_exited_between_its_socket_and_its_supervisor() {
     let machine = Machine::new();
     let host = machine.start().await;

@@ -5,13 +5,13 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Barrier, Mutex};
 use std::time::Duration;
 
 use host_api::{Event, EventKind, HostClient, Job, JobEvents, Mountspec};
 use host_container::protocol::{
-    ClientFrame, Decoder, ExitRecord, JobSpec, Notice, Order, SOCKET_NAME, ServiceReport, State,
-    StateReport, Stream, SupervisorFrame,
+    ClientFrame, Decoder, ExitRecord, JobSpec, Notice, Order, SOCKET_NAME, SPOOL_NAME,
+    ServiceReport, State, StateReport, Stream, SupervisorFrame,
 };
 use host_image::{Form, LayerStore};
 use host_network::{JobNetwork, JobRequest, NetworkError, Restored, Subnet};
@@ -64,9 +64,11 @@ impl host::NetworkDriver for MockNetwork {
 }
 
 /// Supervisors whose program is its arguments: `say TEXT`, `exit N`, `kill SIGNAL`, `wait` for a
-/// signal, have a `problem TEXT` with its service, or `hang up` on all connections.
-#[derive(Clone, Debug, Default)]
+/// signal, have a `problem TEXT` with its service, `hang up` on all connections, `meet` the test, or
+/// `exit unreported N`, of which only new connections learn.
+#[derive(Clone, Debug)]
 pub(crate) struct Supervisors {
+    meeting: Arc<Barrier>,
     started: Arc<Mutex<Vec<JobSpec>>>,
     /// If set, it receives the next job's socket, and no supervisor starts for it.
     withheld: Arc<Mutex<Option<oneshot::Sender<UnixListener>>>>,
@@ -82,13 +84,24 @@ impl host::Launcher for Supervisors {
             test.send(listener).unwrap();
             return Ok(None);
         }
-        let spec = spec.clone();
-        std::thread::spawn(move || Supervisor::new(spec).run(&listener));
+        let (spec, meeting) = (spec.clone(), self.meeting.clone());
+        std::thread::spawn(move || Supervisor::new(spec, meeting).run(&listener));
         Ok(None)
     }
 }
 
 impl Supervisors {
+    fn new() -> Self {
+        let meeting = Arc::new(Barrier::new(2));
+        Self { meeting, started: Arc::default(), withheld: Arc::default() }
+    }
+
+    /// Waits until a program is at its step `meet`.
+    pub(crate) async fn meet(&self) {
+        let meeting = self.meeting.clone();
+        tokio::task::spawn_blocking(move || meeting.wait()).await.unwrap();
+    }
+
     pub(crate) fn specs(&self) -> Vec<JobSpec> {
         self.started.lock().unwrap().clone()
     }
@@ -118,11 +131,12 @@ struct End(Option<i32>, Option<i32>);
 struct Supervisor {
     started: u64,
     spec: JobSpec,
+    meeting: Arc<Barrier>,
     shared: Arc<(Mutex<Shared>, std::sync::Condvar)>,
 }
 
 impl Supervisor {
-    fn new(spec: JobSpec) -> Self {
+    fn new(spec: JobSpec, meeting: Arc<Barrier>) -> Self {
         let shared = Shared {
             state: State::Ready,
             output: Vec::new(),
@@ -132,7 +146,7 @@ impl Supervisor {
             connections: Vec::new(),
         };
         let shared = Arc::new((Mutex::new(shared), std::sync::Condvar::new()));
-        Self { started: unix_now(), spec, shared }
+        Self { started: unix_now(), spec, meeting, shared }
     }
 
     fn run(self, listener: &UnixListener) {
@@ -156,10 +170,17 @@ impl Supervisor {
         for step in self.spec.args.chunks(2) {
             match (step[0].as_str(), step.get(1)) {
                 ("say", Some(text)) => {
+                    self.spool(text);
                     shared.lock().unwrap().output.extend_from_slice(text.as_bytes());
                     changed.notify_all();
                 }
                 ("exit", Some(status)) => self.end(End(Some(status.parse().unwrap()), None)),
+                ("exit unreported", Some(status)) => {
+                    self.record_end(End(Some(status.parse().unwrap()), None));
+                }
+                ("meet", _) => {
+                    self.meeting.wait();
+                }
                 ("kill", Some(signal)) => self.end(End(None, Some(signal.parse().unwrap()))),
                 ("problem", Some(text)) => {
                     let text = Some(text.clone()).filter(|text| !text.is_empty());
@@ -184,22 +205,35 @@ impl Supervisor {
         }
     }
 
-    fn end(&self, how: End) {
-        let (shared, changed) = &*self.shared;
+    fn spool(&self, text: &str) {
+        let directory = self.spec.job_dir.join(SPOOL_NAME);
+        std::fs::create_dir_all(&directory).unwrap();
+        let mut options = std::fs::File::options();
+        let file = options.create(true).append(true).open(directory.join("stdout.0"));
+        file.unwrap().write_all(text.as_bytes()).unwrap();
+    }
+
+    fn record_end(&self, how: End) {
         std::fs::write(
             self.spec.job_dir.join("exit.json"),
             serde_json::to_vec(&self.exit_record(how)).unwrap(),
         )
         .unwrap();
-        let mut shared = shared.lock().unwrap();
+        let mut shared = self.shared.0.lock().unwrap();
         shared.exit = Some(how);
         shared.state = State::Exited;
+    }
+
+    fn end(&self, how: End) {
+        self.record_end(how);
+        let (shared, changed) = &*self.shared;
+        let shared = shared.lock().unwrap();
         let others: Vec<_> =
             shared.connections.iter().filter(|(_, follows)| !follows).cloned().collect();
         drop(shared);
         changed.notify_all();
         for (connection, _) in others {
-            self.report(&connection, State::Exited);
+            self.report(&connection);
         }
     }
 
@@ -222,8 +256,7 @@ impl Supervisor {
     fn serve(self: Arc<Self>, stream: UnixStream) {
         let writer = Arc::new(Mutex::new(stream.try_clone().unwrap()));
         self.shared.0.lock().unwrap().connections.push((writer.clone(), false));
-        let state = self.shared.0.lock().unwrap().state;
-        self.report(&writer, state);
+        self.report(&writer);
         let mut decoder = Decoder::default();
         let mut chunk = [0; 4096];
         let mut stream = stream;
@@ -267,7 +300,7 @@ impl Supervisor {
         changed.notify_all();
     }
 
-    /// Sends the output before each change of state, as the protocol defines it.
+    /// Sends the output and each change of state.
     fn follow(&self, writer: &Arc<Mutex<UnixStream>>, from: u64) {
         let (shared, changed) = &*self.shared;
         let mut at = usize::try_from(from).unwrap();
@@ -289,7 +322,7 @@ impl Supervisor {
             }
             if state != reported || has_problem {
                 reported = state;
-                self.report(writer, state);
+                self.report(writer);
                 // A problem that came during this report has not been reported.
                 shared.lock().unwrap().problem.1 |= has_problem;
                 changed.notify_all();
@@ -300,16 +333,16 @@ impl Supervisor {
         }
     }
 
-    /// Reports `state` and not the current state, which must not overtake output that is still to be sent.
-    fn report(&self, writer: &Arc<Mutex<UnixStream>>, state: State) {
+    /// Reports the current state. As with a real supervisor, an exit may overtake output that is still to be sent.
+    fn report(&self, writer: &Arc<Mutex<UnixStream>>) {
         let shared = self.shared.0.lock().unwrap();
         let report = StateReport {
             job_id: self.spec.job_id.clone(),
-            state,
-            pid: (state == State::Running).then_some(4711),
+            state: shared.state,
+            pid: (shared.state == State::Running).then_some(4711),
             supervisor_pid: 1,
             started_at_unix_ns: Some(self.started),
-            exit: shared.exit.filter(|_| state.has_ended()).map(|how| self.exit_record(how)),
+            exit: shared.exit.map(|how| self.exit_record(how)),
             oom_kills: 0,
             streams: Vec::new(),
             services: vec![ServiceReport {
@@ -368,7 +401,7 @@ pub(crate) struct Running {
 impl Machine {
     pub(crate) fn new() -> Self {
         let folder = Folder(tempfile::tempdir().unwrap());
-        Self { supervisors: Supervisors::default(), network: Arc::default(), folder }
+        Self { supervisors: Supervisors::new(), network: Arc::default(), folder }
     }
 
     /// The addresses that the firewall accepts.
