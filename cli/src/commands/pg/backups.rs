@@ -1,9 +1,12 @@
 //! `flynn pg backups`: the continuous backup of all databases, made by the system app `postgres-backup`.
 
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use controller_api::{DatabaseBackups, JobState, Mount, Release};
+use kit_backup::age::Identity;
 use kit_ids::ReleaseId;
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Storage};
 use kit_terminal::Table;
@@ -22,6 +25,9 @@ const APP: &str = "postgres-backup";
 const PROCESS: &str = "backup";
 /// The mount point of the host directory in the job.
 const MOUNT_POINT: &str = "/backups";
+/// The service's variable with its private keys, separated by spaces.
+const KEYS: &str = "BACKUP_KEYS";
+const MAX_KEY_FILE: u64 = 64 << 10;
 /// How long the service may take to store its first file.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a problem must last to be reported: the previous job may still hold the replication slot.
@@ -48,6 +54,13 @@ enum Action {
         /// How many days back databases can be restored (initially 7)
         #[arg(long, value_name = "days", value_parser = clap::value_parser!(u16).range(1..))]
         keep_days: Option<u16>,
+        /// Encrypt with the first private key in this file from age-keygen; further keys decrypt older backups. Keep
+        /// the file outside the cluster: nothing can be restored without it (default: the current keys, if any)
+        #[arg(long, value_name = "file")]
+        key_file: Option<PathBuf>,
+        /// Remove the current keys; this needs a directory or prefix without encrypted backups
+        #[arg(long, conflicts_with = "key_file")]
+        no_encryption: bool,
     },
     /// Disable backups; existing backups are kept
     Disable,
@@ -76,8 +89,10 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
         }
         None => show(&controller, args.json, context).await,
         Some(_) if args.json => Err(Error::msg("--json applies only to the list of backups")),
-        Some(Action::Enable { to, keep_days }) => {
-            enable(&controller, &to, keep_days, context).await
+        Some(Action::Enable { to, keep_days, key_file, no_encryption }) => {
+            let keys = key_file.map(|file| read_keys(&context.environment.directory.join(file)));
+            let keys = keys.transpose()?.or(no_encryption.then(String::new));
+            enable(&controller, &to, keep_days, keys, context).await
         }
         Some(Action::Dump { time }) => dump(time, db, context).await,
         Some(Action::Disable) => {
@@ -132,14 +147,36 @@ fn text(backups: &DatabaseBackups) -> String {
         ),
     });
     let (wal, until) = (size(backups.wal_bytes), until.unwrap_or_default());
-    format!("{bases}WAL archive: {wal}{until}\nLast restore drill: {drill}\n")
+    let encryption = if backups.encrypted { "on" } else { "off" };
+    format!(
+        "{bases}WAL archive: {wal}{until}\nEncryption: {encryption}\nLast restore drill: {drill}\n"
+    )
 }
 
-/// Reverts settings that do not work, so that a mistake does not stop the backups.
+/// The value of [`KEYS`] for a key file.
+fn read_keys(file: &Path) -> Result<String> {
+    let failed = |cause: String| {
+        Error::msg(format!("cannot read the key file {}: {cause}", file.display()))
+            .hint("create one with `age-keygen -o FILE`")
+    };
+    let text = std::fs::File::open(file).and_then(|file| {
+        let mut text = String::new();
+        file.take(MAX_KEY_FILE + 1).read_to_string(&mut text).map(|_| text)
+    });
+    let text = text.map_err(|error| failed(error.to_string()))?;
+    if text.len() as u64 > MAX_KEY_FILE {
+        return Err(failed("it is too large".to_owned()));
+    }
+    let keys = Identity::parse_file(&text).map_err(|error| failed(error.to_string()))?;
+    Ok(keys.iter().map(Identity::expose).collect::<Vec<_>>().join(" "))
+}
+
+/// Reverts settings that do not work, so that a mistake does not stop the backups. `keys` replace the current ones.
 async fn enable(
     controller: &Controller,
     to: &str,
     keep_days: Option<u16>,
+    keys: Option<String>,
     context: &mut Context<'_>,
 ) -> Result<()> {
     let is_bucket = to.starts_with(BUCKET_SCHEME);
@@ -157,17 +194,23 @@ async fn enable(
     }
     next.env.insert("BACKUP_TO".to_owned(), if is_bucket { to } else { MOUNT_POINT }.to_owned());
     next.env.extend(keep_days.map(|days| ("BACKUP_KEEP_DAYS".to_owned(), days.to_string())));
+    next.env.extend(keys.map(|keys| (KEYS.to_owned(), keys)));
+    next.env.retain(|name, value| name != KEYS || !value.is_empty());
+    let is_encrypted = next.env.contains_key(KEYS);
     let (location, target) = (MOUNT_POINT.to_owned(), to.to_owned());
     let mount = Mount { location, target, writeable: true, ..Mount::default() };
     next.processes.entry(PROCESS.to_owned()).or_default().mounts =
         Vec::from_iter((!is_bucket).then_some(mount));
     switch_to(controller, &next, context).await?;
     scale(controller, 1).await?;
-    if let Err(error) = wait_for_archiving(controller).await {
+    if let Err(error) = wait_for_archiving(controller, is_encrypted).await {
         scale(controller, u32::from(was_enabled)).await?;
         switch_to(controller, &before, context).await?;
         context.stderr(format!("Backups to {to} failed; the previous settings were restored."))?;
         return Err(error);
+    }
+    if is_encrypted {
+        context.stderr("New backups are encrypted. Keep the key file outside the cluster: after the loss of the cluster, they cannot be restored without it.")?;
     }
     context.stderr(format!(
         "All databases are backed up to {to}. Run `flynn pg backups` to list the backups."
@@ -186,7 +229,7 @@ async fn switch_to(
     deployed.await.map(drop)
 }
 
-async fn wait_for_archiving(controller: &Controller) -> Result<()> {
+async fn wait_for_archiving(controller: &Controller, is_encrypted: bool) -> Result<()> {
     let (release, started) = (release(controller).await?.id, Instant::now());
     let hint = format!("run `flynn -a {APP} log` to see the cause");
     let mut failing_since = None;
@@ -206,6 +249,14 @@ async fn wait_for_archiving(controller: &Controller) -> Result<()> {
             if let Some(problem) = backups.problems.pop() {
                 if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
                     return Err(Error::msg(problem));
+                }
+            } else if is_encrypted && !backups.encrypted {
+                // The previous job may still respond.
+                if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
+                    return Err(Error::msg(
+                        "this cluster's version does not encrypt continuous backups",
+                    )
+                    .hint("run `flynn-host update`"));
                 }
             } else if backups.archived_until.is_some() {
                 return Ok(());

@@ -20,6 +20,9 @@ pub struct DatabaseBackups {
     pub drill: Option<RestoreDrill>,
     /// The errors that currently affect backups.
     pub problems: Vec<String>,
+    /// Whether new files are encrypted.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub encrypted: bool,
 }
 
 /// A copy of all databases' files.

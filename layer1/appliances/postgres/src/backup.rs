@@ -7,6 +7,7 @@ mod archiver;
 mod catalog;
 mod context;
 mod dumps;
+mod encryption;
 mod recovery;
 mod schedule;
 
@@ -61,6 +62,7 @@ async fn backups(State(context): State<Arc<Context>>) -> Json<DatabaseBackups> {
         archived_until: context.archived_until.borrow().map(Timestamp),
         drill: status.drill.clone(),
         problems,
+        encrypted: !context.config.keys.is_empty(),
     })
 }
 
@@ -71,7 +73,8 @@ async fn begin_restore(
 ) -> Result<Json<DatabaseRestore>, ApiError> {
     let id = if request.into.is_empty() {
         let name = dumps::name(&request.database, chrono::Utc::now());
-        name.ok_or_else(|| ApiError::validation("database", "is not a valid database name"))?
+        let invalid = || ApiError::validation("database", "is not a valid database name");
+        context.stored_name(&name.ok_or_else(invalid)?)
     } else {
         let id = request.into.get("PGDATABASE").cloned();
         id.ok_or_else(|| ApiError::validation("into", "does not name a database"))?
@@ -93,7 +96,8 @@ async fn begin_restore(
     let owned = context.clone();
     context.tasks.spawn_until_stop("restore", async move {
         let result = if request.into.is_empty() {
-            recovery::store_dump(&owned, &request, &id).await.map(|()| Vec::new())
+            let name = id.trim_end_matches(catalog::ENCRYPTED);
+            recovery::store_dump(&owned, &request, name).await.map(|()| Vec::new())
         } else {
             recovery::restore(&owned, &request).await
         };

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_provider::{ConfigError, Env};
+use kit_backup::age::{Identity, KeyError};
 use kit_storage::{Storage, StorageError};
 
 use crate::provision::{self, Connection, Secret};
@@ -26,6 +27,8 @@ pub enum EnvironmentError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Variable(#[from] ConfigError),
+    #[error("cannot read BACKUP_KEYS")]
+    Keys(#[from] KeyError),
 }
 
 fn connection(
@@ -77,12 +80,14 @@ impl provision::Config {
 }
 
 impl backup::Config {
-    /// Reads PORT, PGHOST, PGPORT, PGUSER, PGPASSWORD, BACKUP_TO, BACKUP_KEEP_DAYS and the account of a bucket.
+    /// Reads PORT, PGHOST, PGPORT, PGUSER, PGPASSWORD, BACKUP_TO, BACKUP_KEEP_DAYS, BACKUP_KEYS and the credentials of a bucket.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Env(get);
+        let keys = env.optional("BACKUP_KEYS").unwrap_or_default();
         Ok(Self {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, env.number("PORT", API_PORT)?)),
             connection: connection(&env, SERVICE)?,
+            keys: keys.split_whitespace().map(str::parse::<Identity>).collect::<Result<_, _>>()?,
             storage: Storage::new(&env.required("BACKUP_TO")?, Path::new("/"), &env.0)?,
             work_dir: PathBuf::from("/data"),
             keep: DAY * u32::from(env.number("BACKUP_KEEP_DAYS", BACKUP_KEEP_DAYS)?),

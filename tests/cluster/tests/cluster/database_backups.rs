@@ -27,7 +27,13 @@ fn databases_are_restored_and_forked() {
         let refused = flynn(&enable).err().context("the directory does not exist")?.to_string();
         ensure!(refused.contains("the previous settings were restored"), "{refused}");
         std::fs::create_dir(&backup_dir)?;
-        flynn(&enable)?;
+        let key_file = platform.home().join("pg-backups.key");
+        std::fs::write(&key_file, "age1…")?;
+        let encrypted = format!("{enable} --key-file {}", key_file.display());
+        let refused = flynn(&encrypted).err().context("the file has no key")?.to_string();
+        ensure!(refused.contains("invalid private key"), "{refused}");
+        std::fs::write(&key_file, kit_backup::age::Identity::generate()?.expose())?;
+        flynn(&encrypted)?;
         wait_for_restore_drill(&platform).await?;
 
         platform.sql("ledger", "CREATE TABLE entries AS SELECT 42")?;
@@ -36,6 +42,7 @@ fn databases_are_restored_and_forked() {
         platform.flynn(&["-a", "ledger", "pg", "backups", "restore", "-y", &time])?;
         let dump = platform.flynn(&["-a", "ledger", "pg", "backups", "dump", &time])?;
         ensure!(backup_dir.join(dump.trim()).is_file(), "{dump}");
+        ensure!(dump.trim().ends_with(".sql.gz.age"), "{dump}");
         flynn("pg backups disable")?;
         flynn(&format!("-a ledger resource remove -y postgres {first}"))?;
 
@@ -44,9 +51,17 @@ fn databases_are_restored_and_forked() {
         ensure!(!flynn("-a ledger env")?.contains(password.trim()), "the old password is left");
         ensure!(flynn("-a controller pg credentials rotate").is_err(), "the platform would stop");
 
+        // The app's role cannot dump this table, so the provider does.
+        let secure = "ALTER TABLE entries ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+                      CREATE POLICY own ON entries TO CURRENT_USER USING (true)";
+        platform.sql("ledger", secure)?;
         flynn("create --remote= ledger-staging")?;
         flynn("-a ledger-staging pg fork ledger")?;
         ensure!(platform.sql("ledger-staging", "DELETE FROM entries")? == "DELETE 1");
+        let file = platform.home().join("ledger.dump").display().to_string();
+        platform.flynn(&["-a", "ledger", "pg", "dump", "-f", &file])?;
+        platform.flynn(&["-a", "ledger-staging", "pg", "restore", "-f", &file])?;
+        ensure!(platform.sql("ledger-staging", "TABLE entries")? == "42");
         ensure!(platform.sql("ledger", "TABLE entries")? == "42");
         Ok(())
     });

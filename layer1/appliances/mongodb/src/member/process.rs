@@ -31,7 +31,7 @@ const DISCARDED: &str = "db.discarded";
 const MIB: u64 = 1 << 20;
 /// The id of the one informational log line that is kept. Others, such as slow queries, contain the data of apps.
 const STATE_TRANSITION: u64 = 21358;
-const PARAMETERS: [&str; 4] = [
+const PARAMETERS: [&str; 6] = [
     "enableLocalhostAuthBypass=false",
     // By default, a stopping server refuses clients for 15 s before it exits.
     "shutdownTimeoutMillisForSignaledShutdown=1000",
@@ -39,6 +39,10 @@ const PARAMETERS: [&str; 4] = [
     "diagnosticDataCollectionEnabled=false",
     // By default, one `$where` may allocate over 1 GB.
     "jsHeapLimitMB=128",
+    // A member does not confirm the new primary's writes while it waits for the old one, whose host may have failed
+    // without closing the connection. By default it waits 6 s, and then 7 s for a second attempt.
+    "oplogNetworkTimeoutBufferSeconds=2",
+    "oplogFetcherSteadyStateMaxFetcherRestarts=0",
 ];
 
 /// Keeps the server running until the member is stopped, and then stops it.

@@ -83,6 +83,7 @@ impl Archiver {
         // This comes first: after the loss of the primary, the spool has the only copy of its last writes.
         self.store_spool().await?;
         let context = self.context.clone();
+        context.check_keys().await?;
         let spool = context.empty_dir(SPOOL)?;
         self.has_caught_up = false;
         self.system = context.head().await?.segment.system;
@@ -111,6 +112,9 @@ impl Archiver {
         loop {
             let time = heartbeat(primary).await?;
             let is_first = !self.has_caught_up;
+            if is_first {
+                context.start_encrypting(time).await?;
+            }
             (self.has_caught_up, self.has_gap) = (true, false);
             self.store_spool().await?;
             context.archived_until.send_replace(Some(time));
@@ -141,7 +145,7 @@ impl Archiver {
             let dir = config.work_dir.clone();
             let packed = tokio::task::spawn_blocking(move || pack(source, &dir)).await;
             if let Some(packed) = packed.map_err(io::Error::from)?? {
-                config.storage.store(&file.stored_name(), packed.path()).await?;
+                self.context.store(&file.stored_name(), packed.path()).await?;
             }
             if file.is_complete {
                 fs::remove_file(&path)?;

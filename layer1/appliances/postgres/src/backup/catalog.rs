@@ -10,6 +10,8 @@ pub(super) const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENTS_PER_GROUP: u64 = (1 << 32) / SEGMENT_BYTES;
 /// The end of the name of a WAL file that was still being written.
 pub(super) const PARTIAL: &str = ".partial";
+/// Appended to the name of an encrypted file.
+pub(super) const ENCRYPTED: &str = ".age";
 const TIME: &str = "%Y%m%dT%H%M%S%.6fZ";
 
 /// One file of the WAL.
@@ -101,21 +103,31 @@ pub(super) struct Catalog {
     bases: Vec<(Base, u64)>,
     wal: BTreeSet<WalFile>,
     wal_bytes: u64,
+    /// The names as they are stored, which end in [`ENCRYPTED`] or not.
+    stored: BTreeSet<String>,
 }
 
 impl Catalog {
     pub(super) fn new(files: Vec<(String, u64)>) -> Self {
         let mut catalog = Self::default();
-        for (name, bytes) in files {
-            if let Some(base) = Base::parse(&name) {
+        for (stored, bytes) in files {
+            let name = stored.strip_suffix(ENCRYPTED).unwrap_or(&stored);
+            if let Some(base) = Base::parse(name) {
                 catalog.bases.push((base, bytes));
-            } else if let Some(file) = WalFile::parse(&name) {
+            } else if let Some(file) = WalFile::parse(name) {
                 catalog.wal.insert(file);
                 catalog.wal_bytes += bytes;
             }
+            catalog.stored.insert(stored);
         }
         catalog.bases.sort();
         catalog
+    }
+
+    /// The stored files for a name, the encrypted one first. There are two of the WAL file during which encryption was
+    /// turned on, and the encrypted one is the newer.
+    pub(super) fn versions(&self, name: String) -> impl Iterator<Item = String> {
+        [format!("{name}{ENCRYPTED}"), name].into_iter().filter(|name| self.stored.contains(name))
     }
 
     /// The base backups with their sizes, the oldest first.
@@ -170,7 +182,8 @@ impl Catalog {
             self.is_superseded(file) || !kept.iter().any(|(base, _)| file.follows(base))
         };
         let wal = self.wal.iter().filter(is_expired).map(WalFile::stored_name);
-        old.iter().map(|(base, _)| base.stored_name()).chain(wal).collect()
+        let names = old.iter().map(|(base, _)| base.stored_name()).chain(wal);
+        names.flat_map(|name| self.versions(name)).collect()
     }
 
     fn is_superseded(&self, file: &WalFile) -> bool {
@@ -220,6 +233,17 @@ mod tests {
         assert_eq!(found.stored_name(), base(20, 3));
         assert_eq!(files, [3, 4, 5, 6].map(|number| wal(number, "")));
         assert!(all.needed_for(day(9)).is_none());
+    }
+
+    #[test]
+    fn encrypted_and_plain_files_form_one_archive() {
+        let encrypted = |name: String| name + ENCRYPTED;
+        let (partial, new_base) = (wal(2, PARTIAL), encrypted(base(20, 3)));
+        let twins = [encrypted(partial.clone()), partial.clone()];
+        let all = catalog(&[&twins[..], &[base(10, 2), new_base, encrypted(wal(3, ""))]].concat());
+        assert_eq!(all.versions(partial).collect::<Vec<_>>(), twins);
+        assert_eq!(all.needed_for(day(15)).unwrap().1.len(), 2);
+        assert_eq!(all.expired(day(25)), [&[base(10, 2)], &twins[..]].concat());
     }
 
     fn segment(timeline: u32, number: u64) -> Segment {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use appliance_api::{DatabaseRestore, RestoreDrill};
 use chrono::{DateTime, Utc};
+use kit_backup::age::Identity;
 use kit_storage::{Storage, StorageError};
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
@@ -33,6 +34,8 @@ pub struct Config {
     /// How the service reaches the primary.
     pub connection: Connection,
     pub storage: Storage,
+    /// The first key encrypts new files, and all decrypt. Without any, files are stored in plaintext.
+    pub keys: Vec<Identity>,
     /// A directory with room for a copy of all databases.
     pub work_dir: PathBuf,
     /// How far back databases can be restored.
@@ -56,6 +59,16 @@ pub enum BackupError {
     Sql(#[from] SqlError),
     #[error(transparent)]
     Io(#[from] std::io::Error),
+    #[error(
+        "the backups in this storage are encrypted: run `flynn pg backups enable` with --key-file, or with another \
+         directory or prefix"
+    )]
+    NoKey,
+    #[error(
+        "cannot decrypt {file}: {reason}. The file given to `flynn pg backups enable --key-file` must contain every \
+         key that the stored backups were encrypted with"
+    )]
+    Decrypt { file: String, reason: String },
     #[error("cannot stream WAL from the primary")]
     NoStream,
     #[error("the newest writes are not archived yet: see `flynn pg backups` for the cause")]

@@ -8,6 +8,7 @@ use appliance_api::DatabaseRestoreRequest;
 use chrono::{DateTime, Utc};
 use tokio_postgres::Client;
 
+use super::catalog::Catalog;
 use super::context::{BackupError, Context};
 use crate::data::{DataDirectory, create_owned};
 use crate::databases::{Connection, Database, Secret};
@@ -50,7 +51,7 @@ pub(super) async fn store_dump(
 ) -> Result<(), BackupError> {
     let work = |dir: PathBuf| async move {
         let (dump, _) = dump_at(context, &dir, request).await?;
-        Ok(context.config.storage.store(name, &dump).await?)
+        context.store(name, &dump).await
     };
     context.in_workspace(work).await
 }
@@ -129,8 +130,10 @@ impl<'a> PastServer<'a> {
             return Err(BackupError::Future(time));
         }
         // An archiver that fails must not prevent the restore of what it has stored.
-        let _archived = context.wait_for_archive(time).await;
-        let data = fetch(context, dir, time).await?;
+        if context.check_keys().await.is_ok() {
+            let _archived = context.wait_for_archive(time).await;
+        }
+        let (data, unreadable) = fetch(context, dir, time).await?;
         let socket_dir = dir.to_string_lossy().into_owned();
         data.write("postgresql.conf", &settings(&socket_dir, time))?;
         data.write("postgresql.auto.conf", "")?;
@@ -145,7 +148,7 @@ impl<'a> PastServer<'a> {
                 return Ok(Self { context, server, socket_dir, client, databases });
             }
         }
-        Err(BackupError::Replay(time))
+        Err(unreadable.unwrap_or(BackupError::Replay(time)))
     }
 
     /// Returns the file, which the next dump replaces.
@@ -191,29 +194,44 @@ impl<'a> PastServer<'a> {
     }
 }
 
-/// Unpacks the base backup for `time`, and puts its WAL beside it.
+/// Unpacks the base backup for `time`, and puts its WAL beside it. A WAL file that cannot be decrypted is left out,
+/// because the replay may not need it. The first such error is returned for a replay that fails.
 async fn fetch(
     context: &Context,
     dir: &Path,
     time: DateTime<Utc>,
-) -> Result<DataDirectory, BackupError> {
-    let (base, wal) =
-        context.catalog().await?.needed_for(time).ok_or(BackupError::TooEarly(time))?;
+) -> Result<(DataDirectory, Option<BackupError>), BackupError> {
+    let catalog = context.catalog().await?;
+    let (base, wal) = catalog.needed_for(time).ok_or(BackupError::TooEarly(time))?;
     let (account, packed) = (context.account, dir.join("base.tar.gz"));
-    fetch_file(context, &base.stored_name(), &packed).await?;
+    fetch_file(context, &catalog, base.stored_name(), &packed).await?;
     let data = DataDirectory::new(dir, account);
     create_owned(data.path(), 0o700, account)?;
     let tar = Program::new("tar", Path::new("tar"), account).args(["-xzf"]).args([&packed]);
     tar.args(["-C"]).args([data.path()]).run().await?;
     std::fs::remove_file(&packed)?;
+    let mut unreadable = None;
     for file in wal {
-        fetch_file(context, &file.stored_name(), &dir.join(file.name + ".gz")).await?;
+        match fetch_file(context, &catalog, file.stored_name(), &dir.join(file.name + ".gz")).await
+        {
+            Err(error @ (BackupError::NoKey | BackupError::Decrypt { .. })) => {
+                tracing::warn!(%error, "replaying without a WAL file");
+                unreadable.get_or_insert(error);
+            }
+            fetched => fetched?,
+        }
     }
-    Ok(data)
+    Ok((data, unreadable))
 }
 
-async fn fetch_file(context: &Context, name: &str, file: &Path) -> Result<(), BackupError> {
-    context.config.storage.fetch(name, file).await?;
+async fn fetch_file(
+    context: &Context,
+    catalog: &Catalog,
+    name: String,
+    file: &Path,
+) -> Result<(), BackupError> {
+    let stored = catalog.versions(name.clone()).next().unwrap_or(name);
+    context.fetch(&stored, file).await?;
     Ok(std::os::unix::fs::chown(file, Some(context.account.uid), None)?)
 }
 

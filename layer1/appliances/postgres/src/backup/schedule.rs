@@ -45,7 +45,10 @@ pub(super) async fn run(context: Arc<Context>) {
 /// Nothing expires while base backups fail.
 async fn renew(context: &Context) -> Result<(), BackupError> {
     let (config, head) = (&context.config, context.head().await?);
-    if context.catalog().await?.needs_base(head.segment, head.time - config.base_interval) {
+    let due = head.time - config.base_interval;
+    let oldest =
+        context.check_keys().await?.map_or(due, |encrypted_since| due.max(encrypted_since));
+    if context.catalog().await?.needs_base(head.segment, oldest) {
         context.in_workspace(|dir| take_base(context, dir)).await?;
     }
     let _no_restore = context.workspace.lock().await;
@@ -53,7 +56,9 @@ async fn renew(context: &Context) -> Result<(), BackupError> {
         config.storage.delete(&name).await?;
     }
     for (name, _) in config.storage.list().await? {
-        if dumps::is_expired(&name, head.time) {
+        // The error of a failed drill may quote rows.
+        let is_replaced = name == DRILL_FILE && !config.keys.is_empty();
+        if is_replaced || dumps::is_expired(&name, head.time) {
             config.storage.delete(&name).await?;
         }
     }
@@ -68,18 +73,18 @@ async fn take_base(context: &Context, dir: PathBuf) -> Result<(), BackupError> {
     context.client("pg_basebackup").args(options).args(more).args([&dir]).run().await?;
     let base = Base { finished: context.head().await?.time, start };
     context.wait_for_archive(base.finished).await?;
-    context.config.storage.store(&base.stored_name(), &dir.join("base.tar.gz")).await?;
+    context.store(&base.stored_name(), &dir.join("base.tar.gz")).await?;
     tracing::info!(file = base.stored_name(), "base backup stored");
     Ok(())
 }
 
 async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
-    let (storage, file) = (&context.config.storage, context.config.work_dir.join(DRILL_FILE));
+    let file = context.config.work_dir.join(DRILL_FILE);
     let is_known = context.status.lock().drill.is_some();
     let head = context.head().await?;
     let (now, system) = (head.time, head.segment.system.to_string());
     // Without a readable result of this cluster, a drill is due.
-    if !is_known && storage.fetch(DRILL_FILE, &file).await.is_ok() {
+    if !is_known && context.fetch(&context.stored_name(DRILL_FILE), &file).await.is_ok() {
         let stored = serde_json::from_slice::<StoredDrill>(&std::fs::read(&file)?).ok();
         context.status.lock().drill =
             stored.filter(|stored| stored.system == system).map(|stored| stored.drill);
@@ -105,7 +110,7 @@ async fn drill_if_due(context: &Context) -> Result<(), BackupError> {
     };
     let result = StoredDrill { drill: drill.clone(), system };
     std::fs::write(&file, serde_json::to_vec(&result).map_err(io::Error::from)?)?;
-    let stored = storage.store(DRILL_FILE, &file).await;
+    let stored = context.store(DRILL_FILE, &file).await;
     context.status.lock().drill = Some(drill);
-    Ok(stored?)
+    stored
 }

@@ -1,11 +1,14 @@
 //! The continuous backup: any time comes back, whatever was interrupted meanwhile, and damage is reported.
 
+use std::collections::BTreeMap;
+use std::io::Read as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
 use appliance_postgres::backup;
 use chrono::{DateTime, Utc};
+use kit_backup::age::{self, Identity};
 use kit_storage::Storage;
 use kit_tasks::{Running, Tasks};
 use serde_json::{Value, json};
@@ -113,6 +116,104 @@ async fn the_drill_fails_for_rows_that_can_be_dumped_but_not_loaded() {
     tasks.shutdown(TIMEOUT).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn encrypted_backups_are_restored_only_with_their_key() {
+    let (data, port, tasks, storage) = (known_volume(), free_port(), Tasks::root("test"), volume());
+    let (storage, [key, next_key]) =
+        (storage.path(), [(); 2].map(|()| Identity::generate().unwrap()));
+    until_running(&start(data.path(), port, &tasks).await).await;
+    let provider = provisioner(port, &tasks).await;
+    let create = async || provider.post_json::<_, Value>("/databases", &Value::Null).await.unwrap();
+    let shop = create().await;
+    run(&shop, "CREATE TABLE orders AS SELECT 'plain'::text").await;
+    let service = Service::start(port, storage, &tasks).await;
+    service.until(|status| status["drill"].is_object()).await;
+    service.running.stop(TIMEOUT).await;
+    let plain_files = files(storage);
+
+    // This time needs the plain base backup and encrypted WAL.
+    run(&shop, "INSERT INTO orders VALUES ('secret 1')").await;
+    let mixed_time = Utc::now();
+    let service = Service::with_keys(port, storage, &[&key], &tasks).await;
+    let status = service.until(|status| status["drill"].is_object()).await;
+    assert_eq!(
+        (&status["drill"]["databases"], &status["drill"]["error"]),
+        (&json!(1), &Value::Null)
+    );
+    assert!(status["encrypted"] == true && status["bases"][1].is_object(), "{status}");
+    run(&shop, "INSERT INTO orders VALUES ('secret 2')").await;
+    let time = Utc::now();
+    run(&shop, "DROP TABLE orders").await;
+    assert_eq!(service.restore(&shop, time, &json!({"env": {}})).await, "");
+    service.running.stop(TIMEOUT).await;
+    let stored = files(storage);
+    let mut secrets_in = Vec::new();
+    for (name, bytes) in stored.iter().filter(|(name, bytes)| plain_files.get(*name) != Some(bytes))
+    {
+        assert!(!has_secret(bytes), "{name}");
+        let mut decrypted = Vec::new();
+        age::decrypt(std::slice::from_ref(&key), &bytes[..], &mut decrypted).expect(name);
+        secrets_in.extend(has_secret(&decrypted).then(|| name.split('-').next().unwrap()));
+    }
+    secrets_in.dedup();
+    assert_eq!(secrets_in, ["base", "dump", "wal"]);
+
+    // A cluster that was restored without the key neither restores nor changes anything.
+    for (keys, reason) in [(&[][..], "are encrypted"), (&[&next_key], "not encrypted to this key")]
+    {
+        let service = Service::with_keys(port, storage, keys, &tasks).await;
+        service.until(|status| status["problems"].to_string().contains(reason)).await;
+        let error = service.restore(&shop, time, &json!({"env": {}})).await;
+        assert!(error.contains(reason), "{error}");
+        service.running.stop(TIMEOUT).await;
+        assert!(files(storage) == stored, "the storage has changed");
+    }
+
+    let service = Service::with_keys(port, storage, &[&next_key, &key], &tasks).await;
+    service.until(|status| status["bases"][2].is_object()).await;
+    for (time, rows) in [(mixed_time, 2), (time, 3)] {
+        let copy = create().await;
+        assert_eq!(service.restore(&shop, time, &copy).await, "");
+        assert_eq!(run(&copy, "TABLE orders").await, ["plain", "secret 1", "secret 2"][..rows]);
+    }
+
+    // The base backup is truncated; then, instead, a bit of each WAL file is changed.
+    for prefix in ["base-", "wal-"] {
+        let mut intact = files(storage);
+        intact.retain(|name, _| name.starts_with(prefix) && name.ends_with(".age"));
+        for (name, bytes) in &intact {
+            let mut damaged = bytes.clone();
+            match prefix {
+                "base-" => damaged.truncate(bytes.len() - 1),
+                _ => damaged[bytes.len() / 2] ^= 1,
+            }
+            std::fs::write(storage.join(name), damaged).unwrap();
+        }
+        let error = service.restore(&shop, time, &json!({"env": {}})).await;
+        assert!(
+            error.contains(&format!("cannot decrypt {prefix}")) && error.contains("damaged"),
+            "{error}"
+        );
+        intact.iter().for_each(|(name, bytes)| std::fs::write(storage.join(name), bytes).unwrap());
+    }
+    tasks.shutdown(TIMEOUT).await;
+}
+
+/// Files that are being replaced are left out.
+fn files(storage: &Path) -> BTreeMap<String, Vec<u8>> {
+    let entries = std::fs::read_dir(storage).unwrap().map(Result::unwrap);
+    let read = |entry: std::fs::DirEntry| {
+        Some((entry.file_name().into_string().ok()?, std::fs::read(entry.path()).ok()?))
+    };
+    entries.filter_map(read).collect()
+}
+
+fn has_secret(file: &[u8]) -> bool {
+    let mut unpacked = Vec::new();
+    let is_gzip = flate2::read::GzDecoder::new(file).read_to_end(&mut unpacked).is_ok();
+    String::from_utf8_lossy(if is_gzip { &unpacked } else { file }).contains("secret 1")
+}
+
 async fn run(resource: &Value, sql: &str) -> Vec<String> {
     query(resource["env"]["DATABASE_URL"].as_str().unwrap(), sql).await.unwrap()
 }
@@ -125,11 +226,16 @@ struct Service {
 
 impl Service {
     async fn start(port: u16, storage: &Path, tasks: &Tasks) -> Self {
+        Self::with_keys(port, storage, &[], tasks).await
+    }
+
+    async fn with_keys(port: u16, storage: &Path, keys: &[&Identity], tasks: &Tasks) -> Self {
         let work_dir = volume();
         let config = backup::Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             connection: connection(port),
             storage: Storage::Folder(storage.to_owned()),
+            keys: keys.iter().copied().cloned().collect(),
             work_dir: work_dir.path().to_owned(),
             keep: Duration::from_secs(3600),
             base_interval: Duration::from_secs(3600),
