@@ -77,7 +77,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 fn consequences(info: &AppInfo, previews: &[String]) -> String {
     let mut deleted = vec!["its releases, variables, git repository and images".to_owned()];
     deleted.extend(info.routes.iter().map(|route| format!("route {route}")));
-    let volume = |volume| format!("volume {}, with its files", describe_volume(volume));
+    let volume = |volume| {
+        format!(
+            "volume {}, with its files (see `flynn volume restore --help`)",
+            describe_volume(volume)
+        )
+    };
     deleted.extend(info.volumes.iter().map(volume));
     deleted.extend(previews.iter().map(|app| format!("preview {app}, with its databases")));
     let (mut kept, mut affected) = (Vec::new(), Vec::new());

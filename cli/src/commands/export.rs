@@ -66,7 +66,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         let (app_of, env) = ((&controller, name.as_str()), &release.value.env);
         archive::resources::export(app_of, env, &mut parts, args.quiet, context).await?;
         if !args.no_volumes {
-            missing = archive::volumes::export(&controller, &app, &mut parts).await?;
+            missing = archive::volumes::export(&controller, &app, &mut parts, context).await?;
         }
     }
     let directory = if app.name.is_empty() { &name } else { &app.name };

@@ -73,6 +73,24 @@ async fn fetch_basics(controller: &Controller, app: &str) -> Result<AppInfo> {
     })
 }
 
+/// Warns whoever gives a preview something of lasting value, such as a volume or a domain.
+pub(super) async fn warn_if_preview(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    // The change is made, so a failure here must not fail the command.
+    let Some(app) = controller.app(app).await.ok().filter(|app| app.is_preview()) else {
+        return Ok(());
+    };
+    let keep =
+        if app.is_fork_preview() { "" } else { " To keep it, rename it with `flynn rename`." };
+    context.stderr(format!(
+        "warning: {} is a preview, and is deleted when its pull request closes or is idle.{keep}",
+        app.name
+    ))
+}
+
 pub(super) fn needs_update(command: &str) -> Error {
     Error::msg(format!("this cluster's version does not support `flynn {command}`"))
         .hint("update the cluster with `flynn-host update`")

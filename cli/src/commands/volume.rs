@@ -15,8 +15,8 @@ use crate::error::{Error, Result};
     flynn volume add [--size <size>] <type>:<path>\n\
     flynn volume resize --size <size> <type>:<path>\n\
     flynn volume remove [-y] <type>:<path>\n\
-    flynn volume removed [--json]\n\
-    flynn volume restore <type>:<path>\n\
+    flynn volume removed [--deleted-apps] [--json]\n\
+    flynn volume restore [--from <app>] <type>:<path>\n\
     flynn volume decommission <id>")]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
@@ -55,12 +55,18 @@ enum Action {
     },
     /// List removed volumes that can be restored
     Removed {
+        /// List the volumes of deleted apps that this app can get
+        #[arg(long)]
+        deleted_apps: bool,
         /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Restore a removed volume and its files
     Restore {
+        /// Take the volume from this deleted app (name or ID)
+        #[arg(long, value_name = "APP")]
+        from: Option<String>,
         /// The volume as TYPE:PATH, such as web:/data
         volume: String,
     },
@@ -77,8 +83,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Add { size, volume }) => change::add(&volume, size.as_deref(), context).await,
         Some(Action::Remove { yes, volume }) => change::remove(yes, &volume, context).await,
         Some(Action::Resize { size, volume }) => change::resize(&volume, &size, context).await,
-        Some(Action::Removed { json }) => list::removed(json, context).await,
-        Some(Action::Restore { volume }) => change::restore(&volume, context).await,
+        Some(Action::Removed { deleted_apps: false, json }) => list::removed(json, context).await,
+        Some(Action::Removed { deleted_apps: true, json }) => list::orphaned(json, context).await,
+        Some(Action::Restore { from, volume }) => {
+            change::restore(&volume, from.as_deref(), context).await
+        }
         Some(Action::Decommission { id }) => change::decommission(&id, context).await,
     }
 }
@@ -91,6 +100,11 @@ async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>> {
         (&a.job_type, &a.path, a.created_at).cmp(&(&b.job_type, &b.path, b.created_at))
     });
     Ok(volumes)
+}
+
+fn too_old() -> Error {
+    Error::msg("this cluster's version does not keep the volumes of deleted apps")
+        .hint("run `flynn-host update`")
 }
 
 impl From<VolumeError> for Error {

@@ -88,7 +88,7 @@ async fn delete_names_the_data_before_it_prompts() {
         "  its releases, variables, git repository and images",
         "  route other.test/docs",
         "  route demo.gold.test",
-        "  volume web:/data on host1, with its files",
+        "  volume web:/data on host1, with its files (see `flynn volume restore --help`)",
         &format!(
             "  resource postgres {D} (`flynn resource removed postgres` shows whether it can be restored)"
         ),

@@ -44,11 +44,13 @@ fn entries(user: &TestUser) -> BTreeMap<String, Vec<u8>> {
 async fn unreadable_and_truncated_volumes_fail_the_export_and_its_import() {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(b"the files of a volume").unwrap();
-    let files = encoder.finish().unwrap();
+    let mut warnings = host_api::WarningWriter::default();
+    warnings.add("\"log\" changed", false);
+    let mut files = encoder.finish().unwrap();
+    let half = files[..files.len() / 2].to_vec();
+    files.extend(warnings.finish());
     // The scripted controller serves only text, so it redirects to this server.
-    let host = axum::Router::new()
-        .route("/whole", get(files.clone()))
-        .route("/half", get(files[..files.len() / 2].to_vec()));
+    let host = axum::Router::new().route("/whole", get(files.clone())).route("/half", get(half));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     #[expect(clippy::disallowed_methods, reason = "ends with the test's runtime")]
@@ -70,6 +72,7 @@ async fn unreadable_and_truncated_volumes_fail_the_export_and_its_import() {
     for message in [
         "volume web:/down of app demo is not in the export: conflict: host1 is down",
         "volume web:/half of app demo is not in the export: the downloaded archive is truncated",
+        "warning: volume web:/whole of app demo: \"log\" changed",
         "hint: use --no-volumes",
     ] {
         assert!(output.err.contains(message), "{output:?}");

@@ -119,6 +119,30 @@ async fn a_restored_volume_is_in_the_next_release() {
 }
 
 #[tokio::test]
+async fn the_volume_of_a_deleted_app_is_listed_and_restored() {
+    let controller = demo().await;
+    let user = TestUser::with(&controller);
+    let old = user.flynn("-a demo volume restore --from shop web:/data").await;
+    assert!(old.status == 1 && old.err.contains("does not keep the volumes"), "{old:?}");
+    let volume = format!(r#"{{"id":"{V}","job_type":"web","path":"/data","size":5368709120}}"#);
+    controller
+        .answer(
+            "GET /apps/demo/volumes/orphaned",
+            &format!(r#"[{{"app_name":"shop","volume":{volume}}}]"#),
+        )
+        .answer(
+            "POST /apps/demo/volumes/adopt?type=web&path=%2Fdata&from=shop",
+            &format!("[{volume}]"),
+        );
+    let listed = user.flynn("-a demo volume removed --deleted-apps").await;
+    let row = listed.out.lines().nth(1).unwrap_or_default().split_whitespace().collect::<Vec<_>>();
+    assert_eq!(row, ["shop", V, "web", "/data", "5GB"], "{listed:?}");
+    let output = user.flynn("-a demo volume restore --from shop web:/data").await;
+    let line = format!("2| Restored the volume web:/data and created release {R2}.");
+    TestUser::check(&output, 0, &[&line]);
+}
+
+#[tokio::test]
 async fn listings_print_json() {
     let json = async |more: &str, words: &str| {
         let output = TestUser::with(&with_volume(more).await).flynn(words).await;

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -183,7 +183,9 @@ fn write_file(
     content: &mut dyn Read,
 ) -> io::Result<()> {
     let mut fill = |file: &File| {
-        write_sparse(file, content, entry.header.entry_size()?, || Ok(()))?;
+        let size = entry.header.entry_size()?;
+        write_sparse(content, 0..size, |data, offset| file.write_all_at(data, offset))?;
+        file.set_len(size)?;
         let modified = UNIX_EPOCH.checked_add(Duration::from_secs(entry.header.mtime()?));
         file.set_modified(modified.ok_or_else(|| invalid("invalid modification time"))?)?;
         // A power cut must not replace the old content with an empty file.

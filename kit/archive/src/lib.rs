@@ -1,19 +1,28 @@
 //! Files and directories as GNU tar streams, for trees and archives that are not trusted.
 #![doc = include_str!("../README.md")]
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod backup;
+mod content;
+mod extended;
 mod extract;
 mod pack;
 mod read;
+mod sqlite;
+mod walk;
+mod write;
 
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+pub use backup::{Problem, back_up};
+pub use extended::Extended;
 pub use extract::extract;
 pub use pack::{SPARSE_ALLOWANCE, open_source, pack};
 pub use read::{Entry, locate, read_entries, write_sparse};
+pub use sqlite::Scratch;
 
 /// The longest path and link target, as in Linux.
 const MAX_PATH: usize = 4095;

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt as _;
+use std::ops::Range;
 use std::path::{Component, Path};
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -12,6 +12,8 @@ use tar::Header;
 use crate::{BLOCK, MAX_PATH, as_path, invalid, naming};
 
 const CHUNK: u64 = 64 << 10;
+/// The smallest block of a file system.
+const HOLE: usize = 1 << 10;
 /// The most padding that may follow the last entry.
 const MAX_PADDING: u64 = 1 << 20;
 
@@ -78,25 +80,31 @@ pub fn locate<'a>(root: &File, path: &'a Path) -> io::Result<(File, &'a OsStr)> 
     Ok((rustix::fs::openat2(root, parent, flags, Mode::empty(), resolve)?.into(), name))
 }
 
-/// Fills a new file with `size` bytes, and calls `before_write` for each chunk of data. Chunks of zeros become
-/// holes, so that sparse files stay sparse.
+/// Reads the bytes for a range of a file, and calls `write` with each chunk that has data, and its offset. Blocks of
+/// zeros are left out and become holes, so that a copy takes no more space than its original.
 pub fn write_sparse(
-    file: &File,
     content: &mut dyn Read,
-    size: u64,
-    before_write: impl Fn() -> io::Result<()>,
+    range: Range<u64>,
+    mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut chunk, mut offset) = (Vec::new(), 0);
-    while offset < size {
-        chunk.clear();
-        if Read::take(&mut *content, CHUNK).read_to_end(&mut chunk)? == 0 {
-            return Err(invalid("the archive is truncated"));
+    let (mut chunk, mut offset) = (Vec::new(), range.start);
+    while offset < range.end {
+        let length = CHUNK.min(range.end - offset);
+        chunk.resize(length as usize, 0);
+        content.read_exact(&mut chunk).map_err(|error| {
+            let is_truncated = error.kind() == io::ErrorKind::UnexpectedEof;
+            if is_truncated { invalid("the archive is truncated") } else { error }
+        })?;
+        let is_hole = |block: &[u8]| *block == [0; HOLE][..block.len()];
+        let mut rest = &chunk[..];
+        while let Some(first) = rest.chunks(HOLE).next().map(is_hole) {
+            let same = rest.chunks(HOLE).take_while(|block| is_hole(block) == first);
+            let (run, later) = rest.split_at(same.map(<[u8]>::len).sum());
+            if !first {
+                write(run, offset)?;
+            }
+            (rest, offset) = (later, offset + run.len() as u64);
         }
-        if chunk.iter().any(|byte| *byte != 0) {
-            before_write()?;
-            file.write_all_at(&chunk, offset)?;
-        }
-        offset += chunk.len() as u64;
     }
-    file.set_len(size)
+    Ok(())
 }

@@ -17,7 +17,7 @@ use host_api::{Timestamp, VolumeEvent, VolumeEventKind, VolumeInfo};
 use kit_units::Bytes;
 use tokio::sync::{Mutex, broadcast};
 
-use disk::Disk;
+use disk::{Disk, Layout};
 
 use crate::store::{Store, StoreError, VOLUMES};
 
@@ -106,7 +106,8 @@ impl Volumes {
         let path = self.dir.join(&info.id);
         fs::DirBuilder::new().recursive(true).mode(0o755).create(&path)?;
         if info.size > 0
-            && let Err(error) = with_disk(&path, move |disk| disk.create(Bytes(info.size))).await
+            && let Err(error) =
+                with_disk(&path, move |disk| disk.create(Bytes(info.size), Layout::default())).await
         {
             Disk::of(&path).unmount();
             fs::remove_dir_all(&path)?;

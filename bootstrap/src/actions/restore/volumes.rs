@@ -75,8 +75,17 @@ pub(super) async fn restore(
             Err(cause) => errors.extend(group.iter().map(|saved| not_restored(saved, &cause))),
         }
     }
-    let rows =
-        volumes.iter().map(|saved| json!({"id": saved.id(), "host": placed.get(saved.id())}));
+    // A host enlarges a volume whose files do not fit.
+    let mut sizes = BTreeMap::new();
+    for host in hosts {
+        let action = format!("listing the volumes of host {}", host.id);
+        let created = host.client.volumes().await.map_err(call(action))?;
+        sizes.extend(created.into_iter().map(|volume| (volume.id, volume.size)));
+    }
+    let rows = volumes
+        .iter()
+        .map(SavedVolume::id)
+        .map(|id| json!({"id": id, "host": placed.get(id), "size": sizes.get(id).unwrap_or(&0)}));
     let rows = serde_json::Value::from_iter(rows).to_string().replace('\'', "''");
     let records =
         format!("CREATE TEMPORARY TABLE saved AS SELECT '{rows}'::jsonb AS list;\n{RECORDS}");
@@ -220,7 +229,7 @@ mod tests {
     }
 
     fn is_recorded(restored: &Restored, saved: &SavedVolume, host: Option<&str>) -> bool {
-        restored.records.contains(&json!({"id": saved.id(), "host": host}).to_string())
+        restored.records.contains(&json!({"id": saved.id(), "host": host, "size": 0}).to_string())
     }
 
     #[tokio::test]

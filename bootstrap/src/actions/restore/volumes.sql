@@ -1,13 +1,13 @@
 -- Points the records of volumes to their new hosts. The table `saved` lists the backup's volumes, least recently used
--- first, each with its new host or null.
+-- first, each with its new host or null, and its size there.
 CREATE TEMPORARY TABLE restored AS
-    SELECT (volume ->> 'id')::uuid AS id, volume ->> 'host' AS host, place
+    SELECT (volume ->> 'id')::uuid AS id, volume ->> 'host' AS host, (volume ->> 'size')::bigint AS size, place
     FROM saved, jsonb_array_elements(saved.list) WITH ORDINALITY AS each (volume, place);
 DELETE FROM volumes WHERE id NOT IN (SELECT id FROM restored);
 
 -- A volume without its files is on a host that does not exist, so that its job waits and does not start empty.
 -- The next job gets the volume that was updated last.
-UPDATE volumes SET host_id = coalesce(host, 'unrestored'), job_id = NULL,
+UPDATE volumes SET host_id = coalesce(host, 'unrestored'), job_id = NULL, size = greatest(volumes.size, restored.size),
         updated_at = now() - interval '1 hour' + place * interval '1 millisecond'
     FROM restored WHERE restored.id = volumes.id;
 

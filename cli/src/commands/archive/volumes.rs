@@ -7,8 +7,9 @@ use std::io::{self, Write as _};
 use controller_api::{App, SavedVolume, Volume, VolumeState};
 use flate2::read::MultiGzDecoder;
 use futures_util::StreamExt as _;
-use host_api::VOLUME_IDLE_TIMEOUT;
+use host_api::{VOLUME_IDLE_TIMEOUT, WarningReader};
 use kit_ids::{HostId, ReleaseId};
+use kit_units::format_size;
 use tokio_util::io::ReaderStream;
 
 use super::Parts;
@@ -19,11 +20,12 @@ use crate::error::{Error, Result};
 const OLD_CLUSTER: &str =
     "this cluster's version cannot transfer the files of volumes: run `flynn-host update`";
 
-/// Adds the app's volumes. Returns a message for each one that cannot be read.
+/// Adds the app's volumes, and prints their warnings. Returns a message for each one that cannot be read.
 pub(in crate::commands) async fn export(
     controller: &Controller,
     app: &App,
     parts: &mut Parts,
+    context: &mut Context<'_>,
 ) -> Result<Vec<String>> {
     let listed = optional(controller.persistent_volumes(&app.name).await)?;
     let is_supported = listed.is_some();
@@ -40,11 +42,18 @@ pub(in crate::commands) async fn export(
     let (mut list, mut failures) = (Vec::new(), Vec::new());
     for volume in volumes {
         let mut saved = SavedVolume { volume, app_name: app.name.clone(), ..Default::default() };
-        saved.error = if is_supported {
-            download(controller, &saved, parts).await.err().map(|error| error.description())
+        let downloaded = if is_supported {
+            download(controller, &saved, parts).await.map_err(|error| error.description())
         } else {
-            Some(OLD_CLUSTER.to_owned())
+            Err(OLD_CLUSTER.to_owned())
         };
+        match downloaded {
+            Ok(warnings) => saved.warnings = warnings,
+            Err(error) => saved.error = Some(error),
+        }
+        saved
+            .describe_warnings()
+            .try_for_each(|text| context.stderr(format!("warning: {text}")))?;
         match &saved.error {
             Some(error) => failures.push(format!("{saved} is not in the export: {error}")),
             None => drop(parts.add(&saved.entry())),
@@ -57,20 +66,29 @@ pub(in crate::commands) async fn export(
     Ok(failures)
 }
 
-async fn download(controller: &Controller, saved: &SavedVolume, parts: &Parts) -> Result<()> {
+/// Returns the warnings.
+async fn download(
+    controller: &Controller,
+    saved: &SavedVolume,
+    parts: &Parts,
+) -> Result<Vec<String>> {
     let response = controller.download_volume(&saved.app_name, saved.id()).await?;
     let mut chunks = std::pin::pin!(response.into_stream(Some(VOLUME_IDLE_TIMEOUT)));
     let target = parts.path(&saved.entry());
     let failed = || Error::io(format!("cannot write {}", target.display()));
     let mut file = File::create(&target).map_err(failed())?;
+    let mut warnings = WarningReader::default();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(Error::about("the transfer was aborted, see the host's log"))?;
+        warnings.push(&chunk);
         file.write_all(&chunk).map_err(failed())?;
     }
     // A proxy may end an aborted response without an error, so verify gzip's checksum.
     let verified = File::open(&target)
         .and_then(|file| io::copy(&mut MultiGzDecoder::new(file), &mut io::sink()));
-    verified.map(drop).map_err(Error::io("the downloaded archive is truncated or corrupt"))
+    verified
+        .map(|_| warnings.finish())
+        .map_err(Error::io("the downloaded archive is truncated or corrupt"))
 }
 
 /// Creates the archive's volumes for an app that has no jobs yet.
@@ -101,6 +119,18 @@ pub(in crate::commands) async fn import(
         let created = created.map_err(Error::about(format!("cannot import {saved}")))?;
         hosts.extend(created.host_id.map(|host| (saved.group(), host)));
         context.stderr(format!("Imported volume {}:{}", volume.job_type, volume.path))?;
+        if created.size > volume.size {
+            let (old, new) = (format_size(volume.size), format_size(created.size));
+            context.stderr(format!(
+                "Its size is {new} instead of {old}, because its files need more space."
+            ))?;
+        }
+        for warning in &saved.warnings {
+            context.stderr(format!(
+                "warning from the export: {}",
+                warning.replace(char::is_control, "")
+            ))?;
+        }
     }
     Ok(())
 }

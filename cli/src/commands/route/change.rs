@@ -170,6 +170,7 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
         RouteKind::Http => context.stdout(id)?,
         RouteKind::Tcp => context.stdout(format!("{id} listening on port {}", saved.port))?,
     }
+    crate::commands::info::warn_if_preview(&controller, &app, context).await?;
     if let Some(rewrite) = rewrite {
         rewrite.wait(&controller, &app).await?;
     }

@@ -5,7 +5,7 @@ use controller_api::{Role, Volume, VolumeName as Name, parse_volume_size as pars
 use kit_units::format_size;
 
 use super::existing;
-use crate::commands::{deploy, exec};
+use crate::commands::{deploy, exec, info};
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -39,7 +39,8 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
     }
     context.stderr(
         "A volume is stored on one host and is not replicated. Its job always runs on that host.",
-    )
+    )?;
+    info::warn_if_preview(&controller, &app, context).await
 }
 
 pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) -> Result<()> {
@@ -111,7 +112,11 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
     }
 }
 
-pub(super) async fn restore(name: &str, context: &mut Context<'_>) -> Result<()> {
+pub(super) async fn restore(
+    name: &str,
+    from: Option<&str>,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let name = Name::parse(name)?;
     let (controller, app) = context.controller_and_app()?;
     let current = deploy::current(&controller, &app).await?;
@@ -120,7 +125,14 @@ pub(super) async fn restore(name: &str, context: &mut Context<'_>) -> Result<()>
             "cannot restore {name}: {app} already uses another volume at that path"
         )));
     }
-    let restored = controller.restore_volumes(&app, &name.process_type, &name.path).await?;
+    let Name { process_type, path } = &name;
+    let restored = match from {
+        None => controller.restore_volumes(&app, process_type, path).await?,
+        Some(from) => {
+            optional(controller.orphaned_volumes(&app).await)?.ok_or_else(super::too_old)?;
+            controller.adopt_volumes(&app, from, process_type, path).await?
+        }
+    };
     let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
     let release =
         deploy::change(&controller, &app, context, |new| Ok(name.add_to(new, size)?)).await;

@@ -1,16 +1,18 @@
 //! Lists an app's current and removed volumes.
 
-use controller_api::{Job, Release, Volume, VolumeName as Name, VolumeState};
+use controller_api::{Job, OrphanedVolume, Release, Volume, VolumeName as Name, VolumeState};
 use kit_terminal::Table;
 use kit_units::format_size;
 
 use super::existing;
 use crate::commands::deploy;
+use crate::connection::optional;
 use crate::context::Context;
 use crate::error::Result;
 
 /// Fills empty cells, because scripts count columns.
 const NONE: &str = "-";
+const REMOVED_COLUMNS: [&str; 5] = ["TYPE", "PATH", "SIZE", "HOST", "KEPT UNTIL"];
 
 /// Lists the existing volumes, then those that the release declares but no job has created yet.
 pub(super) async fn current(json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -84,16 +86,36 @@ pub(super) async fn removed(json: bool, context: &mut Context<'_>) -> Result<()>
     if json {
         return context.json(&volumes);
     }
-    let mut table = Table::with_header(&["TYPE", "PATH", "SIZE", "HOST", "KEPT UNTIL"]);
-    for volume in volumes {
-        let Some(until) = volume.kept_until else { continue };
-        table.row([
-            volume.job_type.clone(),
-            volume.path.clone(),
-            size(&volume),
-            volume.host_id.as_ref().map(ToString::to_string).unwrap_or_default(),
-            until.0.format("%Y-%m-%d %H:%M UTC").to_string(),
-        ]);
+    let mut table = Table::with_header(&REMOVED_COLUMNS);
+    volumes.iter().for_each(|volume| table.row(removed_row(volume)));
+    context.print(&table.render())
+}
+
+/// The volumes of deleted apps whose data still exists.
+pub(super) async fn orphaned(json: bool, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    controller.app(&app).await?;
+    let volumes = optional(controller.orphaned_volumes(&app).await)?.ok_or_else(super::too_old)?;
+    if json {
+        return context.json(&volumes);
+    }
+    let mut table = Table::with_header(&[&["APP", "ID"][..], &REMOVED_COLUMNS].concat());
+    for OrphanedVolume { volume, app_name } in volumes {
+        let id = volume.id.as_ref().map(ToString::to_string).unwrap_or_default();
+        table.row([app_name, id].into_iter().chain(removed_row(&volume)));
     }
     context.print(&table.render())
+}
+
+fn removed_row(volume: &Volume) -> [String; 5] {
+    [
+        volume.job_type.clone(),
+        volume.path.clone(),
+        size(volume),
+        volume.host_id.as_ref().map(ToString::to_string).unwrap_or_default(),
+        volume
+            .kept_until
+            .map(|until| until.0.format("%Y-%m-%d %H:%M UTC").to_string())
+            .unwrap_or_default(),
+    ]
 }

@@ -21,6 +21,7 @@ pub mod frame;
 mod health;
 mod job;
 mod join;
+mod layers;
 mod log_search;
 mod omit;
 mod package;
@@ -35,6 +36,7 @@ mod timestamp;
 mod usage;
 mod volume;
 mod volume_files;
+mod volume_warnings;
 
 pub use active::{ActiveJob, Event, EventKind, JobStatus, UnknownStatus};
 pub use attach::{AttachFlags, AttachReq, Offsets, UPGRADE_PROTOCOL};
@@ -63,6 +65,7 @@ pub use join::{
     GROWTH_SERVICE, InvalidJoinToken, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken,
     NewJoinToken,
 };
+pub use layers::{LayerCheck, LayerDamage};
 pub use log_search::{LogFilter, LogLine, LogPage, LogPosition, LogQuery, LogRange};
 pub use package::{PackageState, PackageStatus};
 pub use platform_line::{PlatformLine, PlatformSource};
@@ -82,6 +85,7 @@ pub use volume::{
     VolumeResized,
 };
 pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};
+pub use volume_warnings::{WarningReader, WarningWriter};
 
 /// The refusal of a second client that attaches to a job. Attach errors have no code, so this text is part of the
 /// protocol.

@@ -35,7 +35,7 @@ impl Attach {
             Ok(_) | Err(_) => return self.ended(config.tty, output).await,
         };
         let Supervisor { reader, mut writer } = supervisor;
-        let (stdout, stderr, init) = self.offsets();
+        let [stdout, stderr, init] = self.offsets();
         writer.order(Order::OpenOutput { stdout, stderr, init }).await?;
         if config.tty && self.wanted.height > 0 {
             self.resize(self.wanted.height, self.wanted.width).await;
@@ -52,14 +52,14 @@ impl Attach {
     }
 
     /// The offsets at which the requested streams begin.
-    fn offsets(&self) -> (Option<u64>, Option<u64>, Option<u64>) {
+    fn offsets(&self) -> [Option<u64>; 3] {
         let had = self.wanted.offsets.unwrap_or_default();
         let from = |stream, offset| self.wants(stream).then_some(offset);
-        (
+        [
             from(Stream::Stdout, had.stdout),
             from(Stream::Stderr, had.stderr),
             from(Stream::Init, had.init),
-        )
+        ]
     }
 
     /// Copies output to the client and input to the job until the job ends or the client of a
@@ -84,19 +84,20 @@ impl Attach {
     }
 
     async fn outputs(&self, reader: &mut FrameReader, output: &mut Output) -> io::Result<()> {
+        let mut offsets = self.offsets();
         while let Some(frame) = reader.next_frame().await? {
             match frame {
-                SupervisorFrame::Output { stream, bytes, .. } => {
+                SupervisorFrame::Output { stream, offset, bytes } => {
+                    offsets[usize::from(stream.number()) - 1] = Some(offset + bytes.len() as u64);
                     let stream = runner::wire_stream(stream);
                     output.frame(&ServerFrame::Data(stream, Bytes::from(bytes))).await?;
                 }
-                SupervisorFrame::Notice(Notice::State(report)) if report.state.has_ended() => {
-                    return Ok(());
-                }
+                SupervisorFrame::Notice(Notice::State(report)) if report.state.has_ended() => break,
                 SupervisorFrame::Notice(_) => {}
             }
         }
-        Ok(())
+        // A supervisor whose job exited before the output was requested reports the exit first.
+        self.send_spools(offsets, output).await
     }
 
     async fn pass_inputs(&self, writer: &mut FrameWriter, takes_stdin: bool, input: &mut Input) {
@@ -146,17 +147,17 @@ impl Attach {
         if self.wanted.offsets.is_none() {
             return self.end_of_streams(output).await;
         }
-        let (stdout, stderr, init) = self.offsets();
-        for (stream, offset) in [
-            (SupervisorStream::Stdout, stdout),
-            (SupervisorStream::Stderr, stderr),
-            (SupervisorStream::Init, init),
-        ] {
+        self.send_spools(self.offsets(), output).await?;
+        self.send_end(output).await.map(drop)
+    }
+
+    async fn send_spools(&self, offsets: [Option<u64>; 3], output: &mut Output) -> io::Result<()> {
+        for (stream, offset) in SupervisorStream::ALL.into_iter().zip(offsets) {
             if let Some(offset) = offset {
                 self.read_leftovers(stream, offset, output).await?;
             }
         }
-        self.send_end(output).await.map(drop)
+        Ok(())
     }
 
     async fn read_leftovers(

@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use host_image::{FileSystem, mount_file};
 use kit_units::Bytes;
@@ -14,6 +15,38 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_remount};
 
 use super::VolumeError;
+
+/// How often a remount is tried, and the pause between two attempts.
+const REMOUNT_ATTEMPTS: usize = 500;
+const REMOUNT_PAUSE: Duration = Duration::from_millis(20);
+
+/// What mkfs.ext4 chooses by the size at creation, and a resize keeps. A copy needs the same to hold as many files.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Layout {
+    block_size: Option<u64>,
+    bytes_per_inode: Option<u64>,
+}
+
+impl Layout {
+    /// The layout in an archive's gzip comment, which is not trusted. An archive without one gets as many inodes as any
+    /// volume of its size can have.
+    pub(super) fn parse(comment: &[u8]) -> Self {
+        let comment = String::from_utf8_lossy(comment);
+        let value =
+            |key| comment.split(' ').find_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
+        Self {
+            block_size: value("block-size=").filter(|size| [1024, 2048, 4096].contains(size)),
+            bytes_per_inode: Some(value("bytes-per-inode=").unwrap_or(0).clamp(4096, 1 << 20)),
+        }
+    }
+}
+
+impl std::fmt::Display for Layout {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [block, inode] = [self.block_size, self.bytes_per_inode].map(Option::unwrap_or_default);
+        write!(f, "block-size={block} bytes-per-inode={inode}")
+    }
+}
 
 /// The disk of one volume. All calls block.
 #[derive(Clone, Debug)]
@@ -37,16 +70,49 @@ impl Disk {
     }
 
     /// Creates it, empty, and mounts it.
-    pub(super) fn create(&self, size: Bytes) -> Result<(), VolumeError> {
+    pub(super) fn create(&self, size: Bytes, layout: Layout) -> Result<(), VolumeError> {
         self.unmount();
         fs::create_dir_all(&self.mount_point)?;
         extend(&File::create(&self.image)?, size)?;
         let mut mkfs = Command::new("mkfs.ext4");
+        for (option, value) in [("-b", layout.block_size), ("-i", layout.bytes_per_inode)] {
+            mkfs.args(value.into_iter().flat_map(|value| [option.to_owned(), value.to_string()]));
+        }
         mkfs.args(["-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,nodiscard"]).arg(&self.image);
         run(mkfs.stdin(Stdio::null()), &[0])?;
         self.mount()?;
         // Databases start in an empty directory only.
-        Ok(fs::remove_dir(self.mount_point.join("lost+found"))?)
+        fs::remove_dir(self.mount_point.join("lost+found"))?;
+        Ok(File::open(&self.mount_point)?.sync_all()?)
+    }
+
+    /// The layout of the mounted file system.
+    pub(super) fn layout(&self) -> io::Result<Layout> {
+        let disk = rustix::fs::statvfs(&self.mount_point)?;
+        let bytes_per_inode = fs::metadata(&self.image)?.len().checked_div(disk.f_files);
+        Ok(Layout { block_size: Some(disk.f_bsize), bytes_per_inode })
+    }
+
+    /// Grows the disk of an import in place, and mounts it again. A crash discards the import anyway.
+    pub(super) fn grow_in_place(&self, size: Bytes) -> Result<(), VolumeError> {
+        // This flushes the journal, also if a starting job has copied the mount. It fails while a child of the daemon
+        // that has not called exec yet has a closed file still open.
+        let mut attempts = 1..REMOUNT_ATTEMPTS;
+        while let Err(error) = self.remount(MountFlags::RDONLY) {
+            if error.kind() != io::ErrorKind::ResourceBusy || attempts.next().is_none() {
+                return Err(error.into());
+            }
+            std::thread::sleep(REMOUNT_PAUSE);
+        }
+        self.unmount();
+        let image = File::options().write(true).open(&self.image)?;
+        extend(&image, size)?;
+        // The file system is new and clean. Without -f, resize2fs would insist on a check.
+        let mut resize = Command::new("resize2fs");
+        run(resize.arg("-f").arg(&self.image).arg(in_kib(size)).stdin(Stdio::null()), &[0])?;
+        allocate(&image, size)?;
+        image.sync_all()?;
+        Ok(self.mount()?)
     }
 
     /// Mounts it, unless it is mounted: after a start of the machine no disk is.

@@ -1,16 +1,50 @@
-//! Writes a volume's files as a gzip-compressed GNU tar archive.
+//! Writes a volume's files as a gzip-compressed GNU tar archive, followed by its warnings.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use flate2::{Compression, GzBuilder};
+use host_api::WarningWriter;
+use kit_archive::Problem;
+use rustix::fs::{Mode, OFlags};
 
-/// Archives everything below `root`, except sockets and device nodes.
-pub(super) fn pack(root: &Path, output: impl Write) -> io::Result<()> {
-    let mut output = GzEncoder::new(output, Compression::fast());
-    kit_archive::pack(File::open(root)?, OsStr::new("."), &mut output, |_| {})?;
-    output.finish()?.flush()
+use super::disk::Layout;
+use crate::disk_reserve;
+
+/// Archives everything below `root`. SQLite databases are staged in the directory `scratch`.
+pub(super) fn pack(
+    root: &Path,
+    layout: Option<Layout>,
+    scratch: &Path,
+    output: impl Write,
+) -> io::Result<()> {
+    let header =
+        layout.map_or_else(GzBuilder::new, |layout| GzBuilder::new().comment(layout.to_string()));
+    let (mut archive, mut warnings) =
+        (header.write(output, Compression::fast()), WarningWriter::default());
+    let report = |path: &Path, problem| {
+        let is_urgent = matches!(problem, Problem::Database(_) | Problem::Unreadable(_));
+        warnings.add(&format!("{path:?} {problem}"), is_urgent);
+    };
+    kit_archive::back_up(
+        File::open(root)?,
+        &mut archive,
+        &|size| create_scratch(scratch, size),
+        report,
+    )?;
+    let mut output = archive.finish()?;
+    output.write_all(&warnings.finish())?;
+    output.flush()
+}
+
+/// The file has no name, so it disappears if the daemon is killed.
+fn create_scratch(dir: &Path, size: u64) -> io::Result<File> {
+    let (free, total) = disk_reserve::space(dir).unwrap_or_default();
+    // Below twice the reserve, the host starts to restrict its jobs.
+    if size > free.saturating_sub(2 * disk_reserve::reserve(total)) {
+        return Err(io::Error::other("the host has too little free space for a snapshot"));
+    }
+    let flags = OFlags::RDWR | OFlags::TMPFILE | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR)?.into())
 }

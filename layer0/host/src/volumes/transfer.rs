@@ -6,18 +6,29 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use flate2::read::GzDecoder;
 use host_api::{VolumeEventKind, VolumeInfo};
 use kit_units::Bytes;
 
-use super::disk::Disk;
+use super::disk::{Disk, Layout};
 use super::pack::pack;
-use super::unpack::unpack;
+use super::unpack::{Reserve, unpack};
 use super::{VolumeError, Volumes, check_id};
 use crate::disk_reserve;
 use crate::store::VOLUMES;
 
 /// Prefix of the directories of imports in progress.
 const INCOMING_PREFIX: &str = ".incoming-";
+/// The inodes that stay free on a file system that is shared with the platform.
+const RESERVED_INODES: u64 = 10_000;
+/// What one entry or chunk may need on a volume's own disk.
+const DISK_RESERVE: Reserve = Reserve { bytes: 256 << 10, inodes: 1 };
+/// A copy can need more space than its original, whose blocks and journal may be smaller. Its disk then grows in steps
+/// of this part of its size, up to this multiple. Larger blocks can nearly double the space of small files.
+const GROWTH_PARTS: u64 = 16;
+const MAX_GROWTH: u64 = 3;
+/// A step is a multiple of this.
+const GROWTH_UNIT: u64 = 8 << 20;
 
 impl Volumes {
     /// Returns the blocking function that writes the volume's archive.
@@ -28,10 +39,12 @@ impl Volumes {
         // For root, the owner of the directory stays as it is.
         let root = self.path_for(id, (0, 0)).await?;
         let root = root.ok_or_else(|| VolumeError::Unknown(id.to_owned()))?;
-        Ok(move |output| pack(&root, output))
+        let (disk, scratch) = (Disk::of(&self.dir.join(id)), self.dir.clone());
+        let layout = (disk.mount_point() == root).then(|| disk.layout()).transpose()?;
+        Ok(move |output| pack(&root, layout, &scratch, output))
     }
 
-    /// Creates a volume with the files of an archive.
+    /// Creates a volume with the files of an archive. If they need more than its size, it gets a larger one.
     pub(crate) async fn import(
         &self,
         info: VolumeInfo,
@@ -44,7 +57,8 @@ impl Volumes {
         let incoming = self.dir.join(format!("{INCOMING_PREFIX}{}", uuid::Uuid::new_v4()));
         let size = info.size;
         let filled = tokio::task::spawn_blocking(move || Incoming::fill(incoming, size, archive));
-        let incoming = filled.await.map_err(io::Error::other)??;
+        let (incoming, size) = filled.await.map_err(io::Error::other)??;
+        let info = VolumeInfo { size, ..info };
         let mut known = self.known.lock().await;
         if known.contains_key(&info.id) {
             return Err(VolumeError::Exists(info.id));
@@ -74,25 +88,47 @@ pub(super) fn remove_incomplete(dir: &Path) -> io::Result<()> {
 struct Incoming(PathBuf);
 
 impl Incoming {
-    fn fill(path: PathBuf, size: u64, archive: impl Read) -> Result<Self, VolumeError> {
+    /// Also returns the volume's final size.
+    fn fill(path: PathBuf, size: u64, archive: impl Read) -> Result<(Self, u64), VolumeError> {
         fs::DirBuilder::new().mode(0o755).create(&path)?;
-        let incoming = Self(path);
-        let unpacked = if size > 0 {
-            let disk = Disk::of(&incoming.0);
-            disk.create(Bytes(size))?;
-            unpack(archive, disk.mount_point(), 0)
+        let (incoming, archive) = (Self(path), GzDecoder::new(archive));
+        let size = if size > 0 {
+            fill_disk(&Disk::of(&incoming.0), size, archive)?
         } else {
             // Below twice the reserve, the host starts to restrict its jobs.
             let total = disk_reserve::space(&incoming.0).map_or(0, |(_, total)| total);
-            unpack(archive, &incoming.0, 2 * disk_reserve::reserve(total))
+            let reserve =
+                Reserve { bytes: 2 * disk_reserve::reserve(total), inodes: RESERVED_INODES };
+            unpack(archive, &incoming.0, reserve, &mut || Err(io::ErrorKind::StorageFull.into()))
+                .map_err(|error| if_full(error, VolumeError::HostFull))?;
+            0
         };
-        unpacked.map_err(|error| match (error.kind() == io::ErrorKind::StorageFull, size) {
-            (true, 0) => VolumeError::HostFull,
-            (true, _) => VolumeError::TooSmall(Bytes(size)),
-            (false, _) => VolumeError::Archive(error),
-        })?;
-        Ok(incoming)
+        Ok((incoming, size))
     }
+}
+
+/// Creates a disk with the archive's files, and returns its size.
+fn fill_disk(
+    disk: &Disk,
+    requested: u64,
+    archive: GzDecoder<impl Read>,
+) -> Result<u64, VolumeError> {
+    let comment = archive.header().and_then(|header| header.comment());
+    disk.create(Bytes(requested), Layout::parse(comment.unwrap_or_default()))?;
+    let (mut size, mut failure) = (requested, VolumeError::TooSmall(Bytes(requested)));
+    let unpacked = unpack(archive, disk.mount_point(), DISK_RESERVE, &mut || {
+        size += (requested / GROWTH_PARTS + 1).next_multiple_of(GROWTH_UNIT);
+        if size <= requested.saturating_mul(MAX_GROWTH) {
+            let Err(error) = disk.grow_in_place(Bytes(size)) else { return Ok(()) };
+            failure = error;
+        }
+        Err(io::ErrorKind::StorageFull.into())
+    });
+    unpacked.map(|()| size).map_err(|error| if_full(error, failure))
+}
+
+fn if_full(error: io::Error, full: VolumeError) -> VolumeError {
+    if error.kind() == io::ErrorKind::StorageFull { full } else { VolumeError::Archive(error) }
 }
 
 impl Drop for Incoming {
@@ -106,5 +142,7 @@ impl Drop for Incoming {
     }
 }
 
+#[cfg(test)]
+mod awkward;
 #[cfg(test)]
 mod tests;

@@ -53,13 +53,13 @@ pub struct Volume {
     /// Since when no new job may use it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub decommissioned_at: Option<Timestamp>,
-    /// Until when its data can be had back, once it was removed by name.
+    /// Until when it can be restored, once it was removed or its app was deleted.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub kept_until: Option<Timestamp>,
     /// When a job last had it, in the list of all volumes.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub used_at: Option<Timestamp>,
-    /// Its app was deleted, or it was removed and is not kept any more: it can go. In the list of all volumes.
+    /// It was removed or its app was deleted, and it is no longer kept: it can be destroyed. In the list of all volumes.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub app_deleted: bool,
 }
@@ -71,6 +71,15 @@ pub struct ResizedVolume {
     pub volume: Volume,
     /// Its host cannot grow a mounted file system, so only the next job gets the new size.
     pub needs_restart: bool,
+}
+
+/// A volume of a deleted app, which another app can get until [`Volume::kept_until`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OrphanedVolume {
+    pub volume: Volume,
+    /// The name of the deleted app.
+    pub app_name: String,
 }
 
 /// A volume in the list of a backup or an export.
@@ -85,6 +94,9 @@ pub struct SavedVolume {
     /// Why its files are missing from the archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// A message for each file that is missing from the archive, or that changed while it was read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl SavedVolume {
@@ -98,6 +110,11 @@ impl SavedVolume {
     /// The entry with its files, a gzip-compressed tar archive.
     pub fn entry(&self) -> String {
         format!("volume-{}.tgz", self.id())
+    }
+
+    /// Its warnings, each with the volume's name.
+    pub fn describe_warnings(&self) -> impl Iterator<Item = String> {
+        self.warnings.iter().map(move |warning| format!("{self}: {warning}"))
     }
 
     /// Volumes of the same group may belong to one job, so they are recreated on the same host.

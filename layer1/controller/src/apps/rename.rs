@@ -5,6 +5,8 @@
 //! (`releases::services`). Another app with the old name would derive the same service names, could use the hosts'
 //! registration proxy as the running jobs do, and would get the pushes to old git remotes. The old name therefore
 //! stays reserved until the app is deleted.
+//!
+//! A renamed preview becomes an ordinary app, and `previews::sync` then forgets it.
 
 use axum::extract::Path;
 use controller_api::{App, AppRename, EventType, Route, RouteSummary};
@@ -39,6 +41,9 @@ pub(crate) async fn rename(
     store::routes::lock(&change).await?;
     let old = store::apps::lock(&change, &id).await?;
     check_rename(&old, &name)?;
+    if old.is_preview() {
+        store::previews::unmark(change.tx(), &id).await?;
+    }
     let app = store::apps::rename(&change, &old, &name)
         .await
         .map_err(super::hide_owner(&caller, &name))?;
@@ -65,6 +70,12 @@ pub(crate) async fn rename(
         None => Vec::new(),
     };
     change.commit().await?;
+    // Outside of the transaction, because the link's lock comes before that of routes.
+    if old.is_preview()
+        && let Err(error) = store::previews::wake(&client, &id).await
+    {
+        tracing::warn!(?error, "cannot detach a preview yet");
+    }
     drop(client);
     tracing::info!(app = %app.name, old = %old.name, "app renamed");
     let mut warnings = Vec::new();
@@ -73,6 +84,12 @@ pub(crate) async fn rename(
         // The rename is stored, so the request must not fail any more.
         warnings = waited.unwrap_or_else(|error| vec![error.message().to_owned()]);
     }
+    warnings.extend(old.is_preview().then(|| {
+        format!(
+            "{name} is no longer a preview: its pull request neither deploys nor deletes it. \
+             Restart it to connect its jobs to the team's network"
+        )
+    }));
     let kept_routes = kept.iter().map(RouteSummary::from).collect();
     Ok(Json(AppRename { app, old_name: old.name, added_routes, kept_routes, services, warnings }))
 }
@@ -80,6 +97,8 @@ pub(crate) async fn rename(
 fn check_rename(app: &App, name: &str) -> Result<()> {
     let reason = if app.is_system() {
         "it is part of the platform, which finds its apps by name".to_owned()
+    } else if app.is_fork_preview() {
+        "it is the preview of a fork, and stays isolated from the team. To keep a copy, use `flynn export`".to_owned()
     } else if app.name == name {
         "it already has this name".to_owned()
     } else if app.former_names.len() >= MAX_FORMER_NAMES && app.names().all(|own| own != name) {

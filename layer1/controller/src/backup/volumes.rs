@@ -4,26 +4,29 @@ use std::io;
 
 use controller_api::{SavedVolume, Volume};
 use futures_util::StreamExt as _;
+use host_api::WarningReader;
 use kit_backup::{Splitter, Writer};
 use kit_diagnostics::with_causes;
 
-use super::archive::{ArchiveError, Outlet};
+use super::archive::{ArchiveError, Outlet, Summary};
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store;
 use crate::volumes::files;
 
-/// Returns a message for each volume that could not be read. Such a volume does not stop the others. Without
-/// `with_files` only the list is written, so that a restore can name the missing volumes.
+/// Adds a failure to the summary for each volume that could not be read, which does not stop the others, and the
+/// warnings about single files. Without `with_files` only the list is written, so that a restore can name
+/// the missing volumes.
 pub(super) async fn write(
     controller: &Controller,
     with_files: bool,
     writer: &mut Writer<Vec<u8>>,
     outlet: &mut Outlet,
-) -> Result<Vec<String>, ArchiveError> {
+    summary: &mut Summary,
+) -> Result<(), ArchiveError> {
     let unlisted =
         |error: Error| io::Error::other(format!("cannot list volumes: {}", error.message()));
-    let (mut volumes, mut failures) = (Vec::new(), Vec::new());
+    let mut volumes = Vec::new();
     let listed = async { store::volumes::list_for_backup(&controller.client().await?).await };
     for mut saved in listed.await.map_err(unlisted)? {
         if !with_files {
@@ -31,19 +34,23 @@ pub(super) async fn write(
             volumes.push(SavedVolume { error, ..saved });
             continue;
         }
-        saved.error = copy(controller, &saved, writer, outlet).await?.err();
+        match copy(controller, &saved, writer, outlet).await? {
+            Ok(warnings) => saved.warnings = warnings,
+            Err(error) => saved.error = Some(error),
+        }
+        summary.warnings.extend(saved.describe_warnings());
         if let Some(error) = &saved.error {
             // It may have been removed since it was listed.
             if !is_persistent(controller, &saved.volume).await.map_err(unlisted)? {
                 continue;
             }
-            failures.push(format!("{saved} is not in the backup: {error}"));
+            summary.failures.push(format!("{saved} is not in the backup: {error}"));
         }
         volumes.push(saved);
     }
     writer
         .add(SavedVolume::LIST, &serde_json::to_vec_pretty(&volumes).map_err(io::Error::from)?)?;
-    Ok(failures)
+    Ok(())
 }
 
 async fn is_persistent(controller: &Controller, volume: &Volume) -> Result<bool> {
@@ -52,18 +59,18 @@ async fn is_persistent(controller: &Controller, volume: &Volume) -> Result<bool>
     Ok(volumes.iter().any(|it| it.id == volume.id))
 }
 
-/// The outer error aborts the backup; the inner one is why this volume could not be read.
+/// Returns the warnings. The outer error aborts the backup; the inner one is why this volume could not be read.
 async fn copy(
     controller: &Controller,
     saved: &SavedVolume,
     writer: &mut Writer<Vec<u8>>,
     outlet: &mut Outlet,
-) -> Result<Result<(), String>, ArchiveError> {
+) -> Result<Result<Vec<String>, String>, ArchiveError> {
     let mut archive = match files::read(controller, &saved.volume).await {
         Ok(archive) => archive,
         Err(error) => return Ok(Err(error.message().to_owned())),
     };
-    let mut parts = Splitter::new(&saved.entry());
+    let (mut parts, mut warnings) = (Splitter::new(&saved.entry()), WarningReader::default());
     while let Some(chunk) = archive.next().await {
         let chunk = match chunk {
             Ok(chunk) => chunk,
@@ -72,6 +79,7 @@ async fn copy(
                 return Ok(Err(format!("the transfer was aborted, see the host's log: {cause}")));
             }
         };
+        warnings.push(&chunk);
         if let Some((name, content)) = parts.push(&chunk) {
             writer.add(&name, &content)?;
             outlet.send(std::mem::take(writer.output())).await?;
@@ -80,5 +88,5 @@ async fn copy(
     if let Some((name, content)) = parts.end() {
         writer.add(&name, &content)?;
     }
-    outlet.send(std::mem::take(writer.output())).await.map(Ok)
+    outlet.send(std::mem::take(writer.output())).await.map(|()| Ok(warnings.finish()))
 }

@@ -18,7 +18,7 @@ use crate::{apps, store};
 /// Returns the time until the next check.
 pub(crate) async fn sync(controller: &Controller, link: &Link, parent: &App) -> Result<Duration> {
     let mut all = previews::list(&controller.client().await?, &link.id).await?;
-    if all.iter().any(|preview| is_over(link, preview)) {
+    if all.iter().any(|preview| is_over(link, preview) || is_renamed(preview)) {
         all = expire(controller, link).await?;
     }
     let mut errors = Vec::new();
@@ -64,12 +64,16 @@ fn is_over(link: &Link, preview: &Stored) -> bool {
             || preview.state() == Some(PreviewState::Removed))
 }
 
+fn is_renamed(preview: &Stored) -> bool {
+    preview.app.as_ref().is_some_and(|app| app.is_renamed)
+}
+
 async fn expire(controller: &Controller, link: &Link) -> Result<Vec<Stored>> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let link = store::forges::lock(&change, &link.id).await?;
     let mut all = previews::list(change.tx(), &link.id).await?;
-    for preview in all.iter_mut().filter(|preview| is_over(&link, preview)) {
+    for preview in all.iter_mut().filter(|preview| is_over(&link, preview) || is_renamed(preview)) {
         preview.request.remove();
         previews::put(&change, &link.id, preview.number, &preview.request).await?;
     }
@@ -77,10 +81,16 @@ async fn expire(controller: &Controller, link: &Link) -> Result<Vec<Stored>> {
     Ok(all)
 }
 
+/// Deletes the app, or detaches it if it was renamed.
 async fn delete(controller: &Controller, preview: &PreviewApp) -> Result<()> {
     let app = optional(store::apps::find(&controller.client().await?, preview.id.as_str()).await)?;
-    if let Some(app) = app {
-        apps::deletion::delete_all(controller, &app, &preview.id).await?;
+    match app {
+        Some(app) if app.former_names.is_empty() => {
+            apps::deletion::delete_all(controller, &app, &preview.id).await?;
+        }
+        // Earlier versions renamed a preview without this.
+        Some(_) => previews::unmark(&controller.client().await?, &preview.id).await?,
+        None => {}
     }
     previews::clear_app(&controller.client().await?, &preview.id).await
 }
@@ -106,7 +116,8 @@ async fn build(controller: &Controller, link: &Link, parent: &App, preview: &Sto
     let link = store::forges::lock(&change, &link.id).await?;
     let all = previews::list(change.tx(), &link.id).await?;
     // Whoever has changed the request meanwhile has made the link due again.
-    let is_same = |now: &&Stored| now.number == number && now.request == *request;
+    let is_same =
+        |now: &&Stored| now.number == number && now.request == *request && !is_renamed(now);
     let Some(now) = all.iter().find(is_same).filter(|now| now.built_commit != request.wanted)
     else {
         return Ok(());

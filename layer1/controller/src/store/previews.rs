@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{BuildState, META_PREVIEW_FORK, PreviewState};
+use controller_api::{BuildState, META_PREVIEW_FORK, META_PREVIEW_OF, PreviewState};
 use kit_ids::AppId;
 use kit_pg::{Json, Row};
 
@@ -33,6 +33,8 @@ pub(crate) struct PreviewApp {
     pub(crate) name: String,
     pub(crate) is_fork: bool,
     pub(crate) is_deleted: bool,
+    /// Somebody keeps it: it is detached, and neither built nor deleted.
+    pub(crate) is_renamed: bool,
 }
 
 impl Stored {
@@ -55,7 +57,7 @@ pub(crate) async fn find(db: &impl Db, link: &str, number: u32) -> Result<Option
 
 async fn select(db: &impl Db, link: &str, number: Option<i64>) -> Result<Vec<Stored>> {
     let query = "SELECT p.number, p.request, p.built_commit, p.error, p.notice, p.app_id::text AS app_id, a.name, \
-           a.meta ? $3::text AS is_fork, a.deleted_at IS NOT NULL AS is_deleted, \
+           a.meta ? $3::text AS is_fork, a.deleted_at IS NOT NULL AS is_deleted, a.former_names <> '{}' AS is_renamed, \
            b.id::text AS build_id, b.state, b.error AS build_error \
          FROM previews p LEFT JOIN apps a ON a.id = p.app_id \
          LEFT JOIN LATERAL (SELECT id, state, error FROM builds WHERE app_id = p.app_id ORDER BY number DESC LIMIT 1) b ON true \
@@ -92,7 +94,21 @@ pub(crate) async fn set_app(
     execute(db, query, params! { link, i64::from(number), rows::text_of(app), built_commit }).await
 }
 
-/// Forgets an app that was deleted, unless the preview has another one by now.
+/// Makes a preview's app an ordinary one. That of a fork stays isolated from its team.
+pub(crate) async fn unmark(db: &impl Db, app: &AppId) -> Result<()> {
+    let query =
+        "UPDATE apps SET meta = meta - $2::text WHERE id = $1::text::uuid AND NOT meta ? $3::text";
+    execute(db, query, params! { app.as_str(), META_PREVIEW_OF, META_PREVIEW_FORK }).await
+}
+
+/// Makes the link of a preview's app due.
+pub(crate) async fn wake(db: &impl Db, app: &AppId) -> Result<()> {
+    let query = "UPDATE forge_links SET due_at = now() \
+         WHERE id IN (SELECT link_id FROM previews WHERE app_id = $1::text::uuid)";
+    execute(db, query, &[&app.as_str()]).await
+}
+
+/// Forgets an app that was deleted or detached, unless the preview has another one by now.
 pub(crate) async fn clear_app(db: &impl Db, app: &AppId) -> Result<()> {
     let query = "UPDATE previews SET app_id = NULL, built_commit = NULL, error = NULL WHERE app_id = $1::text::uuid";
     execute(db, query, &[&app.as_str()]).await
@@ -133,6 +149,7 @@ fn from_row(row: &Row) -> Result<Stored> {
             name: rows::text(row, "name")?,
             is_fork: row.try_get("is_fork")?,
             is_deleted: row.try_get("is_deleted")?,
+            is_renamed: row.try_get("is_renamed")?,
         }),
         None => None,
     };

@@ -186,7 +186,8 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
              THEN NOT EXISTS (SELECT 1 FROM jobs WHERE uuid = object_id::uuid \
                AND state NOT IN ('down', 'crashed', 'failed')) \
              WHEN object_type = 'cluster_backup' THEN id NOT IN (SELECT max(id) FROM events \
-               WHERE object_type = 'cluster_backup' AND data ->> 'status' <> 'running' GROUP BY data ? 'error') \
+               WHERE object_type = 'cluster_backup' AND data ->> 'status' <> 'running' \
+                 AND NOT data ? 'awaits_outcome' GROUP BY data ? 'error') \
              ELSE true END \
            ORDER BY created_at LIMIT $2)",
     ),
@@ -197,6 +198,40 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            SELECT uuid FROM jobs WHERE state IN ('down', 'crashed', 'failed') \
            AND updated_at < now() - make_interval(secs => $1) \
            ORDER BY updated_at LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    // The scheduler reads all volumes in every round.
+    (
+        "destroyed volumes",
+        Age::EventWait,
+        "DELETE FROM volumes WHERE id IN ( \
+           SELECT id FROM volumes WHERE state = 'destroyed' AND updated_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    // Hosts delete them with their jobs, and nobody records that.
+    (
+        "temporary volumes",
+        Age::EventWait,
+        "DELETE FROM volumes WHERE id IN ( \
+           SELECT id FROM volumes WHERE delete_on_stop AND updated_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM jobs WHERE uuid = volumes.job_id \
+             AND state NOT IN ('down', 'crashed', 'failed')) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "expired volumes whose host has not returned",
+        Age::History,
+        "DELETE FROM volumes WHERE id IN ( \
+           SELECT volumes.id FROM volumes LEFT JOIN apps ON apps.id = app_id \
+           WHERE coalesce(kept_until, apps.deleted_at) < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE OF volumes SKIP LOCKED)",
+    ),
+    // Pending ones too, which nobody completes any more.
+    (
+        "scale requests of deleted apps",
+        Age::History,
+        "DELETE FROM scale_requests WHERE id IN ( \
+           SELECT scale_requests.id FROM apps JOIN scale_requests ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF scale_requests SKIP LOCKED)",
     ),
     (
         "scale requests",
@@ -273,6 +308,26 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
         "DELETE FROM resources WHERE id IN ( \
            SELECT id FROM resources WHERE deleted_at < now() - make_interval(secs => $1) \
            AND NOT EXISTS (SELECT 1 FROM app_resources WHERE resource_id = resources.id) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    // Besides the foreign keys: a removed resource's owner decides who may restore it, a link still has to be removed at
+    // its forge, and a former preview keeps the builds that used its parent's deploy key.
+    (
+        "deleted apps",
+        Age::History,
+        "DELETE FROM apps WHERE id IN ( \
+           SELECT id FROM apps WHERE deleted_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM releases WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM formations WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM scale_requests WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM jobs WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM deployments WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM app_resources WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM volumes WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM events WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM resources WHERE owner_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM forge_links WHERE app_id = apps.id) \
+           AND NOT EXISTS (SELECT 1 FROM builds WHERE key_app_id = apps.id) \
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
 ];

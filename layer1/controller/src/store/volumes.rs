@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{SavedVolume, Volume};
+use controller_api::{App, OrphanedVolume, SavedVolume, Volume};
 use kit_ids::{AppId, VolumeId};
 use kit_pg::{Json as Jsonb, Row};
 use serde::Deserialize;
@@ -18,8 +18,8 @@ const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type
 /// For the scheduler: the time of last use, and whether the volume can be destroyed. A
 /// job's row changes for the last time when the job exits.
 const FOR_SCHEDULERS: &str = "greatest(updated_at, (SELECT updated_at FROM jobs WHERE uuid = job_id)) AS used_at, \
-     coalesce(kept_until < now(), false) OR EXISTS ( \
-       SELECT 1 FROM apps WHERE id = app_id AND deleted_at IS NOT NULL) AS app_deleted";
+     coalesce(kept_until < now(), EXISTS ( \
+       SELECT 1 FROM apps WHERE id = app_id AND deleted_at IS NOT NULL)) AS app_deleted";
 
 pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Volume>> {
     let query = format!(
@@ -133,12 +133,17 @@ pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
         let app = volume.app.as_ref().map(|app| app.as_str());
         let row = single_row(db, query, &[&app, &volume.job_type]).await?;
         let Jsonb::<BTreeMap<String, String>>(tags) = row.try_get(1)?;
-        list.push(SavedVolume { volume, app_name: row.try_get(0)?, tags, error: None });
+        list.push(SavedVolume {
+            volume,
+            app_name: row.try_get(0)?,
+            tags,
+            ..SavedVolume::default()
+        });
     }
     Ok(list)
 }
 
-/// How long the data of a removed volume is kept.
+/// How long the data of a removed volume or a deleted app is kept.
 const KEPT_DAYS: i32 = 7;
 
 /// Names the volumes of an app: several jobs of a type have one each.
@@ -171,6 +176,46 @@ pub(crate) async fn restore(change: &Change<'_>, app: &AppId, name: &Name) -> Re
     );
     let values = params! { app.as_str(), name.job_type, name.path };
     all(change.tx(), &query, values, from_row).await
+}
+
+/// Keeps the volumes of an app that is being deleted. A database's provider has kept its servers long enough.
+pub(crate) async fn keep_all(change: &Change<'_>, app: &App) -> Result<()> {
+    if app.is_system() {
+        return Ok(());
+    }
+    let query = "UPDATE volumes SET decommissioned_at = now(), kept_until = now() + make_interval(days => $2) \
+         WHERE app_id = $1::text::uuid AND NOT delete_on_stop AND decommissioned_at IS NULL AND state = 'created'";
+    execute(change.tx(), query, params! { rows::text_of(app.id.as_ref()), KEPT_DAYS }).await
+}
+
+/// The kept volumes of the deleted apps of a team, or of all teams. Those that were in use last come first.
+pub(crate) async fn orphaned(db: &impl Db, team: Option<&str>) -> Result<Vec<OrphanedVolume>> {
+    let query = format!(
+        "SELECT {COLUMNS}, app_name FROM volumes JOIN (SELECT id AS app_id, name AS app_name FROM apps \
+           WHERE deleted_at IS NOT NULL AND ($1::text IS NULL OR team = $1)) AS deleted USING (app_id) \
+         WHERE kept_until > now() AND state <> 'destroyed' ORDER BY kept_until DESC, job_type, path"
+    );
+    let read = |row: &Row| {
+        Ok(OrphanedVolume { volume: from_row(row)?, app_name: rows::text(row, "app_name")? })
+    };
+    all(db, &query, &[&team], read).await
+}
+
+/// Gives an app this kept volume, and those that were removed with it under the same name.
+pub(crate) async fn adopt(
+    change: &Change<'_>,
+    app: &App,
+    volume: &VolumeId,
+) -> Result<Vec<Volume>> {
+    let query = format!(
+        "UPDATE volumes SET app_id = $1::text::uuid, release_id = coalesce($2::text::uuid, release_id), \
+           decommissioned_at = NULL, kept_until = NULL \
+         WHERE kept_until > now() AND state <> 'destroyed' AND (app_id, job_type, path, kept_until) = ( \
+           SELECT app_id, job_type, path, kept_until FROM volumes WHERE id = $3::text::uuid) \
+         RETURNING {COLUMNS}"
+    );
+    let (id, release) = (rows::text_of(app.id.as_ref()), rows::text_of(app.release.as_ref()));
+    all(change.tx(), &query, params! { id, release, volume.as_str() }, from_row).await
 }
 
 /// The process type, path and size of the volumes that the app still has for these types.

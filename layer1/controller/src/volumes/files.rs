@@ -112,15 +112,16 @@ pub(crate) async fn import(
         release: release.id,
         job_type: new.job_type,
         path: new.path,
-        size,
         ..Volume::default()
     };
     let owner = controller.clone();
     // A volume that the host has created is recorded or destroyed even if the client disconnects.
     let work = async move {
         let created = host.client.import_volume(id.as_str(), new.size, archive.into_data_stream());
-        created.await.map_err(|error| host_error(&host, &error))?;
-        let recorded = record(&controller, volume, &id).await;
+        let created = created.await.map_err(|error| host_error(&host, &error))?;
+        // The host enlarges a volume whose files do not fit.
+        let size = size.max(created.size.try_into().unwrap_or(size));
+        let recorded = record(&controller, Volume { size, ..volume }, &id).await;
         if recorded.is_err()
             && let Err(error) = host.client.destroy_volume(id.as_str()).await
         {

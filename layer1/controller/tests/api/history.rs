@@ -1,10 +1,13 @@
 //! What is over is forgotten in time; what an app needs is kept, however old it is.
 
+use std::collections::BTreeSet;
+
 use kit_tasks::Tasks;
 
 use crate::examples::{demo, release};
 use crate::resources::{count, until};
 use crate::support::{DEADLINE, Server, config};
+use crate::volumes::record;
 
 /// Makes everything that is stored two months old.
 const AGE: &str = "DO $$ DECLARE col record; BEGIN \
@@ -69,6 +72,42 @@ async fn what_is_over_goes_and_what_runs_stays() {
     let mut stream = server.api().stream_events(&filter, from).await.unwrap();
     let next_event = tokio::time::timeout(DEADLINE, stream.next_event()).await.unwrap();
     assert_eq!(next_event.unwrap().unwrap().object_id, up);
+    next.shutdown(DEADLINE).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn deleted_apps_and_volumes_that_no_longer_exist_are_purged() {
+    let server = Server::start().await;
+    let (app, first) = demo(&server).await;
+    for (number, process_type) in [(1, "web"), (2, "destroyed"), (3, "temporary"), (4, "abandoned")]
+    {
+        record(&server, (&app, &first), number, process_type).await;
+    }
+    // The host of the last one is gone, so the scheduler never destroys it.
+    for (number, name) in [(5, "destroyed"), (6, "kept"), (7, "lost")] {
+        let app = server.post("/apps", &format!(r#"{{"name":"{name}"}}"#)).await.field("id");
+        let release = release(&server, &app, &["web"]).await;
+        server.post(&format!("/apps/{name}/deploy"), &format!(r#"{{"id":"{release}"}}"#)).await;
+        server
+            .put(&format!("/apps/{name}/formations/{release}"), r#"{"processes":{"web":1}}"#)
+            .await;
+        record(&server, (&app, &release), number, name).await;
+        server.api().delete_app(name).await.unwrap();
+    }
+    let changes = "UPDATE volumes SET state = 'destroyed' WHERE job_type = 'destroyed'; \
+         UPDATE volumes SET delete_on_stop = true WHERE job_type = 'temporary'; \
+         UPDATE volumes SET decommissioned_at = now() WHERE job_type = 'abandoned'; \
+         UPDATE volumes SET kept_until = now() + interval '61 days' WHERE job_type = 'kept'";
+    server.sql(changes).await;
+    server.sql(AGE).await;
+
+    let next = Tasks::root("next");
+    controller::start(config(&server.database), &next).await.unwrap();
+    until("the deleted apps are purged", async || count(&server, "apps").await == 2).await;
+    let left = server.api().volumes().await.unwrap().into_iter().map(|volume| volume.job_type);
+    assert_eq!(BTreeSet::from_iter(left), ["abandoned", "kept", "web"].map(String::from).into());
+    assert_eq!(count(&server, "releases").await, 2);
     next.shutdown(DEADLINE).await;
     server.stop().await;
 }

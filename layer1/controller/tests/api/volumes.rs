@@ -4,9 +4,15 @@ use serde_json::json;
 
 use crate::examples::{demo, release};
 use crate::support::Server;
+use crate::users::On;
 
 /// Records a data volume as the scheduler does.
-async fn record(server: &Server, (app, release): (&str, &str), number: u32, process_type: &str) {
+pub(crate) async fn record(
+    server: &Server,
+    (app, release): (&str, &str),
+    number: u32,
+    process_type: &str,
+) {
     let body = json!({
         "id": format!("0f0e0d0c-1111-4222-8333-{number:012}"), "host_id": "host0", "type": "data",
         "state": "created", "app": app, "release": release, "job_type": process_type,
@@ -83,5 +89,43 @@ async fn a_process_type_that_returns_gets_its_volumes_back() {
     server.api().remove_volumes("demo", "worker", "/data").await.unwrap();
     let empty = release(&server, &app, &["web", "worker"]).await;
     assert_eq!(volumes(&empty).await, json!(null), "it was removed by name");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn the_volumes_of_a_deleted_app_can_be_given_to_another_app_of_its_team() {
+    let server = Server::start().await;
+    // Two apps have had the name, and the later one had two jobs.
+    for numbers in [&[1][..], &[2, 3]] {
+        let app = server.team_app("retail", "shop").await;
+        let release = release(&server, &app, &["web"]).await;
+        for number in numbers {
+            record(&server, (&app, &release), *number, "web").await;
+        }
+        server.api().delete_app("shop").await.unwrap();
+    }
+    assert!(server.api().volumes().await.unwrap().iter().all(|volume| !volume.app_deleted));
+    let new = server.team_app("retail", "shop").await;
+    server.team_app("other", "blog").await;
+    let admin = server.user("ann", "admin", On::Team("retail")).await;
+    server.grant(&admin.email, "admin", On::Team("other")).await;
+    let app_admin = server.user("bob", "admin", On::App("shop")).await;
+    for (user, app) in [(&admin, "blog"), (&app_admin, "shop")] {
+        assert_eq!(user.api().orphaned_volumes(app).await.unwrap(), []);
+        let refusal = user.api().adopt_volumes(app, "shop", "web", "/data").await.unwrap_err();
+        assert!(refusal.to_string().contains("has no volume web:/data"), "{refusal}");
+    }
+    let api = admin.api();
+    let listed = api.orphaned_volumes("shop").await.unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| it.app_name.as_str())), ["shop"; 3]);
+    assert!(api.adopt_volumes("shop", "shop", "web", "/other").await.is_err());
+    assert_eq!(api.adopt_volumes("shop", "shop", "web", "/data").await.unwrap().len(), 2);
+    let own = api.persistent_volumes("shop").await.unwrap();
+    let is_own = |it: &&controller_api::Volume| it.app.as_ref().unwrap().as_str() == new;
+    assert_eq!(own.iter().filter(is_own).filter(|it| it.kept_until.is_none()).count(), 2);
+    let refusal = api.adopt_volumes("shop", "shop", "web", "/data").await.unwrap_err();
+    assert!(refusal.to_string().contains("already has a volume web:/data"), "{refusal}");
+    server.sql("UPDATE volumes SET kept_until = now() WHERE kept_until IS NOT NULL").await;
+    assert_eq!(api.orphaned_volumes("shop").await.unwrap(), []);
     server.stop().await;
 }

@@ -41,7 +41,7 @@ fn deploys_drop_nothing_and_report_failures() {
         deploy_fails(&platform, "crash-later", "web job did not stay up: it exited with status 4")
             .await?;
         a_killed_worker_is_replaced(&platform).await?;
-        data::volume_lives_as_long_as_the_app(&platform).await?;
+        data::volume_outlives_releases_and_its_app(&platform).await?;
         the_platform_deploys_itself(&platform).await
     });
 }

@@ -1,7 +1,8 @@
 //! Round trips of volumes, and archives that must be refused.
 
+use std::collections::BTreeMap;
 use std::io::Cursor;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::write::GzEncoder;
@@ -10,32 +11,71 @@ use tar::EntryType;
 use super::*;
 use crate::store::Store;
 
-fn open(dir: &Path) -> Volumes {
+pub(super) fn open(dir: &Path) -> Volumes {
     Volumes::open(dir.join("volumes"), Store::open(dir).unwrap()).unwrap()
 }
 
-fn info(id: &str, size: u64) -> VolumeInfo {
+pub(super) fn info(id: &str, size: u64) -> VolumeInfo {
     VolumeInfo { id: id.to_owned(), size, ..VolumeInfo::default() }
 }
 
-async fn root(volumes: &Volumes, id: &str) -> PathBuf {
+pub(super) async fn root(volumes: &Volumes, id: &str) -> PathBuf {
     volumes.path_for(id, (0, 0)).await.unwrap().unwrap()
 }
 
-async fn export(volumes: &Volumes, id: &str) -> Vec<u8> {
+pub(super) async fn export(volumes: &Volumes, id: &str) -> Vec<u8> {
     let mut archive = Vec::new();
     volumes.exporter(id).await.unwrap()(&mut archive).unwrap();
     archive
 }
 
+fn tar_of(archive: &[u8]) -> Vec<u8> {
+    let mut tar = Vec::new();
+    flate2::read::MultiGzDecoder::new(archive).read_to_end(&mut tar).unwrap();
+    tar
+}
+
+fn unpack_into(archive: &[u8], root: &Path, bytes: u64) -> io::Result<()> {
+    let grow = &mut || Err(io::ErrorKind::StorageFull.into());
+    unpack(GzDecoder::new(archive), root, Reserve { bytes, inodes: 0 }, grow)
+}
+
+pub(super) fn warnings(archive: &[u8]) -> Vec<String> {
+    let mut reader = host_api::WarningReader::default();
+    reader.push(archive);
+    reader.finish()
+}
+
+/// The size of a file, and a checksum of the bytes that are not zero with their offsets. Holes are not read.
+fn checksum(path: &Path) -> (u64, u64) {
+    let (file, mut buffer) = (fs::File::open(path).unwrap(), [0; 4096]);
+    let (mut offset, mut sum) = (0, 0_u64);
+    while let Ok(start) = rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(offset)) {
+        offset = start + file.read_at(&mut buffer, start).unwrap() as u64;
+        for (at, byte) in (start..offset).zip(buffer).filter(|(_, byte)| *byte != 0) {
+            sum = sum.wrapping_mul(1_000_003).wrapping_add(at << 8 | u64::from(byte));
+        }
+    }
+    (file.metadata().unwrap().len(), sum)
+}
+
+fn xattrs(path: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let (mut names, mut value) = ([0; 1024], [0; 1024]);
+    let length = rustix::fs::llistxattr(path, &mut names).unwrap();
+    let read = |name: &[u8]| {
+        let length = rustix::fs::lgetxattr(path, name, &mut value).unwrap();
+        (name.to_vec(), value[..length].to_vec())
+    };
+    names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(read).collect()
+}
+
 /// One line for each entry, with everything that an archive preserves.
-fn describe(path: &Path, name: &Path) -> Vec<String> {
+pub(super) fn describe(path: &Path, name: &Path) -> Vec<String> {
     let it = fs::symlink_metadata(path).unwrap();
-    let content = it.is_file().then(|| fs::read(path).unwrap());
-    let content = content.map(|bytes| (bytes.len(), bytes.into_iter().map(u64::from).sum::<u64>()));
+    let content = (it.is_file().then(|| checksum(path)), xattrs(path));
     let (owner, link) = ((it.uid(), it.gid()), fs::read_link(path).ok());
     let (mode, time, links) = (it.mode(), it.mtime(), it.nlink());
-    let links = it.is_file().then_some(links);
+    let links = (!it.is_dir()).then_some(links);
     let mut lines =
         vec![format!("{name:?} {mode:o} {owner:?} {time} {links:?} {link:?} {content:?}")];
     if it.is_dir() {
@@ -93,7 +133,7 @@ async fn files_and_metadata_survive_a_round_trip() {
         volumes.import(info(id, size), Cursor::new(saved.clone())).await.unwrap();
         let new = root(&volumes, id).await;
         assert_eq!(describe(&new, Path::new("")), describe(&old, Path::new("")));
-        assert_eq!(export(&volumes, id).await, saved);
+        assert_eq!(tar_of(&export(&volumes, id).await), tar_of(&saved));
         let again = volumes.import(info(id, size), Cursor::new(saved.clone())).await;
         assert!(matches!(again, Err(VolumeError::Exists(_))));
         volumes.destroy(id).await.unwrap();
@@ -137,12 +177,12 @@ async fn an_import_stops_when_space_runs_out() {
     let dir = tempfile::tempdir().unwrap();
     let volumes = open(dir.path());
     volumes.import(info("old", 0), Cursor::new(archive(&[]))).await.unwrap();
-    fs::write(root(&volumes, "old").await.join("large"), vec![1; 17 << 20]).unwrap();
+    fs::write(root(&volumes, "old").await.join("large"), vec![1; 49 << 20]).unwrap();
     let saved = export(&volumes, "old").await;
     let refused = volumes.import(info("new", 16 << 20), Cursor::new(saved.clone())).await;
     assert!(matches!(refused, Err(VolumeError::TooSmall(_))), "{refused:?}");
     assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 1);
-    let refused = unpack(&saved[..], tempfile::tempdir().unwrap().path(), u64::MAX);
+    let refused = unpack_into(&saved, tempfile::tempdir().unwrap().path(), u64::MAX);
     assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::StorageFull);
 }
 
@@ -163,7 +203,7 @@ impl<F: FnOnce()> Write for Interrupting<F> {
 }
 
 #[test]
-fn changes_during_an_export_do_not_corrupt_the_archive() {
+fn changes_during_an_export_are_named_and_do_not_corrupt_the_archive() {
     let [old, new, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let at = |name: &str| old.path().join(name);
     let noise: Vec<u8> = (0..1 << 20).map(|_| rand::random()).collect();
@@ -178,10 +218,51 @@ fn changes_during_an_export_do_not_corrupt_the_archive() {
         symlink(outside.path(), at("c-replaced")).unwrap();
     };
     let mut output = Interrupting(Vec::new(), Some(change));
-    pack(old.path(), &mut output).unwrap();
-    unpack(&output.0[..], new.path(), 0).unwrap();
+    pack(old.path(), None, outside.path(), &mut output).unwrap();
+    unpack_into(&output.0, new.path(), 0).unwrap();
     assert_eq!(fs::metadata(new.path().join("a-shrinks")).unwrap().len(), 9 << 20);
     assert!(!new.path().join("b-deleted").exists());
     assert!(new.path().join("c-replaced").is_symlink());
     assert_eq!(fs::read_to_string(new.path().join("d-kept")).unwrap(), "kept");
+    let want = [
+        r#""a-shrinks" changed while it was read: its copy may mix versions"#,
+        r#""b-deleted" is left out: it was deleted or renamed during the copy"#,
+    ];
+    assert_eq!(warnings(&output.0), want);
+}
+
+#[test]
+fn a_file_that_grows_or_is_overwritten_during_an_export_is_named() {
+    let noise: Vec<u8> = (0..1 << 20).map(|_| rand::random()).collect();
+    for offset in [9 << 20, 0] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = fs::File::create(dir.path().join("large")).unwrap();
+        (&file).write_all(&noise.repeat(9)).unwrap();
+        let modified = file.metadata().unwrap().modified().unwrap();
+        // A write through a memory map may leave the time as it is.
+        let change = || {
+            file.write_all_at(b"changed", offset).unwrap();
+            file.set_modified(modified).unwrap();
+        };
+        let mut output = Interrupting(Vec::new(), Some(change));
+        pack(dir.path(), None, dir.path(), &mut output).unwrap();
+        assert_eq!(warnings(&output.0), [format!("\"large\" {}", kit_archive::Problem::Changed)]);
+    }
+}
+
+#[test]
+fn a_database_without_a_snapshot_is_named_and_links_beside_one_are_not_followed() {
+    let [old, new, outside] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    fs::write(outside.path().join("file"), "outside").unwrap();
+    fs::write(old.path().join("app.db"), "SQLite format 3\0").unwrap();
+    symlink(outside.path().join("file"), old.path().join("app.db-wal")).unwrap();
+    rustix::fs::mkfifoat(rustix::fs::CWD, old.path().join("app.db-shm"), 0o600.into()).unwrap();
+    let mut archive = Vec::new();
+    pack(old.path(), None, outside.path(), &mut archive).unwrap();
+    unpack_into(&archive, new.path(), 0).unwrap();
+    assert_eq!(describe(new.path(), Path::new("")), describe(old.path(), Path::new("")));
+    assert_eq!(warnings(&archive), [""; 0]);
+    pack(old.path(), None, &outside.path().join("missing"), &mut archive).unwrap();
+    let want = "\"app.db\" is a SQLite database whose copy may be corrupt: the host has too little";
+    assert!(warnings(&archive)[0].starts_with(want), "{:?}", warnings(&archive));
 }

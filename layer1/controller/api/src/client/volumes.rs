@@ -4,7 +4,7 @@ use kit_http::{ClientError, Request, Response};
 
 use super::path::with_query;
 use super::{Client, path};
-use crate::{ResizedVolume, Volume};
+use crate::{OrphanedVolume, ResizedVolume, Volume};
 
 impl Client {
     /// The app's volumes that belong in a backup or export. Older controllers respond with 404.
@@ -71,6 +71,25 @@ impl Client {
     ) -> Result<Vec<Volume>, ClientError> {
         let name = name(process_type, at);
         let url = with_query(&path(&["apps", app, "volumes", "restore"]), &name);
+        self.http.call(Request::new(http::Method::POST, &url)).await
+    }
+
+    /// The volumes of deleted apps that the caller can give to this app. Older controllers respond with 404.
+    pub async fn orphaned_volumes(&self, app: &str) -> Result<Vec<OrphanedVolume>, ClientError> {
+        self.http.get_json(&path(&["apps", app, "volumes", "orphaned"])).await
+    }
+
+    /// Gives an app the volumes that the deleted app `from` had for a process type at a path.
+    pub async fn adopt_volumes(
+        &self,
+        app: &str,
+        from: &str,
+        process_type: &str,
+        at: &str,
+    ) -> Result<Vec<Volume>, ClientError> {
+        let mut query = Vec::from(name(process_type, at));
+        query.push(("from", from.to_owned()));
+        let url = with_query(&path(&["apps", app, "volumes", "adopt"]), &query);
         self.http.call(Request::new(http::Method::POST, &url)).await
     }
 }

@@ -44,7 +44,7 @@ fn rows() -> Vec<Row> {
             .query("release!", "string", "The release's ID or number.")
             .query("type!", "string", TYPE)
             .query("path!", "string", PATH)
-            .query("size", "count", "The size limit in bytes.")
+            .query("size", "count", "The size limit in bytes. It is raised if the files need more.")
             .query("host", "string", "The host that gets the volume.")
             .uploads(ARCHIVE)
             .returns("Volume"),
@@ -61,6 +61,15 @@ fn rows() -> Vec<Row> {
         .query("type!", "string", TYPE)
         .query("path!", "string", PATH)
         .returns("[Volume]"),
+        get("/apps/{app}/volumes/orphaned", App(Admin), volumes::list_orphaned, "List the volumes of deleted apps")
+            .note("Those that the caller can give to this app. It is empty without the role admin on the app's team.")
+            .returns("[OrphanedVolume]"),
+        post("/apps/{app}/volumes/adopt", App(Admin), volumes::adopt, "Restore the volumes of a deleted app")
+            .note("Also requires the role admin on the team of both apps.")
+            .query("from!", "string", "The name or ID of the deleted app.")
+            .query("type!", "string", TYPE)
+            .query("path!", "string", PATH)
+            .returns("[Volume]"),
         post("/apps/{app}/volumes/resize", App(Admin), size::resize, "Grow volumes")
             .query("type!", "string", TYPE)
             .query("path!", "string", PATH)
@@ -106,6 +115,11 @@ fn schemas() -> Vec<Schema> {
         ),
         one_of("VolumeType", "What a volume contains.", VolumeType::ALL),
         one_of("VolumeState", "The state of a volume.", VolumeState::ALL),
+        object(
+            "OrphanedVolume",
+            "A volume of a deleted app.",
+            &[("volume!", "Volume", ""), ("app_name!", "string", "")],
+        ),
         object("VolumeSize", "The new size of a volume.", &[("size!", "count", "Bytes.")]),
         object(
             "ResizedVolume",

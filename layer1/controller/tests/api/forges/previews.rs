@@ -236,3 +236,38 @@ async fn gitlab_may_omit_commits_deny_statuses_and_know_the_key() {
     );
     it.stop().await;
 }
+
+#[tokio::test]
+async fn a_renamed_preview_is_detached_and_never_deleted() {
+    let it = Fixture::start().await;
+    let api = it.admin.api();
+    it.connect(&it.admin, json!({"type": "gitlab", "token": TOKEN})).await;
+    for number in [1, 2, FORK] {
+        it.merge_request(number, "open", 'a', 1).await;
+    }
+    let approval = json!({"commit": commit('a')}).to_string();
+    it.admin.post("/apps/shop/previews/10/approval", &approval).await;
+    it.sync().await;
+    let renamed = it.admin.post("/apps/shop-pr-1/rename", r#"{"name": "staging"}"#).await;
+    assert!(renamed.body.contains("staging is no longer a preview"), "{renamed:?}");
+    let fork = it.admin.post("/apps/shop-pr-10/rename", r#"{"name": "fork"}"#).await;
+    assert_refused(&fork, 400, "preview of a fork");
+    assert_eq!(it.preview_states().await, [(1, Removed), (2, Building), (FORK, Building)]);
+    it.merge_request(1, "update", 'b', 2).await;
+    assert!(it.previews().await[0].app.as_ref().unwrap().starts_with("shop-pr-1-"));
+    assert_eq!(it.builds("staging").await.len(), 1);
+
+    // An earlier version has renamed this one.
+    let rename =
+        "UPDATE apps SET former_names = ARRAY[name], name = 'demo' WHERE name = 'shop-pr-2'";
+    it.server.sql(rename).await;
+    for number in [1, 2, FORK] {
+        it.merge_request(number, "close", 'b', 3).await;
+    }
+    assert_eq!(it.preview_states().await, []);
+    assert_eq!(it.team_apps().await, ["demo", "shop", "staging"]);
+    for app in ["demo", "staging"] {
+        assert!(!api.app(app).await.unwrap().is_preview());
+    }
+    it.stop().await;
+}

@@ -1,4 +1,4 @@
-//! An app's volume passes from release to release and is deleted with the app.
+//! An app's volume passes from release to release and to another app after its own was deleted.
 
 use anyhow::ensure;
 use cluster_tests::{Platform, until};
@@ -6,7 +6,9 @@ use serde_json::json;
 
 const APP: &str = "diary";
 
-pub(super) async fn volume_lives_as_long_as_the_app(platform: &Platform) -> anyhow::Result<()> {
+pub(super) async fn volume_outlives_releases_and_its_app(
+    platform: &Platform,
+) -> anyhow::Result<()> {
     let before = platform.node.client.volumes().await?.len();
     let worker = json!({"args": ["/bin/test-apps", "diary", "/data/starts"]});
     platform.app(APP, &json!({ "worker": worker })).await?;
@@ -29,13 +31,17 @@ pub(super) async fn volume_lives_as_long_as_the_app(platform: &Platform) -> anyh
     ensure!(listed.lines().count() == 2 && listed.contains("64MB"), "{listed}");
     ensure!(platform.node.client.volumes().await?.len() == before + 1, "one volume for all");
     platform.flynn(&["-a", APP, "delete", "-y"])?;
-    until("nothing is left of the deleted app", async || {
+    until("no job of the deleted app runs", async || {
         let jobs = platform.node.client.active_jobs().await.unwrap_or_default();
         let is_its = |name: Option<&str>| name == Some(APP);
-        let runs = jobs.values().any(|active| is_its(active.job.meta("flynn-controller.app_name")));
-        !runs && platform.node.client.volumes().await.is_ok_and(|left| left.len() == before)
+        !jobs.values().any(|active| is_its(active.job.meta("flynn-controller.app_name")))
     })
-    .await
+    .await?;
+    platform.app(APP, &json!({ "worker": worker })).await?;
+    platform.flynn(&["-a", APP, "volume", "restore", "--from", APP, "worker:/data"])?;
+    platform.flynn(&["-a", APP, "scale", "worker=1"])?;
+    until_started(platform, 6).await?;
+    platform.flynn(&["-a", APP, "delete", "-y"]).map(drop)
 }
 
 /// The job that started last has found the entries of all before it.

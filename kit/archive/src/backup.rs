@@ -1,0 +1,301 @@
+//! Archives a directory that is in use, for a backup. No file makes it fail: whatever is left out or may be
+//! inconsistent is reported as a [`Problem`].
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::Path;
+use std::time::Duration;
+
+use tar::{EntryType, Header};
+
+use crate::as_path;
+use crate::content::{Content, data_extents, hole_bytes};
+use crate::extended::{Extended, sparse_map};
+use crate::pack::{READ_ATTEMPTS, SMALL_FILE, size_limit};
+use crate::sqlite::{Copied, Database, Scratch, TOTAL_LOCK_TIMEOUT};
+use crate::walk::{Walk, reopen};
+use crate::write::{Writer, header};
+
+/// This many bytes of holes are stored as zeros, because older versions cannot read sparse entries.
+const PLAIN_HOLES: u64 = 256 << 20;
+
+/// Why the archive does not have a file as it was.
+#[derive(Debug)]
+pub enum Problem {
+    /// It is a socket or device node.
+    Special,
+    Vanished,
+    Changed,
+    /// It is missing or incomplete.
+    Unreadable(io::Error),
+    /// It is a SQLite database, and was copied like any other file.
+    Database(io::Error),
+    /// The names of the extended attributes that are left out.
+    Xattrs(Vec<String>),
+    /// Its other names become separate files.
+    Links(io::Error),
+}
+
+impl std::fmt::Display for Problem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Special => write!(f, "is left out: it is a socket or device node"),
+            Self::Vanished => write!(f, "is left out: it was deleted or renamed during the copy"),
+            Self::Changed => write!(f, "changed while it was read: its copy may mix versions"),
+            Self::Unreadable(error) => write!(f, "is missing or incomplete: {error}"),
+            Self::Database(error) => {
+                write!(f, "is a SQLite database whose copy may be corrupt: {error}")
+            }
+            Self::Xattrs(names) => write!(f, "is copied without its extended attributes {names:?}"),
+            Self::Links(error) => write!(f, "is copied once for each of its names: {error}"),
+        }
+    }
+}
+
+/// Archives everything below `root`, with extended attributes, holes, and consistent copies of SQLite databases, which
+/// are staged in `scratch` files. Fails only if `root` or `output` does; the archive then has no end marker.
+pub fn back_up(
+    root: File,
+    output: impl Write,
+    scratch: Scratch<'_>,
+    mut report: impl FnMut(&Path, Problem),
+) -> io::Result<()> {
+    let mut backup = Backup {
+        writer: Writer(output),
+        walk: Walk::default(),
+        scratch,
+        report: &mut report,
+        bytes_left: size_limit(&root)?,
+        plain_holes: PLAIN_HOLES,
+        lock_wait: TOTAL_LOCK_TIMEOUT,
+    };
+    let metadata = root.metadata()?;
+    let extended = backup.extended(&root, &metadata, b".");
+    backup.append(header(EntryType::Directory, &metadata), &extended, (b".", b""), io::empty())?;
+    backup.walk.enter(root, b".".to_vec())?;
+    while let Some((path, handle)) = backup.walk.next_entry() {
+        match handle.map_err(Failure::File).and_then(|handle| backup.add(handle, &path)) {
+            Ok(()) => {}
+            Err(Failure::Output(error)) => return Err(error),
+            Err(Failure::File(error)) if error.kind() == io::ErrorKind::NotFound => {
+                backup.report(&path, Problem::Vanished);
+            }
+            Err(Failure::File(error)) => backup.report(&path, Problem::Unreadable(error)),
+        }
+    }
+    backup.writer.finish()
+}
+
+enum Failure {
+    /// The archive continues with the next file.
+    File(io::Error),
+    Output(io::Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::File(error)
+    }
+}
+
+struct Backup<'a, W> {
+    writer: Writer<W>,
+    walk: Walk,
+    scratch: Scratch<'a>,
+    report: &'a mut dyn FnMut(&Path, Problem),
+    bytes_left: u64,
+    plain_holes: u64,
+    lock_wait: Duration,
+}
+
+impl<W: Write> Backup<'_, W> {
+    fn report(&mut self, path: &[u8], problem: Problem) {
+        (self.report)(as_path(path.strip_prefix(b"./").unwrap_or(path)), problem);
+    }
+
+    fn add(&mut self, handle: File, path: &[u8]) -> Result<(), Failure> {
+        let metadata = handle.metadata()?;
+        let kind = metadata.file_type();
+        if kind.is_dir() {
+            self.add_empty(EntryType::Directory, &handle, &metadata, (path, b""))?;
+            return Ok(self.walk.enter(handle, path.to_vec())?);
+        }
+        let file = kind.is_file().then(|| reopen(&handle)).transpose()?;
+        let snapshot = file.as_ref().and_then(|file| self.snapshot(file, path));
+        // A database's log belongs to one of its names only.
+        let first = self
+            .walk
+            .first_link(&metadata)
+            .filter(|_| snapshot.as_ref().is_none_or(|files| files.len() == 1));
+        if let Some(first) = first {
+            let link = header(EntryType::Link, &metadata);
+            return self.writer.append(link, path, first, io::empty()).map_err(Failure::Output);
+        }
+        if let Some(files) = snapshot {
+            files.iter().try_for_each(|copied| self.add_copy(copied, path))?;
+        } else if let Some(file) = file {
+            self.add_file(&file, path)?;
+        } else if kind.is_symlink() {
+            let target =
+                rustix::fs::readlinkat(&handle, "", Vec::new()).map_err(io::Error::from)?;
+            self.add_empty(EntryType::Symlink, &handle, &metadata, (path, target.as_bytes()))?;
+        } else if kind.is_fifo() {
+            self.add_empty(EntryType::Fifo, &handle, &metadata, (path, b""))?;
+        } else {
+            self.report(path, Problem::Special);
+            return Ok(());
+        }
+        if let Err(error) = self.walk.remember_link(&metadata, path) {
+            self.report(path, Problem::Links(error));
+        }
+        Ok(())
+    }
+
+    /// The copies of a SQLite database and its logs, which the walk then skips.
+    fn snapshot(&mut self, file: &File, path: &[u8]) -> Option<Vec<Copied>> {
+        let database =
+            Database { dir: self.walk.parent()?, name: as_path(path).file_name()?, file };
+        if !database.is_sqlite() {
+            return None;
+        }
+        match database.snapshot(self.scratch, &mut self.lock_wait) {
+            Ok(snapshot) => {
+                let covered: Vec<_> =
+                    snapshot.covered.iter().map(|it| database.sibling(it)).collect();
+                covered.iter().for_each(|name| self.walk.skip(name));
+                Some(std::iter::once(snapshot.database).chain(snapshot.logs).collect())
+            }
+            Err(error) => {
+                self.report(path, Problem::Database(error));
+                None
+            }
+        }
+    }
+
+    fn add_copy(&mut self, copied: &Copied, database: &[u8]) -> Result<(), Failure> {
+        let path = [database, copied.suffix.as_bytes()].concat();
+        if path.len() > crate::MAX_PATH {
+            return Err(io::Error::other("the path of its log is too long").into());
+        }
+        let extended = self.extended(&copied.original, &copied.metadata, &path);
+        let size = copied.copy.metadata()?.len();
+        let whole = whole(size);
+        let mut content = Content::new(&copied.copy, &whole, &copied.metadata);
+        self.append_file(&copied.metadata, &extended, &path, size, &mut content)?;
+        content.error.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    fn add_file(&mut self, file: &File, path: &[u8]) -> Result<(), Failure> {
+        let mut before = file.metadata()?;
+        let mut extended = self.extended(file, &before, path);
+        for attempt in (1..=READ_ATTEMPTS).rev() {
+            if before.len() > SMALL_FILE || hole_bytes(&before) > self.plain_holes {
+                break;
+            }
+            let (whole, mut bytes) = (whole(before.len()), Vec::new());
+            let mut content = Content::new(file, &whole, &before);
+            content.read_to_end(&mut bytes)?;
+            let is_intact = content.is_intact(&before);
+            if is_intact || attempt == 1 {
+                self.plain_holes -= hole_bytes(&before);
+                self.append_file(&before, &extended, path, before.len(), &bytes[..])?;
+                self.report_content(path, content.error, is_intact);
+                return Ok(());
+            }
+            before = file.metadata()?;
+        }
+        let (extents, map) = match self.plain_holes.checked_sub(hole_bytes(&before)) {
+            Some(rest) => {
+                self.plain_holes = rest;
+                (whole(before.len()), Vec::new())
+            }
+            None => {
+                extended.sparse_size = Some(before.len());
+                let extents = data_extents(file, before.len());
+                let map = sparse_map(&extents, before.len());
+                (extents, map)
+            }
+        };
+        let size = extents.iter().map(|it| it.end - it.start).sum::<u64>() + map.len() as u64;
+        let mut content = Content::new(file, &extents, &before);
+        self.append_file(&before, &extended, path, size, (&map[..]).chain(&mut content))?;
+        let is_intact = content.is_intact(&before);
+        self.report_content(path, content.error, is_intact);
+        Ok(())
+    }
+
+    fn report_content(&mut self, path: &[u8], error: Option<io::Error>, is_intact: bool) {
+        match error {
+            Some(error) => self.report(path, Problem::Unreadable(error)),
+            None if !is_intact => self.report(path, Problem::Changed),
+            None => {}
+        }
+    }
+
+    fn extended(&mut self, handle: &File, metadata: &Metadata, path: &[u8]) -> Extended {
+        let mut extended = Extended::default();
+        extended.mtime = Some(metadata.mtime()).filter(|time| *time < 0);
+        if !metadata.is_symlink() {
+            match extended.read_xattrs(handle) {
+                Ok(left_out) if left_out.is_empty() => {}
+                Ok(left_out) => self.report(path, Problem::Xattrs(left_out)),
+                Err(error) => self.report(path, Problem::Unreadable(error)),
+            }
+        }
+        extended
+    }
+
+    fn add_empty(
+        &mut self,
+        kind: EntryType,
+        handle: &File,
+        metadata: &Metadata,
+        names: (&[u8], &[u8]),
+    ) -> Result<(), Failure> {
+        let extended = self.extended(handle, metadata, names.0);
+        self.append(header(kind, metadata), &extended, names, io::empty()).map_err(Failure::Output)
+    }
+
+    fn append_file(
+        &mut self,
+        metadata: &Metadata,
+        extended: &Extended,
+        path: &[u8],
+        size: u64,
+        content: impl Read,
+    ) -> Result<(), Failure> {
+        let too_large = || io::Error::other("the files are larger than their file system");
+        self.bytes_left = self.bytes_left.checked_sub(size).ok_or_else(too_large)?;
+        let mut header = header(EntryType::Regular, metadata);
+        header.set_size(size);
+        self.append(header, extended, (path, b""), content).map_err(Failure::Output)
+    }
+
+    fn append(
+        &mut self,
+        mut header: Header,
+        extended: &Extended,
+        (path, target): (&[u8], &[u8]),
+        content: impl Read,
+    ) -> io::Result<()> {
+        let records = extended.encode();
+        if !records.is_empty() {
+            let mut pax = Header::new_ustar();
+            // GNU tar reads a sparse entry only with the POSIX magic number.
+            header.as_mut_bytes()[MAGIC].copy_from_slice(&pax.as_bytes()[MAGIC]);
+            pax.set_entry_type(EntryType::XHeader);
+            pax.set_size(records.len() as u64);
+            self.writer.append(pax, b"././@PaxHeader", b"", &records[..])?;
+        }
+        self.writer.append(header, path, target, content)
+    }
+}
+
+/// The magic number and version in a header.
+const MAGIC: Range<usize> = 257..265;
+
+fn whole(size: u64) -> Vec<Range<u64>> {
+    (size > 0).then_some(0..size).into_iter().collect()
+}

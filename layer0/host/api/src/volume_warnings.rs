@@ -1,0 +1,92 @@
+//! The warnings at the end of a volume's archive, about files that are missing or were changing.
+//!
+//! They are known only when the archive is complete, and must pass proxies and older controllers. So they are the
+//! comment of a second, empty gzip member (RFC 1952), which every program that reads gzip ignores.
+
+/// A member's header with the flag FCOMMENT, and the start of the comment.
+const START: &[u8] = b"\x1f\x8b\x08\x10\0\0\0\0\0\xffflynn-warnings\n";
+/// The end of the comment, an empty final block, its checksum and its length.
+const END: &[u8] = b"\0\x03\0\0\0\0\0\0\0\0\0";
+/// Further warnings are only counted.
+const MAX_LINES: usize = 50;
+const MAX_LINE_CHARS: usize = 250;
+/// The lines take at most four bytes for each character.
+const MAX_TRAILER: usize = 60 << 10;
+
+/// Collects the warnings of an archive that is being written.
+#[derive(Debug, Default)]
+pub struct WarningWriter {
+    lines: Vec<String>,
+    count: usize,
+}
+
+impl WarningWriter {
+    /// Adds a warning. An urgent one is listed first, so that it is not among those that are only counted.
+    pub fn add(&mut self, text: &str, is_urgent: bool) {
+        let mut line: Vec<char> = text.chars().filter(|c| !c.is_control()).collect();
+        if line.len() > MAX_LINE_CHARS {
+            // The path is at the start, and the reason at the end.
+            line.splice(MAX_LINE_CHARS / 3..=line.len() - MAX_LINE_CHARS * 2 / 3, ['…']);
+        }
+        self.lines.insert(if is_urgent { 0 } else { self.lines.len() }, line.into_iter().collect());
+        self.lines.truncate(MAX_LINES);
+        self.count += 1;
+    }
+
+    /// The bytes that follow the archive. There are none without a warning.
+    pub fn finish(mut self) -> Vec<u8> {
+        match self.count - self.lines.len() {
+            0 if self.lines.is_empty() => return Vec::new(),
+            0 => {}
+            more => self.lines.push(format!("{more} more files have warnings")),
+        }
+        [START, self.lines.join("\n").as_bytes(), END].concat()
+    }
+}
+
+/// Finds the warnings of an archive that is being received.
+#[derive(Debug, Default)]
+pub struct WarningReader {
+    tail: Vec<u8>,
+}
+
+impl WarningReader {
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.tail.extend_from_slice(&chunk[chunk.len().saturating_sub(MAX_TRAILER)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(MAX_TRAILER));
+    }
+
+    /// The warnings, after the last chunk. Archives of older hosts have none.
+    pub fn finish(self) -> Vec<String> {
+        let Some(rest) = self.tail.strip_suffix(END) else { return Vec::new() };
+        let Some(start) = rest.windows(START.len()).rposition(|bytes| bytes == START) else {
+            return Vec::new();
+        };
+        let text = String::from_utf8_lossy(&rest[start + START.len()..]);
+        text.lines().map(|line| line.replace(char::is_control, "")).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_are_bounded_and_found_in_any_chunks() {
+        let mut writer = WarningWriter::default();
+        for _ in 0..60 {
+            writer.add(&format!("path{}\n\0reason", "🦀".repeat(5000)), false);
+        }
+        writer.add("urgent", true);
+        let archive = [vec![7; 100_000], writer.finish()].concat();
+        for size in [1000, 70_000, 1 << 20] {
+            let mut reader = WarningReader::default();
+            archive.chunks(size).for_each(|chunk| reader.push(chunk));
+            let lines = reader.finish();
+            assert_eq!((lines.len(), lines[0].as_str()), (51, "urgent"));
+            assert!(lines[1].starts_with("path") && lines[1].ends_with("🦀reason"));
+            assert_eq!(lines[50], "11 more files have warnings");
+        }
+        assert!(WarningWriter::default().finish().is_empty());
+    }
+}
