@@ -4,8 +4,10 @@
 //! its apps keep their ids and their settings.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use kit_backup::{Backup, BackupError, ResourceEntry};
+use controller_api::{App, ProcessCounts, ProcessTags, Release};
+use kit_backup::{Backup, BackupError, ResourceEntry, SourceError};
 use kit_ids::AppId;
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +20,16 @@ const STEP: &str = "backup";
 pub(crate) const RESTORE: &str = "restore";
 /// The last step of a restore, which needs the file too.
 pub(crate) const RESTORE_RESOURCES: &str = "restore-resources";
+/// The record's entry for warnings about the settings of system apps, by subject.
+const NOTES: &str = "restore-notes";
 
 /// Why a platform cannot be restored from a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum FromBackupError {
     #[error(transparent)]
     File(#[from] BackupError),
+    #[error(transparent)]
+    Source(#[from] SourceError),
     #[error(transparent)]
     Record(#[from] RecordError),
     #[error("cannot parse the backup's flynn.json")]
@@ -41,6 +47,10 @@ pub enum FromBackupError {
         .0.display()
     )]
     Different(std::path::PathBuf),
+    #[error(
+        "this platform was restored without --hold, and may have started its apps: omit --hold, or restore on empty hosts"
+    )]
+    NotHeld,
 }
 
 /// What was not restored exactly.
@@ -59,12 +69,28 @@ impl RestoreProblems {
         let mut all: Self = record.data(RESTORE)?.unwrap_or_default();
         let ResourceRestore { pending, problems } = ResourceRestore::read(&record)?;
         all.warnings.extend(problems.warnings);
+        let notes: BTreeMap<String, Vec<String>> = record.data(NOTES)?.unwrap_or_default();
+        all.warnings.extend(notes.into_values().flatten());
         all.errors.extend(problems.errors);
         all.errors.extend(pending.iter().map(|PendingResource { entry, error, .. }| {
             let error = error.as_deref().unwrap_or("its step has not run");
             format!("{entry} is unavailable: {error}\n  To try again, run this command again")
         }));
         Ok(all)
+    }
+
+    /// Stores the warnings about one subject, in place of those of an interrupted run.
+    pub(crate) fn note(
+        record: &mut Record,
+        subject: &str,
+        warnings: Vec<String>,
+    ) -> Result<(), RecordError> {
+        let mut notes: BTreeMap<String, Vec<String>> = record.data(NOTES)?.unwrap_or_default();
+        if warnings.is_empty() && !notes.contains_key(subject) {
+            return Ok(());
+        }
+        notes.insert(subject.to_owned(), warnings);
+        record.store(NOTES, &notes)
     }
 }
 
@@ -111,6 +137,17 @@ impl ResourceRestore {
 pub(crate) struct OldApp {
     pub(crate) id: AppId,
     pub(crate) env: BTreeMap<String, String>,
+    /// This and the next fields are empty in the records of earlier versions.
+    #[serde(default)]
+    pub(crate) app: App,
+    /// Without its variables.
+    #[serde(default)]
+    pub(crate) release: Release,
+    #[serde(default)]
+    pub(crate) counts: ProcessCounts,
+    /// None if the backup is from a version that did not list them.
+    #[serde(default)]
+    pub(crate) tags: Option<ProcessTags>,
 }
 
 /// The backup's system apps by name.
@@ -120,44 +157,67 @@ pub(crate) struct OldPlatform {
     /// The checksum of the backup. Earlier versions did not record it.
     #[serde(default)]
     checksum: Option<String>,
+    /// The name of the backup's file.
+    #[serde(default)]
+    name: Option<String>,
+    /// Whether any run was given `--hold` before the databases were loaded.
+    #[serde(default)]
+    hold: bool,
 }
 
 /// An app in `flynn.json`.
 #[derive(Deserialize)]
 struct Entry {
-    app: controller_api::App,
-    release: controller_api::Release,
+    app: App,
+    release: Release,
+    #[serde(default)]
+    processes: Option<ProcessCounts>,
+    #[serde(default)]
+    tags: Option<ProcessTags>,
 }
 
 /// The backup being restored: its recorded settings, and the file if it is still needed.
 #[derive(Debug)]
 pub(crate) struct Source {
     platform: OldPlatform,
-    pub(crate) file: Option<Backup>,
+    pub(crate) file: Option<Arc<Backup>>,
 }
 
 impl Source {
     /// The backup in the options, or the one that an earlier run started to restore. `None` for a new platform.
-    pub(crate) fn find(
+    pub(crate) async fn find(
         options: &Options,
         record: &mut Record,
+        notify: &mut dyn FnMut(&str),
     ) -> Result<Option<Self>, FromBackupError> {
         let known: Option<OldPlatform> = record.data(STEP)?;
-        let is_needed =
-            !record.is_done(RESTORE) || !ResourceRestore::read(record)?.pending.is_empty();
-        let path = options.from_backup.as_ref().filter(|_| is_needed);
-        let Some(path) = path else {
-            return match (known, &options.from_backup) {
-                (Some(platform), _) => Ok(Some(Self { platform, file: None })),
-                (None, None) => Ok(None),
-                (None, Some(_)) => Err(FromBackupError::Occupied(record.path().to_owned())),
-            };
+        let Some(path) = &options.from_backup else {
+            return Ok(known.map(|platform| Self { platform, file: None }));
         };
         if known.is_none() && !record.is_new() {
             return Err(FromBackupError::Occupied(record.path().to_owned()));
         }
-        let file = Backup::open(path)?;
-        let platform = OldPlatform::read(&file)?;
+        let was_held = known.as_ref().is_some_and(|known| known.hold);
+        if options.hold && !was_held && record.is_done(RESTORE) {
+            return Err(FromBackupError::NotHeld);
+        }
+        let is_needed =
+            !record.is_done(RESTORE) || !ResourceRestore::read(record)?.pending.is_empty();
+        let file = match &options.backup {
+            Some(file) => file.clone(),
+            // A finished restore downloads nothing, and its file may be gone.
+            None if !is_needed && !path.is_file() => {
+                return Ok(known.map(|platform| Self { platform, file: None }));
+            }
+            None => {
+                let begun = known.as_ref().and_then(|known| known.name.as_deref());
+                let variable = |name: &str| options.env.get(name).cloned();
+                let source = kit_backup::Source::find(path, begun, variable).await?;
+                source.notice().into_iter().for_each(notify);
+                Arc::new(source.open(options.identity.as_deref(), &options.data_dir).await?)
+            }
+        };
+        let platform = OldPlatform { hold: options.hold || was_held, ..OldPlatform::read(&file)? };
         if known
             .is_some_and(|known| known.checksum.is_some() && known.checksum != platform.checksum)
         {
@@ -173,6 +233,7 @@ impl Source {
     pub(crate) fn apply(&self, options: &Options) -> Result<Options, FromBackupError> {
         let mut options = options.clone();
         options.env.extend(self.platform.environment()?);
+        options.hold = self.platform.hold;
         for (variable, old) in
             [("HTTP_PORT", "DEFAULT_HTTP_PORT"), ("HTTPS_PORT", "DEFAULT_HTTPS_PORT")]
         {
@@ -191,9 +252,15 @@ impl OldPlatform {
         let entries: BTreeMap<String, Entry> =
             serde_json::from_slice(&file.read("flynn.json")?).map_err(FromBackupError::Apps)?;
         let apps = entries.into_iter().filter_map(|(name, entry)| {
-            Some((name, OldApp { id: entry.app.id?, env: entry.release.env }))
+            let Entry { app, mut release, processes, tags } = entry;
+            let (id, env) = (app.id.clone()?, std::mem::take(&mut release.env));
+            Some((
+                name,
+                OldApp { id, env, app, release, counts: processes.unwrap_or_default(), tags },
+            ))
         });
-        Ok(Self { apps: apps.collect(), checksum: Some(file.checksum()?) })
+        let (checksum, name) = (Some(file.checksum()?), Some(file.name()));
+        Ok(Self { apps: apps.collect(), checksum, name, hold: false })
     }
 
     /// The values that a bootstrap generates unless they are in its environment.
@@ -221,8 +288,12 @@ impl OldPlatform {
 
     /// The backup's app with this name, if the platform is being restored.
     pub(crate) fn app(record: &Record, name: &str) -> Result<Option<OldApp>, RecordError> {
-        let platform: Option<Self> = record.data(STEP)?;
-        Ok(platform.and_then(|mut platform| platform.apps.remove(name)))
+        Ok(Self::apps(record)?.remove(name))
+    }
+
+    /// The backup's apps by name; none for a new platform.
+    pub(crate) fn apps(record: &Record) -> Result<BTreeMap<String, OldApp>, RecordError> {
+        Ok(record.data::<Self>(STEP)?.map(|platform| platform.apps).unwrap_or_default())
     }
 }
 
@@ -270,6 +341,14 @@ mod tests {
         writer.finish().unwrap();
     }
 
+    #[tokio::main(flavor = "current_thread")]
+    async fn find(
+        options: &Options,
+        record: &mut Record,
+    ) -> Result<Option<Source>, FromBackupError> {
+        Source::find(options, record, &mut |_| {}).await
+    }
+
     fn options(dir: &Path) -> Options {
         let from_backup = Some(dir.join("backup.tar"));
         let mut options = Options { from_backup, ..Options::new(dir) };
@@ -284,10 +363,10 @@ mod tests {
         let options = options(dir.path());
         write(&dir.path().join("backup.tar"), "nothing");
         let mut record = Record::open(dir.path()).unwrap();
-        let first = Source::find(&options, &mut record).unwrap().unwrap();
+        let first = find(&options, &mut record).unwrap().unwrap();
         assert!(first.file.is_some());
         let later = Options { from_backup: None, ..options.clone() };
-        let second = Source::find(&later, &mut record).unwrap().unwrap();
+        let second = find(&later, &mut record).unwrap().unwrap();
         assert!(second.file.is_none());
         for source in [first, second] {
             let env = source.apply(&options).unwrap().env;
@@ -314,8 +393,10 @@ mod tests {
     #[test]
     fn a_restore_does_not_inherit_the_old_store() {
         let names = ["DEBUG", "DISCOVERD_STORE", "DISCOVERD_STORE_CLUSTER", "DISCOVERD_STORE_KEY"];
-        let env = names.map(|name| (name.to_owned(), "old".to_owned())).into();
-        assert!(OldApp { id: AppId::random(), env }.merge(BTreeMap::new()).keys().eq(["DEBUG"]));
+        let env = BTreeMap::from(names.map(|name| (name, "old")));
+        let old: OldApp =
+            serde_json::from_value(json!({"id": AppId::random(), "env": env})).unwrap();
+        assert!(old.merge(BTreeMap::new()).keys().eq(["DEBUG"]));
     }
 
     #[test]
@@ -324,7 +405,7 @@ mod tests {
         let (options, path) = (options(dir.path()), dir.path().join("backup.tar"));
         let mut record = Record::open(dir.path()).unwrap();
         write(&path, "nothing");
-        Source::find(&options, &mut record).unwrap();
+        find(&options, &mut record).unwrap();
         // A later backup of the same cluster has the same settings.
         let settings = Backup::open(&path).unwrap().read("flynn.json").unwrap();
         let file = std::fs::File::create(&path).unwrap();
@@ -332,15 +413,50 @@ mod tests {
         later.add("flynn.json", &settings).unwrap();
         later.add("blobs.pgcopy", b"more").unwrap();
         later.finish().unwrap();
-        let error = Source::find(&options, &mut record).unwrap_err().to_string();
+        let error = find(&options, &mut record).unwrap_err().to_string();
         assert!(error.contains("not the backup that this restore began with"), "{error}");
         write(&path, "nothing");
-        Source::find(&options, &mut record).unwrap();
+        find(&options, &mut record).unwrap();
 
         let mut old: serde_json::Value = record.data(STEP).unwrap().unwrap();
         old.as_object_mut().unwrap().remove("checksum").unwrap();
         record.store(STEP, &old).unwrap();
-        Source::find(&options, &mut record).unwrap();
+        find(&options, &mut record).unwrap();
+    }
+
+    #[test]
+    fn a_hold_survives_later_runs_and_cannot_come_too_late() {
+        for (first, second, is_loaded, expected) in [
+            (true, false, false, Some(true)),
+            (true, true, true, Some(true)),
+            (false, true, false, Some(true)),
+            (false, false, true, Some(false)),
+            (false, true, true, None),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let options = |hold| Options { hold, ..options(dir.path()) };
+            write(&dir.path().join("backup.tar"), "nothing");
+            let mut record = Record::open(dir.path()).unwrap();
+            find(&options(first), &mut record).unwrap();
+            if is_loaded {
+                record.finish(RESTORE).unwrap();
+            }
+            let source = find(&options(second), &mut record).ok().flatten();
+            let hold = source.map(|source| source.apply(&options(false)).unwrap().hold);
+            assert_eq!(hold, expected, "{first} {second} {is_loaded}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_run_ignores_newer_backups_in_a_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options { from_backup: Some(dir.path().to_owned()), ..options(dir.path()) };
+        let name = |day| format!("flynn-backup-2026-01-0{day}_030000-aaaaaaaa.tar");
+        let mut record = Record::open(dir.path()).unwrap();
+        for day in [1, 2] {
+            write(&dir.path().join(name(day)), "nothing");
+            assert_eq!(find(&options, &mut record).unwrap().unwrap().file.unwrap().name(), name(1));
+        }
     }
 
     #[test]
@@ -349,10 +465,10 @@ mod tests {
         let options = options(dir.path());
         write(&dir.path().join("backup.tar"), "postgres");
         let mut record = Record::open(dir.path()).unwrap();
-        let error = Source::find(&options, &mut record).unwrap_err().to_string();
+        let error = find(&options, &mut record).unwrap_err().to_string();
         assert_eq!(error, "the backup does not contain PGPASSWORD of app postgres");
         record.finish("discoverd").unwrap();
-        let error = Source::find(&options, &mut record).unwrap_err().to_string();
+        let error = find(&options, &mut record).unwrap_err().to_string();
         assert!(error.contains("restore on empty hosts"), "{error}");
     }
 }

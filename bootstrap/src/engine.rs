@@ -66,12 +66,12 @@ pub async fn run(mut options: Options, sink: &mut dyn Sink) -> Result<Outcome, B
     check(&steps::from_backup(), &options)?;
     let mut record = Record::open(&options.data_dir)?;
     Box::pin(layer0::take_over(&mut options, &mut record, sink)).await?;
-    let Some(source) = find_backup(&options, &mut record, sink)? else {
+    let Some(source) = Box::pin(find_backup(&options, &mut record, sink)).await? else {
         let options = crate::defaults::apply(options, false);
         return run_recorded(&steps::all(), &options, &mut record, None, sink).await;
     };
     let options = crate::defaults::apply(source.apply(&options)?, true);
-    let file = source.file.as_ref();
+    let file = source.file.as_deref();
     run_recorded(&steps::from_backup(), &options, &mut record, file, sink).await
 }
 
@@ -117,16 +117,17 @@ async fn run_recorded(
 }
 
 /// Reads the backup before anything is changed: a damaged one starts nothing.
-fn find_backup(
+async fn find_backup(
     options: &Options,
     record: &mut Record,
     sink: &mut dyn Sink,
 ) -> Result<Option<Source>, BootstrapError> {
     if options.from_backup.is_none() {
-        return Ok(Source::find(options, record)?);
+        return Ok(Source::find(options, record, &mut |_| {}).await?);
     }
     emit(sink, BACKUP, "check", StepState::Start, None);
-    let source = Source::find(options, record);
+    let mut notify = |text: &str| emit(sink, BACKUP, "check", StepState::Info, Some(text.into()));
+    let source = Source::find(options, record, &mut notify).await;
     emit_check_result(sink, BACKUP, &source);
     Ok(source?)
 }

@@ -31,8 +31,14 @@ pub struct Options {
     pub env: BTreeMap<String, String>,
     /// A manifest passed on the command line, which is always rejected.
     pub manifest: Option<PathBuf>,
-    /// A backup to start from.
+    /// The location of a backup to start from, as [`kit_backup::Source::find`] takes it.
     pub from_backup: Option<PathBuf>,
+    /// That backup, if the caller has read it already.
+    pub backup: Option<std::sync::Arc<kit_backup::Backup>>,
+    /// The file with the key of an encrypted backup.
+    pub identity: Option<PathBuf>,
+    /// Whether the restored platform starts no apps and contacts nothing outside until it is released.
+    pub hold: bool,
     /// Whether an update may restart a database even if that causes downtime.
     pub restart_database: bool,
     /// Whether an update gives the components a new component key and build key.
@@ -72,6 +78,9 @@ impl Options {
             env: BTreeMap::new(),
             manifest: None,
             from_backup: None,
+            backup: None,
+            identity: None,
+            hold: false,
             restart_database: false,
             replace_component_keys: false,
             replace_store: false,

@@ -7,6 +7,7 @@ mod nightly_backup;
 mod peers;
 mod prompt;
 mod registries;
+mod restore;
 mod settings;
 
 use std::net::Ipv4Addr;
@@ -30,13 +31,13 @@ const BOOTSTRAP_OUT: &str = "bootstrap.out";
 
 #[derive(Debug, Args)]
 pub struct InstallArgs {
-    /// Cluster domain. Apps get subdomains of it, which must resolve to this machine. [default: flynn.localhost]
+    /// Cluster domain. Apps get subdomains of it, which must resolve to this machine. [default: flynn.localhost, or the backup's]
     #[arg(long)]
     domain: Option<String>,
-    /// HTTP port. [default: 80]
+    /// HTTP port. [default: 80, or the backup's]
     #[arg(long)]
     http_port: Option<String>,
-    /// HTTPS port. [default: 443]
+    /// HTTPS port. [default: 443, or the backup's]
     #[arg(long)]
     https_port: Option<String>,
     /// The IP address of one of this machine's interfaces, not a NAT address. Defaults to the address of the default route.
@@ -54,6 +55,11 @@ pub struct InstallArgs {
     /// Contact email for the certificate authority.
     #[arg(long)]
     email: Option<String>,
+    #[command(flatten)]
+    restore: operator::RestoreArgs,
+    /// The name of a backup on standard input.
+    #[arg(long, hide = true, requires = "from_backup")]
+    backup_name: Option<String>,
     /// Directory for the platform's data.
     #[arg(long, default_value = DATA_DIR)]
     data_dir: PathBuf,
@@ -95,12 +101,22 @@ pub async fn run(
     if !args.yes && !args.check {
         prompt::settings(&mut settings, &args)?;
     }
+    let backup = restore::prepare(&args, &mut settings, &data_dir).await?;
     settings.domain.replace_with(args.domain);
     settings.http_port.replace_with(args.http_port);
     settings.https_port.replace_with(args.https_port);
     settings.external_ip.replace_with(args.external_ip);
     settings.email.replace_with(args.email);
     let peers = Peers::resolve(&args.peer_ips, &mut settings)?;
+    let is_first = peers.as_ref().is_none_or(|peers| peers.own == peers.first());
+    // Without the backup, this run would create an empty platform with its domain.
+    if is_first
+        && backup.is_none()
+        && settings.backup().is_some()
+        && !data_dir.join("bootstrap.json").exists()
+    {
+        return Err(hinted("this host's restore is incomplete", "pass --from-backup again"));
+    }
     checks::run(&settings, &data_dir).await?;
     if !args.images.is_dir() {
         let message = format!("no system images found in {}", args.images.display());
@@ -132,7 +148,7 @@ pub async fn run(
     }
     start::with_args(data_dir.clone(), daemon).await?;
     import_images(&data_dir, &args.images).await?;
-    if let Some(first) = peers.as_ref().filter(|it| it.own != it.first()).map(Peers::first) {
+    if let Some(first) = peers.as_ref().filter(|_| !is_first).map(Peers::first) {
         stdout(&format!(
             "{}this host is ready; {first} bootstraps the platform\n",
             chosen.warnings
@@ -141,7 +157,10 @@ pub async fn run(
     }
     let mut options = platform_options(&data_dir)?;
     options.timeout = Duration::from_secs(args.timeout.into());
-    let warnings = if operator::has_platform(&options)? {
+    let is_restore = backup.is_some();
+    options.hold = args.restore.hold || settings.is_held();
+    (options.from_backup, options.backup) = (args.restore.from_backup, backup);
+    let warnings = if !is_restore && operator::has_platform(&options)? {
         operator::update(&options, UpdateMode::Apply).await?
     } else {
         String::new()
@@ -158,21 +177,23 @@ pub async fn run(
     }
     let cluster = bootstrap(options, &settings, &data_dir).await?;
     nightly_backup::enable().await?;
-    // A retired key must not replace this user's current credential.
-    if let Some(cluster) = cluster.as_ref().filter(|_| !args.no_client) {
-        client::configure(cluster, &data_dir).await?;
+    let is_held = operator::is_held(&Target::default()).await;
+    // A retired key must not replace this user's current credential. The domain of a held copy is the original's.
+    if let Some(cluster) = cluster.as_ref().filter(|_| !args.no_client && !is_held) {
+        client::configure(cluster, &data_dir, is_restore).await?;
     }
     match &cluster {
         _ if args.brief => {}
+        _ if is_held => stdout(&format!("\n{}", operator::HELD_NOTICE)),
         Some(cluster) => stdout(&next_steps(&settings, cluster)),
         None => stdout(&format!("\nFlynn is running at {}.\n{KEY_IS_RETIRED}\n", settings.domain)),
     }
     // Repeated, because the bootstrap's output has scrolled past them.
     stdout(&(warnings + &chosen.warnings));
-    if !args.brief {
+    if !args.brief && !is_held {
         stdout(&operator::dashboard_notice(&Target::default()).await);
     }
-    Ok(())
+    if is_restore { operator::report_restore(&data_dir) } else { Ok(()) }
 }
 
 /// The summary that the operator confirms.
@@ -184,8 +205,9 @@ fn plan(settings: &Settings, network: netplan::Block, data_dir: &Path, no_client
     } else {
         "start the daemon flynn-host now; without systemd, you must run `flynn-host start` after each boot"
     };
+    let verb = if settings.backup().is_some() { "restore" } else { "create" };
     format!(
-        "This will\n  - {boot}\n  - store images, apps and databases in {}\n  - create the platform \
+        "This will\n  - {boot}\n  - store images, apps and databases in {}\n  - {verb} the platform \
          {} with port {} for HTTP and {} for HTTPS\n  - give jobs addresses in {network}, and let their traffic pass iptables\n\
          {client}{}",
         data_dir.display(),

@@ -9,6 +9,7 @@ use clap::Args;
 use host_api::HostClient;
 use netplan::Block;
 
+use crate::restore::{HELD_NOTICE, RestoreArgs, is_held, report_restore};
 use crate::{KEY_IS_RETIRED, Target, choose_job_network, dashboard_notice, hinted, stdout};
 
 #[derive(Debug, Args)]
@@ -22,9 +23,8 @@ pub struct BootstrapArgs {
     /// Print one JSON object per event.
     #[arg(long)]
     json: bool,
-    /// Restore the platform from this backup file.
-    #[arg(long)]
-    from_backup: Option<PathBuf>,
+    #[command(flatten)]
+    restore: RestoreArgs,
     /// Comma-separated IP addresses of the hosts.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
@@ -75,8 +75,9 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     let is_complete = args.steps.is_empty() && !args.layer0;
     options.steps = args.steps;
     options.manifest = args.manifest;
-    let is_restore = args.from_backup.is_some();
-    options.from_backup = args.from_backup;
+    let RestoreArgs { from_backup, identity, hold } = args.restore;
+    let is_restore = from_backup.is_some();
+    (options.from_backup, options.identity, options.hold) = (from_backup, identity, hold);
     options.env = std::env::vars().collect();
     options.env.extend(args.store_settings.into_env()?);
     if let Some(url) = &target.host_url {
@@ -87,7 +88,9 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
     if !args.json {
         stdout(&warnings);
         // Scripts read the last line, which must remain the `flynn cluster add` command.
-        if is_complete {
+        if is_complete && is_held(target).await {
+            stdout(HELD_NOTICE);
+        } else if is_complete {
             stdout(&dashboard_notice(target).await);
         }
     }
@@ -135,20 +138,6 @@ pub async fn set_network(options: &mut Options, flag: Option<String>) -> anyhow:
     let chosen = choose_job_network(&options.data_dir, given.as_deref(), conflicts).await?;
     options.env.insert(NETWORK_VARIABLE.to_owned(), chosen.network.to_string());
     Ok(chosen.warnings)
-}
-
-/// Fails if data is missing, so that scripts do not mistake a partial restore for a complete one.
-fn report_restore(data_dir: &std::path::Path) -> anyhow::Result<()> {
-    let problems = bootstrap::RestoreProblems::read(data_dir)?;
-    for warning in &problems.warnings {
-        stdout(&format!("warning: {warning}\n"));
-    }
-    anyhow::ensure!(
-        problems.errors.is_empty(),
-        "the platform is running, but some data was not restored:\n{}",
-        problems.errors.join("\n")
-    );
-    Ok(())
 }
 
 /// Runs the remaining steps and prints their progress.

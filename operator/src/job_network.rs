@@ -33,7 +33,7 @@ pub async fn choose_job_network(
         if given.is_some_and(|given| given != existing) {
             let message = format!("the job network of this platform is {existing}");
             let hint = "omit --network; to change it, restore a backup with \
-                        `flynn-host bootstrap --from-backup FILE --network CIDR`";
+                        `flynn-host install --from-backup FILE --network CIDR`";
             return Err(hinted(message, hint));
         }
         let network = existing.parse()?;

@@ -21,6 +21,7 @@ mod jobs;
 mod join_token;
 mod members;
 mod output;
+mod restore;
 mod run;
 mod store;
 mod update;
@@ -43,6 +44,7 @@ pub use self::doctor::{cluster_hosts, diagnose_cluster};
 pub use self::growth::{Growth, Joined};
 pub use self::job_network::{JobNetwork, check_job_network, choose_job_network};
 pub use self::output::{format_error, hinted, stdout};
+pub use self::restore::{HELD_NOTICE, RestoreArgs, is_held, report_restore};
 pub use self::run::{PullImage, is_container_image};
 pub use self::update::{OtherHosts, update};
 

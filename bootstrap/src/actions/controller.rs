@@ -71,7 +71,9 @@ pub(super) async fn scale_app(
     let plan: Plan = context.record.data(app)?.ok_or(ActionError::NotRun(app))?;
     let singleton = context.options.is_singleton();
     let count = |(name, count): &(&'static str, crate::steps::Count)| {
-        ((*name).to_owned(), count.per_formation(singleton))
+        // A restore may have planned another count.
+        let planned = plan.processes.get(*name).copied();
+        ((*name).to_owned(), planned.unwrap_or_else(|| count.per_formation(singleton)))
     };
     let counts: BTreeMap<_, _> = counts.iter().map(count).collect();
     let client = client(context).await?;
@@ -191,7 +193,8 @@ async fn formation(
     client: &Client,
 ) -> Result<(), ActionError> {
     let release = plan.release.id.as_ref().ok_or(ActionError::NotRun("release"))?;
-    let formation = Formation { processes: Some(counts), ..Formation::default() };
+    let tags = Some(plan.tags.clone()).filter(|tags| !tags.is_empty());
+    let formation = Formation { processes: Some(counts), tags, ..Formation::default() };
     let put = client.put_formation(&plan.app.name, release, &formation).await;
     put.map(drop).map_err(call(format!("scaling {}", plan.app.name)))
 }
@@ -222,7 +225,8 @@ async fn wait_for_jobs(
     let deadline = Instant::now() + limit;
     let app = &plan.app.name;
     let hosts = u32::try_from(context.hosts.len()).unwrap_or(u32::MAX);
-    let per_host = |name: &str| plan.release.processes.get(name).is_some_and(|kind| kind.omni);
+    let is_omni = |name: &str| plan.release.processes.get(name).is_some_and(|kind| kind.omni);
+    let per_host = |name: &str| is_omni(name) && !plan.tags.contains_key(name);
     let counts: BTreeMap<_, _> = counts
         .into_iter()
         .map(|(name, count)| {

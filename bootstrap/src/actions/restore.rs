@@ -3,6 +3,7 @@
 
 mod databases;
 pub(super) mod resources;
+pub(super) mod settings;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ const BLOBS: &str = include_str!("restore/blobs.sh");
 const BUCKET: &str = include_str!("restore/bucket.sh");
 const CONTROLLER: &str = include_str!("restore/controller.sh");
 const RECORDS: &str = include_str!("restore/controller.sql");
+const HOLD: &str = include_str!("restore/hold.sql");
 const CHUNK_SIZE: usize = 64 << 10;
 /// How many trailing bytes of a job's standard error are kept.
 const MAX_STDERR: usize = 2000;
@@ -40,9 +42,15 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
         name.ok_or(ActionError::NoDatabase(app))
     };
     let (controller, blobs) = (database("controller")?, database("blobstore")?);
-    let records = records(&images(context.hosts).await?);
+    let records = records(&images(context.hosts).await?, context.options.hold);
     let contents = backup.stream("blobs.pgcopy")?;
     let mut problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
+    let script = [databases::QUERY, "tags", &controller];
+    let tags = psql(&plan, &script, Cursor::new(settings::TAGS), context).await?;
+    let tags = serde_json::from_slice(&tags).map_err(|error| ActionError::Input(error.into()))?;
+    let has_bucket = backup.stream("bucket-blobs.pgcopy").is_ok();
+    let apps = OldPlatform::apps(context.record)?;
+    problems.warnings.extend(settings::omissions(&apps, &tags, has_bucket));
     match backup.stream("bucket-blobs.pgcopy") {
         Err(kit_backup::BackupError::Missing(_)) => {}
         rows => drop(psql(&plan, &[BUCKET, "bucket", &blobs], rows?, context).await?),
@@ -67,9 +75,12 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
 }
 
 /// The script for the controller's records, with the images of the new hosts.
-fn records(images: &BTreeMap<String, Value>) -> String {
+fn records(images: &BTreeMap<String, Value>, is_held: bool) -> String {
     let images = Value::from_iter(images.clone()).to_string().replace('\'', "''");
-    format!("CREATE TEMPORARY TABLE given AS SELECT '{images}'::jsonb AS images;\n{RECORDS}")
+    let hold = if is_held { "INSERT INTO hold DEFAULT VALUES;\n" } else { "" };
+    format!(
+        "CREATE TEMPORARY TABLE given AS SELECT '{images}'::jsonb AS images;\n{RECORDS}{HOLD}{hold}"
+    )
 }
 
 /// The images by name, each from the first host that has it.
@@ -183,7 +194,7 @@ mod tests {
     #[test]
     fn image_names_are_escaped_in_sql() {
         let images = BTreeMap::from([("it's".to_owned(), Value::Null)]);
-        let script = records(&images);
+        let script = records(&images, false);
         assert!(script.starts_with(
             "CREATE TEMPORARY TABLE given AS SELECT '{\"it''s\":null}'::jsonb AS images;\n"
         ));

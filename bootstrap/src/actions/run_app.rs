@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use appliance_api::provider::{ProvisionRequest, Provisioned};
-use controller_api::{App, Artifact, JobBuilder, META_SYSTEM_APP, ProcessType, Release, Resource};
+use controller_api::{
+    App, Artifact, JobBuilder, META_SYSTEM_APP, ProcessTags, ProcessType, Release, Resource,
+};
 use host_api::{
     ActiveJob, HostClient, Job, JobStatus, META_PREDECESSOR, VolumeBinding, VolumeInfo,
 };
@@ -20,8 +22,9 @@ use tokio::time::Instant;
 
 use super::controller::baseline::Baseline;
 use super::placement::assign_hosts;
+use super::restore::settings::{Fitted, Settings};
 use super::{ActionError, Context, call};
-use crate::backup::OldPlatform;
+use crate::backup::{OldPlatform, RestoreProblems};
 use crate::cluster::Host;
 use crate::steps::{AppSpec, ProcessSpec, ResourceSpec};
 use crate::values::resolve_env;
@@ -39,6 +42,9 @@ pub(super) struct Plan {
     pub(super) artifacts: Vec<Artifact>,
     pub(super) resources: Vec<(ProviderRef, Resource)>,
     pub(super) processes: BTreeMap<String, u32>,
+    /// Only a restored app has some.
+    #[serde(default)]
+    pub(super) tags: ProcessTags,
     jobs: Vec<PlannedJob>,
 }
 
@@ -46,7 +52,8 @@ impl Plan {
     /// The plan of an app that the controller already runs.
     pub(super) fn from_release(app: App, release: Release) -> Self {
         let (artifacts, resources, jobs) = (Vec::new(), Vec::new(), Vec::new());
-        Self { app, release, artifacts, resources, processes: BTreeMap::new(), jobs }
+        let (processes, tags) = (BTreeMap::new(), ProcessTags::new());
+        Self { app, release, artifacts, resources, processes, tags, jobs }
     }
 }
 
@@ -95,9 +102,32 @@ pub(super) async fn planned(
     if let Some(plan) = context.record.data::<Plan>(context.step)? {
         return Ok(plan);
     }
-    let plan = create_plan(spec, context).await?;
+    let mut plan = create_plan(spec, context).await?;
+    if let Some(old) = OldPlatform::app(context.record, spec.name)? {
+        let mut settings = Settings::load(&old, context).await?;
+        restore_settings(&mut plan, spec, &mut settings, context);
+        RestoreProblems::note(context.record, spec.name, settings.warnings)?;
+    }
     context.record.store(context.step, &plan)?;
     Ok(plan)
+}
+
+/// Applies the operator's settings from a backup. The baseline stays as planned, so that updates preserve them too.
+fn restore_settings(
+    plan: &mut Plan,
+    spec: &AppSpec,
+    settings: &mut Settings<'_>,
+    context: &Context<'_>,
+) {
+    plan.jobs.clear();
+    for process in &spec.processes {
+        let name = process.name.to_owned();
+        let planned = plan.release.processes.entry(name.clone()).or_default();
+        let Fitted { count, tags, hosts } = settings.fit(process, planned);
+        plan.jobs.extend(plan_jobs(&ProcessSpec { count, ..process.clone() }, &hosts, context));
+        plan.processes.insert(name.clone(), count.per_formation(context.options.is_singleton()));
+        plan.tags.extend((!tags.is_empty()).then_some((name, tags)));
+    }
 }
 
 /// Decides everything that a second run must not decide again.
@@ -136,18 +166,27 @@ async fn create_plan(spec: &AppSpec, context: &Context<'_>) -> Result<Plan, Acti
         ..Release::default()
     };
     let (mut jobs, mut processes) = (Vec::new(), BTreeMap::new());
+    let hosts: Vec<_> = context.hosts.iter().map(|host| host.id.clone()).collect();
     for process in &spec.processes {
         let env = resolve_env(&process.env, inputs)?;
         let process_type = ProcessType { env, ..process.process.clone() };
         release.processes.insert(process.name.to_owned(), process_type);
-        let planned = plan_jobs(process, context);
+        let planned = plan_jobs(process, &hosts, context);
         // The formation's count is per host for omni process types.
         let count = if process.process.omni { 1 } else { planned.len() };
         processes.insert(process.name.to_owned(), u32::try_from(count).unwrap_or(u32::MAX));
         jobs.extend(planned);
     }
     Baseline::new(spec, &release).write(&mut release)?;
-    Ok(Plan { app, release, artifacts: vec![artifact], resources, processes, jobs })
+    Ok(Plan {
+        app,
+        release,
+        artifacts: vec![artifact],
+        resources,
+        processes,
+        tags: ProcessTags::new(),
+        jobs,
+    })
 }
 
 /// The variables that the app inherits from the bootstrap's environment.
@@ -159,10 +198,9 @@ fn inherited_env(spec: &AppSpec, context: &Context<'_>) -> BTreeMap<String, Stri
     all.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn plan_jobs(process: &ProcessSpec, context: &Context<'_>) -> Vec<PlannedJob> {
-    let hosts: Vec<_> = context.hosts.iter().map(|host| host.id.clone()).collect();
+fn plan_jobs(process: &ProcessSpec, hosts: &[HostId], context: &Context<'_>) -> Vec<PlannedJob> {
     let start = usize::from(rand::random::<u16>());
-    let hosts = assign_hosts(process.count, &hosts, context.options.is_singleton(), start);
+    let hosts = assign_hosts(process.count, hosts, context.options.is_singleton(), start);
     let volume = |request: &controller_api::VolumeReq| PlannedVolume {
         id: VolumeId::random(),
         path: request.path.clone(),

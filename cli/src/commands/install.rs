@@ -4,6 +4,7 @@
 mod checks;
 mod client;
 mod package;
+mod restore;
 mod ssh;
 
 use std::net::Ipv4Addr;
@@ -11,6 +12,7 @@ use std::path::PathBuf;
 
 use self::checks::Host;
 use self::package::Package;
+use self::restore::Restore;
 use self::ssh::{Facts, Failure, Ssh};
 use crate::attached::unless_interrupted;
 use crate::context::Context;
@@ -22,12 +24,29 @@ use crate::error::{Error, Result};
 /// cluster to ~/.flynnrc, and prints the link that creates the dashboard's first admin.
 #[derive(Debug, clap::Parser)]
 #[command(
-    override_usage = "flynn install --domain <domain> [--package <file>] [options] <host>..."
+    override_usage = "flynn install --domain <domain> [--package <file>] [options] <host>...\n\
+    flynn install --from-backup <source> [--identity <file>] [--hold] [--package <file>] [options] <host>..."
 )]
 pub(crate) struct Args {
     /// Cluster domain. It and its subdomains must resolve to the hosts
-    #[arg(long, value_name = "domain")]
+    #[arg(
+        long,
+        value_name = "domain",
+        required_unless_present = "from_backup",
+        default_value = "",
+        hide_default_value = true
+    )]
     domain: String,
+    /// Restore a backup, with its domain and ports: a file or an s3:// URL. A directory or an s3:// prefix stands for
+    /// its newest complete backup
+    #[arg(long, value_name = "source")]
+    from_backup: Option<String>,
+    /// The age identity file that decrypts the backup
+    #[arg(long, value_name = "file", requires = "from_backup")]
+    identity: Option<PathBuf>,
+    /// Start no apps and contact nothing outside until `flynn cluster hold release`
+    #[arg(long, requires = "from_backup")]
+    hold: bool,
     /// The Debian package to upload, with the flynn-build package beside it; required unless every host has it installed
     #[arg(long, value_name = "file")]
     package: Option<PathBuf>,
@@ -60,11 +79,13 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let message = "the installation was interrupted: run the command again to continue";
-    unless_interrupted(message, Box::pin(install(&args, context))).await
+    unless_interrupted(message, Box::pin(install(args, context))).await
 }
 
-async fn install(args: &Args, context: &mut Context<'_>) -> Result<()> {
-    let destinations = destinations(args, context)?;
+async fn install(mut args: Args, context: &mut Context<'_>) -> Result<()> {
+    let destinations = destinations(&args, context)?;
+    let restore = Restore::prepare(&mut args, &destinations, context).await?;
+    let args = &args;
     client::choose_name(args, false, context)?;
     let (mut package, mut build) = (None, None);
     if let Some(path) = &args.package {
@@ -73,9 +94,12 @@ async fn install(args: &Args, context: &mut Context<'_>) -> Result<()> {
         package = Some(opened);
     }
     let build_size = build.as_ref().map_or(0, |build| build.size);
-    let hosts = checks::check(&destinations, args, package.as_ref(), build_size, context).await?;
+    let backup = restore.as_ref().map(|restore| restore.checksum.as_str());
+    let hosts =
+        checks::check(&destinations, args, (package.as_ref(), build_size), backup, context).await?;
     let (first, others) = (&hosts[0], &hosts[1..]);
-    let name = client::choose_name(args, !first.facts.has("has-bootstrap"), context)?;
+    let is_new = restore.is_none() && !first.facts.has("has-bootstrap");
+    let name = client::choose_name(args, is_new, context)?;
     for Host { ssh, facts, address } in &hosts {
         context.stderr(format!("  {}: {} at {address}", ssh.destination, facts.get("hostname")))?;
     }
@@ -102,10 +126,24 @@ async fn install(args: &Args, context: &mut Context<'_>) -> Result<()> {
         context.stderr(format!("Starting {}", host.ssh.destination))?;
         step(host.ssh, &words, context).await?;
     }
-    context.stderr(format!("Starting {} and bootstrapping the platform", first.ssh.destination))?;
-    step(first.ssh, &words, context).await?;
-    let access = step(first.ssh, &["access"], context).await?;
-    client::add(&name, &args.domain, &access, context).await
+    let first = first.ssh;
+    let Some(restore) = restore else {
+        context.stderr(format!("Starting {} and bootstrapping the platform", first.destination))?;
+        step(first, &words, context).await?;
+        let access = step(first, &["access"], context).await?;
+        return client::add(&name, &args.domain, first, &access, context).await;
+    };
+    context.stderr(format!("Uploading the backup to {} and restoring it", first.destination))?;
+    let restored = match restore.run(first, &words[1..], context).await? {
+        Err(failure @ Failure::Connection(_)) => return Err(failed(first, failure)),
+        restored => restored,
+    };
+    // The platform also runs if some data was not restored.
+    let access = step(first, &["access"], context).await?;
+    if access.has("cluster-add") {
+        client::add_restored(&name, &args.domain, first, &access, context).await?;
+    }
+    restored.map(drop).map_err(|failure| failed(first, failure))
 }
 
 /// Validates the arguments that name hosts.

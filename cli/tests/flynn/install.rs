@@ -63,7 +63,8 @@ impl Laptop {
 
     /// The calls of the last run that may change a host.
     fn changes(&self) -> Vec<String> {
-        let is_check = |line: &&str| line.contains("|inspect|") || line.contains("|probe|");
+        let is_check =
+            |line: &&str| ["|begun", "|inspect|", "|probe|"].iter().any(|it| line.contains(it));
         self.read("log").lines().filter(|line| !is_check(line)).map(str::to_owned).collect()
     }
 
@@ -231,4 +232,86 @@ async fn installation_continues_from_the_state_of_the_hosts() {
         "{rc}"
     );
     assert_eq!(laptop.read(".flynn/ca-certs/default.pem"), "one\ntwo\n");
+}
+
+/// Writes a backup of `shop.localhost` with the ports 8080 and 443, and returns its checksum.
+fn write_backup(laptop: &Laptop, name: &str) -> String {
+    let apps = serde_json::json!({
+        "controller": {"release": {"env": {"DEFAULT_ROUTE_DOMAIN": "shop.localhost"}}},
+        "router": {"release": {"env": {"DEFAULT_HTTP_PORT": "8080"}}},
+    });
+    let file = fs::File::create(laptop.path(name)).expect("a writable home");
+    let mut writer = kit_backup::Writer::begin(file, "x", 0, name).expect("a writer");
+    writer.add("flynn.json", apps.to_string().as_bytes()).expect("an entry");
+    writer.finish().expect("a backup");
+    kit_backup::Backup::open(&laptop.path(name)).and_then(|it| it.checksum()).expect("a checksum")
+}
+
+#[tokio::test]
+async fn a_bad_backup_or_an_occupied_host_changes_nothing() {
+    let laptop = Laptop::new();
+    write_backup(&laptop, "good.tar");
+    let good = fs::read(laptop.path("good.tar")).unwrap();
+    fs::write(laptop.path("cut.tar"), &good[..good.len() / 2]).unwrap();
+    laptop.write("secret.tar", "age-encryption.org/v1\n");
+    laptop.host(1, "version=1");
+    for (words, message) in [
+        ("--from-backup cut.tar", "the backup is truncated"),
+        ("--from-backup missing.tar", "missing.tar: No such file"),
+        (
+            "--from-backup secret.tar",
+            "is encrypted: pass the file with its private key with --identity",
+        ),
+        ("--from-backup .", "there is no backup in"),
+        ("--from-backup good.tar --domain other.test", "the backup has the domain shop.localhost"),
+        ("--hold --domain shop.localhost", "--from-backup"),
+        ("", "--domain"),
+    ] {
+        let output = laptop.0.flynn(format!("install h1 {words}").trim()).await;
+        assert!(output.status != 0 && output.err.contains(message), "{words}: {output:?}");
+        assert_eq!(laptop.changes(), [""; 0]);
+    }
+    for backup in ["", "backup=another"] {
+        laptop.host(1, &format!("version=1 domain=shop.localhost has-bootstrap=yes {backup}"));
+        let problem = "h1: it belongs to a cluster that was not restored from this backup";
+        laptop.is_refused("--from-backup good.tar h1", &[problem]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_restore_continues_with_its_backup_and_keeps_the_original_in_the_config() {
+    let laptop = Laptop::new();
+    let [first, newer] =
+        [1, 2].map(|day| format!("flynn-backup-2026-01-0{day}_030000-aaaaaaaa.tar"));
+    let checksum = write_backup(&laptop, &first);
+    write_backup(&laptop, &newer);
+    (1..=3).for_each(|number| laptop.host(number, "version=1"));
+    laptop.host(2, &format!("{MEMBER} version=1 has-bootstrap=yes backup={checksum}"));
+    laptop.respond("h2.begun", &format!("backup-name={first}"));
+    let rc = "[[cluster]]\nName = \"old\"\nKey = \"k\"\nControllerURL = \"https://controller.shop.localhost\"\n";
+    laptop.0.write_rc(rc);
+    let add = format!("cluster-add=flynn~cluster~add~-p~{PIN}~default~shop.localhost~SECRET");
+    laptop.respond("h2.access", &format!("{add} held=yes"));
+
+    let output = laptop.0.flynn("install --from-backup . --hold h1 h2 h3").await;
+    assert!(output.status == 0 && output.err.contains("as root on h2"), "{output:?}");
+    let options = "--domain=shop.localhost|--peer-ips=10.0.0.2,10.0.0.1,10.0.0.3|--http-port=8080|--https-port=443";
+    let expected = [
+        format!("h1|install|{options}"),
+        format!("h3|install|{options}"),
+        format!("h2|restore|--backup-name={first}|{options}|--hold"),
+        "h2|access".to_owned(),
+    ];
+    assert_eq!(laptop.changes(), expected);
+    let input = fs::read(laptop.path("h2.restore.in")).unwrap();
+    assert!(input.ends_with(&[b"esac\n", &*fs::read(laptop.path(&first)).unwrap()].concat()));
+
+    laptop.respond("h2.access", &add);
+    laptop.write("h2.restore.err", "1\nerror: some data was not restored\n");
+    let output = laptop.0.flynn("install --from-backup . h1 h2 h3").await;
+    for text in ["some data was not restored", "another port, key or TLS pin", "Flynn is restored"]
+    {
+        assert!(output.status == 1 && output.err.contains(text), "{output:?}");
+    }
+    assert_eq!(laptop.0.read_rc(), rc);
 }

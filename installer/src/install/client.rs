@@ -41,8 +41,13 @@ impl Cluster {
     }
 }
 
-/// Adds the cluster under the name from an earlier run, or an unused one.
-pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Result<()> {
+/// Adds the cluster under the name from an earlier run, or an unused one. The domain of a restored cluster may still
+/// resolve to the old hosts, so that one is not waited for.
+pub(super) async fn configure(
+    cluster: &Cluster,
+    data_dir: &Path,
+    is_restore: bool,
+) -> anyhow::Result<()> {
     cli::ignore_proxy();
     let mut environment = Environment::of_process();
     // Some provisioning tools run commands without HOME.
@@ -57,11 +62,19 @@ pub(super) async fn configure(cluster: &Cluster, data_dir: &Path) -> anyhow::Res
         ["cluster", "add", "-f", "-d", "-p", &cluster.pin, &name, &cluster.domain, &cluster.key];
     // Only configuring git fetches the controller's certificate.
     flynn(&environment, &[&add[..], &["--no-git"]].concat()).await.map_err(anyhow::Error::msg)?;
+    fs::write(name_file, format!("{name}\n")).context("cannot save the cluster's name")?;
+    if is_restore && flynn(&environment, &["-c", &name, "apps"]).await.is_err() {
+        operator::stdout(
+            "warning: the cluster is not reachable at its domain yet\nhint: point the domain to the new hosts, \
+             then run `flynn-host install` again to configure git\n",
+        );
+        return Ok(());
+    }
     wait_for_controller(&environment, &name).await?;
     if environment.find_program("git").is_some() {
         flynn(&environment, &add).await.map_err(anyhow::Error::msg)?;
     }
-    fs::write(name_file, format!("{name}\n")).context("cannot save the cluster's name")
+    Ok(())
 }
 
 fn unused_name(environment: &Environment) -> String {

@@ -14,7 +14,7 @@ pub(super) fn settings(settings: &mut Settings, args: &InstallArgs) -> anyhow::R
         let hint = format!("use --yes, and --domain unless the domain is {}", settings.domain);
         return Err(hinted("cannot prompt: standard input is not a terminal", hint));
     }
-    if !settings.is_new {
+    if !settings.is_new || args.restore.from_backup.is_some() {
         return Ok(());
     }
     for (choice, given, question) in [

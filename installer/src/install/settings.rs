@@ -11,6 +11,9 @@ use anyhow::Context as _;
 
 const FILE: &str = "up.conf";
 const PEER_IPS: &str = "peer-ips";
+const BACKUP: &str = "backup";
+const BACKUP_NAME: &str = "backup-name";
+const HOLD: &str = "hold";
 
 /// The installation settings, with defaults applied.
 #[derive(Clone, Debug)]
@@ -25,7 +28,7 @@ pub(super) struct Settings {
     pub(super) email: Choice,
     /// Whether there is no platform yet.
     pub(super) is_new: bool,
-    /// Settings that only `script/up` or a cluster of several hosts has.
+    /// Settings that only `script/up`, a restore or a cluster of several hosts has.
     others: BTreeMap<String, String>,
 }
 
@@ -97,6 +100,25 @@ impl Settings {
     pub(super) fn set_peer_ips(&mut self, ips: &[Ipv4Addr]) {
         let ips: Vec<_> = ips.iter().map(ToString::to_string).collect();
         self.others.insert(PEER_IPS.to_owned(), ips.join(","));
+    }
+
+    /// The checksum and the name of the backup that this host is restored from.
+    pub(super) fn backup(&self) -> Option<(&str, &str)> {
+        Some((self.others.get(BACKUP)?, self.others.get(BACKUP_NAME)?))
+    }
+
+    pub(super) fn set_backup(&mut self, checksum: &str, name: &str) {
+        self.others.insert(BACKUP.to_owned(), checksum.to_owned());
+        self.others.insert(BACKUP_NAME.to_owned(), name.replace(char::is_control, " "));
+    }
+
+    /// Whether the restore began with `--hold`. It may have been released since.
+    pub(super) fn is_held(&self) -> bool {
+        self.others.contains_key(HOLD)
+    }
+
+    pub(super) fn set_hold(&mut self) {
+        self.others.insert(HOLD.to_owned(), "yes".to_owned());
     }
 
     /// Saves the settings for later runs.

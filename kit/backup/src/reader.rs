@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek as _, SeekFrom, Take};
+use std::io::{self, BufReader, Read, Seek as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
@@ -55,6 +57,8 @@ struct Place {
 /// A backup whose checksums are right.
 #[derive(Debug)]
 pub struct Backup {
+    file: Arc<File>,
+    /// What messages call it. The file may have no name.
     path: PathBuf,
     entries: BTreeMap<String, Place>,
     format: u32,
@@ -63,15 +67,20 @@ pub struct Backup {
 impl Backup {
     /// Reads the file to its end and compares everything with the checksums.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        let file = File::open(path).map_err(io_error(path))?;
+        Self::from_file(File::open(path).map_err(io_error(path))?, path)
+    }
+
+    pub(crate) fn from_file(mut file: File, path: &Path) -> Result<Self, BackupError> {
+        file.rewind().map_err(io_error(path))?;
+        let file = Arc::new(file);
         let mut scan = Scan {
             path,
-            input: BufReader::with_capacity(64 << 10, file),
+            input: BufReader::with_capacity(64 << 10, file.clone()),
             at: 0,
             last: "its beginning".to_owned(),
         };
         let (entries, sums) = scan.entries()?;
-        let backup = Self { path: path.to_owned(), entries, format: FORMAT };
+        let backup = Self { file, path: path.to_owned(), entries, format: FORMAT };
         if !backup.entries.contains_key(DESCRIPTION) && backup.entries.contains_key("flynn.json") {
             return Err(BackupError::Original);
         }
@@ -89,6 +98,18 @@ impl Backup {
         Ok(Self { format: description.format, ..backup })
     }
 
+    /// The name of its file or object.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    /// The whole tar from its beginning, for one reader at a time.
+    pub fn file(&self) -> io::Result<File> {
+        let mut file = self.file.try_clone()?;
+        file.rewind().map(|()| file)
+    }
+
     /// The format that the backup was written in.
     #[must_use]
     pub fn format(&self) -> u32 {
@@ -104,9 +125,8 @@ impl Backup {
     pub fn read(&self, name: &str) -> Result<Vec<u8>, BackupError> {
         let place = self.entries.get(name).filter(|place| place.size <= MAX_READ);
         let place = place.ok_or_else(|| BackupError::Missing(name.to_owned()))?;
-        let mut content = Vec::new();
-        let read = self.part(*place).and_then(|mut part| part.read_to_end(&mut content));
-        read.map_err(io_error(&self.path))?;
+        let mut content = vec![0; usize::try_from(place.size).unwrap_or_default()];
+        self.file.read_exact_at(&mut content, place.at).map_err(io_error(&self.path))?;
         Ok(content)
     }
 
@@ -117,14 +137,8 @@ impl Backup {
         if parts.is_empty() {
             return Err(BackupError::Missing(name.to_owned()));
         }
-        let file = File::open(&self.path).map_err(io_error(&self.path))?;
-        Ok(Stream { size: parts.iter().map(|part| part.size).sum(), file, parts, left: 0 })
-    }
-
-    fn part(&self, place: Place) -> io::Result<Take<File>> {
-        let mut file = File::open(&self.path)?;
-        file.seek(SeekFrom::Start(place.at))?;
-        Ok(file.take(place.size))
+        let size = parts.iter().map(|part| part.size).sum();
+        Ok(Stream { file: self.file.clone(), parts, at: 0, left: 0, size })
     }
 
     /// Compares what was found with the last entry.
@@ -148,8 +162,9 @@ impl Backup {
 /// Reads the entries of one stream.
 #[derive(Debug)]
 pub struct Stream {
-    file: File,
+    file: Arc<File>,
     parts: VecDeque<Place>,
+    at: u64,
     left: u64,
     size: u64,
 }
@@ -166,14 +181,14 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.left == 0 {
             let Some(part) = self.parts.pop_front() else { return Ok(0) };
-            self.file.seek(SeekFrom::Start(part.at))?;
-            self.left = part.size;
+            (self.at, self.left) = (part.at, part.size);
         }
         let most = usize::try_from(self.left).unwrap_or(usize::MAX).min(buffer.len());
-        let count = self.file.read(&mut buffer[..most])?;
+        let count = self.file.read_at(&mut buffer[..most], self.at)?;
         if count == 0 && most > 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+        self.at += count as u64;
         self.left -= count as u64;
         Ok(count)
     }
@@ -196,7 +211,7 @@ fn has_sum(header: &tar::Header) -> bool {
 /// One reading of the whole file.
 struct Scan<'a> {
     path: &'a Path,
-    input: BufReader<File>,
+    input: BufReader<Arc<File>>,
     at: u64,
     /// The entry that was read last.
     last: String,

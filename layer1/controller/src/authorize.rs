@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
-use crate::{audit, check};
+use crate::{audit, check, hold, store};
 
 pub(crate) const ACTIONS: [&str; 5] = ["login", "pull", "push", "add-resource", "legacy-push"];
 
@@ -44,5 +44,9 @@ pub(crate) async fn post(
     let app = app.map_err(|error| error.if_not_found(missing.into()))?;
     audit::set_app(&app);
     caller.require(&app, role)?;
+    // Their clients are shown the message only with this status.
+    if action == Action::Push && store::hold::is_held(&controller.client().await?).await? {
+        return Err(ApiError::forbidden(hold::message(&format!("push to {}", app.name))).into());
+    }
     Ok(Json(Authorization { app: Some(app) }))
 }

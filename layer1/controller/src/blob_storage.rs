@@ -18,6 +18,7 @@ pub(crate) async fn set(
     controller: Controller,
     Json(update): Json<BlobStorageUpdate>,
 ) -> Result<Json<BlobStorage>> {
+    crate::hold::refuse(&controller.client().await?, "move the blobs").await?;
     let blobs = client_for(controller.config())?;
     let status = forward(blobs.post_json(BlobStorage::PATH, &update).await)?;
     audit::note("location", &update.location);

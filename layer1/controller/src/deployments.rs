@@ -76,6 +76,7 @@ pub(crate) async fn start(
         wanted.processes.extend(requested);
     }
     let deployment = if runs || wanted.has_jobs_of(release) {
+        crate::hold::refuse_for(change.tx(), app, "deploy").await?;
         formations::deployable(release)?;
         if !runs {
             releases::rules::startable(release)?;

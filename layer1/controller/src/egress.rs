@@ -23,8 +23,9 @@ const MAX_NETWORKS: usize = 100;
 const CONCURRENT_REQUESTS: usize = 3;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The current policy. Fails if discoverd is unavailable.
+/// The current policy. Fails if discoverd is unavailable or the cluster is held.
 pub(crate) async fn policy(db: &impl GenericClient, hosts: &Hosts) -> Result<Policy> {
+    crate::hold::refuse(db, "contact another server").await?;
     let controller = store::egress::system_env(db, "controller").await?;
     let get = |name: &str| controller.get(name).filter(|value| !value.is_empty()).cloned();
     let mut policy = Policy {

@@ -16,7 +16,7 @@ const META: &str = "flynn-system-plan";
 pub(in crate::actions) struct Baseline {
     /// Secrets and settings of the installation are listed with an empty value.
     pub(super) env: BTreeMap<String, String>,
-    pub(super) processes: BTreeMap<String, ProcessType>,
+    pub(in crate::actions) processes: BTreeMap<String, ProcessType>,
 }
 
 impl Baseline {
@@ -30,7 +30,7 @@ impl Baseline {
         Self { env: env.collect(), processes: planned.processes.clone() }
     }
 
-    pub(super) fn read(release: &Release) -> Result<Option<Self>, ActionError> {
+    pub(in crate::actions) fn read(release: &Release) -> Result<Option<Self>, ActionError> {
         let parsed = release.meta.get(META).map(|text| serde_json::from_str(text));
         parsed.transpose().map_err(ActionError::UpdateState)
     }

@@ -18,7 +18,9 @@ use crate::backup::{PendingResource, RESTORE_RESOURCES, ResourceRestore, Restore
 
 /// A resource whose provider is unavailable stays pending for the next run, and does not stop the others.
 pub(in crate::actions) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
-    restore_all(&client(context).await?, context).await
+    let controller = client(context).await?;
+    restore_all(&controller, context).await?;
+    super::settings::scale_engines(&controller, context).await
 }
 
 async fn restore_all(controller: &Client, context: &mut Context<'_>) -> Result<(), ActionError> {

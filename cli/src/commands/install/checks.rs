@@ -30,12 +30,13 @@ impl Problems {
     }
 }
 
-/// Returns the hosts, beginning with the one that bootstraps, or an error that lists every problem.
+/// Returns the hosts, beginning with the one that bootstraps, or an error that lists every problem. `backup` is
+/// the checksum of the backup to restore.
 pub(super) async fn check<'a>(
     all: &'a [Ssh],
     args: &Args,
-    package: Option<&Package>,
-    build_size: u64,
+    (package, build_size): (Option<&Package>, u64),
+    backup: Option<&str>,
     context: &mut Context<'_>,
 ) -> Result<Vec<Host<'a>>> {
     let port = |port: Option<u16>| port.map(|port| port.to_string()).unwrap_or_default();
@@ -50,6 +51,11 @@ pub(super) async fn check<'a>(
         let facts = ssh.step(&inspect, context).await?.map_err(|failure| explain(&failure));
         let host = facts.and_then(|facts| {
             check_identity(&facts, &hosts, args)?;
+            if backup
+                .is_some_and(|backup| facts.has("has-bootstrap") && facts.get("backup") != backup)
+            {
+                return Err(foreign("a cluster that was not restored from this backup"));
+            }
             facts.all("problem").iter().for_each(|problem| problems.add(ssh, problem));
             let address = choose_address(&facts, args.peer_ips.get(index).copied(), all.len())?;
             Ok(Host { ssh, facts, address })

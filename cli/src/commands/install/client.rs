@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Args;
-use super::ssh::Facts;
+use super::ssh::{Facts, Ssh};
 use crate::commands::cluster::add::trust_in_git;
 use crate::connection::connect;
 use crate::context::Context;
@@ -41,13 +41,50 @@ pub(super) fn choose_name(args: &Args, is_new: bool, context: &Context<'_>) -> R
     Ok(name.to_owned())
 }
 
+/// Like [`add`], but the original's entry in the config file is never replaced: it usually fits the restored cluster.
+pub(super) async fn add_restored(
+    name: &str,
+    domain: &str,
+    host: &Ssh,
+    access: &Facts,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let known = context.rc()?.find(name).cloned();
+    let Some(known) = known.filter(|_| !access.has("held")) else {
+        return add(name, domain, host, access, context).await;
+    };
+    let words: Vec<_> = access.get("cluster-add").split(' ').collect();
+    if let ["flynn", "cluster", "add", "-p", pin, _, address, key] = words[..]
+        && (known.tls_pin != pin
+            || known.controller_url != Cluster::at(address).controller_url
+            || (known.key != key && !known.has_token()))
+    {
+        context.stderr(format!(
+            "warning: cluster {name:?} in ~/.flynnrc has another port, key or TLS pin than the restored one\n\
+             hint: to replace it, run `flynn cluster remove {name}` and `flynn install --domain {domain}` with these hosts"
+        ))?;
+    }
+    context.stderr(format!(
+        "Flynn is restored at {domain}. Point {domain} and *.{domain} to the new hosts."
+    ))
+}
+
 /// Saves the cluster that `access` describes, and prints the next steps.
 pub(super) async fn add(
     name: &str,
     domain: &str,
+    host: &Ssh,
     access: &Facts,
     context: &mut Context<'_>,
 ) -> Result<()> {
+    if access.has("held") {
+        return context.stderr(format!(
+            "The copy of {domain} is held: it starts no apps and contacts nothing outside. ~/.flynnrc is unchanged, \
+             because the domain resolves to the original.\nInspect the copy with `flynn-host cli`, as root on {}. To \
+             make it the live cluster, shut down the original and run there: flynn-host cli cluster hold release",
+            host.destination
+        ));
+    }
     let words: Vec<_> = access.get("cluster-add").split(' ').collect();
     if let ["flynn", "cluster", "add", "-p", pin, _, address, key] = words[..] {
         let (name, tls_pin, key) = (name.to_owned(), pin.to_owned(), key.to_owned());

@@ -60,7 +60,7 @@ step_inspect() {
   ip -4 -o address show scope global 2>/dev/null | awk '{sub("/.*", "", $4); print $4}' | facts address
   fact version "$(installed_version)"
   fact checksum "$(installed_checksum)"
-  for name in domain peer-ips external-ip; do fact "$name" "$(kept "$name")"; done
+  for name in domain peer-ips external-ip backup; do fact "$name" "$(kept "$name")"; done
   if [ -e "$data_dir/host.redb" ] || grep -qs -e --peer-ips /etc/flynn/host.json; then fact has-state yes; fi
   [ ! -e "$data_dir/bootstrap.json" ] || fact has-bootstrap yes
   [ -z "$(holder 1111)" ] || fact runs-discoverd yes
@@ -69,6 +69,12 @@ step_inspect() {
   for check in check_system check_options check_kernel check_memory check_space check_ports; do
     problem=$("$check" 2>&1) || fact problem "${problem#ERROR: }"
   done
+}
+
+# Changes nothing. What an earlier run began to restore here.
+step_begun() {
+  local name
+  for name in backup-name http-port https-port; do fact "$name" "$(kept "$name")"; done
 }
 
 # Changes nothing. Arguments: the other hosts' addresses. A refused connection shows that packets arrive.
@@ -134,10 +140,19 @@ step_install() { exclusively "$program" install --yes --brief --no-client "$@"; 
 # What a client needs. None of it requires that the domain resolves.
 step_access() {
   local link certificate
+  [ -e "$data_dir/bootstrap.out" ] || return 0
   fact cluster-add "$(cat "$data_dir/bootstrap.out")"
+  if [ "$("$program" cli cluster hold 2>/dev/null)" = held ]; then
+    fact held yes
+    return 0
+  fi
   certificate=$("$program" cli -a controller env get CA_CERT) || exit
   facts ca <<<"$certificate"
   if link=$("$program" cli dashboard --setup 2>/dev/null); then fact setup-link "$link"; else fact dashboard "$("$program" cli dashboard)"; fi
 }
 
-"step_$1" "${@:2}" </dev/null
+# The backup follows this command on standard input, so nothing may follow it in this file.
+case $1 in
+  restore) step_install --from-backup=- "${@:2}"; exit ;;
+  *) "step_$1" "${@:2}" </dev/null ;;
+esac

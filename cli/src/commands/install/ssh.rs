@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 use tokio_util::codec::{AnyDelimiterCodec, FramedRead};
 
@@ -89,7 +89,18 @@ impl Ssh {
         words: &[&str],
         context: &mut Context<'_>,
     ) -> Result<Result<Facts, Failure>> {
-        self.run(&[&["bash", "-s", "--"], words].concat(), SCRIPT.as_bytes(), context).await
+        self.step_with_input(words, tokio::io::empty(), context).await
+    }
+
+    /// The input follows the script, of which bash reads no more than it runs.
+    pub(super) async fn step_with_input(
+        &self,
+        words: &[&str],
+        input: impl AsyncRead + Unpin,
+        context: &mut Context<'_>,
+    ) -> Result<Result<Facts, Failure>> {
+        let input = SCRIPT.as_bytes().chain(input);
+        self.run(&[&["bash", "-s", "--"], words].concat(), input, context).await
     }
 
     /// Runs a command and shows its output, except facts. The outer error is a failure of this machine.

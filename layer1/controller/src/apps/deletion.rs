@@ -2,6 +2,7 @@
 //!
 //! The response is sent when the deletion is complete. Each step can be repeated, so an interrupted deletion is finished by
 //! a second request; the app's row goes last. The worker deletes its files in the blob store afterwards.
+//! Its volumes are kept like removed ones.
 
 use axum::extract::Path;
 use controller_api::{App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion};
@@ -34,6 +35,7 @@ pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> R
 }
 
 pub(crate) async fn delete_all(controller: &Controller, app: &App, id: &AppId) -> Result<()> {
+    resources::check_providers_of(controller, id).await?;
     stop_all(controller, id).await?;
     let mut deleted_routes = routes::delete_all_of(controller, id).await?;
     let deleted_resources = resources::delete_all_of(controller, id).await?;
@@ -89,6 +91,7 @@ async fn delete_releases(change: &mut Change<'_>, app: &App, id: &AppId) -> Resu
         releases_deleted.push(release);
     }
     store::apps::delete(change, id).await?;
+    store::volumes::keep_all(change, app).await?;
     releases::deletion::delete_files_later(change, files).await?;
     queue::add(change, &Task::BlobCleanup { files: files_of_builds(id), deletion: None }).await?;
     tracing::info!(app = %app.name, "app deleted");

@@ -48,7 +48,7 @@ pub(super) enum ArchiveError {
 pub(super) struct Summary {
     /// A message for each app database, volume or bucket that could not be read.
     pub(super) failures: Vec<String>,
-    /// A message for each provider whose data is not included.
+    /// A message for each provider whose data is not included, and for files of volumes that were not copied exactly.
     pub(super) warnings: Vec<String>,
     /// The ids of the resources that are included.
     pub(super) resources: Vec<String>,
@@ -60,6 +60,7 @@ struct PlatformApp {
     app: App,
     release: Release,
     processes: ProcessCounts,
+    tags: controller_api::ProcessTags,
     artifact: BTreeMap<&'static str, &'static str>,
 }
 
@@ -132,8 +133,7 @@ impl Archive {
         let mut summary = Summary { failures, ..Summary::default() };
         super::resources::write(controller, listed, &saved, &mut writer, outlet, &mut summary)
             .await?;
-        let volumes = super::volumes::write(controller, with_volumes, &mut writer, outlet).await?;
-        summary.failures.extend(volumes);
+        super::volumes::write(controller, with_volumes, &mut writer, outlet, &mut summary).await?;
         outlet.send(writer.finish()?).await?;
         Ok(summary)
     }
@@ -214,9 +214,11 @@ async fn apps(client: &Client) -> Result<BTreeMap<String, PlatformApp>, ClientEr
             Err(error) if error.is_not_found() => None,
             found => Some(found?),
         };
-        let processes = formation.and_then(|formation| formation.processes).unwrap_or_default();
+        let formation = formation.unwrap_or_default();
+        let processes = formation.processes.unwrap_or_default();
+        let tags = formation.tags.unwrap_or_default();
         let artifact = BTreeMap::from([("type", "docker")]);
-        apps.insert(app.name.clone(), PlatformApp { app, release, processes, artifact });
+        apps.insert(app.name.clone(), PlatformApp { app, release, processes, tags, artifact });
     }
     Ok(apps)
 }

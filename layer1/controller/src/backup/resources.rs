@@ -5,11 +5,12 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use appliance_api::provider::ProviderClient;
+use appliance_api::transfer::Event;
 use controller_api::{Provider, Resource};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use futures_util::StreamExt as _;
 use kit_backup::{RESOURCES, ResourceEntry, Splitter, Writer};
+use tokio::time::Instant;
 
 use super::archive::{ArchiveError, DATABASE, Outlet, Summary};
 use crate::error::{Error, Result, optional};
@@ -60,7 +61,12 @@ pub(super) async fn write(
         if others.is_empty() {
             continue;
         }
-        let client = provisioning::client(controller, &provider);
+        if crate::hold::is_outside(&provider) && is_held(controller).await.map_err(unlisted)? {
+            let name = &provider.name;
+            summary.warnings.push(crate::hold::message(&format!("back up provider {name}")));
+            continue;
+        }
+        let client = provisioning::client(controller, &provider).await.map_err(unlisted)?;
         if let Some(reason) =
             refusal(controller, &provider, &others, &client).await.map_err(unlisted)?
         {
@@ -77,8 +83,12 @@ pub(super) async fn write(
                 continue;
             };
             let idle = controller.config().dump_idle_timeout;
-            entry.error =
-                copy(&client, &resource, &entry.entry(), idle, writer, outlet).await?.err();
+            match copy(&client, &resource, &entry.entry(), idle, writer, outlet).await? {
+                Ok(warnings) => {
+                    summary.warnings.extend(warnings.iter().map(|text| format!("{entry}: {text}")))
+                }
+                Err(error) => entry.error = Some(error),
+            }
             match &entry.error {
                 None => summary.resources.push(entry.id.clone()),
                 Some(_) if reload(controller, &resource).await.map_err(unlisted)?.is_none() => {
@@ -155,7 +165,11 @@ async fn refusal(
     })
 }
 
-/// The outer error aborts the backup; the inner one is why this resource could not be dumped.
+async fn is_held(controller: &Controller) -> Result<bool> {
+    store::hold::is_held(&controller.client().await?).await
+}
+
+/// The outer error aborts the backup; the inner one is why this resource could not be dumped. Returns the dump's warnings.
 async fn copy(
     client: &ProviderClient,
     resource: &Resource,
@@ -163,18 +177,21 @@ async fn copy(
     idle_timeout: Duration,
     writer: &mut Writer<Vec<u8>>,
     outlet: &mut Outlet,
-) -> Result<Result<(), String>, ArchiveError> {
-    let mut data = match client.dump(&resource.provisioned()).await {
-        Ok(transfer) => transfer.into_data().boxed(),
+) -> Result<Result<Vec<String>, String>, ArchiveError> {
+    let mut transfer = match client.dump(&resource.provisioned()).await {
+        Ok(transfer) => transfer,
         Err(error) => return Ok(Err(provisioning::reason(&error))),
     };
     let (mut gzip, mut parts) =
         (GzEncoder::new(Vec::new(), Compression::fast()), Splitter::new(entry));
-    loop {
-        match tokio::time::timeout(idle_timeout, data.next()).await {
-            Ok(Some(Ok(bytes))) => gzip.write_all(&bytes)?,
-            Ok(Some(Err(error))) => return Ok(Err(provisioning::reason(&error))),
-            Ok(None) => break,
+    let mut deadline = Instant::now() + idle_timeout;
+    let warnings = loop {
+        match tokio::time::timeout_at(deadline, transfer.next_event()).await {
+            Ok(Ok(Event::Data(bytes))) => gzip.write_all(&bytes)?,
+            // These arrive even while the dump is stalled.
+            Ok(Ok(Event::Progress(_))) => continue,
+            Ok(Ok(Event::Done { warnings })) => break warnings,
+            Ok(Err(error)) => return Ok(Err(provisioning::reason(&error))),
             Err(_) => {
                 return Ok(Err(format!("its dump wrote nothing for {} s", idle_timeout.as_secs())));
             }
@@ -183,9 +200,10 @@ async fn copy(
             writer.add(&name, &content)?;
             outlet.send(std::mem::take(writer.output())).await?;
         }
-    }
+        deadline = Instant::now() + idle_timeout;
+    };
     for (name, content) in parts.push(&gzip.finish()?).into_iter().chain(parts.end()) {
         writer.add(&name, &content)?;
     }
-    outlet.send(std::mem::take(writer.output())).await.map(Ok)
+    outlet.send(std::mem::take(writer.output())).await.map(|()| Ok(warnings))
 }

@@ -44,6 +44,7 @@ pub(crate) async fn queue(change: &Change<'_>, app: &App, order: Order) -> Resul
             app.name
         )));
     }
+    crate::hold::refuse_for(change.tx(), app, "build").await?;
     let (id, input) = (store::apps::id(app)?, input::checked(order.input)?);
     let (kind, source, commit) = match &input {
         BuildInput::Git { git, commit, .. } => {

@@ -82,6 +82,7 @@ pub(crate) async fn disconnect(
     Path(app): Path<String>,
 ) -> Result<Json<DisconnectedForge>> {
     let (_, link) = connected(&controller.client().await?, &app).await?;
+    crate::hold::refuse(&controller.client().await?, "disconnect a repository").await?;
     audit::note("repository", link.settings.repository.web_url());
     let owned = controller.clone();
     let warnings =

@@ -77,6 +77,7 @@ pub(crate) async fn submit(
     let mut change = Change::begin(client).await?;
     let locked = store::apps::lock(&change, app).await?;
     let id = release.id.clone().ok_or(Error::NotFound)?;
+    crate::hold::refuse_for(change.tx(), &locked, "scale").await?;
     store::releases::lock_shared(&change, id.as_str()).await?;
     let deployment = store::deployments::in_progress(&change, app, &id).await?;
     if deployment.is_some() || locked.release.as_ref() == Some(&id) {

@@ -142,6 +142,13 @@ impl JobSpec {
             }
             (app, release, request)
         };
+        // Database consoles run in an app, but with the release of a system app.
+        if store::hold::is_held(&client).await? {
+            let owner = release.app_id.as_ref().map_or("", |id| id.as_str());
+            let owner = optional(store::apps::find(&client, owner).await)?;
+            crate::hold::refuse_for(&client, owner.as_ref().unwrap_or(&app), "run a job of")
+                .await?;
+        }
         let id = release.id.as_ref().map_or("", |id| id.as_str());
         let artifacts = Self::artifacts(&client, &request, id).await?;
         if artifacts.is_empty() {

@@ -69,8 +69,12 @@ type ServiceState = (Option<Arc<DatabaseCluster>>, Option<Arc<DatabaseBackups>>)
 impl Inventory {
     pub(crate) async fn load(db: &impl GenericClient) -> Result<Self> {
         let resources = store::resources::list_owned(db, None, None).await?;
+        let mut providers = store::providers::list(db).await?;
+        if store::hold::is_held(db).await? {
+            providers.retain(|provider| !crate::hold::is_outside(provider));
+        }
         Ok(Self {
-            providers: store::providers::list(db).await?,
+            providers,
             resources: resources.into_iter().map(|owned| owned.resource).collect(),
             backup_times: store::metrics::backup_times(db).await?,
         })

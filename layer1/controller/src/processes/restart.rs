@@ -35,6 +35,7 @@ pub(crate) async fn post(
             name = app.name
         )));
     }
+    crate::hold::refuse_for(change.tx(), &app, "restart").await?;
     store::deployments::refuse_concurrent(&change, &app).await?;
     let current = app.release.as_ref().ok_or_else(|| nothing_runs(""))?;
     let release = store::releases::find_any(change.tx(), current.as_str()).await?;

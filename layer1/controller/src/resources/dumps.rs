@@ -93,7 +93,7 @@ pub(crate) async fn reset(
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
     tracing::info!(app = %app.name, resource = %id, "resetting a database");
     let transfer =
-        provisioning::client(&controller, &provider).reset(&resource.provisioned()).await;
+        provisioning::client(&controller, &provider).await?.reset(&resource.provisioned()).await;
     if transfer.as_ref().is_err_and(is_unsupported) {
         return Err(Error::invalid(format!("provider {} does not support resets", provider.name)));
     }
@@ -102,7 +102,7 @@ pub(crate) async fn reset(
 
 /// Fails unless the provider supports dumps.
 async fn client(controller: &Controller, provider: &Provider) -> Result<ProviderClient> {
-    let client = provisioning::client(controller, provider);
+    let client = provisioning::client(controller, provider).await?;
     let description = client.describe().await.map_err(|error| forwarded(provider, &error))?;
     if description.is_some_and(|description| description.dumps) {
         return Ok(client);

@@ -73,7 +73,7 @@ async fn status(controller: &Controller, provider: &Provider) -> Result<Provider
     let (started, servers) =
         (is_in_use(controller, provider).await?, server_count(controller).await?);
     let description = match started {
-        true => provisioning::client(controller, provider).describe().await,
+        true => provisioning::client(controller, provider).await?.describe().await,
         false => Ok(None),
     };
     let description = description.map_err(|error| forwarded(provider, &error))?;
@@ -85,7 +85,7 @@ async fn status(controller: &Controller, provider: &Provider) -> Result<Provider
 pub(crate) async fn start(controller: &Controller, provider: &Provider) -> Result<Option<u32>> {
     let Some(app) = app_of(controller, provider).await? else { return Ok(None) };
     let (client, servers) =
-        (provisioning::client(controller, provider), server_count(controller).await?);
+        (provisioning::client(controller, provider).await?, server_count(controller).await?);
     if !is_started(controller, &app).await? {
         scale_up(controller, &app, API_PROCESS, 1).await?;
         wait(&app, || client.describe()).await?;

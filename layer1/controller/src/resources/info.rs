@@ -21,7 +21,7 @@ pub(crate) async fn get(
     let (app, provider, resource) =
         find_of_app(&controller, &caller, &app, &id, Need::User(Role::Viewer)).await?;
     let (client, provisioned) =
-        (provisioning::client(&controller, &provider), resource.provisioned());
+        (provisioning::client(&controller, &provider).await?, resource.provisioned());
     let description = client.describe().await.map_err(|error| forwarded(&provider, &error))?;
     let description = description.ok_or_else(|| {
         Error::invalid(format!("provider {} does not describe its resources", provider.name))

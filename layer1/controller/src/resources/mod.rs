@@ -132,7 +132,7 @@ pub(crate) async fn list_removed(
     if !engines::is_in_use(&controller, &provider).await? {
         return Ok(Json(Vec::new()));
     }
-    let mut removed = provisioning::removed(controller.http(), &provider).await?;
+    let mut removed = provisioning::removed(&controller, &provider).await?;
     let provider = provider_id(&provider)?;
     let client = controller.client().await?;
     if caller.is_cluster_admin() {
@@ -152,7 +152,8 @@ pub(crate) async fn usage(
 ) -> Result<Json<ResourceUsage>> {
     let (provider, Owned { resource, .. }) =
         find_of_provider(&controller, &caller, &provider, &id, Need::User(Role::Viewer)).await?;
-    let usage = provisioning::client(&controller, &provider).usage(&resource.provisioned()).await;
+    let usage =
+        provisioning::client(&controller, &provider).await?.usage(&resource.provisioned()).await;
     let mut usage = usage.map_err(|error| match is_unsupported(&error) {
         true => Error::NotFound,
         false => forwarded(&provider, &error).into(),
@@ -198,7 +199,7 @@ async fn replace_credentials(
     resource: Resource,
 ) -> Result<Resource> {
     let rotated =
-        provisioning::client(&controller, &provider).rotate(&resource.provisioned()).await;
+        provisioning::client(&controller, &provider).await?.rotate(&resource.provisioned()).await;
     let env = match rotated {
         Ok(rotated) if rotated.id == resource.external_id => rotated.env,
         Err(error) if !is_unsupported(&error) => return Err(forwarded(&provider, &error).into()),
@@ -346,6 +347,17 @@ async fn check_attached(
     )))
 }
 
+/// Fails if a hold would stop [`delete_all_of`] halfway.
+pub(crate) async fn check_providers_of(controller: &Controller, app: &AppId) -> Result<()> {
+    let found = store::resources::of_app(&controller.client().await?, app).await?;
+    for resource in found.iter().filter(|resource| resource.apps.len() == 1) {
+        let provider = resource.provider.as_ref().map_or("", |id| id.as_str());
+        let provider = store::providers::find(&controller.client().await?, provider).await?;
+        provisioning::http(controller, &provider).await?;
+    }
+    Ok(())
+}
+
 /// Removes the resources that only this app uses, and returns them.
 pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Result<Vec<Resource>> {
     let mut found = store::resources::of_app(&controller.client().await?, app).await?;
@@ -361,7 +373,7 @@ pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Resul
 async fn remove(controller: &Controller, resource: &Resource, data: Data) -> Result<()> {
     let owner = resource.provider.as_ref().map_or("", |id| id.as_str());
     let owner = store::providers::find(&controller.client().await?, owner).await?;
-    provisioning::deprovision(controller.http(), &owner, &resource.external_id, data).await?;
+    provisioning::deprovision(controller, &owner, &resource.external_id, data).await?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     store::resources::delete(&change, resource).await?;

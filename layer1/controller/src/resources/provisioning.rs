@@ -9,6 +9,7 @@ use kit_http::{ApiError, Client, ClientError, ErrorCode, Request, encode_compone
 use serde_json::Value;
 
 use crate::error::Result;
+use crate::hold;
 use crate::state::Controller;
 
 /// A provider may have to start a database cluster first.
@@ -41,11 +42,15 @@ pub(crate) enum Outcome {
 
 /// Calls the provider to create a resource. `request_id` identifies the request.
 pub(crate) async fn provision(
-    http: &Client,
+    controller: &Controller,
     provider: &Provider,
     config: &Value,
     request_id: &str,
 ) -> Outcome {
+    let http = match http(controller, provider).await {
+        Ok(http) => http,
+        Err(error) => return Outcome::Refused(ApiError::conflict(error.message())),
+    };
     let request = Request::new(Method::POST, &provider.url).json(config);
     let key = HeaderName::from_static(IDEMPOTENCY_KEY);
     let request = request.and_then(|request| request.header(key, request_id));
@@ -74,11 +79,12 @@ pub(crate) enum Data {
 
 /// Calls the provider to remove a resource.
 pub(crate) async fn deprovision(
-    http: &Client,
+    controller: &Controller,
     provider: &Provider,
     external_id: &str,
     data: Data,
 ) -> Result<()> {
+    let http = http(controller, provider).await?;
     let separator = if provider.url.contains('?') { '&' } else { '?' };
     let now = if data == Data::Destroy { "&now=true" } else { "" };
     let url = format!("{}{separator}id={}{now}", provider.url, encode_component(external_id));
@@ -87,7 +93,11 @@ pub(crate) async fn deprovision(
 }
 
 /// The removed resources that a provider still keeps; none if it does not support the request.
-pub(crate) async fn removed(http: &Client, provider: &Provider) -> Result<Vec<RemovedResource>> {
+pub(crate) async fn removed(
+    controller: &Controller,
+    provider: &Provider,
+) -> Result<Vec<RemovedResource>> {
+    let http = http(controller, provider).await?;
     let (base, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
     let url = format!("{}/removed?{query}", base.trim_end_matches('/'));
     let body = match call(http, provider, Ok(Request::get(&url))).await {
@@ -101,8 +111,20 @@ pub(crate) async fn removed(http: &Client, provider: &Provider) -> Result<Vec<Re
     Ok(serde_json::from_slice::<Option<_>>(&body).map_err(unusable)?.unwrap_or_default())
 }
 
-pub(crate) fn client(controller: &Controller, provider: &Provider) -> ProviderClient {
-    ProviderClient::new(controller.http().clone(), &provider.url)
+pub(crate) async fn client(controller: &Controller, provider: &Provider) -> Result<ProviderClient> {
+    Ok(ProviderClient::new(http(controller, provider).await?.clone(), &provider.url))
+}
+
+/// The client for all calls to a provider. A held cluster has none for a provider outside it.
+pub(crate) async fn http<'a>(
+    controller: &'a Controller,
+    provider: &Provider,
+) -> Result<&'a Client> {
+    if hold::is_outside(provider) {
+        let action = format!("call provider {}", provider.name);
+        hold::refuse(&controller.client().await?, &action).await?;
+    }
+    Ok(controller.http())
 }
 
 /// The provider's own message, or what went wrong on the way to it.

@@ -179,6 +179,7 @@ pub(crate) async fn cancel(
 }
 
 async fn queue(change: Change<'_>, order: &Order) -> Result<Json<Run>> {
+    crate::hold::refuse(change.tx(), "start a run").await?;
     let run = runs::insert(&change, order).await?.ok_or(Error::NotFound)?;
     runs::trim(&change, &order.app, order.schedule.as_deref()).await?;
     audit::note("run", &run.id);

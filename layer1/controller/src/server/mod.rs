@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::hold::after_release;
 use crate::state::{Controller, EVENTS, StartError};
 use crate::store;
 
@@ -56,16 +57,17 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     tracing::info!("ready");
     let activity = crate::activity::keep_sending(controller.clone());
     controller.tasks().spawn_until_stop("activity", activity);
+    let pool = || controller.pool().clone();
     let forwarding = crate::activity::drains::keep_forwarding(controller.clone());
-    controller.tasks().spawn_until_stop("activity for drains", forwarding);
+    controller.tasks().spawn_until_stop("activity for drains", after_release(pool(), forwarding));
     let drains = crate::drains::keep_distributing(controller.clone());
-    controller.tasks().spawn_until_stop("drains", drains);
+    controller.tasks().spawn_until_stop("drains", after_release(pool(), drains));
     let push = crate::metrics::push::keep_pushing(controller.clone());
-    controller.tasks().spawn_until_stop("metrics push", push);
+    controller.tasks().spawn_until_stop("metrics push", after_release(pool(), push));
     let builds = crate::builds::recovery::keep_settling(controller.clone());
     controller.tasks().spawn_until_stop("builds", builds);
     let forges = crate::forges::sync::keep_syncing(controller.clone());
-    controller.tasks().spawn_until_stop("forges", forges);
+    controller.tasks().spawn_until_stop("forges", after_release(pool(), forges));
     let deletions = retention::keep_deleting(controller.clone());
     controller.tasks().spawn_until_stop("retention", deletions);
 }

@@ -1,4 +1,4 @@
-//! Queries of apps. A deleted app keeps its row.
+//! Queries of apps. A deleted app keeps its row until `retention` purges it.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Queries of formations: the job counts and tags of a release in an app.
 
-use controller_api::{ExpandedFormation, Formation, JobUuid, RestartStep};
+use controller_api::{ExpandedFormation, Formation, Hold, JobUuid, RestartStep};
 use kit_ids::AppId;
 use kit_pg::{Json as Jsonb, Row};
 
@@ -18,7 +18,7 @@ const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, p
        AND EXISTS (SELECT 1 FROM deployments WHERE new_release_id = jobs.release_id \
          AND status = 'complete' AND restart -> 'jobs' ? uuid::text)) AS replaced";
 
-/// The formations that have a count above zero.
+/// The formations that have a count above zero and are not held.
 pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<ExpandedFormation>> {
     let query = format!(
         "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND processes IS NOT NULL AND \
@@ -26,7 +26,9 @@ pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Expa
          AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
          AND {OF_APPS} ORDER BY updated_at DESC"
     );
-    expand_all(db, &query_rows(db, &query, &[&apps]).await?).await
+    let mut found = expand_all(db, &query_rows(db, &query, &[&apps]).await?).await?;
+    found.retain(|formation| !formation.processes.is_empty());
+    Ok(found)
 }
 
 /// The formations of an app, the newest first.
@@ -103,7 +105,7 @@ fn from_row(row: &Row) -> Result<Formation> {
 
 /// With app, release and artifacts, which may be deleted while jobs of the formation still run. The scheduler
 /// requests all formations in every round, so the number of queries is constant. They belong together: `db` is a
-/// snapshot.
+/// snapshot. The formations of held apps get no counts, so that no scheduler starts their jobs.
 async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<ExpandedFormation>> {
     let ids =
         |column| found.iter().map(|row| row.try_get(column)).collect::<Result<Vec<&str>, _>>();
@@ -114,20 +116,23 @@ async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<ExpandedFormation
     let artifact_ids: Vec<&str> = artifact_ids.map(|id| id.as_str()).collect();
     let artifacts = artifacts::find_all(db, &artifact_ids).await?;
     let mut pending = scale_requests::pending(db, &release_ids).await?;
+    let is_held = super::hold::is_held(db).await?;
     let expand = |row: &Row| {
         let formation = from_row(row)?;
         let key = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
         let release = releases.get(&key.1).ok_or(Error::NotFound)?;
         let artifacts = release.artifacts.iter().filter_map(|id| artifacts.get(id.as_str()));
+        let app = apps.get(&key.0).ok_or(Error::NotFound)?;
+        let may_run = !(is_held && Hold::applies_to(app));
         Ok(ExpandedFormation {
-            app: Some(apps.get(&key.0).ok_or(Error::NotFound)?.clone()),
+            app: Some(app.clone()),
             release: Some(release.clone()),
             artifacts: artifacts.cloned().collect(),
-            processes: formation.processes.unwrap_or_default(),
+            processes: formation.processes.filter(|_| may_run).unwrap_or_default(),
             tags: formation.tags.unwrap_or_default(),
             updated_at: rows::time(row, "updated_at")?,
             deleted: rows::maybe_time(row, "deleted_at")?.is_some(),
-            pending_scale_request: pending.remove(&key),
+            pending_scale_request: pending.remove(&key).filter(|_| may_run),
             restart_step: restart_step(row)?,
         })
     };

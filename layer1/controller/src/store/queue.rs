@@ -56,12 +56,15 @@ pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration)
     execute(change.tx(), query, &[&Json(task), &delay.as_secs_f64()]).await
 }
 
-/// Claims the oldest task that is due and unclaimed.
+/// Claims the oldest task that is due and unclaimed. The deployments of held apps wait for the release.
 pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>> {
     let query = "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $1) \
          WHERE id = (SELECT id FROM worker_jobs WHERE run_at <= clock_timestamp() \
            AND (claimed_until IS NULL OR claimed_until < clock_timestamp()) \
+           AND NOT EXISTS (SELECT 1 FROM hold, deployments JOIN apps ON apps.id = app_id \
+             WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
+             AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true') \
            ORDER BY run_at, id FOR UPDATE SKIP LOCKED LIMIT 1) \
          RETURNING id, claimed_by::text AS token, task, failures";
     let Some(row) = optional_row(db, query, &[&lease.as_secs_f64()]).await? else {

@@ -17,7 +17,7 @@ use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::{check, store};
 
-pub(crate) use removal::{remove, restore};
+pub(crate) use removal::{adopt, list_orphaned, remove, restore};
 pub(crate) use returning::request as request_returning;
 
 /// `GET /volumes`

@@ -106,10 +106,9 @@ impl Worker {
         tracing::info!("ready");
         let mut notifications = kit_pg::listen(&tasks, &self.0.config.database, EVENTS);
         tasks.spawn_until_stop("images", garbage::keep_collecting_images(self.clone()));
-        self.order_certificates(&tasks, &notifications);
-        let (discoverd, interval) = (self.0.config.discoverd.clone(), self.0.config.alert_interval);
-        Alerter { pool: self.0.pool.clone(), discoverd, interval }.start(&tasks);
-        Runner::start(self.0.pool.clone(), self.0.config.discoverd.clone(), &tasks);
+        let (worker, listener) = (self.clone(), notifications.clone());
+        let start = async move { worker.start_outside_tasks(&listener) };
+        tasks.spawn_until_stop("hold", crate::hold::after_release(self.0.pool.clone(), start));
         let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT));
         while !tasks.is_stopping() {
             let permit = tokio::select! {
@@ -135,6 +134,15 @@ impl Worker {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
+    }
+
+    /// Starts the tasks that run apps' jobs or contact other servers.
+    fn start_outside_tasks(&self, notifications: &Listener) {
+        let Inner { config, pool, tasks, .. } = &*self.0;
+        self.order_certificates(tasks, notifications);
+        let (discoverd, interval) = (config.discoverd.clone(), config.alert_interval);
+        Alerter { pool: pool.clone(), discoverd, interval }.start(tasks);
+        Runner::start(pool.clone(), config.discoverd.clone(), tasks);
     }
 
     /// Certificates have a queue of their own, since the CA may take minutes.

@@ -133,6 +133,8 @@ async fn the_list_of_volumes_tells_when_each_was_used_and_whose_app_is_gone() {
     assert_eq!(serde_json::to_value(freed.used_at).unwrap(), ended);
     assert!(freed.used_at > given.used_at && freed.updated_at == given.updated_at);
     server.api().delete_app("demo").await.unwrap();
+    assert!(!listed().await.app_deleted, "it is kept for some days");
+    server.sql("UPDATE volumes SET kept_until = now() - interval '1 second'").await;
     assert!(listed().await.app_deleted);
     server.stop().await;
 }

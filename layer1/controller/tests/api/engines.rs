@@ -49,7 +49,7 @@ pub(crate) async fn start_provider(tasks: &Tasks, fake: Shared) -> String {
             Provisioned::from_request(target.id, Some(headers[RESOURCE_ENV].as_bytes())).unwrap();
         let end = match resource.id.as_str() {
             "broken" => Err(ApiError::conflict("a table is corrupt")),
-            _ => Ok(Event::Done { warnings: Vec::new() }),
+            _ => Ok(Event::Done { warnings: vec!["a view is broken".to_owned()] }),
         };
         [encode(&Ok(Event::Data(resource.env["PASSWORD"].clone().into()))), encode(&end)].concat()
     };

@@ -31,6 +31,7 @@ mod fake_scheduler;
 mod first_deploys;
 mod forges;
 mod history;
+mod hold;
 mod hosts;
 mod listing;
 mod log_search;

@@ -90,6 +90,12 @@ impl Server {
         self.tasks.shutdown(DEADLINE).await;
     }
 
+    /// Another controller with the default settings, on the same database.
+    pub(crate) async fn restart(self) -> Self {
+        self.tasks.shutdown(DEADLINE).await;
+        Self::start_on(self.database, |_| {}).await
+    }
+
     async fn wait_until_ready(&self) {
         let ready = async {
             while self.get("/apps").await.status == 503 {

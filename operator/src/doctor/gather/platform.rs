@@ -24,7 +24,7 @@ use crate::doctor::report::{
 const NEEDED: [&str; 2] = ["controller-scheduler", "router-api"];
 const CONTROLLER: &str = "controller";
 const DATABASE: &str = "postgres";
-const DATABASE_BACKUP: &str = "postgres-backup";
+const DATABASE_BACKUP: &str = controller_api::CONTINUOUS_BACKUP_APP;
 const OVERLAY: &str = "flannel";
 /// Maximum number of routes checked: each costs a DNS lookup.
 const ROUTES: usize = 500;
@@ -143,6 +143,7 @@ struct ControllerResponse {
     backups: Option<Backups>,
     databases: Vec<AppDatabase>,
     receivers: Vec<FailingReceiver>,
+    is_held: bool,
 }
 
 /// Queries one controller; the error is why it is unreachable.
@@ -172,6 +173,7 @@ async fn query_controller(
         backups: backups::observe(&client, &apps, is_continuous).await,
         databases: databases::observe(&controller, &apps, &desired).await,
         receivers: receivers::observe(&controller, &apps).await,
+        is_held: controller.hold().await.is_ok_and(|hold| hold.held),
         jobs: jobs.unwrap_or_default(),
         routes: routes.unwrap_or_default(),
         apps,
@@ -179,8 +181,18 @@ async fn query_controller(
 }
 
 async fn add_response(report: &mut ClusterReport, registry: &Client, response: ControllerResponse) {
-    let ControllerResponse { seen, formations, jobs, routes, apps, backups, databases, receivers } =
-        response;
+    report.platform.is_held = response.is_held;
+    let ControllerResponse {
+        seen,
+        formations,
+        jobs,
+        routes,
+        apps,
+        backups,
+        databases,
+        receivers,
+        ..
+    } = response;
     report.platform.failing_receivers = receivers;
     report.platform.app_databases = databases;
     report.platform.backups = backups;

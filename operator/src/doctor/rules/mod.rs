@@ -8,6 +8,7 @@ mod certificates;
 mod databases;
 mod discovery;
 mod floating_ip;
+mod hold;
 mod hosts;
 mod jobs;
 mod machines;
@@ -27,7 +28,8 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 13] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 14] = [
+        hold::findings,
         hosts::findings,
         machines::findings,
         network::findings,

@@ -26,7 +26,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let loops = |route: &&RouteReport| looping.iter().any(|(app, _)| *app == route.app);
     let routes = report.platform.routes.iter().filter(|route| !loops(route));
     all.extend(routes.filter_map(empty));
-    all.extend(idle(&report.platform.routes));
+    all.extend(idle(&report.platform.routes).filter(|_| !report.platform.is_held));
     all
 }
 

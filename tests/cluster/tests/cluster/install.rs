@@ -1,6 +1,6 @@
 //! `flynn install` from a laptop to three hosts with the real sshd, sudo and apt. Each machine has its own `/etc`,
 //! `/usr` and `/var/lib`. The package has the programs and one image; the other images are linked into the data
-//! directories beforehand, because they have 1.5 GB.
+//! directories beforehand, because they have 1.5 GB. A backup of that cluster is then restored on a fourth host.
 //!
 //! `LONG=1`, set by `script/soak`, also interrupts the uploads and runs the command on the finished cluster.
 
@@ -29,8 +29,8 @@ fn a_cluster_is_installed_over_ssh() {
         let line = "\nskipped: a_cluster_is_installed_over_ssh: no sshd\n";
         return std::io::stderr().write_all(line.as_bytes()).unwrap();
     };
-    on_empty_hosts(&["laptop", "insta", "instb", "instc"], |nodes| {
-        let (laptop, servers) = (Laptop(&nodes[0].host), &nodes[1..]);
+    on_empty_hosts(&["laptop", "insta", "instb", "instc", "instd"], |nodes| {
+        let (laptop, servers, spare) = (Laptop(&nodes[0].host), &nodes[1..4], &nodes[4]);
         let package = build_package(&laptop.0.dir)?;
         nodes.iter().try_for_each(|node| isolate(&node.host, &root))?;
         let key = laptop.set_up(servers)?;
@@ -68,12 +68,60 @@ fn a_cluster_is_installed_over_ssh() {
         if is_long {
             run_again(&laptop)?;
         }
+        let restore =
+            format!("flynn install --from-backup ../backups --package {}", package.display());
+        back_up(&laptop, &restore)?;
         for (node, mut sshd) in servers.iter().zip(daemons) {
             node.host.kill_processes()?;
             sshd.wait()?;
         }
-        Ok(())
+        let mut sshd = start_sshd(&spare.host, &key, 22)?;
+        restores_a_held_copy(&laptop, spare, &restore, is_long)?;
+        spare.host.kill_processes()?;
+        Ok(sshd.wait().map(drop)?)
     });
+}
+
+/// Stores an encrypted backup, which the hosts of the original refuse.
+fn back_up(laptop: &Laptop<'_>, restore: &str) -> anyhow::Result<()> {
+    laptop.run("age-keygen -o ../key")?;
+    let key = laptop.run("age-keygen -y ../key")?;
+    laptop.run(&format!("flynn cluster backup --to ../backups --encrypt-to {}", key.trim()))?;
+    let output = laptop.fail(&format!("{restore} --identity ../key root@a root@b c"))?;
+    ensure!(output.contains("root@a: it belongs to a cluster that was not restored"), "{output}");
+    Ok(())
+}
+
+fn restores_a_held_copy(
+    laptop: &Laptop<'_>,
+    spare: &Node,
+    restore: &str,
+    is_long: bool,
+) -> anyhow::Result<()> {
+    let (host, settings) = (format!("root@{}", spare.host.ip), laptop.home().join(".flynnrc"));
+    let before = fs::read(&settings)?;
+    spare.import_platform()?;
+    let restore = format!("{restore} --identity ../key {host}");
+    laptop.interrupt(&format!("{restore} --hold"), "run-app postgres")?;
+    ensure!(spare.host.kill("flynn-host", "install") == 1);
+    // The first run has decided on the hold.
+    let output = laptop.run(&restore)?;
+    for expected in ["which this restore began with", "steps were already complete", "is held"] {
+        ensure!(output.contains(expected), "no {expected:?} in: {output}");
+    }
+    ensure!(fs::read(&settings)? == before, "the original's entry was changed");
+    let cli = format!("ssh {host} flynn-host cli");
+    ensure!(!laptop.run(&format!("{cli} -a shop ps"))?.contains("web"));
+
+    laptop.run(&format!("{cli} cluster hold release"))?;
+    let curl = format!("curl -sSf -m 5 -H Host:shop.{DOMAIN} http://{}/", spare.host.ip);
+    let page = eventually(TIMEOUT, || laptop.run(&curl).ok());
+    ensure!(page.as_deref() == Some("installed"), "{:?}", laptop.run(&curl));
+    if is_long {
+        let output = laptop.run(&restore)?;
+        ensure!(output.contains("Flynn is restored") && !output.contains("warning"), "{output}");
+    }
+    Ok(())
 }
 
 fn names_bad_hosts(laptop: &Laptop<'_>, servers: &[Node], install: &str) -> anyhow::Result<()> {

@@ -78,7 +78,7 @@ fn routes(base: &str, fake: Shared) -> Router {
         note(&fake, "load", &resource);
         encode(&match dump.as_str() {
             "refused" => Err(ApiError::validation_plain("the dump is of a newer version")),
-            _ => Ok(Event::Done { warnings: Vec::new() }),
+            _ => Ok(Event::Done { warnings: vec!["a trigger was skipped".to_owned()] }),
         })
     };
     Router::new()
@@ -138,8 +138,9 @@ async fn a_failure_blocks_no_other_resource_and_a_second_run_retries_only_failur
          create refused locked, load refused locked, create unsaved open"
     );
     let RestoreProblems { warnings, errors } = RestoreProblems::read(dir.path()).unwrap();
+    assert_eq!(warnings[0], "the database of app good (fast): a trigger was skipped");
     assert!(
-        warnings.len() == 1 && warnings[0].contains("app foreign (external) was left unchanged")
+        warnings.len() == 2 && warnings[1].contains("app foreign (external) was left unchanged")
     );
     let expected = [
         "app unsaved (fast) is empty",

@@ -1,6 +1,7 @@
 //! Connections, webhooks and statuses against mocks of GitHub and GitLab. No build runs: their states are set by SQL.
 
 mod github_apps;
+mod hold;
 mod manual;
 mod mock;
 mod previews;
