@@ -63,7 +63,7 @@ pub(super) async fn load(
     let loaded = server.load(&format!("blobs {blobs}"), backup.stream("blobs.pgcopy")?).await?;
     report.add("code and images", loaded);
     if let Ok(in_bucket) = backup.stream("bucket-blobs.pgcopy") {
-        let loaded = server.load(&format!("blobs {blobs}"), in_bucket).await?;
+        let loaded = server.load(&format!("bucket {blobs}"), in_bucket).await?;
         report.add("code and images from the bucket", loaded);
     }
     for database in backup.databases()? {

@@ -37,6 +37,7 @@ load() {
   case $1 in
   platform) /bin/flynn-core postgres-load "$2" "$3" ;;
   blobs) sql --dbname="$2" -c 'COPY file_chunks (file_id, at, data, written_at) FROM STDIN (FORMAT binary)' ;;
+  bucket) sql --dbname="$2" -c 'COPY file_chunks (file_id, at, data) FROM STDIN (FORMAT binary)' ;;
   database) drop_databases && /bin/flynn-core postgres-load ;;
   esac
 }
