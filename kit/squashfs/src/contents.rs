@@ -79,8 +79,8 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Access {
     pub(crate) mode: u32,
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
+    /// The user and group ID. None if the entry has names, which sqfstar, like tar, looks up on this machine.
+    pub(crate) owner: Option<[u32; 2]>,
 }
 
 #[derive(Debug)]
@@ -98,7 +98,8 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Reads up to the end of the archive. As with tar, an entry replaces an earlier one of the same name.
+    /// Reads up to the end of the archive. As with tar, an entry replaces an earlier one of the same name. sqfstar
+    /// keeps the first instead, so such an archive is refused unless the two are equal.
     pub(crate) fn from_tar(from: impl Read) -> io::Result<Self> {
         let (mut contents, mut archive) = (Self::default(), tar::Archive::new(from));
         for entry in archive.entries()? {
@@ -114,7 +115,8 @@ impl Contents {
         }
         let sparse = PaxSparse::from_entry(entry)?;
         let path = sparse.as_ref().and_then(|sparse| sparse.name.clone());
-        let name = Name::new(&path.unwrap_or_else(|| entry.path_bytes().into_owned()));
+        let path = path.unwrap_or_else(|| entry.path_bytes().into_owned());
+        let (name, is_owner_named) = (Name::new(&path), is_owner_named(entry)?);
         let link = entry.link_name_bytes().unwrap_or_default().into_owned();
         let kind = match (header.entry_type(), sparse) {
             (EntryType::Link, _) => {
@@ -124,6 +126,8 @@ impl Contents {
                 return Ok(());
             }
             (EntryType::Directory, _) => Kind::Directory,
+            // Old archives mark a directory only by its slash.
+            _ if path.ends_with(b"/") => Kind::Directory,
             (EntryType::Symlink, _) => Kind::Symlink(link),
             (EntryType::Char, _) => Kind::CharacterDevice,
             (EntryType::Block, _) => Kind::BlockDevice,
@@ -137,8 +141,9 @@ impl Contents {
             }
         };
         let id = |id: u64| u32::try_from(id).map_err(|_| io::Error::other("an owner is too large"));
-        let (uid, gid) = (id(header.uid()?)?, id(header.gid()?)?);
-        let access = Access { mode: header.mode()? & 0o7777, uid, gid };
+        let owner =
+            if is_owner_named { None } else { Some([id(header.uid()?)?, id(header.gid()?)?]) };
+        let access = Access { mode: header.mode()? & 0o7777, owner };
         self.add(name, Inode { kind, access: Some(access) });
         Ok(())
     }
@@ -186,6 +191,13 @@ impl Contents {
             self.names.insert(name, inode);
         }
     }
+}
+
+fn is_owner_named(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<bool> {
+    let names = [entry.header().username_bytes(), entry.header().groupname_bytes()];
+    let is_in_header = names.iter().flatten().any(|name| !name.is_empty());
+    let mut records = entry.pax_extensions()?.into_iter().flatten().flatten();
+    Ok(is_in_header || records.any(|record| matches!(record.key_bytes(), b"uname" | b"gname")))
 }
 
 fn kind_of(path: &Path, metadata: &fs::Metadata) -> io::Result<Kind> {

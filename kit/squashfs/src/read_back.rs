@@ -93,14 +93,11 @@ impl<R: BufRead> Output<R> {
         let (mode, uid, gid) = (self.field(b" ")?, self.field(b" ")?, self.field(b" \n")?);
         if let Some(access) = inode.access {
             // The mode of a symbolic link has no effect. IDs are printed as signed numbers.
-            let Access { mode: wanted, uid: user, gid: group } = access;
+            let Access { mode: wanted, owner } = access;
             let has_mode = matches!(inode.kind, Kind::Symlink(_)) || mode == format!("{wanted:o}");
             ensure(has_mode, name, "mode")?;
-            ensure(
-                [uid, gid] == [user, group].map(|id| id.cast_signed().to_string()),
-                name,
-                "owner",
-            )?;
+            let owner = owner.map(|ids| ids.map(|id| id.cast_signed().to_string()));
+            ensure(owner.is_none_or(|owner| owner == [uid, gid]), name, "owner")?;
         }
         match &inode.kind {
             Kind::Directory => Ok(()),

@@ -71,7 +71,8 @@ fn tar(root: &Path, options: &[&str]) -> Vec<u8> {
     // sqfstar 4.5 refuses `./` in long link targets.
     let names = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().file_name());
     let mut tar = Command::new("tar");
-    tar.args(options).arg("-C").arg(root).args(["-c", "--no-unquote", "--"]).args(names);
+    tar.args(options).arg("-C").arg(root);
+    tar.args(["-c", "--numeric-owner", "--no-unquote", "--"]).args(names);
     let output = tar.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     output.stdout
@@ -203,4 +204,46 @@ fn failures_leave_no_file_and_name_their_cause() {
     assert!(matches!(pack(&file, half), Err(Error::Input(_))) && !file.exists());
     let error = pack(&dir.path().join("missing/layer"), &archive).unwrap_err().to_string();
     assert!(error.starts_with("sqfstar failed") && error.contains("No such file"), "{error}");
+}
+
+/// An archive of entries without content: type, name, link target and the owner's name.
+fn archive_of(entries: &[(tar::EntryType, &str, &str, &str)]) -> Vec<u8> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for (kind, name, link, owner) in entries {
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(*kind);
+        header.set_size(0);
+        header.set_mode(0o750);
+        header.set_uid(4_000_000_000);
+        header.set_gid(77);
+        header.set_username(owner).and_then(|()| header.set_groupname(owner)).unwrap();
+        header.set_link_name_literal(link).unwrap();
+        builder.append_data(&mut header, name, io::empty()).unwrap();
+    }
+    builder.into_inner().unwrap()
+}
+
+#[test]
+fn unusual_archives_are_accepted() {
+    use tar::EntryType::{Continuous, Directory, Fifo, Link, Regular, Symlink};
+    let archives: [&[_]; 6] = [
+        &[],
+        &[
+            (Continuous, "a/b/file", "", ""),
+            (Directory, "a", "", ""),
+            (Link, "a/b/file", "a/b/file", ""),
+        ],
+        &[(Symlink, "soft", "a\\ b\n", ""), (Link, "hard", "soft", "")],
+        &[(Fifo, "pipe", "", ""), (Link, "hard", "pipe", "")],
+        // Old archives mark a directory only by its slash.
+        &[(Regular, "old/", "", ""), (Regular, "old/file", "", "")],
+        // The name has another ID on this machine than in the archive.
+        &[(Regular, "file", "", "root")],
+    ];
+    let dir = tempfile::tempdir().unwrap();
+    let refused = archives.iter().filter_map(|entries| {
+        let error = pack(&dir.path().join("layer"), &archive_of(entries)).err()?;
+        Some(format!("{entries:?}: {error}"))
+    });
+    assert_eq!(refused.collect::<Vec<_>>(), [""; 0]);
 }
