@@ -1,5 +1,5 @@
-//! Archives a directory that is in use, for a backup. No file makes it fail: whatever is left out or may be
-//! inconsistent is reported as a [`Problem`].
+//! Archives a directory that is in use, for a backup. No awkward file makes it fail: whatever is left out or may be
+//! inconsistent is reported as a [`Problem`]. A failing disk does, because such a backup must not count as complete.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use tar::{EntryType, Header};
 
-use crate::as_path;
-use crate::content::{Content, data_extents, hole_bytes};
+use crate::content::{Content, data_extents, hole_bytes, total_length};
 use crate::extended::{Extended, sparse_map};
 use crate::pack::{READ_ATTEMPTS, SMALL_FILE, size_limit};
 use crate::sqlite::{Copied, Database, Scratch, TOTAL_LOCK_TIMEOUT};
 use crate::walk::{Walk, reopen};
 use crate::write::{Writer, header};
+use crate::{as_path, naming};
 
 /// This many bytes of holes are stored as zeros, because older versions cannot read sparse entries.
 const PLAIN_HOLES: u64 = 256 << 20;
@@ -55,7 +55,7 @@ impl std::fmt::Display for Problem {
 }
 
 /// Archives everything below `root`, with extended attributes, holes, and consistent copies of SQLite databases, which
-/// are staged in `scratch` files. Fails only if `root` or `output` does; the archive then has no end marker.
+/// are staged in `scratch` files. Fails only if the file system or `output` does; the archive then has no end marker.
 pub fn back_up(
     root: File,
     output: impl Write,
@@ -78,18 +78,23 @@ pub fn back_up(
     while let Some((path, handle)) = backup.walk.next_entry() {
         match handle.map_err(Failure::File).and_then(|handle| backup.add(handle, &path)) {
             Ok(()) => {}
-            Err(Failure::Output(error)) => return Err(error),
             Err(Failure::File(error)) if error.kind() == io::ErrorKind::NotFound => {
                 backup.report(&path, Problem::Vanished);
             }
-            Err(Failure::File(error)) => backup.report(&path, Problem::Unreadable(error)),
+            // The file exceeds a limit of this crate.
+            Err(Failure::File(error)) if error.raw_os_error().is_none() => {
+                backup.report(&path, Problem::Unreadable(error));
+            }
+            Err(Failure::File(error) | Failure::Output(error)) => {
+                return Err(naming(as_path(&path), &error));
+            }
         }
     }
     backup.writer.finish()
 }
 
 enum Failure {
-    /// The archive continues with the next file.
+    /// Nothing of the entry was written, so the archive can continue.
     File(io::Error),
     Output(io::Error),
 }
@@ -97,6 +102,18 @@ enum Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Self::File(error)
+    }
+}
+
+/// What an entry stores of a file: the map of a sparse one, followed by these ranges.
+struct Layout {
+    map: Vec<u8>,
+    extents: Vec<Range<u64>>,
+}
+
+impl Layout {
+    fn size(&self) -> u64 {
+        self.map.len() as u64 + total_length(&self.extents)
     }
 }
 
@@ -179,12 +196,16 @@ impl<W: Write> Backup<'_, W> {
         if path.len() > crate::MAX_PATH {
             return Err(io::Error::other("the path of its log is too long").into());
         }
-        let extended = self.extended(&copied.original, &copied.metadata, &path);
-        let size = copied.copy.metadata()?.len();
-        let whole = whole(size);
-        let mut content = Content::new(&copied.copy, &whole, &copied.metadata);
-        self.append_file(&copied.metadata, &extended, &path, size, &mut content)?;
-        content.error.map_or(Ok(()), |error| Err(error.into()))
+        let mut extended = self.extended(&copied.original, &copied.metadata, &path);
+        let layout = self.layout(&copied.copy, &copied.copy.metadata()?, &mut extended);
+        let content = Content::new(&copied.copy, &layout.extents, &copied.metadata);
+        self.append_file(
+            &copied.metadata,
+            &extended,
+            &path,
+            layout.size(),
+            layout.map.chain(content),
+        )
     }
 
     fn add_file(&mut self, file: &File, path: &[u8]) -> Result<(), Failure> {
@@ -201,37 +222,31 @@ impl<W: Write> Backup<'_, W> {
             if is_intact || attempt == 1 {
                 self.plain_holes -= hole_bytes(&before);
                 self.append_file(&before, &extended, path, before.len(), &bytes[..])?;
-                self.report_content(path, content.error, is_intact);
+                if !is_intact {
+                    self.report(path, Problem::Changed);
+                }
                 return Ok(());
             }
             before = file.metadata()?;
         }
-        let (extents, map) = match self.plain_holes.checked_sub(hole_bytes(&before)) {
-            Some(rest) => {
-                self.plain_holes = rest;
-                (whole(before.len()), Vec::new())
-            }
-            None => {
-                extended.sparse_size = Some(before.len());
-                let extents = data_extents(file, before.len());
-                let map = sparse_map(&extents, before.len());
-                (extents, map)
-            }
-        };
-        let size = extents.iter().map(|it| it.end - it.start).sum::<u64>() + map.len() as u64;
-        let mut content = Content::new(file, &extents, &before);
-        self.append_file(&before, &extended, path, size, (&map[..]).chain(&mut content))?;
-        let is_intact = content.is_intact(&before);
-        self.report_content(path, content.error, is_intact);
+        let layout = self.layout(file, &before, &mut extended);
+        let mut content = Content::new(file, &layout.extents, &before);
+        self.append_file(&before, &extended, path, layout.size(), layout.map.chain(&mut content))?;
+        if !content.is_intact(&before) {
+            self.report(path, Problem::Changed);
+        }
         Ok(())
     }
 
-    fn report_content(&mut self, path: &[u8], error: Option<io::Error>, is_intact: bool) {
-        match error {
-            Some(error) => self.report(path, Problem::Unreadable(error)),
-            None if !is_intact => self.report(path, Problem::Changed),
-            None => {}
+    /// Decides whether the file gets a sparse entry.
+    fn layout(&mut self, file: &File, metadata: &Metadata, extended: &mut Extended) -> Layout {
+        if let Some(rest) = self.plain_holes.checked_sub(hole_bytes(metadata)) {
+            self.plain_holes = rest;
+            return Layout { map: Vec::new(), extents: whole(metadata.len()) };
         }
+        extended.sparse_size = Some(metadata.len());
+        let extents = data_extents(file, metadata.len());
+        Layout { map: sparse_map(&extents, metadata.len()), extents }
     }
 
     fn extended(&mut self, handle: &File, metadata: &Metadata, path: &[u8]) -> Extended {

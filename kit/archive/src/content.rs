@@ -17,7 +17,7 @@ use crate::walk::version;
 /// within about 35 s. A file with a younger time is therefore read twice and compared.
 const RECENT: Duration = Duration::from_secs(60);
 
-/// Some ranges of a file. Their length is already in the entry's header, so what cannot be read becomes zeros.
+/// Some ranges of a file. Their length is already in the entry's header, so a file that shrinks is padded with zeros.
 pub(crate) struct Content<'a> {
     file: &'a File,
     extents: &'a [Range<u64>],
@@ -26,21 +26,20 @@ pub(crate) struct Content<'a> {
     /// Only for a file that was written recently.
     hasher: Option<DefaultHasher>,
     is_short: bool,
-    pub(crate) error: Option<io::Error>,
 }
 
 impl<'a> Content<'a> {
     pub(crate) fn new(file: &'a File, extents: &'a [Range<u64>], before: &Metadata) -> Self {
         let age = before.modified().ok().and_then(|time| time.elapsed().ok());
         let hasher = age.is_none_or(|age| age < RECENT).then(DefaultHasher::new);
-        Self { file, extents, position: (0, 0), hasher, is_short: false, error: None }
+        Self { file, extents, position: (0, 0), hasher, is_short: false }
     }
 
     /// Whether all that was read is from the version `before`.
     pub(crate) fn is_intact(&self, before: &Metadata) -> bool {
         let is_same_content = |hasher: &DefaultHasher| {
             let hasher_again = Some(DefaultHasher::new());
-            let mut again = Self { position: (0, 0), hasher: hasher_again, error: None, ..*self };
+            let mut again = Self { position: (0, 0), hasher: hasher_again, ..*self };
             io::copy(&mut again, &mut io::sink()).is_ok()
                 && again.hasher.is_some_and(|again| again.finish() == hasher.finish())
         };
@@ -58,11 +57,9 @@ impl Read for Content<'_> {
         let length = (extent.end - start).min(buffer.len() as u64) as usize;
         let buffer = &mut buffer[..length];
         buffer.fill(0);
-        if let Err(error) = self.file.read_exact_at(buffer, start) {
-            self.is_short = true;
-            if error.kind() != io::ErrorKind::UnexpectedEof {
-                self.error = Some(error);
-            }
+        match self.file.read_exact_at(buffer, start) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => self.is_short = true,
+            read => read?,
         }
         if let Some(hasher) = &mut self.hasher {
             hasher.write(buffer);
@@ -93,4 +90,8 @@ pub(crate) fn data_extents(file: &File, size: u64) -> Vec<Range<u64>> {
         extents.push(start..offset);
     }
     extents
+}
+
+pub(crate) fn total_length(extents: &[Range<u64>]) -> u64 {
+    extents.iter().map(|extent| extent.end - extent.start).sum()
 }

@@ -11,11 +11,12 @@
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::time::{Duration, Instant};
 
+use crate::content::{data_extents, total_length};
 use crate::walk::{open_entry, path_of, version};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
@@ -205,17 +206,22 @@ fn wal_header(file: &File) -> Option<[u8; WAL_HEADER]> {
     file.read_exact_at(&mut header, 0).ok().map(|()| header)
 }
 
-fn is_same_content(mut one: &File, mut other: &File) -> io::Result<bool> {
-    one.rewind()?;
-    other.rewind()?;
-    loop {
-        let (mut left, mut right) = (Vec::new(), Vec::new());
-        one.take(CHUNK).read_to_end(&mut left)?;
-        other.take(CHUNK).read_to_end(&mut right)?;
-        if left != right || left.is_empty() {
-            return Ok(left == right);
+/// Holes are not read, because they can be terabytes long.
+fn is_same_content(original: &File, copy: &File) -> io::Result<bool> {
+    let size = copy.metadata()?.len();
+    for extent in [original, copy].into_iter().flat_map(|file| data_extents(file, size)) {
+        for start in extent.clone().step_by(CHUNK as usize) {
+            let read = |mut file: &File| {
+                let mut bytes = Vec::new();
+                file.seek(SeekFrom::Start(start))?;
+                file.take(CHUNK.min(extent.end - start)).read_to_end(&mut bytes).map(|_| bytes)
+            };
+            if read(original)? != read(copy)? {
+                return Ok(false);
+            }
         }
     }
+    Ok(original.metadata()?.len() == size)
 }
 
 struct Copier<'a> {
@@ -227,20 +233,24 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
+    /// Keeps holes, so that a copy takes no more of the host's disk than its original.
     fn copy(&mut self, suffix: &'static str, mut original: File) -> io::Result<Copied> {
         let metadata = original.metadata()?;
-        let (mut copy, mut left) = ((self.scratch)(metadata.len())?, metadata.len());
-        original.rewind()?;
-        loop {
-            self.shared.take_if(|_| Instant::now() > self.release_at);
-            if Instant::now() > self.deadline {
-                return Err(io::Error::other(format!("the copy took over {COPY_TIMEOUT:?}")));
-            }
-            match io::copy(&mut (&original).take(left.min(CHUNK)), &mut copy)? {
-                0 => return Ok(Copied { suffix, original, metadata, copy }),
-                length => left -= length,
+        let extents = data_extents(&original, metadata.len());
+        let mut copy = (self.scratch)(total_length(&extents))?;
+        for extent in extents {
+            for start in extent.clone().step_by(CHUNK as usize) {
+                self.shared.take_if(|_| Instant::now() > self.release_at);
+                if Instant::now() > self.deadline {
+                    return Err(io::Error::other(format!("the copy took over {COPY_TIMEOUT:?}")));
+                }
+                original.seek(SeekFrom::Start(start))?;
+                copy.seek(SeekFrom::Start(start))?;
+                io::copy(&mut (&original).take(CHUNK.min(extent.end - start)), &mut copy)?;
             }
         }
+        copy.set_len(metadata.len())?;
+        Ok(Copied { suffix, original, metadata, copy })
     }
 }
 

@@ -98,7 +98,7 @@ async fn awkward_files_are_copied_exactly_or_named_in_a_warning() {
         parent = rustix::fs::openat(&parent, &name, OFlags::CLOEXEC, Mode::empty()).unwrap().into();
     }
     let saved = export(&volumes, "old").await;
-    let [xattr, long, socket] = &warnings(&saved)[..] else { panic!("{:?}", warnings(&saved)) };
+    let [long, xattr, socket] = &warnings(&saved)[..] else { panic!("{:?}", warnings(&saved)) };
     assert!(long.starts_with("\"ppp") && long.ends_with("longer than 4095 bytes"), "{long}");
     assert_eq!(xattr, r#""-rf" is copied without its extended attributes ["trusted.x"]"#);
     assert_eq!(socket, r#""socket" is left out: it is a socket or device node"#);
@@ -269,4 +269,46 @@ async fn sqlite_databases_with_a_live_writer_are_consistent_or_named() {
         }
         assert!(writer.wait().unwrap().success(), "{mode} {style}");
     }
+}
+
+#[tokio::test]
+async fn the_holes_of_a_sqlite_database_and_its_journal_take_no_space_or_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let volumes = open(dir.path());
+    volumes.create(info("old", 0), Default::default()).await.unwrap();
+    let old = root(&volumes, "old").await;
+    for name in ["app.db", "app.db-journal"] {
+        let file = fs::File::create(old.join(name)).unwrap();
+        file.set_len(1 << 42).unwrap();
+        file.write_all_at(b"SQLite format 3\0", 0).unwrap();
+        file.write_all_at(name.as_bytes(), 1 << 41).unwrap();
+    }
+    let saved = export(&volumes, "old").await;
+    assert_eq!(warnings(&saved), [""; 0]);
+    volumes.import(info("new", 0), Cursor::new(saved)).await.unwrap();
+    let new = root(&volumes, "new").await;
+    assert_eq!(describe(&new, Path::new("")), describe(&old, Path::new("")));
+}
+
+#[tokio::test]
+async fn a_damaged_file_system_fails_the_export() {
+    let dir = tempfile::tempdir().unwrap();
+    let volumes = open(dir.path());
+    volumes.create(info("old", 16 * MB), Default::default()).await.unwrap();
+    let old = root(&volumes, "old").await;
+    fs::write(old.join("file"), "data").unwrap();
+    rustix::fs::syncfs(fs::File::open(&old).unwrap()).unwrap();
+    // The copy is damaged, because a child of another test may keep the original mounted.
+    let image = dir.path().join("disk.img");
+    fs::copy(volumes.dir.join("old/disk.img"), &image).unwrap();
+    volumes.destroy("old").await.unwrap();
+    Command::new("e2fsck").arg("-fy").arg(&image).output().unwrap();
+    let cleared = Command::new("debugfs").args(["-w", "-R", "clri file"]).arg(image).output();
+    assert!(cleared.unwrap().status.success());
+    let disk = Disk::of(dir.path());
+    fs::create_dir(disk.mount_point()).unwrap();
+    disk.mount().unwrap();
+    let packed = pack(disk.mount_point(), None, dir.path(), io::sink());
+    disk.unmount();
+    assert!(packed.unwrap_err().to_string().starts_with("\"./file\": "));
 }
