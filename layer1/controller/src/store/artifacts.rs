@@ -163,10 +163,12 @@ pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Result
     let id = name.split('.').next().unwrap_or(name);
     let with_layer = |layer| json!({ "rootfs": [{ "layers": [layer] }] });
     let by_id = with_layer(json!({ "id": id }));
-    let by_tar = with_layer(json!({ "meta": { "tar.layer_id": id } }));
+    // A layer that was converted again needs its archive's description, but not the earlier file.
+    let by_tar = name.ends_with(".json").then(|| json!({ "meta": { "tar.layer_id": id } }));
+    let by_tar = by_tar.map(with_layer).map(Jsonb);
     let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND (manifest @> $2 OR manifest @> $3 \
          OR split_part(uri, '#', 1) = split_part($1, '#', 1)) LIMIT 1";
-    exists(change.tx(), query, &[&url, &Jsonb(&by_id), &Jsonb(&by_tar)]).await
+    exists(change.tx(), query, &[&url, &Jsonb(&by_id), &by_tar]).await
 }
 
 /// Whether any release uses the image. The lock makes new releases with this image wait, and refuse it once it

@@ -141,7 +141,8 @@ async fn start_blobstore(tasks: &Tasks, layers: &Layers) -> discoverd_api::Clien
         written.lock().unwrap().remove(&name);
     };
     let router = Router::new()
-        .route("/layers/{name}", get(exists).delete(delete))
+        .route("/layers/{name}", get(exists).delete(delete.clone()))
+        .route("/tarreceive/layers/{name}", axum::routing::delete(delete))
         .route("/services/blobstore/instances", get(async move || Json(instances.clone())));
     kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap();
     discoverd_api::Client::new(&discoverd_api::Servers::parse(&addr)).unwrap()
@@ -150,13 +151,17 @@ async fn start_blobstore(tasks: &Tasks, layers: &Layers) -> discoverd_api::Clien
 #[tokio::test]
 async fn a_layer_that_a_push_reuses_is_not_deleted() {
     let tasks = Tasks::root("layers");
-    let layers = Layers::new(Mutex::new(["aa.squashfs", "bb.squashfs"].map(str::to_owned).into()));
+    let files = ["aa.squashfs", "bb.squashfs", "bb.json", "cc.squashfs"].map(str::to_owned);
+    let layers = Layers::new(Mutex::new(files.into()));
     let discoverd = Some(start_blobstore(&tasks, &layers).await);
     let server = Server::start_with(|config| config.discoverd.clone_from(&discoverd)).await;
     worker::start(worker::Config { discoverd, ..config(&server) }, &tasks).await.unwrap();
     let (app, _) = demo(&server).await;
     let image = async |name: &str, ids: &[&str]| {
-        let layers: Vec<_> = ids.iter().map(|id| json!({"id": id, "length": 1})).collect();
+        // The layer cc is the archive bb, converted again.
+        let meta = |id: &str| json!({"tar.layer_id": id.replace("cc", "bb")});
+        let layers: Vec<_> =
+            ids.iter().map(|id| json!({"id": id, "length": 1, "meta": meta(id)})).collect();
         let body = json!({
             "type": "flynn", "uri": format!("http://blobstore.discoverd/images/{name}.json"),
             "meta": {"blobstore": "true"}, "manifest": {"rootfs": [{"layers": layers}]},
@@ -170,13 +175,16 @@ async fn a_layer_that_a_push_reuses_is_not_deleted() {
     let db = server.database.pool().client().await.unwrap();
     let delayed = "SELECT 1 FROM worker_jobs WHERE run_at > now() + interval '30 minutes'";
     assert_eq!(db.query(delayed, &[]).await.unwrap().len(), 1);
-    assert_eq!(image("new", &["aa"]).await.status, 200);
+    assert_eq!(image("new", &["aa", "cc"]).await.status, 200);
     server.sql("UPDATE worker_jobs SET run_at = now()").await;
     until("the cleanup has run", async || {
         db.query("SELECT 1 FROM worker_jobs", &[]).await.unwrap().is_empty()
     })
     .await;
-    assert_eq!(*layers.lock().unwrap(), BTreeSet::from(["aa.squashfs".to_owned()]));
+    assert_eq!(
+        *layers.lock().unwrap(),
+        ["aa.squashfs", "bb.json", "cc.squashfs"].map(str::to_owned).into()
+    );
     let late = image("late", &["aa", "bb"]).await;
     assert!(late.status == 400 && late.body.contains("layer bb is missing"), "{late:?}");
     drop(db);
