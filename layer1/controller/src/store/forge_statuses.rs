@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::{BuildState, META_PREVIEW_OF};
+use controller_api::BuildState;
 use kit_ids::AppId;
 
 use super::change::Change;
@@ -37,12 +37,13 @@ pub(crate) async fn insert(
 pub(crate) async fn list(db: &impl Db, link: &str) -> Result<Vec<Unreported>> {
     let query = "WITH expired AS ( \
            DELETE FROM forge_statuses WHERE link_id = $1::text::uuid AND created_at < now() - interval '1 day') \
-         SELECT b.id::text AS id, a.name, a.meta ? $2::text AS is_preview, b.commit_id, b.source, \
+         SELECT b.id::text AS id, a.name, a.id <> l.app_id AS is_preview, b.commit_id, b.source, \
            CASE WHEN a.deleted_at IS NOT NULL AND b.finished_at IS NULL THEN 'canceled' ELSE b.state END AS state, \
            s.expected_commit, s.reported_state \
          FROM forge_statuses s JOIN builds b ON b.id = s.build_id JOIN apps a ON a.id = b.app_id \
+           JOIN forge_links l ON l.id = s.link_id \
          WHERE s.link_id = $1::text::uuid ORDER BY s.created_at";
-    all(db, query, &[&link, &META_PREVIEW_OF], |row| {
+    all(db, query, &[&link], |row| {
         let state: BuildState = rows::parsed(row, "state")?;
         let expected = rows::maybe(row, "expected_commit")?.filter(|_| state.is_finished());
         Ok(Unreported {

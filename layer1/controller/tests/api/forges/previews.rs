@@ -253,6 +253,17 @@ async fn a_renamed_preview_is_detached_and_never_deleted() {
     let fork = it.admin.post("/apps/shop-pr-10/rename", r#"{"name": "fork"}"#).await;
     assert_refused(&fork, 400, "preview of a fork");
     assert_eq!(it.preview_states().await, [(1, Removed), (2, Building), (FORK, Building)]);
+    // Its unfinished build must not be reported as one of the app itself.
+    it.server.sql("UPDATE builds SET state = 'running', commit_id = repeat('a', 40)").await;
+    it.sync().await;
+    let statuses = it.forge.calls(&commit('a'));
+    let running =
+        statuses.iter().filter(|status| status["description"] == "Building and deploying");
+    assert_eq!(running.count(), 3);
+    assert!(
+        statuses.iter().all(|status| status["context"] == "flynn/shop/preview"),
+        "{statuses:?}"
+    );
     it.merge_request(1, "update", 'b', 2).await;
     assert!(it.previews().await[0].app.as_ref().unwrap().starts_with("shop-pr-1-"));
     assert_eq!(it.builds("staging").await.len(), 1);
