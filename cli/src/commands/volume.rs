@@ -64,7 +64,7 @@ enum Action {
     },
     /// Restore a removed volume and its files
     Restore {
-        /// Take the volume from this deleted app (name or ID)
+        /// Take the volume from this deleted app. A volume's ID selects one of several
         #[arg(long, value_name = "APP")]
         from: Option<String>,
         /// The volume as TYPE:PATH, such as web:/data

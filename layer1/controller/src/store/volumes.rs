@@ -192,7 +192,8 @@ pub(crate) async fn keep_all(change: &Change<'_>, app: &App) -> Result<()> {
 pub(crate) async fn orphaned(db: &impl Db, team: Option<&str>) -> Result<Vec<OrphanedVolume>> {
     let query = format!(
         "SELECT {COLUMNS}, app_name FROM volumes JOIN (SELECT id AS app_id, name AS app_name FROM apps \
-           WHERE deleted_at IS NOT NULL AND ($1::text IS NULL OR team = $1)) AS deleted USING (app_id) \
+           WHERE deleted_at IS NOT NULL AND meta ->> 'flynn-system-app' IS DISTINCT FROM 'true' \
+             AND ($1::text IS NULL OR team = $1)) AS deleted USING (app_id) \
          WHERE kept_until > now() AND state <> 'destroyed' ORDER BY kept_until DESC, job_type, path"
     );
     let read = |row: &Row| {

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
-use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::volumes::Name;
+use crate::store::{self, rows};
 
 /// `DELETE /apps/A/volumes?type=T&path=P`: returns the removed volumes, which may be none.
 pub(crate) async fn remove(
@@ -77,7 +77,7 @@ async fn orphaned(
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Source {
-    /// The name or ID of a deleted app.
+    /// The name or ID of a deleted app, or the ID of one of its volumes.
     from: String,
 }
 
@@ -100,7 +100,8 @@ pub(crate) async fn adopt(
         ))
     };
     let is_wanted = |OrphanedVolume { volume, app_name }: &OrphanedVolume| {
-        (*app_name == from || volume.app.as_ref().is_some_and(|id| id.as_str() == from))
+        let ids = [rows::text_of(volume.app.as_ref()), rows::text_of(volume.id.as_ref())];
+        (*app_name == from || ids.iter().flatten().any(|id| *id == from))
             && (&volume.job_type, &volume.path) == (&job_type, &path)
     };
     let found = orphaned(change.tx(), &caller, &app).await?.into_iter().find(is_wanted);

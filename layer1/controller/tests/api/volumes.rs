@@ -125,6 +125,18 @@ async fn the_volumes_of_a_deleted_app_can_be_given_to_another_app_of_its_team() 
     assert_eq!(own.iter().filter(is_own).filter(|it| it.kept_until.is_none()).count(), 2);
     let refusal = api.adopt_volumes("shop", "shop", "web", "/data").await.unwrap_err();
     assert!(refusal.to_string().contains("already has a volume web:/data"), "{refusal}");
+    // A team's admins have no role on system apps.
+    let mark =
+        r#"UPDATE apps SET meta = '{"flynn-system-app": "true"}' WHERE deleted_at IS NOT NULL"#;
+    server.sql(mark).await;
+    assert_eq!(api.orphaned_volumes("shop").await.unwrap(), []);
+    server.sql("UPDATE apps SET meta = '{}'").await;
+    let older = api.orphaned_volumes("shop").await.unwrap().remove(0).volume.id.unwrap();
+    server.team_app("retail", "archive").await;
+    let adopted = api.adopt_volumes("archive", older.as_str(), "web", "/data").await.unwrap();
+    assert_eq!(adopted[0].id, Some(older));
+    api.delete_app("archive").await.unwrap();
+    assert_eq!(api.orphaned_volumes("shop").await.unwrap().len(), 1);
     server.sql("UPDATE volumes SET kept_until = now() WHERE kept_until IS NOT NULL").await;
     assert_eq!(api.orphaned_volumes("shop").await.unwrap(), []);
     server.stop().await;

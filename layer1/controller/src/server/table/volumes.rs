@@ -66,7 +66,7 @@ fn rows() -> Vec<Row> {
             .returns("[OrphanedVolume]"),
         post("/apps/{app}/volumes/adopt", App(Admin), volumes::adopt, "Restore the volumes of a deleted app")
             .note("Also requires the role admin on the team of both apps.")
-            .query("from!", "string", "The name or ID of the deleted app.")
+            .query("from!", "string", "The name or ID of the deleted app, or the ID of its volume.")
             .query("type!", "string", TYPE)
             .query("path!", "string", PATH)
             .returns("[Volume]"),
