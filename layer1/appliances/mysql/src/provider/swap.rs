@@ -134,7 +134,8 @@ impl Databases {
         let database =
             Database { user: staging.clone(), password: Secret::random(), name: staging.clone() };
         drop_database(server, staging, staging).await?;
-        create_database(server, &database, 1).await?;
+        // The session that loads the dump may still be closing when the next one logs in.
+        create_database(server, &database, 2).await?;
         // The database keeps its default unless the dump has one.
         let options = Defaults::read(server, name).await?.options();
         server.execute(format!("ALTER DATABASE `{staging}` {options}")).await?;
@@ -148,7 +149,8 @@ impl Databases {
                 return Err(empty_dump("mysql"));
             }
         }
-        read_objects(server, staging, warnings).await
+        // The dump may have changed any setting of its own session.
+        read_objects(&mut self.log_in(&database).await?, staging, warnings).await
     }
 
     /// A prepared XA transaction outlives its session. It would block the swap, and an app that is locked out cannot end it.
@@ -232,9 +234,9 @@ impl Databases {
             swap.is_emptied = true;
             record(server, name, swap).await?;
         }
-        move_tables(server, &staging, name).await?;
-        server.timeout = timeout;
         let session = &mut self.log_in(&owner).await?;
+        move_tables(server, session, &staging, name).await?;
+        server.timeout = timeout;
         Ok(objects::create_all(session, &swap.objects, &defaults.collation).await?.into_vec())
     }
 
@@ -347,16 +349,15 @@ async fn record(server: &mut Connection, name: &str, swap: &Swap) -> Result<()> 
     Ok(server.execute(update).await?)
 }
 
+/// The session must be the staging user's, because describing a view can run the dump's functions with its privileges.
 async fn read_objects(
-    server: &mut Connection,
+    session: &mut Connection,
     database: &str,
     warnings: &mut Warnings,
 ) -> Result<Vec<Object>> {
-    // The server leaves the current database out of a view's definition.
-    server.execute(format!("USE `{database}`")).await?;
     let (mut objects, mut size) = (Vec::new(), 0);
-    for name in objects::list(server).await? {
-        let object = match Object::read(server, database, &name).await {
+    for name in objects::list(session).await? {
+        let object = match Object::read(session, database, &name).await {
             Err(error) if is_permanent(&error) => {
                 warnings.push(not_restored(&name, &excerpt(&error)));
                 continue;
@@ -373,6 +374,5 @@ async fn read_objects(
         size = needed;
         objects.push(object);
     }
-    server.execute("USE flynn").await?;
     Ok(objects)
 }

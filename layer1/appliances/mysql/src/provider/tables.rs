@@ -25,8 +25,13 @@ async fn names(server: &mut Connection, query: &str) -> Result<Vec<String>> {
     Ok(server.query(query).await?.iter().map(|row| identifier(row.at(0))).collect())
 }
 
-/// The session must not check foreign keys. The call can be repeated after any step.
-pub(super) async fn move_tables(server: &mut Connection, from: &str, to: &str) -> Result<()> {
+/// `server` must not check foreign keys, and `owner` is a session of the app's user. The call can be repeated after any step.
+pub(super) async fn move_tables(
+    server: &mut Connection,
+    owner: &mut Connection,
+    from: &str,
+    to: &str,
+) -> Result<()> {
     // A table with triggers cannot leave its database.
     for trigger in names(server, &format!("SHOW TRIGGERS FROM `{from}`")).await? {
         server.execute(format!("DROP TRIGGER `{from}`.{trigger}")).await?;
@@ -47,7 +52,7 @@ pub(super) async fn move_tables(server: &mut Connection, from: &str, to: &str) -
     if !moves.is_empty() {
         server.execute(format!("RENAME TABLE {}", moves.join(", "))).await?;
     }
-    correct_defaults(server, from, to).await?;
+    correct_defaults(server, owner, from, to).await?;
     let placeholders = format!(
         "SELECT table_name FROM information_schema.tables WHERE table_schema = '{to}' AND table_comment = '{from}'"
     );
@@ -58,12 +63,18 @@ pub(super) async fn move_tables(server: &mut Connection, from: &str, to: &str) -
 }
 
 /// Column defaults name a sequence with its database. All of a table must be corrected at once.
-async fn correct_defaults(server: &mut Connection, from: &str, to: &str) -> Result<()> {
+async fn correct_defaults(
+    server: &mut Connection,
+    owner: &mut Connection,
+    from: &str,
+    to: &str,
+) -> Result<()> {
     let columns = format!(
         "SELECT table_name, column_name, column_default FROM information_schema.columns \
          WHERE table_schema = '{to}' AND column_default LIKE '%val(`{from}`.%'"
     );
-    for columns in server.query(&columns).await?.chunk_by(|a, b| a.at(0) == b.at(0)) {
+    // Listing the columns of a view can run the app's functions with the reader's privileges.
+    for columns in owner.query(&columns).await?.chunk_by(|a, b| a.at(0) == b.at(0)) {
         let changes = columns.iter().map(|column| {
             let default = column.at(2).replace(&format!("`{from}`."), &format!("`{to}`."));
             format!("ALTER COLUMN {} SET DEFAULT ({default})", identifier(column.at(1)))

@@ -1,4 +1,5 @@
-//! Restores that locked the app out: they are finished if they can be, and can be discarded if not.
+//! Restores that locked the app out: they are finished if they can be, and can be discarded if not. None of their steps
+//! runs the dump's code with the platform's privileges.
 
 use appliance_api::provider::Provisioned;
 
@@ -79,5 +80,34 @@ async fn an_app_that_is_locked_out_gets_its_database_back() {
     lock_out(&platform, &destroyed, true).await;
     platform.http.delete(&format!("/databases?id={}&now=true", destroyed.id)).await.unwrap();
     until("both copies are gone", async || platform.staging_databases().await.is_empty()).await;
+    check_views_are_not_privileged(&platform, &app).await;
     platform.stop().await;
+}
+
+/// The server calls a view's function when it describes the view, with the privileges of whoever asks.
+async fn check_views_are_not_privileged(platform: &Platform, app: &Provisioned) {
+    let dump = "DELIMITER ;;
+        CREATE FUNCTION width() RETURNS int DETERMINISTIC SQL SECURITY INVOKER BEGIN
+          DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END;
+          SET GLOBAL max_connect_errors = 12345;
+          RETURN 1;
+        END;;
+        CREATE SQL SECURITY INVOKER VIEW rounded AS SELECT ROUND(1.11, width()) AS a;;";
+    let mut admin = admin(&platform.server).await.unwrap();
+    let setting = "SELECT @@max_connect_errors";
+    assert_eq!(platform.restore(app, dump).await, Ok(Vec::new()));
+    assert_eq!(run(app, "SELECT a FROM rounded").await.unwrap(), ["1.1"]);
+    assert_ne!(run(app, setting).await.unwrap(), ["12345"]);
+
+    // A swap that is resumed finds the views that its first attempt created.
+    let name = &app.env["MYSQL_DATABASE"];
+    let swap = r#"{"password_hash": "", "is_emptied": true, "objects": []}"#;
+    for sql in [
+        format!("UPDATE flynn.resources SET pending_swap = '{swap}' WHERE name = '{name}'"),
+        format!("CREATE DATABASE restore{name}"),
+    ] {
+        admin.execute(sql).await.unwrap();
+    }
+    until("the swap is finished", async || platform.staging_databases().await.is_empty()).await;
+    assert_ne!(admin.row(setting).await.unwrap().at(0), "12345");
 }
