@@ -4,6 +4,7 @@
 //! broken view. Its snapshot cannot be shared with a second session that would read those values.
 
 mod columns;
+mod generated;
 mod objects;
 mod tables;
 
@@ -22,7 +23,7 @@ const CHUNK: usize = 64 << 10;
 const LOAD_SETTINGS: &str = "SET NAMES utf8mb4;
 SET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';
 SET foreign_key_checks = 0, unique_checks = 0, autocommit = 0;
-/*M!101100 SET check_constraint_checks = 0, system_versioning_insert_history = 1 */;
+/*M!101100 SET check_constraint_checks = 0, system_versioning_insert_history = 1, system_versioning_alter_history = KEEP */;
 ";
 /// The server waits for an hour while the dump's client does not read.
 const DUMP_SETTINGS: &str = "SET sql_mode = '', time_zone = '+00:00', net_write_timeout = 3600";

@@ -1,7 +1,7 @@
 //! Checks a dump and runs its statements in a session.
 //!
-//! A routine, view, trigger, event or foreign key that cannot be created causes a warning, as does a row that violates a CHECK.
-//! Any other failure, and any change of a value, refuses the dump.
+//! A routine, view, trigger, event, index or foreign key that cannot be created causes a warning, as does a row that violates
+//! a CHECK. Any other failure, and any change of a value, refuses the dump.
 
 mod changes;
 

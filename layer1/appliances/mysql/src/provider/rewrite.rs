@@ -18,8 +18,9 @@ const SEQUENCE_FUNCTIONS: [&str; 3] = ["nextval", "lastval", "setval"];
 const BEFORE_DEFINER: [&str; 9] =
     ["CREATE", "ALTER", "OR", "REPLACE", "ALGORITHM", "=", "UNDEFINED", "MERGE", "TEMPTABLE"];
 /// What else may precede the kind of an object.
-const BEFORE_KIND: [&str; 5] = ["SQL", "SECURITY", "DEFINER", "INVOKER", "AGGREGATE"];
-const OBJECT_KINDS: [&str; 6] = ["VIEW", "TRIGGER", "FUNCTION", "PROCEDURE", "PACKAGE", "EVENT"];
+const BEFORE_KIND: [&str; 6] = ["SQL", "SECURITY", "DEFINER", "INVOKER", "AGGREGATE", "UNIQUE"];
+const OBJECT_KINDS: [&str; 7] =
+    ["VIEW", "TRIGGER", "FUNCTION", "PROCEDURE", "PACKAGE", "EVENT", "INDEX"];
 /// The statement of `mysqldump` that sets the SQL mode for all rows, up to the end of that mode.
 const ROW_MODE: &[u8] = b"/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='NO_AUTO_VALUE_ON_ZERO";
 const REPLICATION_VARIABLES: [&str; 3] = ["SQL_LOG_BIN", "GTID_PURGED", "GTID_SLAVE_POS"];
@@ -138,7 +139,7 @@ fn database_defaults(sql: &[u8]) -> Option<Vec<u8>> {
     (!options.is_empty()).then(|| [b"ALTER DATABASE", &options[..]].concat())
 }
 
-/// The routine, view, trigger or event that a statement without a DEFINER clause creates.
+/// The routine, view, trigger, event or index that a statement without a DEFINER clause creates.
 pub(super) fn created_object(sql: &[u8]) -> Option<Name> {
     let mut head = tokens(sql).take(2 * HEAD);
     head.next().filter(|first| is_any(sql, first, &["CREATE"]))?;
@@ -196,6 +197,17 @@ pub(super) fn split_foreign_keys(sql: &[u8]) -> (Vec<u8>, Vec<(Name, Vec<u8>)>) 
     }
     kept.extend_from_slice(&sql[copied..]);
     (kept, keys)
+}
+
+/// What follows `start` in the column or key of a CREATE TABLE that begins with it, as the server prints them.
+pub(super) fn table_element<'a>(definition: &'a str, start: &str) -> Option<&'a str> {
+    let (rest, mut depth) = (definition.split_once(&format!("\n  {start} "))?.1, 0);
+    let end = tokens(rest.as_bytes()).find(|at| {
+        let text = &rest.as_bytes()[at.clone()];
+        depth += i32::from(text == b"(") - i32::from(text == b")");
+        depth < 0 || (depth == 0 && text == b",")
+    });
+    rest.get(..end?.start).map(str::trim_end)
 }
 
 /// The tables and views of `database` in a query that the server printed with full names.

@@ -158,7 +158,8 @@ async fn check_earlier_dump(platform: &Platform, app: &Provisioned, copy: &Provi
     let dump = [b"-- Dump of a Flynn MySQL resource\n", &output.stdout[..]].concat();
     let warnings = platform.restore(copy, dump).await.unwrap();
     let inexact = ["column \"fixed\"", "column \"reaction\"", "column \"tags\""];
-    assert_warnings(&warnings, &[&RESTORED[..], &inexact].concat());
+    let equal_members = ["Column 'reaction'", "Column 'tags'"];
+    assert_warnings(&warnings, &[&RESTORED[..], &inexact, &equal_members].concat());
     let rows = "SELECT * FROM times; SELECT size + 0 FROM choices; SELECT * FROM computed; SELECT backslash()";
     assert_eq!(query(copy, rows), query(app, rows));
 }
@@ -204,7 +205,88 @@ async fn no_value_changes_silently() {
     }
     check_skipped_objects(&platform, &app).await;
     check_inexact_tables(&platform, &app).await;
+    check_rows_that_cannot_be_inserted(&platform, &app).await;
+    check_computed_duplicates(&platform, &app).await;
+    check_snapshot(&platform, &app).await;
     platform.stop().await;
+}
+
+/// Empties a database, runs `script` in it, and restores its dump into a new one. Returns that, and the warnings of both steps.
+async fn copy_of(
+    platform: &Platform,
+    app: &Provisioned,
+    script: &str,
+) -> (Provisioned, Vec<String>) {
+    platform.provider.reset(app).await.unwrap().finish(|_| {}).await.unwrap();
+    query(app, script);
+    let copy = platform.create().await;
+    let warnings = platform.provider.copy(&copy, app).await.unwrap().finish(|_| {}).await.unwrap();
+    (copy, warnings)
+}
+
+/// Migrations leave values that no INSERT accepts, and definitions that the server does not print exactly.
+async fn check_rows_that_cannot_be_inserted(platform: &Platform, app: &Provisioned) {
+    let script = "CREATE TABLE shops (id int PRIMARY KEY, stock int unsigned, name text CHARSET utf8mb4, lat float DEFAULT 52.520008);
+        INSERT INTO shops (id, stock, name) VALUES (1, 0, '🐘'), (2, 1, 'b'), (3, 2, 'c');
+        ALTER TABLE shops ADD place point NOT NULL, ADD area polygon NOT NULL;
+        ALTER TABLE shops ADD spare bigint unsigned AS (stock - 1) VIRTUAL COMMENT 'a, (b',
+          ADD label varchar(9) CHARSET latin1 AS (CONVERT(name USING latin1)) VIRTUAL;
+        UPDATE shops SET place = POINT(1, 2) WHERE id = 2;
+        CREATE SEQUENCE rewound START WITH 100;
+        ALTER SEQUENCE rewound RESTART WITH 5;";
+    let (copy, warnings) = copy_of(platform, app, script).await;
+    assert_warnings(&warnings, &[]);
+    let contents = "SHOW CREATE TABLE shops; SELECT id, name, label, HEX(place), HEX(area) FROM shops;
+        SELECT spare FROM shops WHERE id = 3; SELECT CAST(DEFAULT(lat) AS DOUBLE), NEXTVAL(rewound) FROM shops";
+    assert_eq!(query(&copy, contents), query(app, contents));
+
+    let script = "CREATE TABLE jobs (id int) WITH SYSTEM VERSIONING;
+        INSERT INTO jobs VALUES (1), (2);
+        DELETE FROM jobs WHERE id = 2;
+        SET timestamp = 1700000000;
+        INSERT INTO jobs VALUES (3);
+        DELETE FROM jobs WHERE id = 3;
+        CREATE TABLE relaxed AS SELECT 1 AS id;
+        ALTER TABLE relaxed ADD place point NOT NULL;
+        ALTER TABLE relaxed MODIFY place point NULL;
+        SET sql_mode = '';
+        CREATE TABLE cased (letter enum('a', 'A'));";
+    let (copy, warnings) = copy_of(platform, app, script).await;
+    assert_warnings(&warnings, &["table \"jobs\"", "column \"place\"", "'letter'"]);
+    assert_eq!(query(&copy, "SELECT id FROM jobs FOR SYSTEM_TIME ALL ORDER BY id"), "1\n2\n");
+}
+
+/// The app commits while the dump waits between two tables, after it has read a default through a temporary table.
+async fn check_snapshot(platform: &Platform, app: &Provisioned) {
+    query(app, "CREATE TABLE a (f float DEFAULT 0.1); CREATE TABLE b (note text)");
+    let mut writer = connect(app).await.unwrap();
+    writer.execute("LOCK TABLES b WRITE").await.unwrap();
+    let write = async {
+        let waiting = "SELECT id FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'";
+        let mut admin = admin(&platform.server).await.unwrap();
+        until("the dump waits", async || !admin.query(waiting).await.unwrap().is_empty()).await;
+        writer.execute("INSERT INTO b VALUES ('too late')").await.unwrap();
+        writer.execute("UNLOCK TABLES").await.unwrap();
+    };
+    let (dump, ()) = tokio::join!(platform.dump(app), write);
+    assert!(dump.contains("CREATE TABLE `b`") && !dump.contains("too late"), "{dump}");
+}
+
+/// Days that differ in the app's time zone are the same in UTC.
+async fn check_computed_duplicates(platform: &Platform, app: &Provisioned) {
+    let script = "SET time_zone = '+09:00';
+        CREATE TABLE users (id int PRIMARY KEY);
+        INSERT INTO users VALUES (1);
+        CREATE TABLE visits (user int REFERENCES users (id), at timestamp, day date AS (DATE(at)) STORED,
+          hour int AS (HOUR(at)) VIRTUAL, UNIQUE daily (day), UNIQUE hourly (user, hour));
+        INSERT INTO visits (user, at) VALUES (1, '2026-01-01 12:00'), (1, '2026-01-02 03:00');";
+    let (copy, warnings) = copy_of(platform, app, script).await;
+    assert_warnings(&warnings, &["column \"day\"", "index \"daily\" was not restored"]);
+    assert_eq!(query(&copy, "SELECT hour FROM visits ORDER BY at"), "3\n18\n");
+    for (row, code) in [("1, '2026-05-05 03:00'", 1062), ("2, NULL", 1452)] {
+        let refused = run(&copy, &format!("INSERT INTO visits (user, at) VALUES ({row})")).await;
+        assert_eq!(refused.unwrap_err().code(), Some(code));
+    }
 }
 
 async fn check_skipped_objects(platform: &Platform, app: &Provisioned) {

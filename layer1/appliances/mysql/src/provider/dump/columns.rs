@@ -10,6 +10,16 @@ const INTEGERS: [&str; 7] =
     ["tinyint", "smallint", "mediumint", "int", "bigint", "decimal", "year"];
 /// Types without a character set whose values are read as text.
 const FORMATTED: [&str; 7] = ["date", "time", "datetime", "timestamp", "uuid", "inet4", "inet6"];
+const GEOMETRIES: [&str; 8] = [
+    "geometry",
+    "point",
+    "linestring",
+    "polygon",
+    "multipoint",
+    "multilinestring",
+    "multipolygon",
+    "geometrycollection",
+];
 
 #[derive(Debug, Default)]
 pub(super) struct Column {
@@ -20,10 +30,12 @@ pub(super) struct Column {
     charset: String,
     /// The digits in all and after the point, as in `FLOAT(10,2)`.
     digits: Option<(u8, u8)>,
-    default: String,
+    /// Empty if it has none, not even NULL.
+    pub(super) default: String,
     /// The expression of a generated column, `ROW START` or `ROW END`.
     pub(super) generation: String,
     pub(super) is_stored: bool,
+    pub(super) is_auto_increment: bool,
 }
 
 impl Column {
@@ -38,16 +50,28 @@ impl Column {
             default: text(6),
             generation: text(7),
             is_stored: row.at(8).contains("STORED"),
+            is_auto_increment: row.at(8).contains("auto_increment"),
         }
     }
 
-    /// A column that system versioning adds, and that the catalog does not list.
-    pub(super) fn implicit_period(name: &str) -> Self {
-        Self { name: name.to_owned(), data_type: "timestamp".to_owned(), ..Self::default() }
+    /// The columns that system versioning adds, and that the catalog does not list.
+    pub(super) fn implicit_period() -> [Self; 2] {
+        [("row_start", "ROW START"), ("row_end", "ROW END")].map(|(name, generation)| Self {
+            name: name.to_owned(),
+            data_type: "timestamp".to_owned(),
+            generation: generation.to_owned(),
+            ..Self::default()
+        })
     }
 
     pub(super) fn is_period(&self) -> bool {
         matches!(self.generation.as_str(), "ROW START" | "ROW END")
+    }
+
+    /// Whether an INSERT can store a value only by leaving the column out. Existing rows get an empty value, which is
+    /// not a valid geometry, when a NOT NULL column is added.
+    pub(super) fn must_omit(&self, value: Option<&[u8]>) -> bool {
+        value.is_some_and(<[u8]>::is_empty) && GEOMETRIES.contains(&self.data_type.as_str())
     }
 
     /// The expression that selects its exact value.
@@ -120,7 +144,7 @@ impl Dump<'_> {
     }
 
     /// Corrects a column in its table's `definition`. The server prints the members of an ENUM or SET and most defaults
-    /// in a character set without emoji, which become question marks.
+    /// in a character set without emoji, which become question marks, and the default of a FLOAT with six digits.
     pub(super) async fn correct_definition(
         &mut self,
         definition: &mut String,
@@ -131,15 +155,17 @@ impl Dump<'_> {
         let start = format!("\n  {} ", identifier(&column.name));
         let Some(at) = definition.find(&format!("{start}{full_type}")) else { return Ok(()) };
         let (at, has_members) = (at + start.len(), matches!(data_type.as_str(), "enum" | "set"));
-        if (has_members || data_type.ends_with("char"))
-            && default.starts_with('\'')
-            && default.contains('?')
+        let is_text = (has_members || data_type.ends_with("char")) && default.starts_with('\'');
+        let rounded = default.parse::<f32>().ok().filter(|it| data_type == "float" && *it != 0.0);
+        if (rounded.is_some() || (is_text && default.contains('?')))
             && let Some(line) = definition[at + full_type.len()..].lines().next()
             && let Some(offset) = line.find(&format!(" DEFAULT {default}"))
         {
             let from = at + full_type.len() + offset + " DEFAULT ".len();
             let exact = self.stored_literals(table, column, "(DEFAULT)").await?;
-            definition.replace_range(from..from + default.len(), &exact);
+            if rounded.is_none() || exact.parse().ok() != rounded {
+                definition.replace_range(from..from + default.len(), &exact);
+            }
         }
         if has_members && full_type.contains('?') {
             let numbers = (0..count_strings(full_type.as_bytes())).map(|index| {
@@ -169,11 +195,14 @@ impl Dump<'_> {
         let create = format!("CREATE TEMPORARY TABLE {copy} SELECT {name} FROM {table} LIMIT 0");
         self.session.execute(create).await?;
         self.session.execute(format!("INSERT INTO {copy} ({name}) VALUES {rows}")).await?;
-        let values = self.session.query(&format!("SELECT HEX({name}) FROM {copy}")).await?;
+        let is_float = column.data_type == "float";
+        let value = if is_float { column.selection() } else { format!("HEX({name})") };
+        let values = self.session.query(&format!("SELECT {value} FROM {copy}")).await?;
         self.session.execute(format!("DROP TEMPORARY TABLE {copy}")).await?;
-        let literals = values
-            .iter()
-            .map(|value| column.definition_literal(&hex::decode(value.at(0)).unwrap_or_default()));
+        let literals = values.iter().map(|value| match is_float {
+            true => value.at(0).to_owned(),
+            false => column.definition_literal(&hex::decode(value.at(0)).unwrap_or_default()),
+        });
         Ok(literals.collect::<Vec<_>>().join(","))
     }
 }

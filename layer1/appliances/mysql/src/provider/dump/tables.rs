@@ -4,11 +4,10 @@ use appliance_provider::{ApiError, Result};
 
 use super::Dump;
 use super::columns::{Column, hexadecimal};
-use crate::provider::load::is_permanent;
 use crate::provider::rewrite::remove_database;
 use crate::provider::swap::staging_name;
 use crate::provider::warnings::excerpt;
-use crate::wire::{RawRow, identifier, quoted};
+use crate::wire::{identifier, quoted};
 
 /// An INSERT ends after the row with which it reaches this size.
 const STATEMENT: usize = 1 << 20;
@@ -19,10 +18,12 @@ const SHORT_VALUE: usize = 4 << 10;
 /// The server's error for a table after DISCARD TABLESPACE.
 const DISCARDED: u16 = 1814;
 
+/// A value of a row, with its position and its column.
+type Field<'a> = (usize, (&'a Column, Option<&'a [u8]>));
+
 impl Dump<'_> {
     pub(super) async fn write_tables(&mut self) -> Result<()> {
         self.session.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
-        self.session.execute("SAVEPOINT unlocked").await?;
         let mut tables = self.session.query("SHOW FULL TABLES WHERE Table_type <> 'VIEW'").await?;
         // The defaults of columns may use sequences.
         tables.sort_by_key(|table| table.at(1) != "SEQUENCE");
@@ -35,8 +36,6 @@ impl Dump<'_> {
                 let (table, cause) = (table.at(0), error.message);
                 ApiError::conflict(format!("the dump failed at the table {table:?}: {cause}"))
             })?;
-            // This releases the table's lock, for which a migration would wait until the end of the dump.
-            self.session.execute("ROLLBACK TO SAVEPOINT unlocked").await?;
         }
         Ok(self.session.execute("COMMIT").await?)
     }
@@ -44,18 +43,27 @@ impl Dump<'_> {
     async fn write_sequence(&mut self, sequence: &str) -> Result<()> {
         let name = identifier(sequence);
         let shown = self.session.row(&format!("SHOW CREATE SEQUENCE {name}")).await?;
-        let state = format!("SELECT next_not_cached_value, cycle_count FROM {name}");
+        let state = format!(
+            "SELECT next_not_cached_value, cycle_count, \
+             IF(increment < 0, next_not_cached_value > start_value, next_not_cached_value < start_value) FROM {name}"
+        );
         let state = self.session.row(&state).await?;
         let (definition, next, round) = (shown.at(1), state.at(0), state.at(1));
+        // SETVAL does not move a sequence backwards.
+        let restart = match state.at(2) {
+            "1" => format!("ALTER SEQUENCE {name} RESTART WITH {next};\n"),
+            _ => String::new(),
+        };
         self.write(format!(
-            "\nDROP SEQUENCE IF EXISTS {name};\n{definition};\nDO SETVAL({name}, {next}, 0, {round});\n"
+            "\nDROP SEQUENCE IF EXISTS {name};\n{definition};\n{restart}DO SETVAL({name}, {next}, 0, {round});\n"
         ))
         .await
     }
 
     async fn write_table(&mut self, table: &str) -> Result<()> {
         let name = identifier(table);
-        // Until the savepoint is restored, the lock of this read keeps the definition from changing.
+        // The lock of this read keeps the definition from changing. With a binary log, not even a savepoint releases it
+        // before the commit.
         let has_rows = match self.session.execute(format!("SELECT 1 FROM {name} LIMIT 1")).await {
             Err(error) if error.code() == Some(DISCARDED) => {
                 self.warnings
@@ -79,7 +87,7 @@ impl Dump<'_> {
         if !has_rows {
             return Ok(());
         }
-        self.check_time_zones(table, &columns).await?;
+        let resume = self.suspend_generated(table, &definition, &columns).await?;
 
         let kind = format!(
             "SELECT table_type FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = {}",
@@ -93,31 +101,65 @@ impl Dump<'_> {
                 "only the current rows of the table {table:?} are in the dump: a history by transaction IDs cannot be restored"
             ));
         } else if is_versioned && period.is_none() {
-            columns.extend(["row_start", "row_end"].map(Column::implicit_period));
+            columns.extend(Column::implicit_period());
         }
+        // A row that is inserted and deleted in one statement never was current, and the server refuses it in an INSERT.
+        let bound = |generation: &str| columns.iter().find(|it| it.generation == generation);
+        let is_wanted = match bound("ROW START").zip(bound("ROW END")).filter(|_| has_history) {
+            Some((start, end)) => {
+                format!("{} < {}", identifier(&start.name), identifier(&end.name))
+            }
+            None => "1".to_owned(),
+        };
         columns.retain(|it| it.generation.is_empty() || (has_history && it.is_period()));
         let history = if has_history { "FOR SYSTEM_TIME ALL" } else { "" };
-        // The constant is for a table that has only generated columns.
         let values: String = columns.iter().map(|column| column.selection() + ", ").collect();
         self.session.execute("SET character_set_results = binary").await?;
-        self.session.start_rows(&format!("SELECT {values}1 FROM {name} {history}")).await?;
-        self.write_rows(&name, &columns).await?;
+        self.session
+            .start_rows(&format!("SELECT {values}{is_wanted} FROM {name} {history}"))
+            .await?;
+        self.write_rows(table, &columns).await?;
+        self.write(resume).await?;
         Ok(self.session.execute("SET character_set_results = utf8mb4").await?)
     }
 
+    /// Each row has the values of `columns`, and then 0 if it must be left out.
     async fn write_rows(&mut self, table: &str, columns: &[Column]) -> Result<()> {
-        let names: Vec<_> = columns.iter().map(|column| identifier(&column.name)).collect();
-        let insert = format!("INSERT INTO {table} ({}) VALUES\n", names.join(", "));
-        // The size of the unfinished statement.
-        let mut size = 0;
+        // The size of the unfinished statement, and the positions of the columns that it leaves out.
+        let (mut size, mut omitted) = (0, Vec::new());
         while let Some(row) = self.session.next_row().await? {
-            let is_large = row.size() > PART;
-            if size >= STATEMENT || (size > 0 && is_large) {
+            let values = row.values().take(columns.len() + 1).collect::<Result<Vec<_>, _>>()?;
+            if values.last() == Some(&Some(b"0")) {
+                self.warnings.push(format!(
+                    "the history of the table {table:?} is dumped without the rows that were deleted at the moment of their insertion"
+                ));
+                continue;
+            }
+            let (is_large, values) = (row.size() > PART, columns.iter().zip(values).enumerate());
+            let (empty, values): (Vec<_>, Vec<_>) =
+                values.partition(|(_, (column, value))| column.must_omit(*value));
+            for (_, (Column { name, .. }, _)) in
+                empty.iter().filter(|(_, (it, _))| !it.default.is_empty())
+            {
+                self.warnings.push(format!(
+                    "the column {name:?} of the table {table:?} has empty values, which are not valid geometries: a restore stores its default"
+                ));
+            }
+            let empty: Vec<_> = empty.iter().map(|(index, _)| *index).collect();
+            if size >= STATEMENT || (size > 0 && (is_large || empty != omitted)) {
                 self.write(";\n").await?;
                 size = 0;
             }
-            let tuple = self.tuple(&row, columns, is_large).await?;
-            self.write(if size == 0 { &insert } else { ",\n" }).await?;
+            omitted = empty;
+            let tuple = self.tuple(&values, is_large).await?;
+            if size == 0 {
+                let names: Vec<_> =
+                    values.iter().map(|(_, (it, _))| identifier(&it.name)).collect();
+                let (table, names) = (identifier(table), names.join(", "));
+                self.write(format!("INSERT INTO {table} ({names}) VALUES\n")).await?;
+            } else {
+                self.write(",\n").await?;
+            }
             size += tuple.len();
             self.write(tuple).await?;
         }
@@ -125,13 +167,13 @@ impl Dump<'_> {
     }
 
     /// The values of a row in parentheses. Long values of a large row are first written as variables.
-    async fn tuple(&mut self, row: &RawRow, columns: &[Column], is_large: bool) -> Result<Vec<u8>> {
+    async fn tuple(&mut self, fields: &[Field<'_>], is_large: bool) -> Result<Vec<u8>> {
         let mut tuple = vec![b'('];
-        for (index, (column, value)) in columns.iter().zip(row.values()).enumerate() {
-            if index > 0 {
+        for (index, (column, value)) in fields {
+            if tuple.len() > 1 {
                 tuple.push(b',');
             }
-            match value? {
+            match value {
                 None => tuple.extend_from_slice(b"NULL"),
                 Some(value) if is_large && value.len() > SHORT_VALUE => {
                     let variable = format!("@value{index}");
@@ -147,28 +189,5 @@ impl Dump<'_> {
         }
         tuple.push(b')');
         Ok(tuple)
-    }
-
-    /// Warns of stored columns that were computed from a TIMESTAMP in another time zone. No statement can set them.
-    async fn check_time_zones(&mut self, table: &str, columns: &[Column]) -> Result<()> {
-        for Column { name, generation, .. } in columns.iter().filter(|column| column.is_stored) {
-            let is_used = |it: &Column| generation.contains(&identifier(&it.name));
-            if !columns.iter().any(|it| it.data_type == "timestamp" && is_used(it)) {
-                continue;
-            }
-            let (from, column) = (identifier(table), identifier(name));
-            let query =
-                format!("SELECT 1 FROM {from} WHERE NOT ({column} <=> ({generation})) LIMIT 1");
-            let may_differ = match self.session.query(&query).await {
-                Err(error) if is_permanent(&error) => true,
-                rows => !rows?.is_empty(),
-            };
-            if may_differ {
-                self.warnings.push(format!(
-                    "a restore may change values of the generated column {name:?} of the table {table:?}: it computes them in UTC"
-                ));
-            }
-        }
-        Ok(())
     }
 }

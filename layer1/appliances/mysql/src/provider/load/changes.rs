@@ -21,6 +21,9 @@ const CHANGES: [u16; 13] =
 const INCORRECT_VALUE: u16 = 1292;
 const TRUNCATED: u16 = 1265;
 const EXPIRED_EVENT: u16 = 1588;
+const DUPLICATE_MEMBER: u16 = 1291;
+/// A result that is too long, and a failed conversion. The server does not say which column's expression caused them.
+const IN_EXPRESSION: [u16; 2] = [1301, 1977];
 const NAME_ENCODING: &str =
     "If the dump is not UTF-8, name its character set in its first line, as in `SET NAMES latin1;`";
 
@@ -74,6 +77,11 @@ pub(super) async fn check(
         let (code, message) = (warning.at(1).parse().unwrap_or(0), warning.at(2));
         if code == EXPIRED_EVENT {
             warnings.push(format!("line {line} of the dump: {}", excerpt(&message)));
+        } else if code == DUPLICATE_MEMBER {
+            let message = excerpt(&message);
+            warnings.push(format!(
+                "line {line} of the dump: {message}: rows get the first of the equal members"
+            ));
         }
         let is_change = CHANGES.contains(&code)
             || (code == INCORRECT_VALUE && message.contains(" for column "));
@@ -86,6 +94,8 @@ pub(super) async fn check(
         }
         match target.as_ref().and_then(|target| target.find(message)) {
             Some((column, _)) if column.get("Extra").contains("GENERATED") => {}
+            // The rows of this provider have no expressions, so it is that of a generated column.
+            None if is_own && insert.is_some() && IN_EXPRESSION.contains(&code) => {}
             Some((_, true)) if code == TRUNCATED => {}
             // Earlier versions wrote such values, and their dump may be the only copy of the other data.
             Some((column, _)) if is_own && was_dumped_inexactly(column.get("Type")) => {
