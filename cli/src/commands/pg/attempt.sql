@@ -14,17 +14,21 @@ BEGIN
     BEGIN
       EXECUTE statement;
     EXCEPTION
-      WHEN insufficient_resources OR transaction_rollback OR system_error OR insufficient_privilege OR duplicate_table
-        OR duplicate_object THEN RAISE;
+      WHEN insufficient_resources OR transaction_rollback OR system_error OR duplicate_table OR duplicate_object THEN RAISE;
       WHEN OTHERS THEN
         problem := SQLERRM;
-        IF SQLSTATE = '42601' AND problem ~ '^unterminated |at end of input$' THEN
+        IF SQLSTATE = '42501' AND statement !~ '^REFRESH ' THEN
+          -- Only a materialized view may lack a privilege: it cannot read a table whose row-level security is forced.
+          RAISE;
+        ELSIF SQLSTATE = '42601' AND problem ~ '^unterminated |at end of input$' THEN
           -- The semicolon was within the statement.
           statement := statement || E';\n';
           CONTINUE;
         ELSIF SQLSTATE = '42P16' AND statement ~ '^ALTER TABLE .* DROP CONSTRAINT '
+          OR SQLSTATE IN ('42704', '3F000') AND statement ~ '^ALTER DOMAIN .* DROP CONSTRAINT IF EXISTS '
           OR statement ~ $$^CREATE OR REPLACE VIEW .* AS\s+SELECT\s+NULL::$$ THEN
-          -- With --clean, pg_dump drops the inherited keys of partitions, and empties views whose types may not exist.
+          -- With --clean, pg_dump drops the inherited keys of partitions and the NOT VALID constraints of domains that may
+          -- not exist, and empties views whose types may not exist.
           NULL;
         ELSIF statement ~ '^ALTER TABLE .* ADD CONSTRAINT ' THEN
           BEGIN

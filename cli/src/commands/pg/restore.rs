@@ -443,8 +443,38 @@ mod tests {
             check(&other, &other.notes_of_restore(&dump), has_settings);
             check(&shop, &shop.notes_of_restore(&dump), true);
         }
+        // A restored database has constraints that are NOT VALID, which a dump writes differently.
+        for (digit, format) in [("d", "custom"), ("e", "plain")] {
+            let other = app(digit).await;
+            other.notes_of_restore(&forked.dump(format));
+            assert_eq!(other.psql("SELECT count(*) FROM stale.rows"), "2");
+        }
         assert_eq!(shop.restore(b"CREATE TABLE t (n int)", true), Ok(()));
         assert_eq!(shop.psql("SELECT count(*) FROM pg_largeobject_metadata"), "0");
+    }
+
+    #[tokio::test]
+    async fn values_that_are_computed_from_other_tables_cost_no_rows() {
+        let (shop, other) = (Shop::new("computing").await, Shop::new("computed").await);
+        shop.psql(
+            "CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1';
+             CREATE TABLE rates (n int, rate int GENERATED ALWAYS AS (same(n)) STORED);
+             CREATE FUNCTION rate() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT rate FROM rates); END';
+             CREATE TABLE sales (n int, total int GENERATED ALWAYS AS (n * rate()) STORED);
+             INSERT INTO rates VALUES (2);
+             INSERT INTO sales VALUES (3);
+             CREATE MATERIALIZED VIEW totals AS SELECT total FROM sales",
+        );
+        assert_eq!(other.notes_of_restore(&shop.dump("custom")), "");
+        assert_eq!(other.psql("SELECT total FROM totals"), "6");
+
+        // The app's role could not dump this table with row-level security.
+        let refresh = "REFRESH MATERIALIZED VIEW";
+        let force = "ALTER TABLE sales ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;";
+        let dump = String::from_utf8(shop.dump("plain")).unwrap();
+        let notes = other
+            .notes_of_restore(dump.replace(refresh, &format!("{force}\n{refresh}")).as_bytes());
+        assert!(notes.contains("not restored: REFRESH MATERIALIZED VIEW public.totals"), "{notes}");
     }
 
     #[tokio::test]

@@ -65,6 +65,9 @@ pub(super) fn is_attempted(statement: &str) -> bool {
         ["alter", "table", rest @ ..] => {
             rest.iter().any(|word| ["constraint", "cluster", "replica"].contains(word))
         }
+        ["alter", "domain", rest @ ..] => {
+            rest.windows(2).any(|pair| pair == ["drop", "constraint"])
+        }
         ["create" | "alter", "index", ..]
         | ["create", "unique" | "policy", ..]
         | ["create", "or", "replace", "view", ..]

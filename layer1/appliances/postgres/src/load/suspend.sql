@@ -45,7 +45,8 @@ BEGIN
       WHERE (contype = 'c' OR contype = 'n' AND kind IS NULL) AND convalidated AND conislocal
       UNION ALL SELECT 3, attinhcount, creator, recursive || ' DROP NOT NULL', recursive || ' SET NOT NULL', NULL, NULL
       FROM columns WHERE expression IS NOT NULL AND attnotnull
-      UNION ALL SELECT 4, 0, creator, single || ' SET EXPRESSION AS (NULL)',
+      -- They are computed in the order of the dump, because a function may read the generated column of an earlier table.
+      UNION ALL SELECT 4, -id::bigint, creator, single || ' SET EXPRESSION AS (NULL)',
         format('%s SET EXPRESSION AS (%s)', single, expression), NULL, NULL
       FROM columns WHERE expression IS NOT NULL AND kind = 'r'
     ) steps (step, position, creator, suspend, resume, validate, comment)
