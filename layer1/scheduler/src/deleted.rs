@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use kit_clock::{Mono, Wall};
 use kit_ids::{AppId, HostId, JobId};
 
-use crate::cache::Cache;
+use crate::cache::{Cache, KnownHost};
 use crate::cluster::{Cluster, Unavailable};
 use crate::records;
 use crate::round::Scheduler;
@@ -85,8 +85,8 @@ impl<C: Cluster> Scheduler<C> {
         }
     }
 
-    /// Deletes volumes of deleted apps, and removed ones that are not kept any more, once no job uses them and
-    /// their host answers.
+    /// Deletes removed volumes and those of deleted apps once they are no longer kept, no job uses them and
+    /// their host responds.
     pub(crate) async fn destroy_orphaned_volumes(&self, view: &View, wall: Wall) {
         let orphaned = view
             .volumes
@@ -99,20 +99,20 @@ impl<C: Cluster> Scheduler<C> {
         let holders = view.holders(&self.cache, wall);
         let free = orphaned.into_iter().filter(|volume| {
             let is_held = |id: &kit_ids::VolumeId| holders.contains_key(id.as_str());
-            !volume.id.as_ref().is_none_or(is_held)
+            !volume.id.as_ref().is_none_or(is_held) && self.responsive_host(volume).is_some()
         });
         futures_util::stream::iter(free.take(DESTROYED_PER_ROUND))
             .for_each_concurrent(CONCURRENT_DELETIONS, |volume| self.destroy(volume))
             .await;
     }
 
+    fn responsive_host(&self, volume: &Volume) -> Option<&KnownHost> {
+        let host = self.cache.hosts.get(volume.host_id.as_ref()?);
+        host.filter(|host| host.unresponsive_since.is_none())
+    }
+
     pub(crate) async fn destroy(&self, volume: &Volume) {
-        let (Some(id), Some(host)) = (&volume.id, &volume.host_id) else { return };
-        let Some(host) =
-            self.cache.hosts.get(host).filter(|host| host.unresponsive_since.is_none())
-        else {
-            return;
-        };
+        let (Some(id), Some(host)) = (&volume.id, self.responsive_host(volume)) else { return };
         let destroyed = async {
             self.cluster.destroy_volume(&host.info, id).await?;
             let record = Volume { state: Some(VolumeState::Destroyed), ..volume.clone() };

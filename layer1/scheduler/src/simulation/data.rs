@@ -114,3 +114,24 @@ async fn jobs_survive_a_controller_without_records() {
     assert_eq!(world.alive(), 3);
     assert!(world.hosts.values().all(|host| host.volumes.len() == 1));
 }
+
+#[tokio::test]
+async fn volumes_on_a_lost_host_do_not_keep_others_from_being_destroyed() {
+    let cluster = Simulated::new(&["a"], 1, 24);
+    cluster.world().keeps = true;
+    let mut scheduler = cluster.scheduler();
+    cluster.run(&mut scheduler, 3).await;
+    {
+        let mut world = cluster.world();
+        let own = world.volumes.values().next().unwrap().clone();
+        for number in 0..100 {
+            let id = format!("00000000-0000-4000-8000-{number:012}");
+            let (host_id, job) = ("lost".parse().ok(), None);
+            let lost = controller_api::Volume { id: id.parse().ok(), host_id, job, ..own.clone() };
+            world.volumes.insert(id, lost);
+        }
+        world.app = AppState::Deleted;
+    }
+    cluster.run(&mut scheduler, 15).await;
+    assert!(cluster.world().host("a").volumes.is_empty());
+}
