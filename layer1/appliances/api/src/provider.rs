@@ -78,6 +78,9 @@ pub struct ProvisionRequest {
     /// How many servers a resource with servers of its own gets; 0 means one.
     #[serde(skip_serializing_if = "is_default")]
     pub servers: u32,
+    /// The id of a resource whose limits the new one gets, if it has servers of its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub limits_of: Option<String>,
 }
 
 /// The body of `POST URL/recreate`, which creates a resource with a known id and credentials.

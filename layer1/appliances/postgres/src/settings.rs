@@ -20,6 +20,7 @@ const LOST_CLIENTS: &str = "client_connection_check_interval = 2s\n\
 /// Heroku installs extensions in `heroku_ext`. Without it on the path, their operators are not found, and `citext`
 /// values are silently compared as `text`. `topology` belongs to `postgis_topology`. Missing schemas are ignored. Dumps
 /// omit a database's own settings, so this is set for the server.
+/// The scratch server of the controller's backup drills has the same one.
 const SEARCH_PATH: &str = r#""$user", public, heroku_ext, topology"#;
 
 /// The settings that differ between servers.

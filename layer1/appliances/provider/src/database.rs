@@ -34,6 +34,8 @@ pub struct Creation {
     pub platform: bool,
     /// How many servers it gets, if it has its own. At least one.
     pub servers: u32,
+    /// The id of a resource whose limits these servers get.
+    pub limits_of: Option<String>,
 }
 
 /// A database with the name and password of its owner. Each has 32 hexadecimal digits and needs no escaping.

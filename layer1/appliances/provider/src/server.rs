@@ -233,8 +233,8 @@ async fn create<P: Provider>(
     let key = headers.get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
     let database = key.map_or_else(Database::random, Database::from_key);
     let id = database.id();
-    let creation =
-        Creation { database, platform: request.platform, servers: request.servers.max(1) };
+    let ProvisionRequest { platform, servers, limits_of, .. } = request;
+    let creation = Creation { database, platform, servers: servers.max(1), limits_of };
     server
         .change(&id, |server| async move { server.provider.create(&creation).await })
         .await

@@ -59,8 +59,14 @@ impl Redis {
     }
 
     /// Creates or reopens a resource with this password, and waits until it accepts writes.
-    async fn open(&self, name: &Name, password: &str, servers: u32) -> Result<Provisioned> {
-        self.apps.run(name, password, servers).await?;
+    async fn open(
+        &self,
+        name: &Name,
+        password: &str,
+        servers: u32,
+        limits_of: Option<&Name>,
+    ) -> Result<Provisioned> {
+        self.apps.run(name, password, servers, limits_of).await?;
         let started = Instant::now();
         loop {
             match self.check_open(name, password).await {
@@ -140,7 +146,9 @@ impl Provider for Redis {
     async fn create(&self, creation: &Creation) -> Result<Provisioned> {
         let name = Name::from_id(&format!("{}/{}", Self::PATH, creation.database.name))?;
         let is_new = self.apps.find(&name).await?.is_none();
-        let opened = self.open(&name, &creation.database.password.0, creation.servers).await;
+        let limits_of = creation.limits_of.as_deref().map(Name::from_id).transpose()?;
+        let password = &creation.database.password.0;
+        let opened = self.open(&name, password, creation.servers, limits_of.as_ref()).await;
         // No resource would refer to the app, and the controller protects it from deletion.
         if is_new
             && opened.is_err()
@@ -155,7 +163,7 @@ impl Provider for Redis {
         let (name, password) =
             (Name::from_id(&resource.id)?, variable(resource, PASSWORD_VARIABLE)?);
         self.apps.clear_removal(&name).await?;
-        self.open(&name, password, servers).await.map(drop)
+        self.open(&name, password, servers, None).await.map(drop)
     }
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
@@ -188,7 +196,8 @@ impl Provider for Redis {
 
     async fn undo_removal(&self, id: &str, password: Secret) -> Result<Provisioned> {
         let name = Name::from_id(id)?;
-        let opened = self.open(&name, &password.0, self.apps.former_servers(&name).await?).await?;
+        let opened =
+            self.open(&name, &password.0, self.apps.former_servers(&name).await?, None).await?;
         self.apps.clear_removal(&name).await?;
         Ok(opened)
     }

@@ -63,6 +63,7 @@ type Result<T, E = DrillError> = std::result::Result<T, E>;
 struct Report<'a> {
     output: &'a mut (dyn Write + Send),
     failures: Vec<String>,
+    has_skipped: bool,
 }
 
 impl Report<'_> {
@@ -85,6 +86,7 @@ impl Report<'_> {
     }
 
     fn skip(&mut self, what: impl Display, reason: &str) {
+        self.has_skipped = true;
         self.line(format!("skipped: {what}: {reason}"));
     }
 }
@@ -106,7 +108,7 @@ pub async fn run(
     let controller = Controller::new(config, &Tasks::root("drill"), watch::channel(true).1);
     let controller = controller.map_err(DrillError::about("cannot start"))?;
     let name = newest(&controller, &storage, location).await?;
-    let mut report = Report { output, failures: Vec::new() };
+    let mut report = Report { output, failures: Vec::new(), has_skipped: false };
     report.line(format!("Checking {location}/{}", name.file_name()));
     let file = download(&storage, &name, variable(DRILL_KEY), directory).await?;
     let backup = Backup::open(&file).map_err(DrillError::about(name.file_name()))?;
@@ -118,7 +120,8 @@ pub async fn run(
     read_volumes(&backup, &mut report)?;
 
     if report.failures.is_empty() {
-        report.line("The backup can be restored.");
+        let except = if report.has_skipped { ", except for what was skipped" } else { "" };
+        report.line(format!("The backup can be restored{except}."));
         return Ok(());
     }
     let more = report.failures.len().saturating_sub(MAX_NAMED);

@@ -24,10 +24,8 @@ const ABANDONED: Duration = provisioning::TIMEOUT.saturating_mul(2);
 /// How long [`settle`] retries a request that gets no valid response from the provider.
 const GIVEN_UP: Duration = Duration::from_secs(24 * 3600);
 
-/// The configuration of a database that a backup drill needs only briefly.
-pub(crate) fn scratch_config() -> Value {
-    serde_json::json!({ "flynn_backup_drill": true })
-}
+/// The key in the configuration of a database that a backup drill needs only briefly.
+pub(crate) const SCRATCH: &str = "flynn_backup_drill";
 
 /// A request to a provider for one resource.
 #[derive(Debug)]
@@ -132,7 +130,7 @@ impl ProvisionRequest {
                     return Ok(());
                 }
                 // The provider keeps the data: the resource may be a restored one.
-                let data = if self.config == scratch_config() { Data::Destroy } else { Data::Keep };
+                let data = if self.config[SCRATCH] == true { Data::Destroy } else { Data::Keep };
                 provisioning::deprovision(controller, provider, external_id, data).await?;
             }
             self.delete(controller).await;

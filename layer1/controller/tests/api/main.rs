@@ -23,6 +23,7 @@ mod deploys;
 mod doctor;
 mod domain;
 mod drains;
+mod drill;
 mod engines;
 mod event_rights;
 mod examples;

@@ -86,7 +86,13 @@ impl Apps {
     }
 
     /// Creates what is missing of an app, and starts servers with this password.
-    pub(super) async fn run(&self, name: &Name, password: &str, servers: u32) -> Result<()> {
+    pub(super) async fn run(
+        &self,
+        name: &Name,
+        password: &str,
+        servers: u32,
+        limits_of: Option<&Name>,
+    ) -> Result<()> {
         let app = match self.find(name).await? {
             Some(app) => app,
             None => self.controller.create_app(&self.new_app(name)).await.map_err(failed)?,
@@ -106,6 +112,10 @@ impl Apps {
                 .next(),
         };
         let mut release = former.unwrap_or_else(|| new_release(name));
+        if let Some(other) = limits_of {
+            let limits = self.release(other).await?.processes.remove(PROCESS).unwrap_or_default();
+            release.processes.entry(PROCESS.to_owned()).or_default().resources = limits.resources;
+        }
         (release.app_id, release.artifacts) = (app.id, self.own_release().await?.artifacts);
         let id = self.create_release(release, password).await?;
         self.controller.set_app_release(name.app(), &id).await.map_err(failed)?;

@@ -295,3 +295,18 @@ async fn a_reset_deletes_keys_and_functions() {
     let resource = platform.provider.rotate(&resource).await.unwrap();
     assert_eq!(platform.call(&resource, &["DBSIZE"]).await, "1");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_resource_can_have_the_limits_of_another() {
+    let platform = Platform::start().await;
+    let large = platform.create().await;
+    let limits = json!({"memory": {"request": 1_u64 << 30, "limit": 8_u64 << 30}});
+    platform.controller.lock().releases[0].processes.get_mut("redis").unwrap().resources =
+        serde_json::from_value(limits).unwrap();
+    let request = json!({"limits_of": large.id});
+    let copy: Provisioned = platform.http.post_json("/clusters", &request).await.unwrap();
+    let releases = platform.controller.lock().releases.clone();
+    let [old, new] = [&releases[0], releases.last().unwrap()];
+    assert_eq!(new.env["FLYNN_REDIS"], copy.env["FLYNN_REDIS"]);
+    assert_eq!(new.processes["redis"].resources, old.processes["redis"].resources);
+}

@@ -10,6 +10,7 @@ export PGHOST=$work PGPORT=5432 PGUSER=postgres PGPASSWORD=unused PGDATABASE=pos
 cat >>"$work/data/postgresql.conf" <<CONF
 listen_addresses = ''
 unix_socket_directories = '$work'
+search_path = '"\$user", public, heroku_ext, topology'
 fsync = off
 full_page_writes = off
 autovacuum = off

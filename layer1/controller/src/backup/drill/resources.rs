@@ -13,7 +13,7 @@ use super::{DrillError, Report, Result, chunks};
 use crate::error::optional;
 use crate::resources::engines;
 use crate::resources::provisioning::{self, Data, Outcome};
-use crate::resources::requests::scratch_config;
+use crate::resources::requests::SCRATCH;
 use crate::state::Controller;
 use crate::store::{self, provision_requests};
 
@@ -31,7 +31,7 @@ pub(super) async fn load(
             (None, None) => report.skip(&entry, "its provider is not part of the platform"),
             (None, Some(provider)) => {
                 let dump = backup.stream(&entry.entry())?;
-                report.add(&entry, load_one(controller, &provider, dump).await);
+                report.add(&entry, load_one(controller, &provider, &entry, dump).await);
             }
         }
     }
@@ -48,9 +48,17 @@ async fn engine(controller: &Controller, entry: &ResourceEntry) -> Result<Option
 async fn load_one(
     controller: &Controller,
     provider: &Provider,
+    entry: &ResourceEntry,
     dump: kit_backup::Stream,
 ) -> Result<Vec<String>> {
-    let config = scratch_config();
+    let mut config = serde_json::json!({ SCRATCH: true });
+    // A restore keeps the limits of a Redis database too, and its dump may not fit into the default ones.
+    let id = entry.id.parse().map_err(DrillError::about("invalid resource ID"))?;
+    if let Some(original) =
+        optional(store::resources::find(&controller.client().await?, &id).await)?
+    {
+        config["limits_of"] = original.resource.external_id.into();
+    }
     let request =
         provision_requests::insert(&controller.client().await?, provider, &config).await?;
     let scratch = match provisioning::provision(controller, provider, &config, &request).await {
