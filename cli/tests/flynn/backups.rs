@@ -129,3 +129,38 @@ async fn the_schedule_is_shown_with_its_failures() {
     let last = format!("Last Drill:    failed (run {}): no rows\n", &A[..8]);
     assert!(shown.status == 1 && shown.out.ends_with(&last), "{shown:?}");
 }
+
+#[tokio::test]
+async fn replacing_a_schedule_drops_neither_backups_nor_encryption_by_omission() {
+    let controller = Controller::start().await;
+    let user = TestUser::with(&controller);
+    let settings = json!({ "location": "s3://b/p", "keep": 90, "encrypt_to": ["age1old"] });
+    let schedule = json!({ "settings": settings }).to_string();
+    controller.answer("GET /backup/schedule", &schedule).answer("PUT /backup/schedule", &schedule);
+    let set = async |options| {
+        user.flynn(&format!("cluster backup schedule --to s3://b/p {options}")).await
+    };
+    for (options, expected) in
+        [("--keep 90", "--encrypt-to age1old"), ("--encrypt-to age1new", "--keep 90")]
+    {
+        let refused = set(options).await;
+        assert!(refused.status == 1 && refused.err.contains(expected), "{refused:?}");
+    }
+    assert_eq!(controller.changes(), [""; 0]);
+    assert_eq!(set("--keep 3 --encrypt-to age1new").await.status, 0);
+    let none = r#"{"code": "object_not_found", "message": "the cluster has no backup schedule"}"#;
+    let new = Controller::start().await;
+    new.answer_status("GET /backup/schedule", 404, none).answer("PUT /backup/schedule", &schedule);
+    let created = TestUser::with(&new).flynn("cluster backup schedule --to s3://b/p").await;
+    assert_eq!(created.status, 0, "{created:?}");
+}
+
+#[tokio::test]
+async fn a_cluster_of_an_earlier_version_is_not_held() {
+    let controller = Controller::start().await;
+    let user = TestUser::with(&controller);
+    let shown = user.flynn("cluster hold").await;
+    assert_eq!((shown.status, shown.out.as_str()), (0, "not held\n"));
+    let refused = user.flynn("cluster hold release").await;
+    assert!(refused.status == 1 && refused.err.contains("on a host of the copy"), "{refused:?}");
+}

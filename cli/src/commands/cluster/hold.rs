@@ -1,7 +1,8 @@
 //! `flynn cluster hold`: shows or releases the hold of a restored copy.
 
+use crate::connection::optional;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -24,10 +25,15 @@ enum Action {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     if let Some(Action::Release) = args.action {
-        controller.release_hold().await?;
+        // The original has the same domain and keys, and may run a version without holds.
+        optional(controller.release_hold().await)?.ok_or_else(|| {
+            Error::msg("this cluster is not held").hint(
+                "if its domain still resolves to the original, run `flynn-host cli cluster hold release` on a host of the copy",
+            )
+        })?;
         return context.stderr("Released the hold. The apps are starting.");
     }
-    let hold = controller.hold().await?;
+    let hold = optional(controller.hold().await)?.unwrap_or_default();
     if args.json {
         return context.json(&hold);
     }

@@ -89,8 +89,8 @@ impl BackupSchedule {
         self.last_backup.as_ref()?.error.clone()
     }
 
-    /// Why the last drill did not succeed.
+    /// Why the last drill did not succeed. `None` while drills are off, because no later one would resolve it.
     pub fn drill_error(&self) -> Option<String> {
-        self.last_drill.as_ref()?.error.clone()
+        self.last_drill.as_ref().filter(|_| self.settings.drill)?.error.clone()
     }
 }

@@ -9,6 +9,7 @@ use host_api::{ActiveJob, Job};
 use kit_backup::age::Identity;
 use kit_ids::HostId;
 use kit_pg::GenericClient;
+use kit_storage::BUCKET_VARIABLES;
 
 use crate::error::{Error, Result};
 use crate::hosts::Host;
@@ -38,6 +39,8 @@ pub(crate) async fn prepare(
         backup_schedule::find(db).await?.ok_or_else(removed)?;
     request.args = vec![PROGRAM.to_owned(), command.to_owned()];
     request.partition = Some(Partition::System);
+    // The job has the controller's variables too, and those must not complete the bucket's.
+    request.env.extend(BUCKET_VARIABLES.map(|name| (name.to_owned(), String::new())));
     request.env.extend(variables);
     if let Some(key) = drill_key {
         let identity = key.parse::<Identity>().map_err(|error| Error::internal(&error))?;

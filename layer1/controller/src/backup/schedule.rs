@@ -71,11 +71,14 @@ pub(crate) async fn set(
     let now = schedules::now(change.tx()).await?;
     let next_at = settings::timetable(&given, now).map_err(Error::invalid)?.next_after(now);
     let (schedule, key) = match backup_schedule::find(change.tx()).await? {
-        Some(Stored { schedule, drill_key, .. }) => {
+        Some(Stored { schedule, drill_key, settings, .. }) => {
             let old = schedules::lock(&change, &app, &schedule).await?;
             let new = StoredSchedule { settings: given, is_paused: false, next_at, ..old };
             schedules::update(&change, &new).await?;
-            (schedule, drill_key)
+            // A former recipient can read the key from an old backup, and would decrypt new ones with it.
+            let keeps_all =
+                settings.encrypt_to.iter().all(|key| update.settings.encrypt_to.contains(key));
+            (schedule, drill_key.filter(|_| keeps_all))
         }
         None => (schedules::insert(&change, &app, &given, false, next_at).await?.id, None),
     };
@@ -187,6 +190,12 @@ fn validate(BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate)
     {
         let names = BUCKET_VARIABLES.join(", ");
         return Err(Error::field("variables", format!("can only be {names}, each one line")));
+    }
+    if variables.get("AWS_SESSION_TOKEN").is_some_and(|token| !token.is_empty()) {
+        return Err(Error::invalid(
+            "a schedule cannot use temporary credentials, because they expire: use a permanent access key, and unset \
+             AWS_SESSION_TOKEN",
+        ));
     }
     Ok(())
 }

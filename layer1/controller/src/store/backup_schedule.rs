@@ -57,7 +57,11 @@ pub(crate) async fn status(db: &impl Db) -> Result<Option<BackupSchedule>> {
     };
     let runs = runs::list(db, &app, Some(&id)).await?;
     let has_result = |run: &&Run| run.state.is_finished() && run.state != RunState::Canceled;
-    let last = |command| runs.iter().filter(has_result).find(|run| run.command == command).cloned();
+    // A run that was skipped for an active one is newer than that, but finishes earlier.
+    let last = |command| {
+        let results = runs.iter().filter(has_result).filter(|run| run.command == command);
+        results.rev().max_by_key(|run| run.finished_at).cloned()
+    };
     Ok(Some(BackupSchedule {
         settings,
         next_run_at,

@@ -8,6 +8,7 @@ use kit_storage::BUCKET_VARIABLES;
 use kit_terminal::Table;
 
 use crate::commands::cron::{time, wait_for};
+use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::render::ago;
@@ -73,6 +74,9 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 .stderr(format!("Removed the schedule. The backups in {location} stay."));
         }
         (None, Some(to)) => {
+            if let Some(current) = optional(controller.backup_schedule().await)? {
+                check_omissions(&current.settings, &args)?;
+            }
             let schedule = controller.set_backup_schedule(&update(to, &args)).await;
             show(&schedule.map_err(failed)?, args.json, context)?;
             return context.stderr("To back up now, run `flynn cluster backup schedule run`.");
@@ -90,6 +94,27 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return context.stdout(short_id(&run.id));
     }
     wait_for(&controller, BackupSchedule::APP, &run, context).await
+}
+
+/// Someone who only replaces the credentials must not lose old backups or their encryption to a default.
+fn check_omissions(current: &BackupSettings, args: &Args) -> Result<()> {
+    let (keep, default) = (current.keep, BackupSettings::default().keep);
+    if args.keep.is_none() && keep > default {
+        let text = format!(
+            "the current schedule keeps {keep} backups, and this one would delete all but {default}"
+        );
+        return Err(Error::msg(text).hint(format!("pass --keep {keep}, or another count")));
+    }
+    if args.encrypt_to.is_empty() && !current.encrypt_to.is_empty() {
+        let keys = current.encrypt_to.join(" --encrypt-to ");
+        return Err(Error::msg(
+            "the current schedule encrypts its backups, and this one would not",
+        )
+        .hint(format!(
+            "pass --encrypt-to {keys}, or run `flynn cluster backup schedule off` first"
+        )));
+    }
+    Ok(())
 }
 
 fn update(to: &str, args: &Args) -> BackupScheduleUpdate {

@@ -35,7 +35,8 @@ impl Fixture {
         let app = json!({ "name": "controller", "meta": { "flynn-system-app": "true" } });
         let app = server.post("/apps", &app.to_string()).await.field("id");
         let artifacts = self.api.release(&self.release.parse().unwrap()).await.unwrap().artifacts;
-        let release = json!({ "app_id": app, "artifacts": artifacts });
+        let env = json!({ "AWS_REGION": "of-the-controller" });
+        let release = json!({ "app_id": app, "artifacts": artifacts, "env": env });
         let release =
             json!({ "id": server.post("/releases", &release.to_string()).await.field("id") });
         server.put("/apps/controller/release", &release.to_string()).await.field("id");
@@ -113,6 +114,10 @@ async fn a_schedule_needs_valid_settings_and_a_usable_bucket() {
     refusal(&|it| it.settings.encrypt_to = vec![private.clone()], "invalid public key").await;
     refusal(&|it| drop(it.variables.insert("PATH".into(), "/".into())), "can only be").await;
     refusal(&|it| drop(it.variables.remove("AWS_ACCESS_KEY_ID")), "ID is required").await;
+    let token = |it: &mut BackupScheduleUpdate| {
+        it.variables.insert("AWS_SESSION_TOKEN".into(), SECRET.into());
+    };
+    refusal(&token, "temporary credentials").await;
     let denied = "cannot delete from s3://append-only: the storage returned 403";
     refusal(&|it| it.settings.location = "s3://append-only".to_owned(), denied).await;
     assert!(test.api.backup_schedule().await.unwrap_err().is_not_found());
@@ -155,6 +160,7 @@ async fn backups_are_followed_by_weekly_drills_and_failures_are_reported() {
     // Only the drill can decrypt, and only the jobs have the credentials.
     let (env, key) = (&backup.config.env, &drill.config.env["BACKUP_DRILL_KEY"]);
     assert!(env["AWS_SECRET_ACCESS_KEY"] == SECRET && !env.contains_key("BACKUP_DRILL_KEY"));
+    assert_eq!(env["AWS_REGION"], "", "the job must use the settings that were checked");
     let given: BackupSettings = serde_json::from_str(&env[BackupSettings::VARIABLE]).unwrap();
     let public = key.parse::<Identity>().unwrap().recipient().unwrap().to_string();
     assert_eq!(given.encrypt_to, [update.settings.encrypt_to[0].clone(), public]);
@@ -177,5 +183,50 @@ async fn backups_are_followed_by_weekly_drills_and_failures_are_reported() {
     }
     assert_eq!(test.count("runs WHERE command = 'backup-drill'").await, 3);
     assert_eq!(test.count("alerts WHERE kind = 'schedule-failed'").await, 0);
+    test.stop().await;
+}
+
+/// A removed key can read the drill's key from the controller's database in an old backup.
+#[tokio::test]
+async fn the_key_of_drills_is_replaced_when_a_recipient_is_removed() {
+    let test = Fixture::start().await;
+    let mut update = test.prepare_backups(&Files::default()).await;
+    let set = async |update: &BackupScheduleUpdate| -> String {
+        test.api.set_backup_schedule(update).await.unwrap();
+        let client = test.server.database.pool().client().await.unwrap();
+        client.query_one("SELECT drill_key FROM backup_schedule", &[]).await.unwrap().get(0)
+    };
+    let first = set(&update).await;
+    update.settings.encrypt_to.push(Identity::generate().unwrap().recipient().unwrap().to_string());
+    assert_eq!(set(&update).await, first);
+    update.settings.encrypt_to.remove(0);
+    assert_ne!(set(&update).await, first);
+    test.stop().await;
+}
+
+#[tokio::test]
+async fn turning_drills_off_resolves_their_alert() {
+    let test = Fixture::start().await;
+    let mut update = test.prepare_backups(&Files::default()).await;
+    test.api.set_backup_schedule(&update).await.unwrap();
+    test.api.run_backup_drill().await.unwrap();
+    test.finish_run("backup-drill", 1).await;
+    assert!(test.api.backup_schedule().await.unwrap().drill_error().is_some());
+    update.settings.drill = false;
+    assert_eq!(test.api.set_backup_schedule(&update).await.unwrap().drill_error(), None);
+    test.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_that_succeeds_makes_up_for_the_one_that_was_skipped_for_it() {
+    let test = Fixture::start().await;
+    let update = test.prepare_backups(&Files::default()).await;
+    test.api.set_backup_schedule(&update).await.unwrap();
+    test.api.run_scheduled_backup().await.unwrap();
+    test.make_backup_due(1).await;
+    let error = async || test.api.backup_schedule().await.unwrap().backup_error();
+    assert!(until("the due backup is skipped", error).await.contains("has not finished"));
+    test.finish_run("backup", 0).await;
+    assert_eq!(error().await, None);
     test.stop().await;
 }
