@@ -70,14 +70,13 @@ pub(crate) async fn is_in_use(controller: &Controller, provider: &Provider) -> R
 }
 
 async fn status(controller: &Controller, provider: &Provider) -> Result<ProviderStatus> {
-    let (started, servers) =
-        (is_in_use(controller, provider).await?, server_count(controller).await?);
+    let started = is_in_use(controller, provider).await?;
     let description = match started {
         true => provisioning::client(controller, provider).await?.describe().await,
         false => Ok(None),
     };
     let description = description.map_err(|error| forwarded(provider, &error))?;
-    Ok(ProviderStatus { started, description, servers })
+    Ok(ProviderStatus { started, description, servers: server_count(controller).await? })
 }
 
 /// Starts the provider's engine and waits until it is ready. Returns the number of servers for a new database, or

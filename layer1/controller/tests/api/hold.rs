@@ -89,10 +89,11 @@ async fn a_provider_outside_the_cluster_is_not_called() {
     let (server, tasks) = (Server::start().await, Tasks::root("provider"));
     let calls = Arc::new(AtomicUsize::new(0));
     let counter = calls.clone();
-    let provider = axum::Router::new().fallback(async move || {
+    let call = axum::routing::any(async move || {
         counter.fetch_add(1, Ordering::SeqCst);
         r#"{"id": "one", "env": {}}"#
     });
+    let provider = axum::Router::new().route("/", call.clone()).route("/{*path}", call);
     let provider =
         json!({"name": "own", "url": format!("http://{}/", serve(&tasks, provider).await)});
     server.post("/providers", &provider.to_string()).await.field("id");
