@@ -35,7 +35,8 @@ pub(super) async fn readers_survive_moves(s3: &S3Server) {
     assert!(part.bytes().await.unwrap() == large.slice(4_194_300..=8_388_611));
     until("the database has returned the space", async || {
         store.configure(&bucket(s3, "first")).await.unwrap();
-        store.storage().await.database_bytes < 2 << 20
+        // Up to 8 MB are left to autovacuum, such as rows that a snapshot could still see at the first `VACUUM`.
+        store.storage().await.database_bytes < 10 << 20
     })
     .await;
 
