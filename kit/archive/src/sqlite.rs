@@ -61,7 +61,7 @@ pub(crate) struct Copied {
     pub(crate) copy: File,
 }
 
-/// A consistent copy.
+/// A consistent copy of a database and its logs.
 pub(crate) struct Snapshot {
     pub(crate) database: Copied,
     /// Its journal or WAL.

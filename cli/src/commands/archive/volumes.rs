@@ -66,7 +66,7 @@ pub(in crate::commands) async fn export(
     Ok(failures)
 }
 
-/// Returns the warnings.
+/// Returns the warnings about files that are missing or were changing.
 async fn download(
     controller: &Controller,
     saved: &SavedVolume,

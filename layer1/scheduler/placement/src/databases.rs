@@ -25,7 +25,7 @@ pub enum VolumeRole {
     Replica,
     /// A copy with every acknowledged write.
     Sync,
-    /// The primary's data.
+    /// The data of the current primary.
     Primary,
 }
 
