@@ -77,7 +77,11 @@ pub(crate) async fn submit(
     let mut change = Change::begin(client).await?;
     let locked = store::apps::lock(&change, app).await?;
     let id = release.id.clone().ok_or(Error::NotFound)?;
-    crate::hold::refuse_for(change.tx(), &locked, "scale").await?;
+    // The restore itself registers the continuous backup, with a count of zero.
+    let starts = request.wanted_processes().into_iter().flatten().any(|(_, count)| *count > 0);
+    if starts || !locked.is_system() {
+        crate::hold::refuse_for(change.tx(), &locked, "scale").await?;
+    }
     store::releases::lock_shared(&change, id.as_str()).await?;
     let deployment = store::deployments::in_progress(&change, app, &id).await?;
     if deployment.is_some() || locked.release.as_ref() == Some(&id) {

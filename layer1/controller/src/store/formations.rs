@@ -123,7 +123,8 @@ async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<ExpandedFormation
         let release = releases.get(&key.1).ok_or(Error::NotFound)?;
         let artifacts = release.artifacts.iter().filter_map(|id| artifacts.get(id.as_str()));
         let app = apps.get(&key.0).ok_or(Error::NotFound)?;
-        let may_run = !(is_held && Hold::applies_to(app));
+        let has_jobs = formation.processes.iter().flatten().any(|(_, count)| *count > 0);
+        let may_run = !(is_held && has_jobs && Hold::applies_to(app));
         Ok(ExpandedFormation {
             app: Some(app.clone()),
             release: Some(release.clone()),

@@ -135,3 +135,23 @@ async fn the_hold_of_an_older_backup_survives_the_migrations() {
     assert!(server.api().hold().await.unwrap().held);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_held_restore_registers_the_continuous_backup_but_cannot_start_it() {
+    let server = Server::start().await;
+    let release = server.api().release(&demo(&server).await.1.parse().unwrap()).await.unwrap();
+    server.sql(HOLD).await;
+    let app = json!({"name": "postgres-backup", "meta": {"flynn-system-app": "true"}});
+    let app = server.post("/apps", &app.to_string()).await.field("id");
+    let release =
+        json!({"app_id": app, "artifacts": release.artifacts, "processes": {"backup": {}}});
+    let release = server.post("/releases", &release.to_string()).await.field("id");
+    let path = format!("/apps/{app}/formations/{release}");
+    let registered = server.put(&path, r#"{"processes": {"backup": 0}}"#).await;
+    assert_eq!(registered.status, 200, "{registered:?}");
+    // The scheduler completes this request, so no client waits for the release.
+    let expanded = server.api().expanded_formation(&app, &release.parse().unwrap()).await.unwrap();
+    assert!(expanded.pending_scale_request.is_some(), "{expanded:?}");
+    assert_held(&server.put(&path, r#"{"processes": {"backup": 1}}"#).await);
+    server.stop().await;
+}
