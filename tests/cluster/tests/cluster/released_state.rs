@@ -11,6 +11,10 @@ use crate::dashboard;
 use crate::examples::{Example, configure_git};
 use crate::update::update;
 
+/// The start of the job network's addresses: up to 0d0a3d3, and later.
+const OLD_JOB_NETWORK: &str = "100.100.";
+const JOB_NETWORK: &str = "10.57.";
+
 /// A file of `tests/data`.
 fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../data").join(name)
@@ -27,6 +31,38 @@ fn a_platform_of_0d0a3d3_starts_and_is_updated() {
 }
 
 #[test]
+fn a_platform_of_65511c8a_is_updated_and_recovers_its_locked_database() {
+    on_released_platform(&data("65511c8a/platform.tar.xz"), async |platform| {
+        until_controller(&platform).await?;
+        update(&platform, &["--restart-database"])?;
+        check_fixture_apps(&platform, JOB_NETWORK).await?;
+        check_stored_data(&platform, "store-data").await?;
+        let count = ["-a", "locked", "mysql", "console", "--", "-NBe", "SELECT count(*) FROM team"];
+        until_output(&platform, &count, "1").await?;
+        platform.flynn(&["-a", "locked", "mysql", "reset", "-y"])?;
+        push_site(&platform).await.map(drop)
+    });
+}
+
+#[test]
+fn a_backup_and_an_export_of_65511c8a_restore_with_a_stale_trigger_and_a_resized_volume() {
+    let (backup, export) = (data("65511c8a/backup.tar"), data("65511c8a/export.tar"));
+    on_restored_cluster("lastbackup", 1, &backup.to_string_lossy(), async |cluster| {
+        let platform = &cluster.platform;
+        ensure!(platform.bootstrap_output.contains("stale"), "{}", platform.bootstrap_output);
+        check_fixture_apps(platform, JOB_NETWORK).await?;
+        platform.flynn(&["import", "--name", "imported", "--file", &export.to_string_lossy()])?;
+        for app in ["store-data", "imported"] {
+            check_stored_data(platform, app).await?;
+            let script = "print(db.orders.findOne().comment)";
+            let print = ["-a", app, "mongodb", "mongo", "--", "--eval", script];
+            until_output(platform, &print, "kept").await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
     let backup = data("0d0a3d3/backup.tar");
     on_restored_cluster("oldbackup", 1, &backup.to_string_lossy(), async |cluster| {
@@ -35,7 +71,7 @@ fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
         for warning in ["restored as NOT VALID", "volume web:/data of app site was not restored"] {
             ensure!(platform.bootstrap_output.contains(warning), "{}", platform.bootstrap_output);
         }
-        check_fixture_apps(platform).await?;
+        check_fixture_apps(platform, OLD_JOB_NETWORK).await?;
         dashboard::responds(platform).await?;
         dashboard::create_first_admin(platform, &platform.bootstrap_output)?;
         push_site(platform).await.map(drop)
@@ -56,17 +92,15 @@ fn an_export_of_0d0a3d3_is_imported() {
 
 fn start_and_update(archive: &str, rotates_key: bool) {
     on_released_platform(&data(archive), async |platform| {
-        let apps = || platform.flynn(&["apps"]);
-        let listed = until("the controller responds", async || apps().is_ok()).await;
-        listed.with_context(|| format!("{:?}", apps()))?;
-        check_fixture_apps(&platform).await?;
+        until_controller(&platform).await?;
+        check_fixture_apps(&platform, OLD_JOB_NETWORK).await?;
         // Its releases store no plan. The update finds the same work with the bootstrap's record and without it.
         let with_record = update(&platform, &["--check"])?;
         std::fs::remove_file(platform.node.data_dir().join("bootstrap.json"))?;
         let without = update(&platform, &["--check"])?;
         ensure!(with_record == without, "{with_record}\n{without}");
         update(&platform, &["--restart-database"])?;
-        check_fixture_apps(&platform).await?;
+        check_fixture_apps(&platform, OLD_JOB_NETWORK).await?;
         dashboard::responds(&platform).await?;
         dashboard::is_confined(&platform, "site").await?;
         let limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user";
@@ -99,7 +133,33 @@ async fn until_page(platform: &Platform, name: &str, text: &str) -> anyhow::Resu
     shown.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))
 }
 
-async fn check_fixture_apps(platform: &Platform) -> anyhow::Result<()> {
+async fn until_controller(platform: &Platform) -> anyhow::Result<()> {
+    let apps = || platform.flynn(&["apps"]);
+    let listed = until("the controller responds", async || apps().is_ok()).await;
+    listed.with_context(|| format!("{:?}", apps()))
+}
+
+/// Waits until the last line of the command's output is `expected`.
+async fn until_output(platform: &Platform, args: &[&str], expected: &str) -> anyhow::Result<()> {
+    let is_expected = |output: String| output.lines().next_back() == Some(expected);
+    let shown = until(expected, async || platform.flynn(args).is_ok_and(is_expected)).await;
+    shown.with_context(|| format!("{args:?}: {:?}", platform.flynn(args)))
+}
+
+/// The MySQL and Redis databases and the volume of the app `store-data` of 65511c8a.
+async fn check_stored_data(platform: &Platform, app: &str) -> anyhow::Result<()> {
+    let sum = "cd /data && cat x* | awk '{ sum += $1 } END { print NR, sum }'";
+    for (args, expected) in [
+        (&["mysql", "console", "--", "-NBe", "SELECT comment FROM orders"][..], "kept"),
+        (&["redis", "redis-cli", "--", "GET", "key"], "kept"),
+        (&["exec", "web", "--", "sh", "-c", sum], "45000 1012522500"),
+    ] {
+        until_output(platform, &[&["-a", app], args].concat(), expected).await?;
+    }
+    Ok(())
+}
+
+async fn check_fixture_apps(platform: &Platform, network: &str) -> anyhow::Result<()> {
     until_page(platform, "site", "This page is a file.").await?;
     until_page(platform, "store", "Hello from Flynn").await?;
     ensure!(platform.sql("shop", "SELECT count(*), sum(n) FROM orders")? == "1000|500500");
@@ -109,6 +169,6 @@ async fn check_fixture_apps(platform: &Platform) -> anyhow::Result<()> {
     let third = platform.flynn(&["-a", "shop", "release", "show", "v3"])?;
     ensure!(releases.lines().next().is_some_and(|newest| third.contains(newest)), "{third}");
     let subnet = platform.node.client.status().await?.network.context("no network")?.subnet;
-    ensure!(subnet.starts_with("100.100."), "the job network changed: {subnet}");
+    ensure!(subnet.starts_with(network), "the job network changed: {subnet}");
     Ok(())
 }
