@@ -381,7 +381,7 @@ fn drains() -> Vec<Case> {
 fn cluster() -> Vec<Case> {
     vec![
         case("GET /hold", Anybody),
-        case("DELETE /hold", ClusterAdmin),
+        case("DELETE /hold", ClusterAdmin).status(409),
         case("POST /authorize", Anybody).body(r#"{"action": "login"}"#),
         case("POST /authorize", Deployer).body(r#"{"action": "pull", "app": "$app"}"#),
         case("POST /authorize", Deployer).body(r#"{"action": "push", "app": "$app"}"#),
