@@ -140,7 +140,7 @@ pub(crate) struct OldApp {
     /// This and the next fields are empty in the records of earlier versions.
     #[serde(default)]
     pub(crate) app: App,
-    /// Without its variables.
+    /// The app's release, without its variables.
     #[serde(default)]
     pub(crate) release: Release,
     #[serde(default)]

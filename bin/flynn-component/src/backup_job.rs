@@ -4,7 +4,7 @@ use std::io::{Write as _, stdout};
 
 use crate::component::{CONTROLLER, variable};
 
-/// Stores a backup.
+/// Stores a backup in the bucket of the schedule.
 pub(crate) async fn back_up() -> anyhow::Result<()> {
     temporary_directory()?;
     let key = controller::worker::Config::from_env(variable)?.key;

@@ -41,7 +41,10 @@ pub(crate) async fn release(controller: Controller) -> Result<()> {
 }
 
 /// Runs `work` once the cluster is known not to be held.
-pub(crate) fn after_release(pool: Pool, work: impl Future<Output = ()>) -> impl Future<Output = ()> {
+pub(crate) fn after_release(
+    pool: Pool,
+    work: impl Future<Output = ()>,
+) -> impl Future<Output = ()> {
     // These futures are large, and an async block stores its argument twice: unboxed, they overflow the stack.
     let work = Box::pin(work);
     async move {

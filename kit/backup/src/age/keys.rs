@@ -24,11 +24,11 @@ pub enum KeyError {
     Identity,
 }
 
-/// A public key.
+/// An X25519 public key, written as `age1…`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recipient([u8; 32]);
 
-/// A private key.
+/// An X25519 private key, written as `AGE-SECRET-KEY-1…`.
 #[derive(Clone)]
 pub struct Identity([u8; 32]);
 

@@ -15,9 +15,9 @@ pub struct BackupSettings {
     pub location: String,
     /// How many complete backups are kept.
     pub keep: u16,
-    /// A cron expression.
+    /// When to back up, as a cron expression.
     pub schedule: String,
-    /// An IANA name.
+    /// The IANA name of the schedule's time zone.
     pub timezone: String,
     /// The age public keys that backups are encrypted to.
     pub encrypt_to: Vec<String>,

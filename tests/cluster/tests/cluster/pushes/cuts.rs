@@ -22,7 +22,6 @@ const POWER_CUTS: usize = 2;
 enum Cut {
     /// Every process of gitreceive.
     Gitreceive,
-    /// The host's power.
     Power,
 }
 
