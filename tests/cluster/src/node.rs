@@ -105,16 +105,18 @@ fn on_prepared_host<F, T>(
     F: FnOnce(Node) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
+    on_empty_host(id, async |mut node| {
+        prepare(&node)?;
+        node.boot().await?;
+        test(node).await
+    });
+}
+
+/// Runs `test` on a new host without a daemon.
+pub(crate) fn on_empty_host(id: &str, test: impl AsyncFnOnce(Node) -> anyhow::Result<()> + Send) {
     let _slot = Slot::acquire(Demand::Host);
     let host = Hosts::in_sandbox().and_then(|hosts| hosts.add(id)).expect("a host");
-    let run = || {
-        in_network(id, async {
-            let mut node = Node::on(Arc::new(host))?;
-            prepare(&node)?;
-            node.boot().await?;
-            test(node).await
-        })
-    };
+    let run = || in_network(id, async { test(Node::on(Arc::new(host))?).await });
     propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 

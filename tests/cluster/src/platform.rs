@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
-use crate::node::{Node, binaries, on_bare_host, on_host_with_disk};
+use crate::node::{Node, binaries, on_bare_host, on_empty_host, on_host_with_disk};
 
 /// The domain of every test platform.
 pub const DOMAIN: &str = "flynn.localhost";
@@ -36,6 +36,36 @@ where
     T: Future<Output = anyhow::Result<()>>,
 {
     on_host_with_disk(id, async |node| test(Platform::bootstrap(node).await?).await);
+}
+
+/// Runs `test` on the platform that `flynn-host install` sets up on an empty host. `configure` adds options and
+/// variables to that command.
+pub fn on_installed_platform(
+    id: &str,
+    configure: impl FnOnce(&mut Command) + Send,
+    test: impl AsyncFnOnce(Platform) -> anyhow::Result<()> + Send,
+) {
+    on_empty_host(id, async |node| {
+        // Otherwise the installer would use the service manager of the machine that runs the tests.
+        if Path::new("/run/systemd/system").exists() {
+            node.host.run(&["mount", "-t", "tmpfs", "tmpfs", "/run/systemd"])?;
+        }
+        node.import_platform()?;
+        let (home, no_images) = (node.host.dir.join("home"), node.host.dir.join("images"));
+        [&home, &no_images].into_iter().try_for_each(std::fs::create_dir)?;
+        let mut install = node.operator(&["install", "--yes", "--data-dir"])?;
+        install.arg(node.data_dir()).arg("--images").arg(no_images);
+        install.env("HOME", &home).env("FLYNNRC", home.join("flynnrc"));
+        install.env("FLYNN_HOST_CONFIG", node.host.dir.join("host.json"));
+        configure(&mut install);
+        let prefix = std::env::var(harness::sandbox::PREFIX_ENV)?;
+        install.args(["--", "--id", id, "--cgroup-prefix", &format!("{prefix}-{id}")]);
+        let done = install.output()?;
+        let output = [done.stdout, done.stderr].concat();
+        let bootstrap_output = String::from_utf8_lossy(&output).into_owned();
+        ensure!(done.status.success(), "the installation failed: {bootstrap_output}");
+        test(Platform { node, bootstrap_output, home }).await
+    });
 }
 
 impl Platform {

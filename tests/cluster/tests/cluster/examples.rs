@@ -107,7 +107,11 @@ impl Example {
     }
 
     /// Writes files, commits and pushes them, and returns the output of the successful deployment.
-    fn push_files(&self, platform: &Platform, files: &[(&str, &str)]) -> anyhow::Result<String> {
+    pub(crate) fn push_files(
+        &self,
+        platform: &Platform,
+        files: &[(&str, &str)],
+    ) -> anyhow::Result<String> {
         for (name, text) in files {
             let path = self.dir.join(name);
             std::fs::create_dir_all(path.parent().unwrap_or(&self.dir))?;

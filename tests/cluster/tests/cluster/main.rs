@@ -18,6 +18,7 @@ mod doctor;
 mod drains;
 mod engines;
 mod etcd;
+mod exact;
 mod examples;
 mod exec;
 mod extensions;

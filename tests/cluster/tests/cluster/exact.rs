@@ -1,0 +1,93 @@
+//! What is deployed, stored and restored is exact: an app with awkward files and databases is compared by checksum after
+//! a power cut, an import, and a restore of its scheduled backup on an empty host.
+
+mod awkward;
+mod django;
+
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::{DOMAIN, Platform, on_installed_platform, on_platform_with_disk, until};
+use harness::hosts::Hosts;
+use kit_backup::age::Identity;
+use kit_storage::test_server::{S3Server, program};
+
+use crate::examples::configure_git;
+
+const APP: &str = "django";
+const BACKUPS: &str = "s3://backups/flynn";
+/// Many small files, and one that is sparse and linked.
+const FILL_VOLUME: &str = "cd /data && seq 5000 | split -l 1 -a 4 && head -c 1M /dev/urandom >random && \
+     truncate -s 100M random && ln random link && ln -s missing dangling && sync -f .";
+/// The names, types, modes and contents of a volume's files.
+const SUM_VOLUME: &str = "cd /data && { find . -mindepth 1 -name lost+found -prune -o -printf '%p %y %m %n %l\\n' && \
+     find . -name lost+found -prune -o -type f -exec sha256sum {} +; } | LC_ALL=C sort >/tmp/volume && \
+     wc -l </tmp/volume && sha256sum </tmp/volume";
+
+#[test]
+fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
+    let Some(program) = program("files_and_rows_are_exact_after_a_power_cut_and_a_restore") else {
+        return;
+    };
+    let store = Hosts::in_sandbox().and_then(|hosts| hosts.add("exacts3")).unwrap();
+    let (identity, key_file) = (Identity::generate().unwrap(), store.dir.join("key.txt"));
+    std::fs::write(&key_file, identity.expose()).unwrap();
+    let mut saved = None;
+    on_platform_with_disk("exact", async |mut platform| {
+        let flynn = |args: &[&str]| platform.flynn(&[&["-a", APP], args].concat());
+        configure_git(&platform)?;
+        django::push(&platform, APP)?;
+        awkward::load(&platform, APP)?;
+        flynn(&["volume", "add", "--size", "100MB", "web:/data"])?;
+        flynn(&["volume", "resize", "--size", "600MB", "web:/data"])?;
+        flynn(&["restart", "web"])?;
+        flynn(&["exec", "web", "--", "sh", "-c", FILL_VOLUME])?;
+        let before = read(&platform, APP).await?;
+        ensure!(before.contains("\n10005\n"), "the volume lacks files: {before}");
+        let export = platform.home().join("export.tar").to_string_lossy().into_owned();
+        flynn(&["export", "--file", &export])?;
+
+        platform.node.power_cut().await?;
+        let after = read(&platform, APP).await?;
+        awkward::ensure_equal(&awkward::durable(&after), &awkward::durable(&before))
+            .context("after a power cut")?;
+
+        let s3 = S3Server::start(store.command(&program), store.ip.into(), "backups").await;
+        back_up(&platform, &s3, &identity)?;
+
+        platform.flynn(&["import", "--name", "imported", "--file", &export])?;
+        compare(&platform, "imported", &before).await.context("after an import")?;
+        saved = Some((s3, after));
+        Ok(())
+    });
+    let (s3, contents) = saved.unwrap();
+    let restore = |install: &mut Command| {
+        install.args(["--from-backup", BACKUPS, "--identity"]).arg(&key_file).envs(s3.variables());
+    };
+    on_installed_platform("exactr", restore, async |platform| {
+        let output = &platform.bootstrap_output;
+        ensure!(output.contains("stale_"), "no warning names a stale object: {output}");
+        compare(&platform, APP, &contents).await.context("after a restore")
+    });
+}
+
+fn back_up(platform: &Platform, s3: &S3Server, identity: &Identity) -> anyhow::Result<()> {
+    let mut set = platform.flynn_command(&["cluster", "backup", "schedule", "--to", BACKUPS])?;
+    set.args(["--cron", "0 0 29 2 *", "--encrypt-to", &identity.recipient()?.to_string()]);
+    platform.node.success(set.envs(s3.variables()))?;
+    platform.flynn(&["cluster", "backup", "schedule", "run"]).map(drop)
+}
+
+/// Waits for the app and its databases, and returns the checksums of its code, its volume and its rows.
+async fn read(platform: &Platform, app: &str) -> anyhow::Result<String> {
+    let page = || platform.fetch(&format!("http://{app}.{DOMAIN}/static/base.css"));
+    let responds = until("the app responds", async || page().is_ok()).await;
+    responds.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))?;
+    let rows = awkward::fingerprint(platform, app).await?;
+    let volume = platform.flynn(&["-a", app, "exec", "web", "--", "sh", "-c", SUM_VOLUME])?;
+    Ok([django::checksums(platform, app)?, volume, rows].concat())
+}
+
+async fn compare(platform: &Platform, app: &str, expected: &str) -> anyhow::Result<()> {
+    awkward::ensure_equal(&read(platform, app).await?, expected)
+}
