@@ -175,9 +175,10 @@ pub async fn run(
         options.env.remove(operator::NETWORK_VARIABLE);
         chosen.warnings = operator::set_job_network(&mut options, given).await?;
     }
+    let hold = options.hold;
     let cluster = bootstrap(options, &settings, &data_dir).await?;
     nightly_backup::enable().await?;
-    let is_held = operator::is_held(&Target::default()).await;
+    let is_held = operator::is_held(&Target::default(), hold).await;
     // A retired key must not replace this user's current credential. The domain of a held copy is the original's.
     if let Some(cluster) = cluster.as_ref().filter(|_| !args.no_client && !is_held) {
         client::configure(cluster, &data_dir, is_restore).await?;

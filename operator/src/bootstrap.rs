@@ -84,11 +84,12 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
         options.local_host_url.clone_from(url);
     }
     let warnings = set_network(&mut options, args.network).await?;
+    let hold = options.hold;
     let outcome = bootstrap(options, args.json, target).await?;
     if !args.json {
         stdout(&warnings);
         // Scripts read the last line, which must remain the `flynn cluster add` command.
-        if is_complete && is_held(target).await {
+        if is_complete && is_held(target, hold).await {
             stdout(HELD_NOTICE);
         } else if is_complete {
             stdout(&dashboard_notice(target).await);

@@ -26,13 +26,13 @@ pub struct RestoreArgs {
     pub hold: bool,
 }
 
-/// Whether the controller reports a hold. One that does not respond reports none.
-pub async fn is_held(target: &Target) -> bool {
+/// Whether the controller reports a hold. If no controller responds, the result is `was_requested`.
+pub async fn is_held(target: &Target, was_requested: bool) -> bool {
     let hold = async {
         let access = DirectAccess::find(target).await?;
         anyhow::Ok(Client::new(&access.url, &access.key)?.hold().await?)
     };
-    hold.await.is_ok_and(|hold| hold.held)
+    hold.await.map_or(was_requested, |hold| hold.held)
 }
 
 /// Fails if data is missing, so that scripts do not mistake a partial restore for a complete one.
