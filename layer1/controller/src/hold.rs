@@ -64,10 +64,10 @@ pub(crate) fn message(action: &str) -> String {
     )
 }
 
-/// Fails if the cluster is held.
+/// Fails if the cluster is held. The error is not a conflict, because clients repeat a deployment after one.
 pub(crate) async fn refuse(db: &impl GenericClient, action: &str) -> Result<()> {
     if store::hold::is_held(db).await? {
-        return Err(ApiError::conflict(message(action)).into());
+        return Err(ApiError::precondition_failed(message(action)).into());
     }
     Ok(())
 }

@@ -180,7 +180,11 @@ pub(crate) async fn rotate(
     let (provider, Owned { resource, owner }) =
         find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
     for app in &resource.apps {
-        if store::apps::find(&controller.client().await?, app.as_str()).await?.is_system() {
+        let client = controller.client().await?;
+        let app = store::apps::find(&client, app.as_str()).await?;
+        // The app could not be deployed with the new password.
+        crate::hold::refuse_for(&client, &app, "rotate the credentials of").await?;
+        if app.is_system() {
             let why = "cannot rotate the credentials of a system app's resource: the platform needs them to deploy the new ones";
             return Err(Error::invalid(why));
         }

@@ -49,7 +49,7 @@ pub(crate) async fn provision(
 ) -> Outcome {
     let http = match http(controller, provider).await {
         Ok(http) => http,
-        Err(error) => return Outcome::Refused(ApiError::conflict(error.message())),
+        Err(error) => return Outcome::Refused(ApiError::precondition_failed(error.message())),
     };
     let request = Request::new(Method::POST, &provider.url).json(config);
     let key = HeaderName::from_static(IDEMPOTENCY_KEY);

@@ -22,7 +22,7 @@ pub(crate) const HOLD: &str = concat!(
 
 #[track_caller]
 fn assert_held(answer: &Answer) {
-    let is_refused = [403, 409].contains(&answer.status);
+    let is_refused = [403, 412].contains(&answer.status);
     assert!(is_refused && answer.body.contains("`flynn cluster hold release`"), "{answer:?}");
 }
 
@@ -118,6 +118,9 @@ async fn a_provider_outside_the_cluster_is_not_called() {
         assert_held(&answer);
     }
     assert_eq!(calls.load(Ordering::SeqCst), 1);
+    // This refusal does not depend on the provider's address.
+    let rotated = server.post(&format!("{resource}/credentials"), "").await;
+    assert!(rotated.body.contains("cannot rotate the credentials of demo"), "{rotated:?}");
     assert_eq!(server.get("/apps/demo/routes").await.body, routes, "the app is half deleted");
 
     server.api().release_hold().await.unwrap();

@@ -14,7 +14,7 @@ async fn a_held_copy_calls_the_forge_only_after_its_release() {
     it.server = it.server.restart().await;
     let calls = it.forge.calls("").len();
 
-    assert_refused(&it.server.delete(FORGE).await, 409, "held copy");
+    assert_refused(&it.server.delete(FORGE).await, 412, "held copy");
     assert_eq!(it.server.delete("/apps/shop").await.status, 200);
     // A controller that is not held claims the link as soon as it starts.
     it.server = it.server.restart().await;
