@@ -1,9 +1,12 @@
 //! `flynn-host bootstrap`: options and output around the steps of the crate `bootstrap`.
 
+use std::fs::DirBuilder;
 use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use bootstrap::{NETWORK_VARIABLE, Options, Outcome, StepEvent, StepState};
 use clap::Args;
 use host_api::HostClient;
@@ -11,6 +14,9 @@ use netplan::Block;
 
 use crate::restore::{HELD_NOTICE, RestoreArgs, is_held, report_restore};
 use crate::{KEY_IS_RETIRED, Target, choose_job_network, dashboard_notice, hinted, stdout};
+
+/// In the data directory until a new cluster requires the host credential, so that a resumed bootstrap requires it too.
+const CREDENTIAL_PENDING: &str = "credential-pending";
 
 #[derive(Debug, Args)]
 pub struct BootstrapArgs {
@@ -144,7 +150,13 @@ pub async fn set_network(options: &mut Options, flag: Option<String>) -> anyhow:
 /// Runs the remaining steps and prints their progress.
 pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow::Result<Outcome> {
     // Components of an earlier version may have no credential.
-    let is_new = !bootstrap::has_platform(&options)?;
+    let pending = options.data_dir.join(CREDENTIAL_PENDING);
+    if !bootstrap::has_platform(&options)? {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&options.data_dir);
+        created
+            .and_then(|()| kit_atomic_file::replace(&pending, b"", 0o600))
+            .with_context(|| format!("cannot create {}", pending.display()))?;
+    }
     let is_layer0 = options.layer0;
     let mut done_before = 0_u32;
     let mut sink = |event: &StepEvent| match (json, event.is_news()) {
@@ -158,8 +170,10 @@ pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow:
     if done_before > 0 {
         stdout(&format!("{done_before} steps were already complete\n"));
     }
-    if is_new && (is_layer0 || outcome.cluster_add.is_some()) {
+    if pending.exists() && (is_layer0 || outcome.cluster_add.is_some()) {
         crate::credential::require_from_start(target).await?;
+        kit_atomic_file::unless_missing(std::fs::remove_file(&pending))
+            .with_context(|| format!("cannot remove {}", pending.display()))?;
     }
     Ok(outcome)
 }

@@ -102,7 +102,7 @@ fn restores_a_held_copy(
     let before = fs::read(&settings)?;
     spare.import_platform()?;
     let restore = format!("{restore} --identity ../key {host}");
-    laptop.interrupt(&format!("{restore} --hold"), "run-app postgres")?;
+    laptop.interrupt(&format!("{restore} --hold"), "deploy-app registry")?;
     ensure!(spare.host.kill("flynn-host", "install") == 1);
     // The first run has decided on the hold.
     let output = laptop.run(&restore)?;
@@ -110,6 +110,8 @@ fn restores_a_held_copy(
         ensure!(output.contains(expected), "no {expected:?} in: {output}");
     }
     ensure!(fs::read(&settings)? == before, "the original's entry was changed");
+    let credential = laptop.run(&format!("ssh {host} flynn-host credential"))?;
+    ensure!(credential.trim_end().ends_with("yes"), "it is not required: {credential}");
     let cli = format!("ssh {host} flynn-host cli");
     ensure!(!laptop.run(&format!("{cli} -a shop ps"))?.contains("web"));
 
