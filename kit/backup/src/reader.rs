@@ -41,6 +41,8 @@ pub enum BackupError {
          version's client. If it runs the original Flynn, move its apps with `flynn export` and `flynn import`"
     )]
     Original,
+    #[error("{} is the export of an app, not a cluster backup: use `flynn import`", .0.display())]
+    Export(PathBuf),
     #[error(
         "the backup was made by Flynn {version} in format {format}, and this version restores formats up to {FORMAT}: restore it \
          with the version that made it"
@@ -83,6 +85,9 @@ impl Backup {
         let backup = Self { file, path: path.to_owned(), entries, format: FORMAT };
         if !backup.entries.contains_key(DESCRIPTION) && backup.entries.contains_key("flynn.json") {
             return Err(BackupError::Original);
+        }
+        if backup.entries.contains_key("app.json") {
+            return Err(BackupError::Export(backup.path));
         }
         if !backup.entries.contains_key(SUMS) {
             return Err(BackupError::Truncated(scan.last));
@@ -391,11 +396,14 @@ mod tests {
         for bytes in [&b""[..], b"-----BEGIN AGE ENCRYPTED FILE-----", &[7; 2000]] {
             assert!(matches!(open(bytes), Err(BackupError::NoTar(_))));
         }
-        let mut original = tar::Builder::new(Vec::new());
-        let mut header = tar::Header::new_gnu();
-        header.set_size(2);
-        original.append_data(&mut header, "flynn-backup-x/flynn.json", &b"{}"[..]).unwrap();
-        assert!(matches!(open(&original.into_inner().unwrap()), Err(BackupError::Original)));
+        let open_with_entry = |name| {
+            let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+            header.set_size(2);
+            archive.append_data(&mut header, name, &b"{}"[..]).unwrap();
+            open(&archive.into_inner().unwrap())
+        };
+        assert!(matches!(open_with_entry("flynn-backup-x/flynn.json"), Err(BackupError::Original)));
+        assert!(matches!(open_with_entry("shop/app.json"), Err(BackupError::Export(_))));
 
         let mut writer = Writer::begin(Vec::new(), "x", 7, "1.0").unwrap();
         writer.add("flynn.json", b"{}").unwrap();

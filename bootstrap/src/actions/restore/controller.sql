@@ -2,7 +2,6 @@
 
 -- The old cluster's hosts are gone, and with them their jobs.
 UPDATE jobs SET state = 'down' WHERE state NOT IN ('down', 'crashed', 'failed');
-DELETE FROM events WHERE object_type = 'cluster_backup' AND data ->> 'status' = 'running';
 UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL;
 
 -- The old cluster may have run anything that was due since the backup, so schedules continue from the present. Older
@@ -12,6 +11,15 @@ DO $$ BEGIN
         UPDATE schedules SET next_at = NULL;
         UPDATE runs SET state = 'canceled', finished_at = now(), request = '{}',
             error = 'the cluster was restored from a backup, so the result is unknown' WHERE finished_at IS NULL;
+    END IF;
+END $$;
+
+-- The restored backup is later than those that had failed, but was still running when these records were saved.
+DELETE FROM events WHERE object_type = 'cluster_backup' AND (data ->> 'status' = 'running' OR data ->> 'error' <> '');
+DO $$ BEGIN
+    IF to_regclass('backup_schedule') IS NOT NULL THEN
+        DELETE FROM runs WHERE command = 'backup' AND state NOT IN ('succeeded', 'canceled')
+            AND schedule_id IN (SELECT schedule_id FROM backup_schedule);
     END IF;
 END $$;
 

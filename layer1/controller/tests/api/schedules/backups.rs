@@ -230,3 +230,20 @@ async fn a_backup_that_succeeds_makes_up_for_the_one_that_was_skipped_for_it() {
     assert_eq!(error().await, None);
     test.stop().await;
 }
+
+#[tokio::test]
+async fn a_restore_forgets_the_failures_before_its_backup() {
+    let test = Fixture::start().await;
+    let update = test.prepare_backups(&Files::default()).await;
+    test.api.set_backup_schedule(&update).await.unwrap();
+    test.api.run_scheduled_backup().await.unwrap();
+    test.finish_run("backup", 1).await;
+    let failure = test.server.post("/backup/outcomes", r#"{"error": "access denied"}"#).await;
+    assert_eq!(failure.status, 200, "{failure:?}");
+    assert!(test.api.backup_schedule().await.unwrap().backup_error().is_some());
+
+    test.server.sql(&format!("BEGIN; {} COMMIT", lifecycle::RESTORE)).await;
+    assert_eq!(test.api.backup_schedule().await.unwrap().backup_error(), None);
+    assert_eq!(test.server.get("/events?object_types=cluster_backup").await.json(), json!([]));
+    test.stop().await;
+}

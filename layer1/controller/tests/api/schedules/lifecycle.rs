@@ -6,7 +6,11 @@ use serde_json::{Value, json};
 use super::{Fixture, rare, until};
 use crate::support::Answer;
 
-const RESTORE: &str = include_str!("../../../../../bootstrap/src/actions/restore/controller.sql");
+/// What a restore does to the controller's records.
+pub(super) const RESTORE: &str = concat!(
+    "CREATE TEMPORARY TABLE given AS SELECT '{}'::jsonb AS images;\n",
+    include_str!("../../../../../bootstrap/src/actions/restore/controller.sql")
+);
 
 impl Fixture {
     async fn create_release(&self, cron: &Value) -> Answer {
@@ -127,9 +131,8 @@ async fn schedules_follow_their_app_and_replay_nothing_after_a_restore() {
 
     let active = test.make_due(&id, 8, 0).await;
     test.started(&active).await;
-    let given = "CREATE TEMPORARY TABLE given AS SELECT '{}'::jsonb AS images";
     let old = "UPDATE schedules SET next_at = next_at - interval '5 days'";
-    test.server.sql(&format!("BEGIN; {old}; {given};\n{RESTORE} COMMIT")).await;
+    test.server.sql(&format!("BEGIN; {old}; {RESTORE} COMMIT")).await;
     let next = async || test.api.schedules("demo").await.unwrap()[0].next_run_at;
     assert!(until("the schedule continues", next).await.0 > chrono::Utc::now());
     let states: Vec<_> = test.runs(&id).await.iter().map(|run| run.state).collect();
