@@ -142,10 +142,11 @@ impl Database {
         self.scale(cluster, 2)?;
         until_output(cluster, &self.command("status"), "async").await?;
         flynn(cluster, &format!("-a {} meta set flynn-system-updating=true", self.app))?;
-        self.scale(cluster, 1)?;
         cluster
             .operator(&["stop", self.servers(cluster)?[0]["job"].as_str().context("no job")?])?;
         until_output(cluster, &self.command("status"), "is not running").await?;
+        // The controller refuses this while it knows of two running servers.
+        until("the count is one", async || self.scale(cluster, 1).is_ok()).await?;
         flynn(cluster, &format!("-a {} meta unset flynn-system-updating", self.app)).map(drop)
     }
 
