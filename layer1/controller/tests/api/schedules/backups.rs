@@ -131,7 +131,8 @@ async fn a_schedule_needs_valid_settings_and_a_usable_bucket() {
     test.server.sql("INSERT INTO hold DEFAULT VALUES").await;
     refusal(&|_| (), "held").await;
     for refused in [test.api.run_scheduled_backup().await, test.api.run_backup_drill().await] {
-        assert!(refused.unwrap_err().is_conflict());
+        let error = refused.unwrap_err();
+        assert!(error.to_string().contains("held copy") && !error.is_conflict(), "{error}");
     }
     test.api.delete_backup_schedule().await.unwrap();
     assert_eq!(test.count("backup_schedule").await + test.count("schedules").await, 0);
