@@ -1,6 +1,7 @@
 //! The dashboard's configuration. It contains no credential.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use http::Uri;
 
@@ -15,6 +16,8 @@ pub struct Config {
     /// The routers' ports, for links to apps.
     pub http_port: u16,
     pub https_port: u16,
+    /// The time in which a small form must arrive. Large forms and webhooks get a multiple of it.
+    pub form_timeout: Duration,
 }
 
 /// An invalid environment variable.
@@ -46,6 +49,7 @@ impl Config {
                 .collect(),
             http_port: port("HTTP_PORT", 80)?,
             https_port: port("HTTPS_PORT", 443)?,
+            form_timeout: Duration::from_secs(10),
         })
     }
 

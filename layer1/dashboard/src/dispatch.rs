@@ -5,29 +5,23 @@
 //! with that result, so no handler needs to know the page.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use askama::Template;
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{FromRequestParts as _, Request, State};
+use axum::extract::{Request, State};
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use futures_util::StreamExt as _;
 use http::header::SET_COOKIE;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use tower_service::Service as _;
 
 use crate::action::{Done, Fields, UPLOAD_FIELDS};
+use crate::admission::Admitted;
 use crate::error::{Error, Result};
 use crate::page::{Failure, Posted};
-use crate::visitor::Api;
-use crate::{Routes, Site, cookies, security};
+use crate::{Routes, Site, cookies, form_body, security};
 
-const MAX_FORM_SIZE: usize = 1 << 20;
-/// Anybody can open all connections, and the forms on them must fit in memory together.
-const MAX_ANONYMOUS_FORM_SIZE: usize = 16 << 10;
-const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// In characters. Browsers drop cookies of more than 4 KiB, and a character takes up to 12 bytes there.
 const MAX_NOTICE_LENGTH: usize = 320;
 
@@ -36,17 +30,29 @@ pub(crate) fn routes(pages: Router) -> Routes {
     let pages = pages.method_not_allowed_fallback(async || Error::NotFound);
     Router::new().fallback(async move |State(site): State<Arc<Site>>, request: Request| {
         let (request, body) = request.into_parts();
-        let host = request.headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
-        let origin = site.config.origin_at(host.unwrap_or_default());
-        let result = match security::check_origin(&request, origin) {
-            Err(error) => Err(error),
-            Ok(()) if request.method == Method::POST => {
-                post(&site, &pages, request.clone(), body).await
-            }
-            Ok(()) => get(&pages, request.clone()).await,
-        };
+        let result = respond(&site, &pages, request.clone(), body).await;
         result.unwrap_or_else(|error| error_response(&request, &error))
     })
+}
+
+async fn respond(
+    site: &Arc<Site>,
+    pages: &Router,
+    mut request: Parts,
+    body: Body,
+) -> Result<Response> {
+    let host = request.headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
+    security::check_origin(&request, site.config.origin_at(host.unwrap_or_default()))?;
+    security::check_url_length(&request)?;
+    let mut admitted = Admitted::new(site, &mut request).await?;
+    let response = if request.method == Method::POST {
+        post(site, pages, &mut admitted, request, body).await?
+    } else {
+        // For `Page`. A POST may change the account, so its page queries the controller again.
+        request.extensions.insert(admitted.who.clone());
+        get(pages, request).await?
+    };
+    admitted.until_sent(site, response)
 }
 
 async fn call(pages: &Router, request: Parts) -> Result<Response> {
@@ -81,41 +87,18 @@ async fn upload(
     response.extensions_mut().remove::<Error>().map_or(Ok(response), Err)
 }
 
-/// Reads a form. Beyond a small size, it continues only if the controller accepts the session.
-async fn read_form(site: &Arc<Site>, request: &mut Parts, body: Body) -> Result<Fields> {
-    let invalid = || Error::invalid("The form is incomplete or larger than 1 MiB.");
-    let read = async {
-        let (mut chunks, mut form) = (body.into_data_stream(), Vec::new());
-        while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|_| invalid())?;
-            let size = form.len() + chunk.len();
-            if size > MAX_FORM_SIZE {
-                return Err(invalid());
-            }
-            if (form.len()..size).contains(&MAX_ANONYMOUS_FORM_SIZE) {
-                Api::from_request_parts(request, site).await?.0.whoami().await?;
-            }
-            form.extend_from_slice(&chunk);
-        }
-        Fields::decode(&form)
-    };
-    tokio::time::timeout(FORM_TIMEOUT, read).await.map_err(|_| invalid())?
-}
-
 async fn post(
     site: &Arc<Site>,
     pages: &Router,
+    admitted: &mut Admitted,
     mut request: Parts,
     body: Body,
 ) -> Result<Response> {
     if let Some(fields) = request.headers.get(UPLOAD_FIELDS) {
-        let fields = Fields::decode(fields.as_bytes())?;
+        let fields = form_body::from_header(fields.as_bytes())?;
         return upload(pages, request, fields, body).await;
     }
-    let fields = match read_form(site, &mut request, body).await {
-        Err(Error::LoginRequired) => return Ok(login_first(&request, "/")),
-        fields => fields?,
-    };
+    let fields = form_body::read(site, admitted, request.uri.path(), body).await?;
     let page = security::local_path(fields.raw("_page"));
     if let Err(error) = security::check_form_token(&request.headers, fields.raw("_token")) {
         let has_session = cookies::SESSION.get(&request.headers).is_some();
@@ -199,8 +182,9 @@ fn error_response(request: &Parts, error: &Error) -> Response {
     }
     let is_outage = error.status() == StatusCode::SERVICE_UNAVAILABLE;
     let page = ErrorPage { error, is_outage, retries: is_outage && request.method == Method::GET };
+    let (status, retry) = (error.status(), error.retry_after());
     match page.render() {
-        Ok(html) if is_navigation(&request.headers) => (error.status(), Html(html)).into_response(),
-        Ok(_) | Err(_) => (error.status(), error.message()).into_response(),
+        Ok(html) if is_navigation(&request.headers) => (status, retry, Html(html)).into_response(),
+        Ok(_) | Err(_) => (status, retry, error.message()).into_response(),
     }
 }

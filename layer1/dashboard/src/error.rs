@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse, Response};
 use controller_api::Denial;
-use http::StatusCode;
+use http::header::RETRY_AFTER;
+use http::{HeaderName, StatusCode};
 use kit_http::ClientError;
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -19,6 +20,8 @@ pub(crate) enum Error {
         message: String,
     },
     Refused(String),
+    /// The request exceeds a limit of size, time or concurrency, which the message names.
+    Limit(StatusCode, String),
     NotFound,
     Controller(Arc<ClientError>),
     Internal,
@@ -47,7 +50,11 @@ impl Error {
         match self {
             Self::Invalid { field, .. } => field.as_deref(),
             Self::Controller(error) => error.api()?.detail.as_ref()?.get("field")?.as_str(),
-            Self::LoginRequired | Self::Refused(_) | Self::NotFound | Self::Internal => None,
+            Self::LoginRequired
+            | Self::Refused(_)
+            | Self::Limit(..)
+            | Self::NotFound
+            | Self::Internal => None,
         }
     }
 
@@ -56,12 +63,18 @@ impl Error {
             Self::LoginRequired => StatusCode::UNAUTHORIZED,
             Self::Invalid { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Refused(_) => StatusCode::FORBIDDEN,
+            Self::Limit(status, _) => *status,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::Controller(error) => {
                 error.api().map_or(StatusCode::SERVICE_UNAVAILABLE, kit_http::ApiError::status)
             }
             Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
+    }
+
+    pub(crate) fn retry_after(&self) -> Option<[(HeaderName, &'static str); 1]> {
+        matches!(self, Self::Limit(StatusCode::TOO_MANY_REQUESTS, _))
+            .then_some([(RETRY_AFTER, "1")])
     }
 
     pub(crate) fn title(&self) -> &'static str {
@@ -77,7 +90,7 @@ impl Error {
     pub(crate) fn message(&self) -> String {
         match self {
             Self::LoginRequired => "Your session has expired. Log in again.".to_owned(),
-            Self::Invalid { message, .. } | Self::Refused(message) => message.clone(),
+            Self::Invalid { message, .. } | Self::Refused(message) | Self::Limit(_, message) => message.clone(),
             Self::NotFound => "It does not exist, or you have no access to it.".to_owned(),
             Self::Controller(error) => match error.api() {
                 Some(api) => sentence(&api.message),
@@ -121,6 +134,7 @@ impl From<askama::Error> for Error {
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        (self.status(), axum::Extension(self.clone()), self.message()).into_response()
+        (self.status(), self.retry_after(), axum::Extension(self.clone()), self.message())
+            .into_response()
     }
 }

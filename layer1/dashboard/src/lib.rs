@@ -3,11 +3,15 @@
 #![forbid(unsafe_code)]
 
 mod action;
+mod admission;
 mod assets;
 mod config;
 mod cookies;
 mod dispatch;
 mod error;
+mod form_body;
+#[cfg(test)]
+mod limit_tests;
 mod navigation;
 mod page;
 mod pages;
@@ -24,8 +28,6 @@ use kit_tasks::{Running, Tasks};
 
 pub use config::{Config, ConfigError};
 
-/// Every open tab holds one connection for its event stream.
-const MAX_CONNECTIONS: usize = 2048;
 /// Bridges a controller restart, but reports an outage promptly.
 const RETRY_FOR: Duration = Duration::from_secs(2);
 
@@ -35,6 +37,7 @@ pub(crate) struct Site {
     pub(crate) config: Config,
     /// This client has no credential.
     pub(crate) controller: kit_http::Client,
+    pub(crate) pools: admission::Pools,
     pub(crate) tasks: Tasks,
 }
 
@@ -45,7 +48,8 @@ pub async fn start(config: Config, tasks: &Tasks) -> std::io::Result<Running> {
     let controller = kit_http::Client::builder(&config.controller_url).retry_for(RETRY_FOR).build();
     let controller = controller.map_err(std::io::Error::other)?;
     let listener = tokio::net::TcpListener::bind(config.listen).await?;
-    let site = Arc::new(Site { config, controller, tasks: tasks.child("dashboard") });
+    let pools = admission::Pools::default();
+    let site = Arc::new(Site { config, controller, pools, tasks: tasks.child("dashboard") });
     let router = Router::new()
         .merge(kit_http::status_router(env!("CARGO_PKG_VERSION"), async || Status::healthy()))
         .merge(assets::routes())
@@ -53,6 +57,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> std::io::Result<Running> {
         .merge(dispatch::routes(pages::routes().with_state(site.clone())))
         .layer(axum::middleware::map_response(security::add_headers))
         .with_state(site);
-    let options = ServeOptions { max_connections: MAX_CONNECTIONS, ..ServeOptions::default() };
+    let options =
+        ServeOptions { max_connections: admission::MAX_CONNECTIONS, ..ServeOptions::default() };
     kit_http::serve_with(tasks, listener, router, options)
 }

@@ -146,8 +146,16 @@ impl FromRequestParts<Arc<Site>> for Page {
 
     async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self> {
         let Api(api) = Api::from_request_parts(request, site).await?;
-        let who = api.whoami().await?;
+        let who = whoami(&api, request.extensions.remove()).await?;
         Ok(Self { public: PublicPage::from_request_parts(request, site).await?, api, who })
+    }
+}
+
+/// `known` is the result that `dispatch` has got for the same request.
+async fn whoami(api: &Client, known: Option<Result<Whoami>>) -> Result<Whoami> {
+    match known {
+        Some(who) => who,
+        None => Ok(api.whoami().await?),
     }
 }
 
@@ -201,8 +209,9 @@ impl FromRequestParts<Arc<Site>> for AppPage {
         let Api(api) = Api::from_request_parts(request, site).await?;
         let path = Path::<HashMap<String, String>>::from_request_parts(request, site).await;
         let name = path.ok().and_then(|mut path| path.0.remove("app")).ok_or(Error::NotFound)?;
-        let (who, app, role) =
-            tokio::try_join!(api.whoami(), api.app(&name), api.role_on_app(&name))?;
+        let known = request.extensions.remove();
+        let rest = async { Ok(tokio::try_join!(api.app(&name), api.role_on_app(&name))?) };
+        let (who, (app, role)) = tokio::try_join!(whoami(&api, known), rest)?;
         let public = PublicPage::from_request_parts(request, site).await?;
         Ok(Self { page: Page { public, api, who }, app, role })
     }

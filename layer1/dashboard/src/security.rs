@@ -3,12 +3,15 @@
 use axum::response::Response;
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, ORIGIN, UPGRADE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use crate::cookies;
 use crate::error::{Error, Result};
+
+/// Every form of a page contains the page's URL, which multiplies its size.
+const MAX_URL: usize = 8 << 10;
 
 /// A response extension that relaxes the content security policy of one page.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +69,14 @@ pub(crate) fn check_origin(request: &Parts, origin: &str) -> Result<()> {
     }
 }
 
+pub(crate) fn check_url_length(request: &Parts) -> Result<()> {
+    if request.uri.path_and_query().is_some_and(|url| url.as_str().len() > MAX_URL) {
+        let message = format!("The URL exceeds the limit of {} KiB. Shorten it.", MAX_URL >> 10);
+        return Err(Error::Limit(StatusCode::URI_TOO_LONG, message));
+    }
+    Ok(())
+}
+
 /// The token that forms carry. It follows from the session, so every dashboard job accepts it without a shared secret.
 /// Forms before the login depend on the origin check alone.
 pub(crate) fn form_token(headers: &HeaderMap) -> String {
@@ -86,6 +97,7 @@ pub(crate) fn check_form_token(headers: &HeaderMap, token: &str) -> Result<()> {
 /// `path` if browsers resolve it within the dashboard, or else the start page.
 pub(crate) fn local_path(path: &str) -> &str {
     let is_local = path.starts_with('/')
+        && path.len() <= MAX_URL
         && !path.starts_with("//")
         && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_local { path } else { "/" }

@@ -11,7 +11,8 @@ use http::{HeaderMap, HeaderValue};
 use crate::error::{Error, Result};
 use crate::{Site, cookies};
 
-const FORWARDED_FOR: &str = "x-forwarded-for";
+pub(crate) const FORWARDED_FOR: &str = "x-forwarded-for";
+const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
 /// The extractor for streams and other requests that render no page. Only the controller checks the session.
 #[derive(Debug)]
@@ -44,10 +45,14 @@ impl FromRequestParts<Arc<Site>> for Anonymous {
     }
 }
 
-/// The controller limits logins by this address. It also refuses the components' key whenever the header is present.
+/// The controller limits logins and anonymous requests by this address. It also refuses the components' key whenever
+/// the header is present, and passwords that the visitor has sent without TLS.
 fn forwarded(request: &HeaderMap) -> HeaderMap {
     let address = request.get_all(FORWARDED_FOR).iter().next_back().cloned();
     let mut headers = HeaderMap::new();
     headers.insert(FORWARDED_FOR, address.unwrap_or(HeaderValue::from_static("unknown")));
+    if let Some(scheme) = request.get(FORWARDED_PROTO) {
+        headers.insert(FORWARDED_PROTO, scheme.clone());
+    }
     headers
 }

@@ -38,7 +38,13 @@ impl World {
             let time = "2026-01-01T00:00:00Z";
             let token =
                 json!({"id": "1", "name": "dashboard", "session": true, "created_at": time});
+            if credential == "Bearer flynn_user" {
+                return axum::Json(account_response(path, &token)).into_response();
+            }
             match path {
+                "/login" if header("x-forwarded-proto") == "http" => {
+                    ApiError::forbidden("use https").into_response()
+                }
                 "/login" if String::from_utf8_lossy(&body).contains("\" right \"") => {
                     axum::Json(json!({"token": token, "secret": "flynn_secret"})).into_response()
                 }
@@ -69,9 +75,12 @@ impl World {
         );
         let mut stream = TcpStream::connect(self.dashboard).await?;
         stream.write_all(request.as_bytes()).await?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await?;
-        Ok(response)
+        let mut response = Vec::new();
+        // A server that refuses a body without reading it resets the connection after its response.
+        match stream.read_to_end(&mut response).await {
+            Err(error) if response.is_empty() => Err(error.into()),
+            Ok(_) | Err(_) => Ok(String::from_utf8(response)?),
+        }
     }
 
     /// The hidden field that forms contain for a visitor with these headers.
@@ -79,6 +88,29 @@ impl World {
         let page = self.send("GET /login", headers, "").await?;
         let (_, rest) = page.split_once("name=\"_token\" value=\"").unwrap_or_default();
         Ok(format!("_token={}", rest.split('"').next().unwrap_or_default()))
+    }
+}
+
+/// The responses for a user who has a second factor, a token, an SSH key and an invitation.
+fn account_response(path: &str, session: &serde_json::Value) -> serde_json::Value {
+    let (at, email) = (&session["created_at"], "dev@example.com");
+    match path {
+        "/whoami" => {
+            json!({"kind": "session", "name": email, "cluster_admin": false, "token": session,
+            "user": {"id": "u", "email": email, "verified": true, "invited_by": "", "totp": true,
+                "recovery_codes": 2, "grants": [], "created_at": at}})
+        }
+        "/account/password" | "/account/credentials" => json!({
+            "tokens": [{"id": "2", "name": "deploy-ci", "session": false, "created_at": at}],
+            "ssh_keys": [{"id": "3", "user": email, "key": "", "fingerprint": "", "comment": "<laptop>",
+                "created_at": at}],
+            "invitations": [{"id": "4", "email": "guest@example.com", "team": "shop", "role": "admin",
+                "invited_by": email, "created_at": at, "expires_at": at}],
+        }),
+        "/account/totp/confirm" | "/account/totp/recovery-codes" => {
+            json!({"recovery_codes": ["first-code", "second-code"]})
+        }
+        _ => json!([]),
     }
 }
 
@@ -130,11 +162,15 @@ async fn only_the_dashboards_own_forms_reach_the_controller() {
         assert!(response.starts_with("HTTP/1.1 403"), "{line} {header} {body}: {response}");
     }
     assert_contains(&world.send("GET /logout", &[SESSION], "").await.unwrap(), &["HTTP/1.1 404"]);
-    assert_eq!(*world.requests.lock(), [""; 0]);
+    let changes = || {
+        let requests = world.requests.lock().clone();
+        Vec::from_iter(requests.into_iter().filter(|line| !line.starts_with("/whoami ")))
+    };
+    assert_eq!(changes(), [""; 0]);
 
     let response = world.send("POST /logout", &[SESSION, ORIGIN], &token).await.unwrap();
     assert_contains(&response, &["303", "__Host-session=; Max-Age=0"]);
-    assert_eq!(*world.requests.lock(), ["/logout Bearer flynn_secret unknown"]);
+    assert_eq!(changes(), ["/logout Bearer flynn_secret unknown"]);
 }
 
 #[tokio::test]
@@ -142,8 +178,8 @@ async fn large_forms_need_a_valid_session() {
     const VALID: &str = "Cookie: __Host-session=flynn_valid";
     let world = World::start().await.unwrap();
     for (cookie, paths) in [("Accept: */*", ""), (SESSION, "/whoami"), (VALID, "/whoami /logout")] {
-        // The last byte passes the limit, so the server leaves nothing unread.
         let form = format!("{}&text=", world.token(&[cookie]).await.unwrap());
+        world.requests.lock().clear();
         let form = format!("{form}{}", "a".repeat((16 << 10) + 1 - form.len()));
         let response = world.send("POST /logout", &[cookie, ORIGIN], &form).await.unwrap();
         assert_eq!(response.contains("__Host-session=;"), cookie == VALID, "{response}");
@@ -165,4 +201,37 @@ async fn an_outage_is_not_mistaken_for_an_expired_session() {
     let response = world.send("GET /events", &[SESSION], "").await.unwrap();
     assert_contains(&response, &["HTTP/1.1 503", "The controller is unavailable", "data-retry"]);
     assert_contains(&world.send("GET /.well-known/status", &[], "").await.unwrap(), &["200 OK"]);
+}
+
+#[tokio::test]
+async fn the_controller_learns_of_a_login_without_tls() {
+    let world = World::start().await.unwrap();
+    let form = format!("{}&_page=/login&email=a&password=+right+", world.token(&[]).await.unwrap());
+    for (header, expected) in
+        [("X-Forwarded-Proto: http", "use https"), ("X-Forwarded-Proto: https", "flynn_secret")]
+    {
+        assert_contains(
+            &world.send("POST /login", &[ORIGIN, header], &form).await.unwrap(),
+            &[expected],
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_security_page_offers_revocation_and_recovery_codes() {
+    const USER: &str = "Cookie: __Host-session=flynn_user";
+    let world = World::start().await.unwrap();
+    let token = world.token(&[USER]).await.unwrap();
+    let form = format!("{token}&_page=/account&password=a&totp=1&new_password=b&repeated=b");
+    let post =
+        async |path| world.send(&format!("POST {path}"), &[USER, ORIGIN], &form).await.unwrap();
+    assert_contains(&post("/account/password").await, &["303", "review"]);
+    let page = world.send("GET /account", &[USER], "").await.unwrap();
+    assert_contains(&page, &["deploy-ci", "&#60;laptop&#62;", "admin of the team shop", "2 left"]);
+    assert_contains(&page, &["action=\"/account/credentials/revoke\""]);
+    assert_contains(&post("/account/credentials/revoke").await, &["303", "revoked"]);
+    assert!(world.requests.lock().last().unwrap().starts_with("/account/credentials "));
+    for path in ["/account/totp/confirm", "/account/totp/recovery-codes"] {
+        assert_contains(&post(path).await, &["200 OK", "no-store", "first-code\nsecond-code"]);
+    }
 }

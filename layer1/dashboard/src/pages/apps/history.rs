@@ -43,20 +43,23 @@ pub(super) struct Entry {
 impl History {
     pub(super) async fn load(page: &AppPage) -> Result<Self> {
         let (api, app) = (&page.api, &page.app.name);
-        let (deployments, mut builds, releases) =
+        let (deployments, builds, releases) =
             tokio::try_join!(api.deployments(app), api.builds(app), api.app_releases(app))?;
         let releases =
             releases.into_iter().filter_map(|it| Some((it.id.as_ref()?.to_string(), it)));
         let mut history = Self { entries: Vec::new(), releases: releases.collect() };
+        let mut by_release = BTreeMap::new();
+        for (at, build) in builds.iter().enumerate().rev() {
+            by_release.extend(build.release.clone().map(|release| (release, at)));
+        }
+        let mut builds: Vec<_> = builds.into_iter().map(Some).collect();
         // A build belongs to the first deployment of its release.
         for deployment in deployments.into_iter().rev() {
-            let at = builds
-                .iter()
-                .position(|it| it.release.is_some() && it.release == deployment.new_release);
-            let entry = history.of_deployment(deployment, at.map(|at| builds.remove(at)));
+            let at = deployment.new_release.as_ref().and_then(|release| by_release.get(release));
+            let entry = history.of_deployment(deployment, at.and_then(|at| builds[*at].take()));
             history.entries.push(entry);
         }
-        history.entries.extend(builds.into_iter().map(Entry::of_build));
+        history.entries.extend(builds.into_iter().flatten().map(Entry::of_build));
         history.entries.sort_by_key(|entry| std::cmp::Reverse(entry.at.map(|at| at.0)));
         history.mark_releases(page);
         Ok(history)

@@ -28,9 +28,11 @@ where
             "This app is part of the platform, so its data cannot be changed here.".to_owned(),
         ));
     }
+    let share = page.site.pools.changes.take(&page.who, 1)?;
     let (tasks, app) = (page.site.tasks.clone(), page.app.name.clone());
     let (action, (sender, result)) = (action(page), oneshot::channel());
     tasks.spawn("data", async move {
+        let _share = share;
         if let Err(Err(error)) = sender.send(action.await) {
             tracing::warn!(%app, error = %error.message(), "an action failed after its visitor had left");
         }

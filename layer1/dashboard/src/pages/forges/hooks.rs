@@ -1,17 +1,20 @@
 //! Passes webhooks on to the controller, which verifies them. Unlike the controller, the dashboard has a certificate
 //! that forges trust.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::body::Body;
-use axum::extract::Path;
+use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use kit_http::{ClientError, Request};
 
-use crate::Routes;
+use crate::error::Result;
 use crate::visitor::Anonymous;
+use crate::{Routes, Site};
 
 /// The headers that name and prove an event. No credential of Flynn is passed on.
 const HEADERS: [&str; 9] = [
@@ -31,11 +34,13 @@ pub(in crate::pages) fn routes() -> Routes {
 }
 
 async fn receive(
+    State(site): State<Arc<Site>>,
     Anonymous(api): Anonymous,
     Path(id): Path<String>,
     headers: HeaderMap,
     body: Body,
-) -> Response {
+) -> Result<Response> {
+    let _share = site.pools.webhooks.take(&headers)?;
     let passed = async {
         let path = format!("/hooks/{}", kit_http::encode_component(&id));
         let mut request = Request::new(Method::POST, &path).body_stream(body.into_data_stream());
@@ -47,11 +52,19 @@ async fn receive(
         let response = api.http().send_raw(request).await?;
         Ok::<_, ClientError>((response.status(), response.bytes().await?))
     };
-    match passed.await {
-        Ok((status, body)) => (status, [(CONTENT_TYPE, "application/json")], body).into_response(),
+    // The controller's time limit for the body is shorter, so that it can record the failure.
+    let timeout = 2 * site.config.form_timeout;
+    Ok(match tokio::time::timeout(timeout, passed).await {
+        Ok(Ok((status, body))) => {
+            (status, [(CONTENT_TYPE, "application/json")], body).into_response()
+        }
         Err(_) => {
+            let text = format!("the webhook was not delivered within {} s\n", timeout.as_secs());
+            (StatusCode::GATEWAY_TIMEOUT, text).into_response()
+        }
+        Ok(Err(_)) => {
             let text = "the controller is unavailable, or has refused the body because it is larger than 5 MiB\n";
             (StatusCode::BAD_GATEWAY, text).into_response()
         }
-    }
+    })
 }

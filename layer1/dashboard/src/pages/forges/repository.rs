@@ -87,6 +87,7 @@ async fn picker(page: AppPage) -> View {
         | Error::Invalid { .. }
         | Error::Refused(_)
         | Error::Controller(_)
+        | Error::Limit(..)
         | Error::Internal) => error,
     };
     let apps = page.api.github_apps(page.app.team_name()).await.map_err(hidden)?;

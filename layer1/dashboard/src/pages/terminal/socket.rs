@@ -18,7 +18,7 @@ use http::header::{SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY};
 use http::{HeaderMap, HeaderValue};
 use kit_http::Upgraded;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{self, WebSocketConfig};
@@ -29,8 +29,6 @@ use crate::error::{Error, Result};
 use crate::page::AppPage;
 use crate::security;
 
-/// Upgraded connections do not count toward the server's limit.
-static TERMINALS: Semaphore = Semaphore::const_new(256);
 const MAX_MESSAGE: usize = 16 << 10;
 /// The number of the browser's messages that may wait for the process.
 const INPUT_WINDOW: usize = 8;
@@ -85,8 +83,7 @@ pub(super) async fn open(page: AppPage, mut request: Request) -> Result<Response
         .get(SEC_WEBSOCKET_KEY)
         .filter(|_| request.headers().contains_key(http::header::UPGRADE));
     let accept = handshake::derive_accept_key(key.ok_or(Error::NotFound)?.as_bytes());
-    let permit =
-        TERMINALS.try_acquire().map_err(|_| Error::invalid("Too many terminals are open."))?;
+    let permit = page.site.pools.terminals.take(&page.who, 1)?;
     let headers = request.headers().clone();
     let (mut response, upgrading) = kit_http::accept_upgrade(&mut request, "websocket");
     let accept = HeaderValue::try_from(accept).map_err(|_| Error::Internal)?;

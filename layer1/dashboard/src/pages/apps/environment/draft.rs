@@ -1,11 +1,30 @@
 //! Edits of variables that are not deployed yet. The dashboard stores nothing, so they travel in a hidden field.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::Release;
-use serde::{Deserialize, Serialize};
+use http::StatusCode;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::{Error, Result};
+
+/// Forms are limited to 1 MiB, and encoding can triple a draft.
+const MAX_SIZE: usize = 256 << 10;
+const MAX_EDITS: usize = 1000;
+
+/// Checks the text of a draft, or of a file that becomes one.
+pub(super) fn check_size(text: &str) -> Result<()> {
+    check_limit(text.len() <= MAX_SIZE, &format!("{} KiB", MAX_SIZE >> 10))
+}
+
+pub(super) fn check_count(edits: usize) -> Result<()> {
+    check_limit(edits <= MAX_EDITS, &format!("{MAX_EDITS} variables"))
+}
+
+fn check_limit(is_within: bool, limit: &str) -> Result<()> {
+    let message = || format!("The changes exceed {limit}. Deploy them in parts.");
+    is_within.then_some(()).ok_or_else(|| Error::Limit(StatusCode::PAYLOAD_TOO_LARGE, message()))
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Key {
@@ -38,49 +57,62 @@ pub(super) fn variables(release: &Release) -> BTreeMap<Key, &str> {
     all
 }
 
-/// The edits that lead from one release's variables to the other's. `None` removes a variable.
-pub(super) fn difference(old: &Release, new: &Release) -> BTreeMap<Key, Option<String>> {
+/// `None` removes a variable.
+pub(super) type Edits = BTreeMap<Key, Option<String>>;
+
+/// The edits that lead from one release's variables to the other's.
+pub(super) fn difference(old: &Release, new: &Release) -> Edits {
     let keys = variables(old).into_keys().chain(variables(new).into_keys());
     let changed = keys.filter(|key| key.value_in(old) != key.value_in(new));
     changed.map(|key| (key.clone(), key.value_in(new).map(str::to_owned))).collect()
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 pub(super) struct Draft {
     /// The ID of the release that the visitor saw while editing. Empty if there was none.
     pub(super) base: String,
-    pub(super) edits: Vec<(Key, Option<String>)>,
+    #[serde(deserialize_with = "from_pairs")]
+    pub(super) edits: Edits,
+}
+
+/// The keys of a JSON object must be strings, so edits are encoded as a list.
+fn from_pairs<'de, D: Deserializer<'de>>(pairs: D) -> std::result::Result<Edits, D::Error> {
+    Vec::<(Key, Option<String>)>::deserialize(pairs).map(Edits::from_iter)
 }
 
 impl Draft {
     /// JSON has no raw line breaks, which browsers would change to CRLF.
     pub(super) fn encode(&self) -> String {
-        serde_json::json!(self).to_string()
+        serde_json::json!({"base": self.base, "edits": Vec::from_iter(&self.edits)}).to_string()
     }
 
     pub(super) fn decode(text: &str) -> Result<Self> {
-        serde_json::from_str(text).map_err(|_| Error::invalid("The form's data is invalid."))
+        check_size(text)?;
+        let draft: Self = serde_json::from_str(text)
+            .map_err(|_| Error::invalid("The form's data is invalid."))?;
+        check_count(draft.edits.len())?;
+        Ok(draft)
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Option<&str>> {
-        self.edits.iter().find(|(it, _)| it == key).map(|(_, value)| value.as_deref())
+        self.edits.get(key).map(Option::as_deref)
     }
 
     pub(super) fn undo(&mut self, key: &Key) {
-        self.edits.retain(|(it, _)| it != key);
+        self.edits.remove(key);
     }
 
     /// Drops an edit that changes nothing. Text areas do not preserve line endings, so those do not count.
     pub(super) fn edit(&mut self, current: &Release, key: Key, value: Option<String>) {
         self.undo(&key);
         if key.value_in(current).map(unix_lines) != value.as_deref().map(unix_lines) {
-            self.edits.push((key, value));
+            self.edits.insert(key, value);
         }
     }
 
     /// The edited variables that somebody else has changed to another value since `base`, which is `None` if it
     /// has been deleted.
-    pub(super) fn conflicts(&self, base: Option<&Release>, current: &Release) -> Vec<Key> {
+    pub(super) fn conflicts(&self, base: Option<&Release>, current: &Release) -> BTreeSet<Key> {
         let conflicts = self.edits.iter().filter(|(key, value)| {
             let now = key.value_in(current);
             now != value.as_deref() && base.is_none_or(|base| key.value_in(base) != now)
@@ -142,11 +174,11 @@ mod tests {
         }
         let draft = Draft::decode(&unix_lines(&draft.encode())).unwrap();
         assert_eq!(draft.get(&key("PEM")), None);
-        assert_eq!(draft.conflicts(Some(&base), &base), []);
+        assert_eq!(draft.conflicts(Some(&base), &base), [].into());
 
         let mut current = release(&[("A", "1"), ("B", "3"), ("C", "2"), ("D", "3"), ("NEW", "3")]);
-        assert_eq!(draft.conflicts(Some(&base), &current), [key("B"), key("NEW")]);
-        assert_eq!(draft.conflicts(None, &current), [key("A"), key("B"), key("NEW")]);
+        assert_eq!(draft.conflicts(Some(&base), &current), [key("B"), key("NEW")].into());
+        assert_eq!(draft.conflicts(None, &current), [key("A"), key("B"), key("NEW")].into());
         draft.apply(&mut current).unwrap();
         assert_eq!(current, release(&[("A", "2"), ("C", "2"), ("D", "3"), ("NEW", "a\nb")]));
     }

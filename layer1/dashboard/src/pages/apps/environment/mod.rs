@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use axum::Router;
-use axum::extract::{Path, Query};
+use axum::extract::Query;
 use axum::routing::{get, post};
 use controller_api::{Client, Release, Role, check_variable_name, env_file};
 
-use self::draft::{Draft, Key};
+use self::draft::{Draft, Edits, Key};
 use super::history::{self, Entry, History};
 use super::release;
 use crate::Routes;
@@ -18,10 +18,6 @@ use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::{AppPage, View, render};
 use crate::ui::{self, Badge, Command, Tone};
-use crate::visitor::Api;
-
-/// Forms are limited to 1 MiB, and encoding can triple a draft.
-const MAX_DRAFT: usize = 256 << 10;
 
 pub(super) fn routes() -> Routes {
     Router::new()
@@ -51,7 +47,7 @@ struct EnvironmentPage {
     current: Release,
     rows: Vec<Row>,
     draft: Draft,
-    conflicts: Vec<Key>,
+    conflicts: BTreeSet<Key>,
     /// The latest deployment, if it changes variables and has not succeeded.
     unapplied: Option<Entry>,
     /// `None` if it is unknown.
@@ -117,9 +113,10 @@ async fn show(page: AppPage) -> View {
         tokio::join!(release::current(api, app), History::load(&page), api.app_status(&app.name));
     let (current, mut history) = (current?, history?);
     let posted = page.draft().or_else(|| Some(page.failure()?.fields.raw("draft")));
+    let posted = posted.filter(|_| page.can_deploy());
     let draft =
         posted.and_then(|text| Draft::decode(text).ok()).filter(|draft| !draft.edits.is_empty());
-    let mut draft = draft.unwrap_or_else(|| Draft { base: id(&current), edits: Vec::new() });
+    let mut draft = draft.unwrap_or_else(|| Draft { base: id(&current), edits: Edits::new() });
     let conflicts = conflicts(api, &app.name, &draft, &current).await?;
     if conflicts.is_empty() {
         // Further edits are made in view of this release.
@@ -135,7 +132,7 @@ async fn show(page: AppPage) -> View {
     history::add_details(&page, unapplied.as_mut_slice()).await;
 
     let mut keys: BTreeSet<_> = draft::variables(&current).into_keys().collect();
-    keys.extend(draft.edits.iter().map(|(key, _)| key.clone()));
+    keys.extend(draft.edits.keys().cloned());
     keys.extend(pending.keys().filter(|_| unapplied.as_ref().is_some_and(Entry::is_busy)).cloned());
     let row = |key: Key| {
         let (edit, is_stored) = (draft.get(&key), key.value_in(&current).is_some());
@@ -164,9 +161,14 @@ async fn show(page: AppPage) -> View {
     render(&EnvironmentPage { page, current, rows, draft, conflicts, unapplied, jobs_up })
 }
 
-async fn conflicts(api: &Client, app: &str, draft: &Draft, current: &Release) -> Result<Vec<Key>> {
+async fn conflicts(
+    api: &Client,
+    app: &str,
+    draft: &Draft,
+    current: &Release,
+) -> Result<BTreeSet<Key>> {
     let base = match draft.base.as_str() {
-        base if base == id(current) => return Ok(Vec::new()),
+        base if base == id(current) => return Ok(BTreeSet::new()),
         "" => Some(Release::default()),
         base => match api.app_release_by(app, base).await {
             Err(error) if error.is_not_found() => None,
@@ -184,14 +186,10 @@ async fn value(page: AppPage, Query(key): Query<Key>) -> Result<String> {
 }
 
 /// Adds edits to the form's draft, and shows the page with it.
-async fn stage(
-    api: &Client,
-    app: &str,
-    fields: &Fields,
-    edits: Vec<(Key, Option<String>)>,
-) -> Result<Done> {
+async fn stage(page: &AppPage, fields: &Fields, edits: Edits) -> Result<Done> {
+    draft::check_count(edits.len())?;
     let mut draft = Draft::decode(fields.raw("draft"))?;
-    let current = release::current(api, &api.app(app).await?).await?;
+    let current = release::current(&page.api, &page.app).await?;
     if let Some((key, _)) =
         edits.iter().find(|(_, value)| value.as_ref().is_some_and(|it| it.contains('\0')))
     {
@@ -199,27 +197,28 @@ async fn stage(
     }
     let had_edits = !draft.edits.is_empty();
     edits.into_iter().for_each(|(key, value)| draft.edit(&current, key, value));
-    match draft.encode() {
-        _ if draft.edits.is_empty() && !had_edits => {
-            Ok(Done::notice("Nothing differs from the current release."))
-        }
-        text if text.len() > MAX_DRAFT => {
-            Err(Error::invalid("The changes exceed 256 KiB. Deploy them in parts."))
-        }
-        text => Ok(Done::draft(text)),
+    if draft.edits.is_empty() && !had_edits {
+        return Ok(Done::notice("Nothing differs from the current release."));
     }
+    let text = draft.encode();
+    draft::check_count(draft.edits.len())?;
+    draft::check_size(&text)?;
+    Ok(Done::draft(text))
 }
 
-async fn set(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+async fn set(page: AppPage, fields: Fields) -> Result<Done> {
+    page.require(Role::Deployer)?;
     let key = Key {
         name: fields.required("name")?.to_owned(),
         process: fields.raw("process").to_owned(),
     };
     check_variable_name(&key.name).map_err(|reason| Error::field("name", reason))?;
-    stage(&api, &app, &fields, vec![(key, Some(draft::unix_lines(fields.raw("value"))))]).await
+    stage(&page, &fields, [(key, Some(draft::unix_lines(fields.raw("value"))))].into()).await
 }
 
-async fn import(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+async fn import(page: AppPage, fields: Fields) -> Result<Done> {
+    page.require(Role::Deployer)?;
+    draft::check_size(fields.raw("file"))?;
     let pairs = env_file::parse(fields.raw("file").trim_start_matches('\u{feff}'))
         .map_err(|error| Error::field("file", error.to_string()))?;
     if pairs.is_empty() {
@@ -227,33 +226,35 @@ async fn import(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resul
     }
     let edits =
         pairs.into_iter().map(|(name, value)| (Key { name, process: String::new() }, Some(value)));
-    stage(&api, &app, &fields, edits.collect()).await
+    stage(&page, &fields, edits.collect()).await
 }
 
 /// The buttons that change only the draft: `remove`, `undo`, `restore` and `discard`.
-async fn edit(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
+async fn edit(page: AppPage, fields: Fields) -> Result<Done> {
+    page.require(Role::Deployer)?;
     let key = |query: &str| serde_urlencoded::from_str::<Key>(query).map_err(|_| Error::NotFound);
     if let Some(query) = fields.optional("remove") {
-        stage(&api, &app, &fields, vec![(key(query)?, None)]).await
+        stage(&page, &fields, [(key(query)?, None)].into()).await
     } else if let Some(query) = fields.optional("undo") {
         let mut draft = Draft::decode(fields.raw("draft"))?;
         draft.undo(&key(query)?);
         Ok(Done::draft(draft.encode()))
     } else if let Some(label) = fields.optional("restore") {
-        let failed = api.app_release_by(&app, label).await?;
-        let current = release::current(&api, &api.app(&app).await?).await?;
-        stage(&api, &app, &fields, draft::difference(&current, &failed).into_iter().collect()).await
+        let failed = page.api.app_release_by(&page.app.name, label).await?;
+        let current = release::current(&page.api, &page.app).await?;
+        stage(&page, &fields, draft::difference(&current, &failed)).await
     } else {
         Ok(Done::notice("The changes were discarded."))
     }
 }
 
-async fn deploy(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
-    let (draft, app) = (Draft::decode(fields.raw("draft"))?, api.app(&app).await?);
-    let current = release::current(&api, &app).await?;
+async fn deploy(page: AppPage, fields: Fields) -> Result<Done> {
+    page.require(Role::Deployer)?;
+    let (draft, api, app) = (Draft::decode(fields.raw("draft"))?, &page.api, &page.app);
+    let current = release::current(api, app).await?;
     // The consent names the release whose values the visitor has agreed to overwrite.
     let may_overwrite = fields.optional("overwrite").is_some_and(|release| release == id(&current));
-    if !may_overwrite && !conflicts(&api, &app.name, &draft, &current).await?.is_empty() {
+    if !may_overwrite && !conflicts(api, &app.name, &draft, &current).await?.is_empty() {
         return Err(Error::invalid(
             "Nothing was deployed, because somebody else has changed some of these variables.",
         ));
@@ -263,5 +264,5 @@ async fn deploy(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resul
     if edited == current {
         return Ok(Done::notice("The current release already has these values."));
     }
-    release::deploy_edited(&api, &app, edited).await
+    release::deploy_edited(api, app, edited).await
 }
