@@ -73,6 +73,13 @@ impl Shares {
         Ok(share)
     }
 
+    /// The callers that hold their whole share, so that a queue can skip their work.
+    pub fn exhausted(&self) -> Vec<String> {
+        let used = self.used();
+        let full = used.by_caller.iter().filter(|(_, held)| **held == self.share);
+        full.map(|(caller, _)| caller.clone()).collect()
+    }
+
     fn used(&self) -> MutexGuard<'_, Used> {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
     }

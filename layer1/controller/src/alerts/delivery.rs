@@ -10,7 +10,7 @@ use alerting::Kind;
 use controller_api::{AlertMessage, AlertStatus};
 use kit_egress::Egress;
 use kit_tasks::Tasks;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::Alerter;
@@ -20,8 +20,10 @@ use crate::error::Result;
 use crate::hosts::Hosts;
 use crate::store::alert_channels::{self, Claim};
 use crate::store::change::Change;
+use crate::team_slots::TeamSlots;
 
-const MAX_CONCURRENT: usize = 16;
+const MAX_CONCURRENT: usize = 32;
+const MAX_PER_TEAM: usize = 8;
 /// Longer than both timeouts together, so that no two workers send to one channel at a time.
 const LEASE: Duration = Duration::from_secs(60);
 const POLICY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,24 +32,29 @@ const RECORD_RETRY: Duration = Duration::from_secs(1);
 
 /// Checks the queues whenever it is woken, which is at least once in each interval.
 pub(super) async fn run(alerter: Alerter, tasks: Tasks, wake: Arc<Notify>) {
-    let slots = Arc::new(Semaphore::new(MAX_CONCURRENT));
-    while let Ok(permit) = slots.clone().acquire_owned().await {
-        let claim = async { alert_channels::claim(&alerter.pool.client().await?, LEASE).await };
+    let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
+    loop {
+        let vacancy = slots.vacancy().await;
+        let claim = async {
+            alert_channels::claim(&alerter.pool.client().await?, LEASE, &vacancy.busy_teams).await
+        };
         match claim.await {
             Ok(Some(claim)) => {
-                let (alerter, wake) = (alerter.clone(), wake.clone());
+                let (alerter, slot) = (alerter.clone(), vacancy.fill(&claim.team));
                 // A worker that shuts down finishes it, since an interrupted delivery may be repeated.
                 tasks.spawn("alert-delivery", async move {
                     deliver(&alerter, &claim).await;
-                    drop(permit);
-                    wake.notify_one();
+                    drop(slot);
                 });
                 continue;
             }
             Ok(None) => {}
             Err(error) => tracing::debug!(?error, "cannot claim an alert message, retrying"),
         }
-        wake.notified().await;
+        tokio::select! {
+            () = slots.freed() => {}
+            () = wake.notified() => {}
+        }
     }
 }
 

@@ -10,16 +10,18 @@ use kit_http::{Client as HttpClient, Request};
 use kit_pg::{Listener, Pool};
 use kit_tasks::Tasks;
 use kit_tls::Leaf;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 
 use super::dns_hook::DnsHook;
 use super::{CertificateSettings, Routers};
 use crate::error::{Error, Result};
 use crate::store::certificate_orders::{self as stored, Claim};
 use crate::store::change::Change;
+use crate::team_slots::TeamSlots;
 
 /// Orders that one worker has in progress at a time.
-const MAX_CONCURRENT: usize = 4;
+const MAX_CONCURRENT: usize = 12;
+const MAX_PER_TEAM: usize = 4;
 /// How long one order may take, from the account to the certificate.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a domain stays claimed, longer than any order takes. A killed worker's domains wait for it.
@@ -64,29 +66,30 @@ impl Orders {
 
 /// Requests certificates until the worker stops.
 pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut notifications: Listener) {
-    let slots = Arc::new(Semaphore::new(MAX_CONCURRENT));
+    let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
     let mut next_scan = Instant::now();
     while !tasks.is_stopping() {
-        let Ok(permit) = slots.clone().acquire_owned().await else { return };
+        let vacancy = slots.vacancy().await;
         if Instant::now() >= next_scan && orders.add_missing().await.is_ok() {
             next_scan = Instant::now() + SCAN_INTERVAL;
         }
-        match orders.claim().await {
+        match orders.claim(&vacancy.busy_teams).await {
             Ok(Some(claim)) => {
+                let slot = vacancy.fill(&claim.team);
                 let (orders, node) = (orders.clone(), tasks.clone());
                 tasks.spawn("certificate", async move {
                     orders.work(&claim, &node).await;
-                    drop(permit);
+                    drop(slot);
                 });
                 continue;
             }
             Ok(None) => {}
             Err(error) => tracing::debug!(?error, "cannot claim a domain, retrying"),
         }
-        drop(permit);
         tokio::select! {
             () = tasks.stopping() => {}
             () = notifications.woken() => {}
+            () = slots.freed() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
@@ -97,8 +100,8 @@ impl Orders {
         stored::add_missing(&self.pool.client().await?, |domain| self.settings.covers(domain)).await
     }
 
-    async fn claim(&self) -> Result<Option<Claim>> {
-        stored::claim(&self.pool.client().await?, LEASE).await
+    async fn claim(&self, busy_teams: &[String]) -> Result<Option<Claim>> {
+        stored::claim(&self.pool.client().await?, LEASE, busy_teams).await
     }
 
     /// Requests a domain's certificate and stores the result.

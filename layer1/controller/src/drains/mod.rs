@@ -23,6 +23,7 @@ const MAX_OF_ONE_APP: usize = 5;
 const MAX_OF_ALL_APPS: usize = 10;
 /// With the size limit of each, this keeps the set of all drains within what a host accepts.
 const MAX_TOTAL: i64 = 1000;
+const MAX_OF_ONE_TEAM: i64 = 500;
 
 /// The query of a list of the cluster's drains or alert channels.
 #[derive(Debug, Deserialize)]
@@ -111,6 +112,14 @@ async fn add(
     let mut change = Change::begin(&mut client).await?;
     if store::drains::lock_and_count(&change).await? >= MAX_TOTAL {
         return Err(Error::invalid(format!("the cluster has the maximum of {MAX_TOTAL} drains")));
+    }
+    if let Some(app) = app
+        && let (team, MAX_OF_ONE_TEAM..) = store::drains::count_of_team(change.tx(), app).await?
+    {
+        let text = format!(
+            "the team {team} has the maximum of {MAX_OF_ONE_TEAM} drains: remove one first"
+        );
+        return Err(Error::invalid(text));
     }
     let others = store::drains::of_app(change.tx(), app).await?;
     if let Some(same) = others.iter().find(|other| is_same(&other.to, to)) {

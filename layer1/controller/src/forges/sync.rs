@@ -2,11 +2,9 @@
 //! builds, previews and statuses in turn. Every step can be repeated, and its transaction locks the link and checks
 //! that the step is still needed, so a claim only avoids duplicate calls.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use controller_api::App;
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::{Link, statuses};
@@ -15,9 +13,11 @@ use crate::builds::Order;
 use crate::error::{Result, optional};
 use crate::state::Controller;
 use crate::store::change::Change;
+use crate::team_slots::TeamSlots;
 use crate::{previews, store};
 
-const MAX_CONCURRENT: usize = 4;
+const MAX_CONCURRENT: usize = 12;
+const MAX_PER_TEAM: usize = 3;
 const POLL: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(90);
 /// Shorter than the lease.
@@ -30,22 +30,29 @@ pub(crate) const RETRY: Duration = Duration::from_secs(30);
 const API_LAG: Duration = Duration::from_secs(10);
 
 pub(crate) async fn keep_syncing(controller: Controller) {
-    let slots = Arc::new(Semaphore::new(MAX_CONCURRENT));
-    while let Ok(permit) = slots.clone().acquire_owned().await {
-        let claim = async { store::forges::claim(&controller.client().await?, LEASE).await };
+    let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
+    loop {
+        let vacancy = slots.vacancy().await;
+        let claim = async {
+            store::forges::claim(&controller.client().await?, LEASE, &vacancy.busy_teams).await
+        };
         match claim.await {
-            Ok(Some(link)) => {
+            Ok(Some((link, team))) => {
+                let slot = vacancy.fill(&team);
                 let visit = visit(controller.clone(), link);
                 controller.tasks().spawn_until_stop("forge", async move {
                     visit.await;
-                    drop(permit);
+                    drop(slot);
                 });
                 continue;
             }
             Ok(None) => {}
             Err(error) => tracing::debug!(?error, "cannot claim a forge link, retrying"),
         }
-        sleep(POLL).await;
+        tokio::select! {
+            () = slots.freed(), if !vacancy.busy_teams.is_empty() => {}
+            () = sleep(POLL) => {}
+        }
     }
 }
 

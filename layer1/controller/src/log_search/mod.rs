@@ -4,7 +4,6 @@
 mod merge;
 mod query;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -14,8 +13,7 @@ use controller_api::LogSearchEvent;
 use futures_util::stream;
 use host_api::LogLine;
 use kit_http::{ApiError, Query, sse};
-use kit_ids::AppId;
-use parking_lot::Mutex;
+use kit_shares::{Full, Share, Shares};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -25,9 +23,9 @@ use crate::error::Result;
 use crate::state::Controller;
 use crate::{jobs, store};
 
-/// Concurrent searches of one controller, and of one app.
+/// Concurrent searches of one controller, and of one team.
 const MAX_SEARCHES: usize = 8;
-const MAX_APP_SEARCHES: usize = 4;
+const MAX_TEAM_SEARCHES: usize = 4;
 /// Includes the time that the client takes to read the result.
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// How long an error waits for the client.
@@ -36,32 +34,27 @@ const ERROR_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HELD_BYTES: usize = 8 << 20;
 const QUEUE: usize = 16;
 
-/// The app of each running search.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Searches(Arc<Mutex<Vec<AppId>>>);
+/// Counts the running searches of each team.
+#[derive(Clone, Debug)]
+pub(crate) struct Searches(Shares);
 
-struct Permit(Searches, AppId);
-
-impl Searches {
-    fn admit(self, app: &AppId) -> Result<Permit> {
-        let mut apps = self.0.lock();
-        let of_app = apps.iter().filter(|other| *other == app).count();
-        if apps.len() >= MAX_SEARCHES || of_app >= MAX_APP_SEARCHES {
-            let text = "too many log searches are running: try again later";
-            return Err(ApiError::rate_limited(text).into());
-        }
-        apps.push(app.clone());
-        drop(apps);
-        Ok(Permit(self, app.clone()))
+impl Default for Searches {
+    fn default() -> Self {
+        Self(Shares::new(MAX_SEARCHES, MAX_TEAM_SEARCHES))
     }
 }
 
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let mut apps = self.0.0.lock();
-        if let Some(index) = apps.iter().position(|app| *app == self.1) {
-            apps.swap_remove(index);
-        }
+impl Searches {
+    fn admit(&self, team: &str) -> Result<Share, ApiError> {
+        self.0.try_take(team).map_err(|full| {
+            let limit = match full {
+                Full::Share(limit) => format!("{limit} per team"),
+                Full::Pool(limit) => format!("{limit} in total"),
+            };
+            ApiError::rate_limited(format!(
+                "too many log searches are running (the limit is {limit}): try again later"
+            ))
+        })
     }
 }
 
@@ -72,10 +65,11 @@ pub(crate) async fn get(
     Extension(searches): Extension<Searches>,
     Query(mut pairs): Query<Vec<(String, String)>>,
 ) -> Result<Response> {
-    let app = store::apps::find_id(&controller.client().await?, &app).await?;
+    let found = store::apps::find(&controller.client().await?, &app).await?;
+    let app = store::apps::id(&found)?;
     jobs::resolve_log_query(&controller, &app, &mut pairs).await?;
     let search = Search::parse(app, &pairs)?;
-    let permit = searches.admit(&search.app)?;
+    let permit = searches.admit(found.team_name())?;
     let hosts = controller.hosts().all().await?.into_iter().map(|(host, _)| host).collect();
     let (lines, merge) = (search.lines, Merge::new(controller.clone(), search, hosts));
     let (sender, mut events) = mpsc::channel(QUEUE);

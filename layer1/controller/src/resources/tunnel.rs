@@ -3,8 +3,6 @@
 //! The request contains no address: it is that of the primary in the state of the resource's servers. The database
 //! authenticates the client itself.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use axum::Extension;
@@ -15,6 +13,7 @@ use controller_api::tunnel::{MAX_CONNECTIONS, PROTOCOL, relay};
 use http::header::UPGRADE;
 use kit_http::{ApiError, accept_upgrade};
 use kit_ids::AppId;
+use kit_shares::{Full, Share, Shares};
 use tokio::net::TcpStream;
 
 use super::find_of_app;
@@ -26,34 +25,42 @@ use crate::{databases, store};
 
 /// The maximum number of connections of all apps. Each needs two open files.
 const MAX_TOTAL: usize = 400;
+const MAX_PER_TEAM: usize = 200;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a connection checks that its server is still the primary.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Counts the open connections of each app.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Slots(Arc<Mutex<BTreeMap<AppId, Weak<()>>>>);
+/// Counts the open connections of each app and of each team.
+#[derive(Clone, Debug)]
+pub(crate) struct Slots {
+    apps: Shares,
+    teams: Shares,
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self {
+            apps: Shares::new(MAX_TOTAL, MAX_CONNECTIONS),
+            teams: Shares::new(MAX_TOTAL, MAX_PER_TEAM),
+        }
+    }
+}
 
 impl Slots {
     /// The connection is counted until the result is dropped.
-    fn take(&self, app: AppId) -> Result<Arc<()>, ApiError> {
-        let mut apps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        apps.retain(|_, open| open.strong_count() > 0);
-        let full = |owner: &str, limit: usize| {
-            ApiError::rate_limited(format!(
-                "{owner} has reached its limit of {limit} tunnel connections"
-            ))
+    fn take(&self, app: &AppId, team: &str) -> Result<[Share; 2], ApiError> {
+        let take = |pool: &Shares, caller, owner| {
+            pool.try_take(caller).map_err(|full| {
+                let (owner, limit) = match full {
+                    Full::Share(limit) => (owner, limit),
+                    Full::Pool(limit) => ("the controller", limit),
+                };
+                ApiError::rate_limited(format!(
+                    "{owner} has reached its limit of {limit} tunnel connections"
+                ))
+            })
         };
-        if apps.values().map(Weak::strong_count).sum::<usize>() >= MAX_TOTAL {
-            return Err(full("the controller", MAX_TOTAL));
-        }
-        let open = apps.entry(app).or_default();
-        if open.strong_count() >= MAX_CONNECTIONS {
-            return Err(full("the app", MAX_CONNECTIONS));
-        }
-        let slot = open.upgrade().unwrap_or_default();
-        *open = Arc::downgrade(&slot);
-        Ok(slot)
+        Ok([take(&self.apps, app.as_str(), "the app")?, take(&self.teams, team, "the team")?])
     }
 }
 
@@ -74,7 +81,7 @@ pub(crate) async fn open(
     }
     let external = || Error::invalid("this resource has no database servers in the cluster");
     let service = resource.database_service().ok_or_else(external)?.to_owned();
-    let slot = slots.take(store::apps::id(&app)?)?;
+    let slot = slots.take(&store::apps::id(&app)?, app.team_name())?;
     let address = databases::primary_address(&controller, &service).await?;
     let server = connect(&address).await.map_err(|error| {
         ApiError::service_unavailable(format!("cannot connect to the database's primary: {error}"))
@@ -115,16 +122,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_are_limited_per_app_and_in_total() {
+    fn connections_are_limited_per_app_per_team_and_in_total() {
         let (slots, mut open) = (Slots::default(), Vec::new());
-        for _ in 0..MAX_TOTAL / MAX_CONNECTIONS {
-            let app = AppId::random();
-            open.extend((0..MAX_CONNECTIONS).map(|_| slots.take(app.clone()).unwrap()));
-            slots.take(app).unwrap_err();
+        let refuser = |app: &AppId, team| slots.take(app, team).unwrap_err().message;
+        for (team, next) in [("red", "the team"), ("blue", "the controller")] {
+            for app in [AppId::random(), AppId::random()] {
+                open.extend((0..MAX_CONNECTIONS).map(|_| slots.take(&app, team).unwrap()));
+                assert!(refuser(&app, team).starts_with("the app has reached"));
+            }
+            assert!(refuser(&AppId::random(), team).starts_with(next));
         }
-        let refusal = slots.take(AppId::random()).unwrap_err();
-        assert!(refusal.message.starts_with("the controller has reached"), "{refusal}");
         open.pop();
-        slots.take(AppId::random()).unwrap();
+        slots.take(&AppId::random(), "green").unwrap();
     }
 }

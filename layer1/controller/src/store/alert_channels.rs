@@ -30,6 +30,8 @@ pub(crate) struct Stored {
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub(crate) channel: String,
+    /// Empty for a channel of the cluster.
+    pub(crate) team: String,
     pub(crate) destination: Destination,
     /// The channel's failed attempts in a row.
     pub(crate) failures: u32,
@@ -107,16 +109,23 @@ pub(crate) async fn trim_queues(change: &Change<'_>) -> Result<()> {
 }
 
 /// Reserves a channel that has messages for the time `lease`.
-pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>> {
+pub(crate) async fn claim(
+    db: &impl Db,
+    lease: Duration,
+    busy_teams: &[String],
+) -> Result<Option<Claim>> {
     let reserve = "UPDATE alert_channels SET due_at = now() + make_interval(secs => $1) WHERE id = ( \
            SELECT id FROM alert_channels WHERE due_at <= now() \
              AND id IN (SELECT channel_id FROM alert_deliveries) \
+             AND coalesce((SELECT team FROM apps WHERE apps.id = app_id), '') <> ALL($2) \
            ORDER BY due_at LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) RETURNING id::text AS id";
-    let reserved = first(db, reserve, &[&lease.as_secs_f64()], |row| rows::text(row, "id")).await?;
+    let reserved =
+        first(db, reserve, &[&lease.as_secs_f64(), &busy_teams], |row| rows::text(row, "id"))
+            .await?;
     let Some(channel) = reserved else { return Ok(None) };
     // A statement of its own: the first one's snapshot may contain a message that another worker has just sent.
     let query = "SELECT channel_id::text AS channel, destination, failures, queued.id::text AS id, status, \
-           alert, queued.created_at \
+           alert, queued.created_at, coalesce((SELECT team FROM apps WHERE apps.id = app_id), '') AS team \
          FROM alert_deliveries AS queued JOIN alert_channels ON alert_channels.id = channel_id \
          WHERE channel_id = $1::text::uuid ORDER BY position LIMIT 1";
     first(db, query, &[&channel], claimed).await
@@ -176,6 +185,7 @@ fn claimed(row: &Row) -> Result<Claim> {
     let (Jsonb(destination), Jsonb(alert)) = (row.try_get("destination")?, row.try_get("alert")?);
     Ok(Claim {
         channel: row.try_get("channel")?,
+        team: row.try_get("team")?,
         destination,
         failures: row.try_get::<_, i32>("failures")?.unsigned_abs(),
         id: row.try_get("id")?,

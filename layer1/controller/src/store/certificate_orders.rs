@@ -24,6 +24,7 @@ pub(super) const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type 
 #[derive(Clone, Debug)]
 pub(crate) struct Claim {
     pub(crate) domain: String,
+    pub(crate) team: String,
     /// Differs each time the domain is claimed.
     token: String,
     pub(crate) failures: Failures,
@@ -81,24 +82,34 @@ pub(crate) async fn add_missing(db: &impl Db, covers: impl Fn(&str) -> bool) -> 
 }
 
 /// Claims the domain that has been due for the longest time.
-pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>> {
+pub(crate) async fn claim(
+    db: &impl Db,
+    lease: Duration,
+    busy_teams: &[String],
+) -> Result<Option<Claim>> {
+    let owners = format!(
+        "routes JOIN apps AS owner ON routes.parent_ref = 'controller/apps/' || owner.id::text WHERE {ORDERED_FOR}"
+    );
     let query = format!(
-        "UPDATE managed_certificates SET claimed_by = gen_random_uuid(), \
+        "UPDATE managed_certificates AS claimed SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $2) \
          WHERE domain = (SELECT due.domain FROM managed_certificates AS due \
            WHERE due.due_at <= clock_timestamp() \
            AND (due.claimed_until IS NULL OR due.claimed_until < clock_timestamp()) \
            AND EXISTS (SELECT 1 FROM routes WHERE routes.domain = due.domain AND {ORDERED_FOR}) \
+           AND due.domain NOT IN (SELECT routes.domain FROM {owners} AND owner.team = ANY($3)) \
            ORDER BY due.due_at, due.domain FOR UPDATE SKIP LOCKED LIMIT 1) \
-         RETURNING domain, claimed_by::text AS token, cause, failures"
+         RETURNING domain, claimed_by::text AS token, cause, failures, \
+           coalesce((SELECT owner.team FROM {owners} AND routes.domain = claimed.domain LIMIT 1), '') AS team"
     );
-    let found = db.query_opt(&query, &[&META_SYSTEM_APP, &lease.as_secs_f64()]).await?;
+    let found =
+        db.query_opt(&query, &[&META_SYSTEM_APP, &lease.as_secs_f64(), &busy_teams]).await?;
     let Some(row) = found else { return Ok(None) };
     let (cause, count): (Option<String>, i32) = (row.try_get("cause")?, row.try_get("failures")?);
     let cause = cause.as_deref().and_then(Cause::from_name);
     let failures = Failures { cause, count: u32::try_from(count).unwrap_or_default() };
     let (domain, token) = (rows::text(&row, "domain")?, rows::text(&row, "token")?);
-    Ok(Some(Claim { domain, token, failures }))
+    Ok(Some(Claim { domain, team: row.try_get("team")?, token, failures }))
 }
 
 impl Claim {

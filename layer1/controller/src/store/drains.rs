@@ -60,6 +60,14 @@ pub(crate) async fn lock_and_count(change: &Change<'_>) -> Result<i64> {
     scalar(change.tx(), &format!("SELECT count(*) FROM drains WHERE {IS_LIVE}"), &[]).await
 }
 
+/// The name of the app's team, and the number of drains of all its apps.
+pub(crate) async fn count_of_team(db: &impl Db, app: &AppId) -> Result<(String, i64)> {
+    let query = "SELECT coalesce(own.team, '') AS team, (SELECT count(*) FROM drains JOIN apps ON apps.id = app_id \
+           WHERE apps.team = own.team AND apps.deleted_at IS NULL) AS count \
+         FROM apps AS own WHERE own.id = $1::text::uuid";
+    one(db, query, &[&app.as_str()], |row| Ok((row.try_get("team")?, row.try_get("count")?))).await
+}
+
 pub(crate) async fn insert(
     change: &Change<'_>,
     id: Option<&str>,

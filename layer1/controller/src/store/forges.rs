@@ -104,17 +104,23 @@ pub(crate) async fn wake(change: &Change<'_>, id: &str) -> Result<()> {
         .await
 }
 
-/// Claims a link that is due, whose claim has expired, or whose app was deleted.
-pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Link>> {
+/// Claims a link that is due, whose claim has expired, or whose app was deleted. Also returns the app's team.
+pub(crate) async fn claim(
+    db: &impl Db,
+    lease: Duration,
+    busy_teams: &[String],
+) -> Result<Option<(Link, String)>> {
     let query = format!(
         "UPDATE forge_links SET due_at = 'infinity', claimed_until = now() + make_interval(secs => $1) \
          WHERE id = (SELECT l.id FROM forge_links l JOIN apps a ON a.id = l.app_id \
-           WHERE l.claimed_until < now() OR (l.claimed_until IS NULL \
-             AND (l.due_at <= now() OR (l.is_connected AND a.deleted_at IS NOT NULL))) \
+           WHERE (l.claimed_until < now() OR (l.claimed_until IS NULL \
+             AND (l.due_at <= now() OR (l.is_connected AND a.deleted_at IS NOT NULL)))) \
+             AND coalesce(a.team, '') <> ALL($2) \
            ORDER BY l.due_at LIMIT 1 FOR NO KEY UPDATE OF l SKIP LOCKED) \
-         RETURNING {COLUMNS}"
+         RETURNING {COLUMNS}, (SELECT coalesce(team, '') FROM apps WHERE apps.id = app_id) AS team"
     );
-    first(db, &query, &[&lease.as_secs_f64()], from_row).await
+    let read = |row: &Row| Ok((from_row(row)?, rows::text(row, "team")?));
+    first(db, &query, &[&lease.as_secs_f64(), &busy_teams], read).await
 }
 
 pub(crate) async fn release(db: &impl Db, id: &str, next: Duration) -> Result<()> {

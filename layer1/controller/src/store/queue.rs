@@ -41,6 +41,8 @@ pub(crate) struct Claim {
     /// Differs each time the task is claimed.
     token: String,
     pub(crate) task: Task,
+    /// Empty unless the task is a deployment of a user's app.
+    pub(crate) team: String,
     /// How often the task has failed.
     pub(crate) failures: i32,
 }
@@ -57,22 +59,38 @@ pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration)
 }
 
 /// Claims the oldest task that is due and unclaimed. The deployments of held apps wait for the release.
-pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claim>> {
-    let query = "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
+pub(crate) async fn claim(
+    db: &impl Db,
+    lease: Duration,
+    busy_teams: &[String],
+) -> Result<Option<Claim>> {
+    let team = "coalesce((SELECT team FROM deployments JOIN apps ON apps.id = app_id \
+         WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
+         AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'), '')";
+    let query = format!(
+        "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $1) \
          WHERE id = (SELECT id FROM worker_jobs WHERE run_at <= clock_timestamp() \
            AND (claimed_until IS NULL OR claimed_until < clock_timestamp()) \
            AND NOT EXISTS (SELECT 1 FROM hold, deployments JOIN apps ON apps.id = app_id \
              WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
              AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true') \
+           AND {team} <> ALL($2) \
            ORDER BY run_at, id FOR UPDATE SKIP LOCKED LIMIT 1) \
-         RETURNING id, claimed_by::text AS token, task, failures";
-    let Some(row) = optional_row(db, query, &[&lease.as_secs_f64()]).await? else {
+         RETURNING id, claimed_by::text AS token, task, failures, {team} AS team"
+    );
+    let Some(row) = optional_row(db, &query, &[&lease.as_secs_f64(), &busy_teams]).await? else {
         return Ok(None);
     };
     let Json(task) = row.try_get("task")?;
     let (id, failures) = (row.try_get("id")?, row.try_get("failures")?);
-    Ok(Some(Claim { id, token: rows::text(&row, "token")?, task, failures }))
+    Ok(Some(Claim {
+        id,
+        token: rows::text(&row, "token")?,
+        task,
+        team: row.try_get("team")?,
+        failures,
+    }))
 }
 
 impl Claim {

@@ -21,9 +21,10 @@ mod traffic;
 mod view;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kit_pg::{Client, Listener, PgError, Pool};
+use kit_rounds::Rounds;
 use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -37,11 +38,13 @@ use crate::schedules::runner::Runner;
 use crate::state::{EVENTS, StartError};
 use crate::store::queue::{self, Claim, Task};
 use crate::store::{self};
+use crate::team_slots::TeamSlots;
 
 pub use config::Config;
 
 /// Tasks that one worker runs at a time.
-const MAX_CONCURRENT: usize = 10;
+const MAX_CONCURRENT: usize = 16;
+const MAX_PER_TEAM: usize = 10;
 /// Database connections: one per task and some for claims.
 const CONNECTIONS: usize = MAX_CONCURRENT + 4;
 /// How often the queue is read when no notification comes.
@@ -65,11 +68,15 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
         config,
         pool,
         blobs,
+        rounds: Rounds::default(),
     }));
     let for_health = worker.clone();
     let page = kit_http::status_router(&version, move || {
         let (worker, is_ready) = (for_health.clone(), *is_ready.borrow());
-        async move { store::health(&worker.0.pool, is_ready).await }
+        async move {
+            let status = store::health(&worker.0.pool, is_ready).await;
+            worker.0.rounds.apply(status, Instant::now())
+        }
     });
     tasks.spawn("work", worker.run(ready));
     let intercept = axum::middleware::from_fn_with_state(platform, status::intercept);
@@ -89,6 +96,7 @@ struct Inner {
     hosts: Hosts,
     blobs: kit_http::Client,
     tasks: Tasks,
+    rounds: Rounds,
 }
 
 impl Worker {
@@ -109,28 +117,31 @@ impl Worker {
         let (worker, listener) = (self.clone(), notifications.clone());
         let start = async move { worker.start_outside_tasks(&listener) };
         tasks.spawn_until_stop("hold", crate::hold::after_release(self.0.pool.clone(), start));
-        let slots = Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT));
+        let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
         while !tasks.is_stopping() {
-            let permit = tokio::select! {
+            let vacancy = tokio::select! {
                 () = tasks.stopping() => return,
-                permit = slots.clone().acquire_owned() => permit,
+                vacancy = slots.vacancy() => vacancy,
             };
-            match self.claim().await {
+            let claimed = self.claim(&vacancy.busy_teams).await;
+            crate::rounds::record(&self.0.rounds, "read its queue", &claimed);
+            match claimed {
                 Ok(Some(claim)) => {
+                    let slot = vacancy.fill(&claim.team);
                     let (worker, notifications) = (self.clone(), notifications.clone());
                     tasks.spawn("job", async move {
                         worker.work(&claim, notifications).await;
-                        drop(permit);
+                        drop(slot);
                     });
                     continue;
                 }
                 Ok(None) => {}
                 Err(error) => tracing::debug!(?error, "cannot claim a task, retrying"),
             }
-            drop(permit);
             tokio::select! {
                 () = tasks.stopping() => {}
                 () = notifications.woken() => {}
+                () = slots.freed() => {}
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
@@ -138,11 +149,11 @@ impl Worker {
 
     /// Starts the tasks that run apps' jobs or contact other servers.
     fn start_outside_tasks(&self, notifications: &Listener) {
-        let Inner { config, pool, tasks, .. } = &*self.0;
+        let Inner { config, pool, tasks, rounds, .. } = &*self.0;
         self.order_certificates(tasks, notifications);
         let (discoverd, interval) = (config.discoverd.clone(), config.alert_interval);
-        Alerter { pool: pool.clone(), discoverd, interval }.start(tasks);
-        Runner::start(pool.clone(), config.discoverd.clone(), tasks);
+        Alerter { pool: pool.clone(), discoverd, interval, rounds: rounds.clone() }.start(tasks);
+        Runner::start(pool.clone(), config.discoverd.clone(), rounds.clone(), tasks);
     }
 
     /// Certificates have a queue of their own, since the CA may take minutes.
@@ -162,8 +173,8 @@ impl Worker {
         }
     }
 
-    async fn claim(&self) -> Result<Option<Claim>> {
-        queue::claim(&self.client().await?, self.0.config.lease).await
+    async fn claim(&self, busy_teams: &[String]) -> Result<Option<Claim>> {
+        queue::claim(&self.client().await?, self.0.config.lease, busy_teams).await
     }
 
     /// Runs one task, or gives it back to the queue.

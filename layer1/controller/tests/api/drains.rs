@@ -271,3 +271,24 @@ async fn allowed_networks_open_nothing_of_the_cluster_and_sinks_keep_their_api()
     drop(stream);
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn one_team_cannot_take_all_drains() {
+    let cluster = Cluster::start().await;
+    let (server, new) = (&cluster.server, json!({"url": "https://198.51.100.7/"}));
+    let first = server.team_app("red", "first").await;
+    server.team_app("red", "second").await;
+    server.team_app("blue", "other").await;
+    let created = server.post("/apps/first/drains", &new.to_string()).await;
+    assert_eq!(created.status, 200, "{created:?}");
+    let copies = format!(
+        "INSERT INTO drains (app_id, format, url) SELECT app_id, format, url \
+         FROM drains, generate_series(2, 500) WHERE app_id = '{first}'"
+    );
+    server.sql(&copies).await;
+    cluster.refused("/apps/second/drains", &new, "the team red has the maximum of 500").await;
+    for path in ["/apps/other/drains", "/drains"] {
+        assert_eq!(server.post(path, &new.to_string()).await.status, 200, "{path}");
+    }
+    cluster.stop().await;
+}

@@ -158,7 +158,11 @@ async fn missing_lines_are_reported_by_host() {
     for _ in 0..4 {
         running.push(api.search_log("demo", &hang).await.unwrap());
     }
-    assert_eq!(server.get("/apps/demo/log/search").await.status, 429);
+    server.post("/apps", r#"{"name":"sibling"}"#).await;
+    server.team_app("blue", "other").await;
+    for (app, status) in [("demo", 429), ("sibling", 429), ("other", 200)] {
+        assert_eq!(server.get(&format!("/apps/{app}/log/search")).await.status, status, "{app}");
+    }
     drop(running);
     let freed = async { while server.get("/apps/demo/log/search").await.status != 200 {} };
     tokio::time::timeout(DEADLINE, freed).await.unwrap();

@@ -5,6 +5,7 @@ mod hold;
 mod manual;
 mod mock;
 mod previews;
+mod shares;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -237,7 +238,7 @@ async fn pushes_deploy_the_head_and_bad_webhooks_change_nothing() {
         ),
         (secret, with("/repository/id", json!(8)), 200, "not about acme/shop"),
         (secret, with("/after", json!("HEAD")), 400, "no valid after"),
-        (secret, oversized, 400, "larger than 5 MiB"),
+        (secret, oversized, 413, "larger than 5 MiB"),
     ] {
         assert_eq!(it.github(url, key, "push", &body).await.status, status, "{detail}");
         let latest = it.link().await.deliveries.remove(0);
