@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kit_ids::RouteId;
+use kit_rounds::Rounds;
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
 use router_api::{Event, Route};
@@ -21,6 +22,8 @@ use crate::tcp::TcpRoutes;
 use crate::worker::{Shared, ticks};
 
 mod follow;
+mod hsts;
+mod rate_limiters;
 mod save;
 mod services;
 mod table_builder;
@@ -60,6 +63,8 @@ pub(crate) struct StatusReport {
     /// The routes from which the published table was built.
     #[serde(skip)]
     pub(crate) applied: Arc<Vec<Arc<Route>>>,
+    #[serde(skip)]
+    pub(crate) rounds: Rounds,
 }
 
 /// The core's state and outputs.
@@ -152,7 +157,13 @@ impl Core {
                 false
             }
             CoreEvent::RouteSource(state) => {
-                self.status_report().route_source_error = state.err();
+                const TASK: &str = "update its routes";
+                let mut report = self.status_report();
+                match &state {
+                    Ok(()) => report.rounds.succeeded(TASK),
+                    Err(error) => report.rounds.failed(TASK, error, Instant::now()),
+                }
+                report.route_source_error = state.err();
                 false
             }
         }

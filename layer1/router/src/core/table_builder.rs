@@ -10,16 +10,18 @@ use router_api::{AcmeChallenge, DomainName, Route, RouteKind};
 use routes::{Domain, Matcher, PathPrefix, Reason, Redirect, Rule, Table};
 use rustls::sign::CertifiedKey;
 
+use super::rate_limiters::RateLimiters;
 use crate::certificates::certified_key;
 use crate::counters::{Counters, RouteCounter};
 use crate::service::Service;
-use crate::table::{Challenge, MaintenancePage, RouteTable, Target};
+use crate::table::{Challenge, MaintenancePage, RouteRateLimit, RouteTable, Target};
 
-/// Builds tables, and caches parsed key pairs between them.
+/// Builds tables, and keeps parsed key pairs and rate limiters between them.
 #[derive(Debug, Default)]
 pub(super) struct TableBuilder {
     /// Parsed pairs by the texts of certificate and key.
     pairs: BTreeMap<(String, String), Pair>,
+    rate_limiters: RateLimiters,
 }
 
 /// The error is the reason why the pair is invalid.
@@ -50,6 +52,7 @@ impl TableBuilder {
         });
         let (mut rules, mut unserved) = (Vec::new(), BTreeSet::new());
         let mut problems = Vec::new();
+        self.rate_limiters.update(&routes, &mut problems);
         let mut pairs = BTreeMap::new();
         for route in routes {
             let Some(id) = route.id.clone() else { continue };
@@ -79,7 +82,8 @@ impl TableBuilder {
             match rule(route, &id, &service) {
                 Ok((rule, service)) => {
                     let counter = counters.for_route(&id, route);
-                    rules.push((rule, target(route, service, certificate, counter)));
+                    let rate_limit = self.rate_limiters.get(&id);
+                    rules.push((rule, target(route, service, certificate, counter, rate_limit)));
                 }
                 Err(reason) => {
                     problems.push(routes::Problem { id: id.clone(), reason }.to_string());
@@ -88,7 +92,8 @@ impl TableBuilder {
             }
         }
         self.pairs = pairs;
-        let (table, conflicts) = Table::build(rules);
+        let (mut table, conflicts) = Table::build(rules);
+        table.restrict(|target| target.is_restricted());
         unserved.extend(conflicts.iter().map(|problem| problem.id.clone()));
         problems.extend(conflicts.iter().map(ToString::to_string));
         let tcp_ports = table.tcp().map(|(port, _, _)| port).collect();
@@ -142,6 +147,7 @@ fn target(
     service: Arc<Service>,
     certificate: Option<Arc<CertifiedKey>>,
     counter: Arc<RouteCounter>,
+    rate_limit: Option<Arc<RouteRateLimit>>,
 ) -> Arc<Target> {
     let Route { leader, sticky, disable_keep_alives, .. } = *route;
     let app = route.parent_ref.rsplit('/').next().unwrap_or_default().to_owned();
@@ -155,6 +161,7 @@ fn target(
         Some(page) => MaintenancePage::Own(page.into()),
         None => MaintenancePage::Default,
     });
+    let settings = super::hsts::settings(route, certificate.as_deref());
     Arc::new(Target {
         service,
         leader,
@@ -165,7 +172,8 @@ fn target(
         log_requests: log_requests && !route.router_log,
         router_log: route.router_log,
         certificate,
-        settings: route.settings.clone().filter(|settings| !settings.is_default()),
+        settings: settings.filter(|settings| !settings.is_default()),
+        rate_limit,
         challenge: challenge(route),
         redirect,
         strip,
