@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::RwLock;
-use router_api::HttpSettings;
-use routes::{PathPrefix, Redirect, Table};
+use parking_lot::{Mutex, RwLock};
+use router_api::{HttpSettings, RateLimit};
+use routes::{PathPrefix, RateLimiter, Redirect, Restrictions, Table};
 use rustls::sign::CertifiedKey;
 
 use crate::counters::RouteCounter;
@@ -33,12 +33,28 @@ pub(crate) struct Target {
     pub(crate) certificate: Option<Arc<CertifiedKey>>,
     /// None if they change nothing.
     pub(crate) settings: Option<HttpSettings>,
+    pub(crate) rate_limit: Option<Arc<RouteRateLimit>>,
     pub(crate) challenge: Option<Challenge>,
     pub(crate) redirect: Option<Redirect>,
     /// The route's path, if it is removed from requests.
     pub(crate) strip: Option<PathPrefix>,
     pub(crate) maintenance: Option<MaintenancePage>,
     pub(crate) counter: Arc<RouteCounter>,
+}
+
+impl Target {
+    /// Whether the route has an allow list, users or a rate limit.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.rate_limit.is_some()
+            || self.settings.as_ref().is_some_and(HttpSettings::restricts_access)
+    }
+}
+
+/// A route's rate limit with its counts, which all workers share.
+#[derive(Debug)]
+pub(crate) struct RouteRateLimit {
+    pub(crate) limit: RateLimit,
+    pub(crate) limiter: Mutex<RateLimiter>,
 }
 
 /// What visitors see while an app is in maintenance mode.
@@ -88,6 +104,18 @@ impl Tables {
         path: &str,
     ) -> Option<Arc<Target>> {
         self.read(worker, |table| table.find(port, host, path).cloned())
+    }
+
+    /// Finds the route of a request, and the restricted routes that must admit it.
+    pub(crate) fn find_with_restrictions(
+        &self,
+        worker: usize,
+        (port, host, path): (u16, &str, &str),
+    ) -> Option<(Arc<Target>, Restrictions<Arc<Target>>)> {
+        self.read(worker, |table| {
+            let (target, restrictions) = table.find_with_restrictions(port, host, path)?;
+            Some((target.clone(), restrictions))
+        })
     }
 
     /// Whether a request would be redirected without end. Maintenance mode ends a chain of redirects.

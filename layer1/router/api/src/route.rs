@@ -13,6 +13,7 @@ use crate::refusal::{RouteBodyError, RouteRefusal};
 use crate::time::zero_time;
 use crate::{
     Certificate, DomainName, HttpSettings, Maintenance, ManagedCertificate, PrivateKeyPem,
+    RateLimit,
 };
 
 /// The range from which TCP routes without a port get one.
@@ -97,6 +98,10 @@ pub struct Route {
     /// HTTP: whether `path` is removed from the path of requests. An update without this member keeps the old value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strip_prefix: Option<bool>,
+    /// HTTP: the requests that each client address may send, such as `100/m`. It is kept and removed like
+    /// `redirect_to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<String>,
     /// HTTP: present while the route's app is in maintenance mode. Set by the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
@@ -148,6 +153,7 @@ impl Route {
             settings: None,
             redirect_to: None,
             strip_prefix: None,
+            rate_limit: None,
             maintenance: None,
             managed_certificate: None,
             shadowed: false,
@@ -181,6 +187,15 @@ impl Route {
     /// Validates names, port and path.
     pub fn check(&self) -> Result<(), RouteRefusal> {
         check_name(&self.service, "the service must have 1 to 255 characters")?;
+        let named = self.upgrades.iter().flatten();
+        if named.clone().count() > MAX_UPGRADES || named.clone().any(|name| !is_upgrade(name)) {
+            return Err(RouteRefusal::Invalid(
+                "upgrades takes up to 16 protocol names, other than those of HTTP itself",
+            ));
+        }
+        if let Some(settings) = &self.settings {
+            settings.check()?;
+        }
         match self.kind {
             RouteKind::Http => self.check_http(),
             RouteKind::Tcp => self.check_tcp(),
@@ -192,15 +207,7 @@ impl Route {
             return Err(RouteRefusal::Invalid("an http route cannot have a port of its own"));
         }
         DomainName::parse(&self.domain)?;
-        let named = self.upgrades.iter().flatten();
-        if named.clone().count() > MAX_UPGRADES || named.clone().any(|name| !is_upgrade(name)) {
-            return Err(RouteRefusal::Invalid(
-                "upgrades takes up to 16 protocol names, other than those of HTTP itself",
-            ));
-        }
-        if let Some(settings) = &self.settings {
-            settings.check()?;
-        }
+        self.parsed_rate_limit()?;
         self.redirect_domain()?;
         if normal_path(&self.path)?.split('/').all(str::is_empty) && self.strips_prefix() {
             return Err(RouteRefusal::Invalid(
@@ -223,6 +230,11 @@ impl Route {
         }
     }
 
+    /// The route's rate limit, if it has one.
+    pub fn parsed_rate_limit(&self) -> Result<Option<RateLimit>, RouteRefusal> {
+        self.rate_limit.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose()
+    }
+
     pub fn strips_prefix(&self) -> bool {
         self.strip_prefix == Some(true)
     }
@@ -236,12 +248,16 @@ impl Route {
         }
         self.redirect_to = self.redirect_domain()?.map(String::from);
         self.strip_prefix = self.strip_prefix.filter(|is_on| *is_on);
+        self.rate_limit = self.parsed_rate_limit()?.map(|limit| limit.to_string());
         Ok(())
     }
 
     fn check_tcp(&self) -> Result<(), RouteRefusal> {
         if self.strips_prefix() || self.redirect_domain()?.is_some() {
             return Err(RouteRefusal::Invalid("a tcp route cannot redirect or strip a prefix"));
+        }
+        if self.parsed_rate_limit()?.is_some() {
+            return Err(RouteRefusal::Invalid("a tcp route cannot have a rate limit"));
         }
         match self.port {
             80 | 443 => Err(RouteRefusal::ReservedPort),

@@ -47,6 +47,11 @@ impl HttpSettings {
         *self == Self::default()
     }
 
+    /// Whether only some addresses or users may use the route.
+    pub fn restricts_access(&self) -> bool {
+        !self.allow.is_empty() || !self.users.is_empty()
+    }
+
     pub(crate) fn check(&self) -> Result<(), RouteRefusal> {
         let refuse = |reason| Err(RouteRefusal::Invalid(reason));
         if self.hsts.is_some_and(|seconds| seconds > MAX_HSTS) {

@@ -1,5 +1,5 @@
 //! An immutable table of routes, rebuilt at each change. A lookup allocates memory only if the path contains
-//! escapes or the host capitals.
+//! escapes or the host capitals, or if the domain has a restricted path.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,10 +9,24 @@ use kit_ids::RouteId;
 use percent_encoding::percent_decode_str;
 
 use crate::rule::{DEFAULT_PORT, Domain, Matcher, PathPrefix, Problem, Reason, Rule};
+use crate::spelling::{self, Spelling};
 
 /// Hosts are split into at most this many parts for wildcards, as the original router does. The last part is
 /// the rest: `*.b` does not match a host with more labels.
 const MAX_PARTS: usize = 5;
+
+/// A request that more restricted routes apply to is refused, which bounds the passwords that are checked for it.
+const MAX_RESTRICTIONS: usize = 8;
+
+/// The restricted routes that must admit a request, because its app may take the path for one of theirs.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Restrictions<T> {
+    /// The domain has no restricted route, or no other route: only the request's own route counts.
+    Unaffected,
+    Of(Vec<T>),
+    /// The path has too many segments, or may reach too many restricted routes.
+    TooAmbiguous,
+}
 
 /// A table of routes, each with a value of type `T`.
 #[derive(Clone, Debug)]
@@ -72,6 +86,29 @@ impl<T> Table<T> {
     }
 }
 
+impl<T: Clone> Table<T> {
+    /// Marks the routes whose restrictions cover the other spellings of their paths.
+    pub fn restrict(&mut self, is_restricted: impl Fn(&T) -> bool) {
+        for Domains { exact, wildcards, any } in self.http.values_mut() {
+            let all = exact.values_mut().chain(wildcards.values_mut()).chain(any);
+            for paths in all.filter(|paths| !paths.children.is_empty()) {
+                paths.restricted = paths.collect_restricted(&is_restricted);
+            }
+        }
+    }
+
+    /// Like [`Table::find`], with the routes that were marked by [`Table::restrict`] and apply to the request.
+    pub fn find_with_restrictions(
+        &self,
+        port: u16,
+        host: &str,
+        path: &str,
+    ) -> Option<(&T, Restrictions<T>)> {
+        let paths = self.http.get(&port)?.find(&normal(without_port(host)))?;
+        Some((paths.find(path)?, paths.restrictions(path)))
+    }
+}
+
 /// The domains of one port.
 #[derive(Clone, Debug)]
 struct Domains<T> {
@@ -113,6 +150,14 @@ impl<T> Default for Domains<T> {
 struct Paths<T> {
     root: (RouteId, T),
     children: Children<T>,
+    restricted: Vec<Restricted<T>>,
+}
+
+#[derive(Clone, Debug)]
+struct Restricted<T> {
+    segments: Vec<Box<[u8]>>,
+    names: Vec<String>,
+    payload: T,
 }
 
 type Children<T> = BTreeMap<Box<[u8]>, Node<T>>;
@@ -140,6 +185,60 @@ impl<T> Paths<T> {
             children = &node.children;
         }
         Some(best)
+    }
+}
+
+impl<T: Clone> Paths<T> {
+    fn collect_restricted(&self, is_restricted: impl Fn(&T) -> bool) -> Vec<Restricted<T>> {
+        let mut found = Vec::new();
+        let mut pending = vec![(Vec::new(), Some(&self.root), &self.children)];
+        while let Some((segments, route, children)) = pending.pop() {
+            for (segment, node) in children {
+                let below = [&segments, std::slice::from_ref(segment)].concat();
+                pending.push((below, node.route.as_ref(), &node.children));
+            }
+            if let Some((_, payload)) = route.filter(|(_, payload)| is_restricted(payload)) {
+                let names = spelling::names(&segments);
+                found.push(Restricted { segments, names, payload: payload.clone() });
+            }
+        }
+        found
+    }
+
+    /// A route replaces the restrictions of the routes above it, but only for requests that every server reads as
+    /// being below its path.
+    fn restrictions(&self, path: &str) -> Restrictions<T> {
+        if self.restricted.is_empty() {
+            return Restrictions::Unaffected;
+        }
+        let Some(spelling) = Spelling::parse(path) else { return Restrictions::TooAmbiguous };
+        let literal = self.find_literal(path);
+        let may_leave = spelling.may_leave(literal.len());
+        let applying = self.restricted.iter().filter(|route| {
+            let is_replaced = route.segments.len() <= literal.len() && route.segments != literal;
+            (may_leave || !is_replaced) && spelling.may_reach(&route.names, may_leave)
+        });
+        let routes: Vec<T> =
+            applying.take(MAX_RESTRICTIONS + 1).map(|route| route.payload.clone()).collect();
+        if routes.len() > MAX_RESTRICTIONS {
+            return Restrictions::TooAmbiguous;
+        }
+        Restrictions::Of(routes)
+    }
+
+    /// The segments of the longest route that the path spells literally.
+    fn find_literal(&self, path: &str) -> Vec<Box<[u8]>> {
+        let (mut segments, mut depth, mut children) = (Vec::new(), 0, &self.children);
+        for segment in spelling::literal_segments(path) {
+            let Some(node) = children.get(&segment) else { break };
+            segments.push(segment);
+            if node.route.is_some() {
+                depth = segments.len();
+            }
+            children = &node.children;
+        }
+        segments.truncate(depth);
+        segments
     }
 }
 
@@ -209,7 +308,7 @@ fn place<T>(
     route: (RouteId, T),
 ) -> Option<(RouteId, T)> {
     if path.is_root() {
-        let paths = Paths { root: route, children: BTreeMap::new() };
+        let paths = Paths { root: route, children: BTreeMap::new(), restricted: Vec::new() };
         match domain {
             Domain::Exact(name) => drop(domains.exact.insert(name.clone(), paths)),
             Domain::Wildcard(rest) => drop(domains.wildcards.insert(rest.clone(), paths)),

@@ -1,18 +1,23 @@
 //! What a route's settings decide before a request reaches its app: certificate challenges, allowed addresses,
-//! users, and the size of the body.
+//! rate limits, users, and the size of the body.
 
 use std::net::IpAddr;
+use std::slice;
+use std::sync::Arc;
 
 use ::http::header::{
     AUTHORIZATION, CONTENT_LENGTH, HeaderName, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
 };
+use ::http::uri::PathAndQuery;
 use ::http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_body::Body;
+use routes::Restrictions;
 
 use super::ReplyBody;
 use super::{reply, request};
+use crate::client_network::client_of;
 use crate::connection::Peer;
 use crate::table::Target;
 use crate::worker::Worker;
@@ -22,10 +27,13 @@ const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
+/// Headers from which some frameworks and servers take the path. Trusted proxies pass them on from their clients.
+const PATH_HEADERS: [&str; 4] = ["x-original-url", "x-rewrite-url", "script_name", "path_info"];
+
 /// The answer to a certificate authority. Apps get all other requests below the path.
 pub(super) fn challenge<B>(
     request: &Request<B>,
-    root: impl FnOnce() -> Option<std::sync::Arc<Target>>,
+    root: impl FnOnce() -> Option<Arc<Target>>,
 ) -> Option<Response<ReplyBody>> {
     let token = request.uri().path().strip_prefix(CHALLENGES)?;
     let root = root()?;
@@ -33,31 +41,84 @@ pub(super) fn challenge<B>(
     Some(reply::challenge(challenge.key_authorization.clone()))
 }
 
-/// The response to a request that its route does not admit.
+/// The response to a request that is not admitted by its route, or by a route whose path the app may take it for.
 pub(super) fn refuse<B: Body>(
     worker: &Worker,
     peer: &Peer,
-    target: &Target,
+    (target, restrictions): (&Arc<Target>, Restrictions<Arc<Target>>),
     request: &mut Request<B>,
 ) -> Option<Response<ReplyBody>> {
-    let settings = target.settings.as_ref()?;
-    if !settings.allow.is_empty() {
-        let client = client(worker, peer, request.headers());
-        if !settings.allow.iter().any(|network| network.contains(client)) {
-            return Some(reply::refused(StatusCode::FORBIDDEN, "Forbidden\n"));
+    let refusal = match restrictions {
+        Restrictions::Unaffected if !target.is_restricted() => None,
+        Restrictions::Unaffected => refuse_client(worker, peer, slice::from_ref(target), request),
+        Restrictions::Of(mut routes) => {
+            if !routes.iter().any(|route| Arc::ptr_eq(route, target)) {
+                routes.push(target.clone());
+            }
+            pin_path(request).or_else(|| refuse_client(worker, peer, &routes, request))
+        }
+        Restrictions::TooAmbiguous => Some(reply::bad_request(
+            "400 Bad Request: the path has more than 512 segments or matches more than 8 restricted routes",
+        )),
+    };
+    refusal.or_else(|| too_large(target.settings.as_ref()?.max_body?, request))
+}
+
+/// Ensures that the app can take the path only from the part of the request that was matched.
+fn pin_path<B>(request: &mut Request<B>) -> Option<Response<ReplyBody>> {
+    // Apps join host and path to a URL, in which the host `shop.example:80/admin` would begin the path.
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+    if !request::host(request).bytes().all(is_valid) {
+        return Some(reply::bad_request("400 Bad Request: malformed Host header"));
+    }
+    if request.uri().authority().is_some() {
+        let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+        let Ok(target) = PathAndQuery::try_from(format!("{}{query}", request.uri().path())) else {
+            return Some(reply::bad_request("400 Bad Request: invalid path"));
+        };
+        *request.uri_mut() = target.into();
+    }
+    for name in PATH_HEADERS {
+        request.headers_mut().remove(name);
+    }
+    None
+}
+
+/// Checks the allow lists, rate limits and users of all routes, in this order: refused addresses take no memory in
+/// the limiters, and wrong passwords are counted.
+fn refuse_client<B>(
+    worker: &Worker,
+    peer: &Peer,
+    routes: &[Arc<Target>],
+    request: &mut Request<B>,
+) -> Option<Response<ReplyBody>> {
+    let client = client(worker, peer, request.headers());
+    let settings = || routes.iter().filter_map(|route| route.settings.as_ref());
+    let mut lists = settings().map(|settings| &settings.allow).filter(|list| !list.is_empty());
+    if !lists.all(|list| list.iter().any(|network| network.contains(client))) {
+        return Some(reply::refused(StatusCode::FORBIDDEN, "Forbidden\n"));
+    }
+    for rate_limit in routes.iter().filter_map(|route| route.rate_limit.as_ref()) {
+        let mut limiter = rate_limit.limiter.lock();
+        // The clock is read under the lock, so that the limiter's time never goes back.
+        let now = worker.shared.clock.mono().since(worker.shared.started);
+        if let Err(wait) = limiter.admit(client_of(client), now) {
+            drop(limiter);
+            return Some(reply::too_many_requests(rate_limit.limit, wait));
         }
     }
-    if !settings.users.is_empty() {
-        if !is_user(settings, request.headers()) {
-            let mut response = reply::refused(StatusCode::UNAUTHORIZED, "Unauthorized\n");
-            let wanted = HeaderValue::from_static("Basic realm=\"flynn\", charset=\"UTF-8\"");
-            response.headers_mut().insert(WWW_AUTHENTICATE, wanted);
-            return Some(response);
-        }
+    let with_users = || settings().filter(|settings| !settings.users.is_empty());
+    if !with_users().all(|settings| is_user(settings, request.headers())) {
+        let mut response = reply::refused(StatusCode::UNAUTHORIZED, "Unauthorized\n");
+        let wanted = HeaderValue::from_static("Basic realm=\"flynn\", charset=\"UTF-8\"");
+        response.headers_mut().insert(WWW_AUTHENTICATE, wanted);
+        return Some(response);
+    }
+    if with_users().next().is_some() {
         // The password is the route's, not the app's.
         request.headers_mut().remove(AUTHORIZATION);
     }
-    too_large(settings.max_body?, request)
+    None
 }
 
 /// Tells browsers to use HTTPS only, if the route does. The app's own header stays.

@@ -75,7 +75,8 @@ async fn respond(
     if let Some(response) = access::challenge(&request, root) {
         return response;
     }
-    let Some(target) = tables.find(worker.index, port, host, request.uri().path()) else {
+    let found = tables.find_with_restrictions(worker.index, (port, host, request.uri().path()));
+    let Some((target, restrictions)) = found else {
         return reply::not_found(&info, host);
     };
     let is_upgrade = request::is_upgrade(&request, &target.upgrades);
@@ -85,7 +86,7 @@ async fn respond(
     let log_entry = |status| AccessLogEntry::new(worker, &target, (&info, status, begun));
     let mut counted = CountedRequest::new(&target.counter, worker, begun);
     let own_response = redirect::respond(worker, peer, &target, &request)
-        .or_else(|| access::refuse(worker, peer, &target, &mut request))
+        .or_else(|| access::refuse(worker, peer, (&target, restrictions), &mut request))
         .or_else(|| Some(reply::maintenance(&info, target.maintenance.as_ref()?)))
         .or_else(|| prefix::strip(&target, &mut request, is_upgrade));
     if let Some(mut response) = own_response {

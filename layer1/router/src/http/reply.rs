@@ -1,9 +1,12 @@
 //! Responses of the router itself. Their texts are those of the original router, which clients may rely on.
 
+use std::time::Duration;
+
 use ::http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use ::http::{HeaderValue, Response, StatusCode};
 use bytes::Bytes;
 use parking_lot::RwLock;
+use router_api::RateLimit;
 
 use super::ReplyBody;
 use super::request::X_REQUEST_ID;
@@ -139,6 +142,15 @@ fn redirect(url: &str, reason: &'static str) -> Response<ReplyBody> {
 pub(super) fn refused(status: StatusCode, reason: &'static str) -> Response<ReplyBody> {
     let mut response = text(status, reason);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+/// The response to a client that has reached a route's rate limit, and may send again after `wait`.
+pub(super) fn too_many_requests(limit: RateLimit, wait: Duration) -> Response<ReplyBody> {
+    let text = format!("Too Many Requests: the limit is {limit} per client address\n");
+    let mut response = answer(StatusCode::TOO_MANY_REQUESTS, PLAIN, text.into());
+    let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+    response.headers_mut().insert(RETRY_AFTER, seconds.into());
     response
 }
 

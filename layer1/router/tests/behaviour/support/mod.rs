@@ -4,6 +4,7 @@
 mod backend;
 mod client;
 pub(crate) mod http2;
+pub(crate) mod servers;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
