@@ -156,6 +156,41 @@ async fn redirects_and_prefixes_are_set_listed_and_removed() {
 }
 
 #[tokio::test]
+async fn a_rate_limit_is_set_listed_and_removed() {
+    let controller = demo().await;
+    let user = TestUser::with(&controller);
+    let mut stored = route(1, "a.test", "/");
+    let ignored = stored.to_string();
+    stored["rate_limit"] = json!("100/m");
+    let text = stored.to_string();
+    controller
+        .answer("GET /apps/demo/routers", "{}")
+        .answer("POST /apps/demo/routes", &text)
+        .answer("POST /apps/demo/routes", &ignored)
+        .answer("GET /apps/demo/routes", &format!("[{text}]"))
+        .answer(&format!("GET {}", path(1)), &text)
+        .answer(&format!("PUT {}", path(1)), &text);
+    for (words, want) in [
+        ("add a.test --rate-limit 100/m", "100/m"),
+        ("update a.test --sticky", "100/m"),
+        ("update a.test --rate-limit 5/s", "5/s"),
+        ("update a.test --rate-limit 0", ""),
+    ] {
+        let output = user.flynn(&format!("-a demo route {words}")).await;
+        assert_eq!(output.status, 0, "{output:?}");
+        assert_eq!(sent(&controller)["rate_limit"], want, "{words}");
+    }
+    assert!(user.flynn("-a demo route").await.out.ends_with("  rate-limit=100/m\n"));
+    for (words, want) in [
+        ("update a.test --rate-limit 100", "for example 100/m"),
+        ("add a.test --rate-limit 100/m", "does not support --rate-limit"),
+    ] {
+        let output = user.flynn(&format!("-a demo route {words}")).await;
+        assert!(output.status == 1 && output.err.contains(want), "{output:?}");
+    }
+}
+
+#[tokio::test]
 async fn maintenance_mode_is_shown_and_switched() {
     let controller = demo().await;
     let user = TestUser::with(&controller);
@@ -197,6 +232,7 @@ async fn export_and_import_keep_the_options_and_the_page() {
     let user = TestUser::with(&controller);
     let mut stored = route(1, "a.test", "/docs/");
     (stored["redirect_to"], stored["strip_prefix"]) = (json!("b.test"), json!(true));
+    stored["rate_limit"] = json!("100/m");
     controller
         .answer("GET /apps/demo", &json!({ "id": A, "name": "demo" }).to_string())
         .answer("GET /apps/demo/routes", &json!([stored]).to_string())
@@ -212,4 +248,5 @@ async fn export_and_import_keep_the_options_and_the_page() {
     assert!(controller.changes().contains(&page), "{:?}", controller.changes());
     let route = sent(&controller);
     assert!(route["redirect_to"] == "b.test" && route["strip_prefix"] == true, "{route}");
+    assert_eq!(route["rate_limit"], "100/m");
 }

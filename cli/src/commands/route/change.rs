@@ -1,6 +1,6 @@
 //! `flynn route add` and `flynn route update`.
 
-use controller_api::{Route, RouteKind};
+use controller_api::{HttpSettings, Route, RouteKind};
 
 use super::{domain, key_pair, lookup, managed, rewrite, service, settings, validity};
 use crate::commands::archive::Lossless;
@@ -172,17 +172,20 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     }
     crate::commands::info::warn_if_preview(&controller, &app, context).await?;
     if let Some(rewrite) = rewrite {
-        rewrite.wait(&controller, &app).await?;
+        rewrite.wait(&controller, &app, &saved).await?;
     }
     managed::wait(&controller, &app, &saved, context).await
 }
 
 /// Warns about options without effect, and about problems with the certificate, which is installed regardless.
 fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
-    let is_restricted =
-        route.settings.as_ref().is_some_and(|it| !it.allow.is_empty() || !it.users.is_empty());
-    if is_restricted && route.redirect_to.as_ref().is_some_and(|domain| !domain.is_empty()) {
+    let is_set = |option: &Option<String>| option.as_ref().is_some_and(|text| !text.is_empty());
+    let is_restricted = route.settings.as_ref().is_some_and(HttpSettings::restricts_access);
+    if is_restricted && is_set(&route.redirect_to) {
         context.stderr("warning: --allow and --add-user do not apply to the redirect")?;
+    }
+    if is_set(&route.rate_limit) && is_set(&route.redirect_to) {
+        context.stderr("warning: --rate-limit does not apply to the redirect")?;
     }
     let certificate = route.certificate.iter();
     let warnings = certificate
@@ -228,7 +231,7 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
             context.stdout(format!("{} listening on port {}", update.route, saved.port))?
         }
     }
-    update.rewrite.wait(&controller, &app).await?;
+    update.rewrite.wait(&controller, &app, &saved).await?;
     match update.settings.auto_certificate {
         true => managed::wait(&controller, &app, &saved, context).await,
         false => Ok(()),

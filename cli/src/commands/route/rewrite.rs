@@ -1,6 +1,6 @@
-//! The options `--redirect-to` and `--strip-prefix`, which older controllers and routers do not know.
+//! The options `--redirect-to`, `--strip-prefix` and `--rate-limit`, which older controllers and routers do not know.
 
-use controller_api::Route;
+use controller_api::{RateLimit, Route};
 
 use crate::connection::Controller;
 use crate::error::{Error, Result};
@@ -21,6 +21,18 @@ pub(super) struct Flags {
     /// Send the whole path to the app
     #[arg(long)]
     no_strip_prefix: bool,
+    /// Requests per client address and s, m or h, for example 100/m; 0 for no limit
+    #[arg(long, value_name = "rate", value_parser = parse_rate_limit)]
+    rate_limit: Option<String>,
+}
+
+/// The value for the API, in which an empty one removes the limit.
+fn parse_rate_limit(text: &str) -> Result<String, String> {
+    match text.parse::<RateLimit>() {
+        Ok(limit) => Ok(limit.to_string()),
+        Err(_) if text == "0" => Ok(String::new()),
+        Err(refusal) => Err(format!("{}, or 0 for no limit", refusal.reason().unwrap_or_default())),
+    }
 }
 
 impl Flags {
@@ -31,15 +43,22 @@ impl Flags {
         if self.strip_prefix || self.no_strip_prefix {
             route.strip_prefix = Some(self.strip_prefix);
         }
+        if self.rate_limit.is_some() {
+            route.rate_limit.clone_from(&self.rate_limit);
+        }
     }
 
-    fn enables_any(&self) -> bool {
+    fn limits_rate(&self) -> bool {
+        self.rate_limit.as_ref().is_some_and(|limit| !limit.is_empty())
+    }
+
+    fn rewrites(&self) -> bool {
         self.redirect_to.is_some() || self.strip_prefix
     }
 
-    /// Fails before anything is changed if the controller would ignore the options.
+    /// Fails before anything is changed if the controller would ignore a redirect or a stripped prefix.
     pub(super) async fn check_support(&self, controller: &Controller, app: &str) -> Result<()> {
-        if !self.enables_any() {
+        if !self.rewrites() {
             return Ok(());
         }
         // Maintenance mode came with the same version.
@@ -52,9 +71,19 @@ impl Flags {
         }
     }
 
-    /// Waits until the routers have applied the options.
-    pub(super) async fn wait(&self, controller: &Controller, app: &str) -> Result<()> {
-        if !self.enables_any() {
+    /// Waits until the routers have applied the options. Fails if the controller has ignored the rate limit.
+    pub(super) async fn wait(
+        &self,
+        controller: &Controller,
+        app: &str,
+        saved: &Route,
+    ) -> Result<()> {
+        if self.limits_rate() && saved.rate_limit.is_none() {
+            let text =
+                "the route is saved without a limit: this cluster does not support --rate-limit";
+            return Err(Error::msg(text).hint("update the cluster"));
+        }
+        if !self.rewrites() && !self.limits_rate() {
             return Ok(());
         }
         super::confirmed("the route is saved", &controller.wait_for_routers(app).await?.unconfirmed)
@@ -65,5 +94,6 @@ impl Flags {
 pub(super) fn shown(route: &Route) -> String {
     let redirect = route.redirect_to.as_ref().map(|domain| format!("redirect-to={domain}"));
     let strip = route.strips_prefix().then(|| "strip-prefix".to_owned());
-    redirect.into_iter().chain(strip).collect::<Vec<_>>().join(",")
+    let limit = route.rate_limit.as_ref().map(|limit| format!("rate-limit={limit}"));
+    redirect.into_iter().chain(strip).chain(limit).collect::<Vec<_>>().join(",")
 }

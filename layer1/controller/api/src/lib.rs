@@ -61,9 +61,9 @@ mod wire;
 pub use accounts::{
     AppAccess, AppMove, CallerKind, Grant, GrantUpdate, Invitation, InvitationAcceptance,
     InvitationCode, InvitationDetails, IssuedInvitation, IssuedToken, Login, MIN_PASSWORD_LENGTH,
-    MovedApp, NewInvitation, NewTeam, NewToken, PasswordChange, PasswordProof,
-    REASON_TOTP_REQUIRED, REASON_UNVERIFIED_USER, Team, Token, TotpCode, TotpEnrollment, User,
-    Whoami,
+    MovedApp, NewInvitation, NewTeam, NewToken, OtherCredentials, PasswordChange, PasswordProof,
+    REASON_TOTP_REQUIRED, REASON_UNVERIFIED_USER, RecoveryCodes, Team, Token, TotpCode,
+    TotpEnrollment, User, Whoami,
 };
 pub use alert::{
     Alert, AlertChannel, AlertChannelType, AlertMessage, AlertStatus, NewAlertChannel,
@@ -93,6 +93,7 @@ pub use build::{
 };
 pub use client::{
     BuildOutputStream, Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream,
+    JsonScanner,
 };
 pub use cluster_key::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
 pub use dashboard::{
@@ -106,7 +107,7 @@ pub use database_engine::DatabaseEngine;
 pub use deployment::{
     Deployment, DeploymentEvent, DeploymentRequests, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS,
 };
-pub use doctor::{ClusterHost, Diagnosis, Finding, HostState, Remedy, Severity};
+pub use doctor::{ClusterHost, Diagnosis, Finding, HostState, PlainHttpClient, Remedy, Severity};
 pub use domain::{ClusterCertificate, DomainMigration, DomainMigrationEvent, DomainStatus};
 pub use drain::{DRAIN_FORMATS, Drain, EgressNetwork, NewDrain, Sink};
 pub use event::{Event, EventFilter, EventType};
@@ -180,5 +181,5 @@ pub use logaggregator_api::{
 };
 pub use router_api::{
     AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, MAX_FORMER_DOMAINS,
-    ManagedCertificate, Network, PrivateKeyPem, Route, RouteKind, normal_path,
+    ManagedCertificate, Network, PrivateKeyPem, RateLimit, Route, RouteKind, normal_path,
 };

@@ -3,6 +3,7 @@
 
 pub(crate) mod certificates;
 mod domains;
+mod limits;
 pub(crate) mod maintenance;
 mod managed;
 pub(crate) mod migration;
@@ -189,6 +190,7 @@ async fn insert(
     route.normalize().map_err(refused)?;
     protection::routes::check_new(change.tx(), controller.config(), &route).await?;
     store::routes::lock(change).await?;
+    let usage = limits::check(change, caller, app, &route, None).await?;
     keep_service(change, app, &mut route).await?;
     if let Some(caller) = caller {
         rights::check(controller, change, caller, app, &route, None).await?;
@@ -206,6 +208,7 @@ async fn insert(
     };
     managed::expect(change, orders, app, &mut route).await?;
     let mut stored = store::routes::insert(change, route).await?;
+    usage.check_growth(change).await?;
     let id = stored.id.clone().ok_or(Error::NotFound)?;
     let announced = store::routes::find(change.tx(), &id).await?;
     redirects::refuse_loop(change, caller, &announced).await?;
@@ -262,6 +265,9 @@ fn note_in_audit(route: &Route) {
     if let Some(domain) = &route.redirect_to {
         audit::note("redirect_to", domain);
     }
+    if let Some(limit) = &route.rate_limit {
+        audit::note("rate_limit", limit);
+    }
     if let Some(settings) = route.settings.as_ref().filter(|settings| !settings.users.is_empty()) {
         audit::note("users", Vec::from_iter(settings.users.iter().map(|user| &user.name)));
     }
@@ -299,12 +305,14 @@ async fn replace(
         settings: wanted.settings.clone().or_else(|| stored.settings.clone()),
         redirect_to: wanted.redirect_to.clone().or_else(|| stored.redirect_to.clone()),
         strip_prefix: wanted.strip_prefix.or(stored.strip_prefix),
+        rate_limit: wanted.rate_limit.clone().or_else(|| stored.rate_limit.clone()),
         ..wanted
     };
     if route.kind == RouteKind::Tcp && route.port == 0 {
         route.port = stored.port;
     }
     route.normalize().map_err(|refusal| refuse(&refusal, &requested))?;
+    let usage = limits::check(change, Some(caller), app, &route, Some(stored)).await?;
     if route.service != stored.service {
         keep_service(change, app, &mut route).await?;
     }
@@ -330,7 +338,9 @@ async fn replace(
         None => stored.certificate.clone(),
     };
     managed::expect(change, orders, app, &mut route).await?;
-    store::routes::update(change, &id, route).await
+    let updated = store::routes::update(change, &id, route).await?;
+    usage.check_growth(change).await?;
+    Ok(updated)
 }
 
 fn key(kind: &str, id: &str) -> Result<(RouteKind, RouteId)> {

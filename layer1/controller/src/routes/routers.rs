@@ -123,7 +123,7 @@ async fn check(
 fn versions(routes: &[Route]) -> Vec<impl Ord + use<>> {
     let version = |route: &Route| {
         let options = (route.redirect_to.clone(), route.strip_prefix, route.maintenance.is_some());
-        (route.id.clone(), route.updated_at, options, route.router_log)
+        (route.id.clone(), route.updated_at, options, route.router_log, route.rate_limit.clone())
     };
     let mut versions: Vec<_> = routes.iter().map(version).collect();
     versions.sort();

@@ -52,6 +52,7 @@ pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod metrics_push;
+pub(crate) mod plain_http;
 pub(crate) mod previews;
 pub(crate) mod providers;
 pub(crate) mod provision_requests;
@@ -121,6 +122,11 @@ pub(crate) const MIGRATIONS: Migrations = &[
     ("V30__domain_migrations", include_str!("../../migrations/V30__domain_migrations.sql")),
     ("V31__backup_schedule", include_str!("../../migrations/V31__backup_schedule.sql")),
     ("V32__hold", include_str!("../../migrations/V32__hold.sql")),
+    (
+        "V33__revocation_and_recovery",
+        include_str!("../../migrations/V33__revocation_and_recovery.sql"),
+    ),
+    ("V34__route_rate_limit", include_str!("../../migrations/V34__route_rate_limit.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.
@@ -146,6 +152,15 @@ pub(crate) async fn health(pool: &Pool, is_migrated: bool) -> Status {
 pub(crate) type AppFilter<'a> = Option<&'a [String]>;
 /// The condition for an [`AppFilter`] in `$1`.
 const OF_APPS: &str = "($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))";
+
+/// The IDs and stored sizes of a list's objects, from which [`crate::pages`] reads them.
+pub(crate) type Keys = Vec<(String, i64)>;
+/// A table for joins: the IDs in `$1` as `key`, and their `position`.
+const PAGE: &str = "unnest($1::text[]::uuid[]) WITH ORDINALITY AS page (key, position)";
+
+fn key_and_size<K: FromSqlOwned>(row: &Row) -> Result<(K, i64)> {
+    Ok((row.try_get(0)?, row.try_get(1)?))
+}
 
 type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
 type Read<T> = fn(&Row) -> Result<T>;

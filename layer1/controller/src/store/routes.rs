@@ -16,7 +16,8 @@ use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, port, leader, domain, path, \
      sticky, drain_backends, disable_keep_alives, upgrades, log_requests, shadowed, settings, \
-     redirect_to, strip_prefix, restricted, maintenance.since IS NOT NULL AS in_maintenance, maintenance.page, \
+     redirect_to, strip_prefix, rate_limit, restricted, \
+     maintenance.since IS NOT NULL AS in_maintenance, maintenance.page, \
      type = 'http' AND parent_ref IN ( \
        SELECT 'controller/apps/' || apps.id::text FROM apps WHERE apps.router_log) AS router_log, \
      managed_domain, managed_certificate, problem, due_at, challenge, \
@@ -86,7 +87,7 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
     let query = "UPDATE routes SET parent_ref = $2, service = $3, port = $4, leader = $5, sticky = $6, path = $7, \
            disable_keep_alives = $8, certificate_id = $9::text::uuid, upgrades = $10, log_requests = $11, \
            domain = $12, settings = $13, redirect_to = $14, strip_prefix = $15, restricted = $16, \
-           updated_at = clock_timestamp() WHERE id = $1::text::uuid";
+           rate_limit = $17, updated_at = clock_timestamp() WHERE id = $1::text::uuid";
     let strip_prefix = route.strips_prefix();
     // With a domain and the path `/`, a TCP route would be joined with that domain's certificate.
     let is_http = route.kind == RouteKind::Http;
@@ -98,10 +99,27 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
     let values = params! {
         id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, path,
         route.disable_keep_alives, certificate, upgrades, log_requests, domain, settings,
-        route.redirect_to, strip_prefix, route.restricted,
+        route.redirect_to, strip_prefix, route.restricted, route.rate_limit,
     };
     execute(change.tx(), query, values).await?;
     find(change.tx(), id).await
+}
+
+/// Stores only the route's settings and rate limit. The caller announces the change.
+pub(crate) async fn set_restrictions(change: &Change<'_>, route: &Route) -> Result<()> {
+    let query = "UPDATE routes SET settings = $2, rate_limit = $3 WHERE id = $1::text::uuid";
+    let id = rows::text_of(route.id.as_ref());
+    let settings = kit_pg::Json(route.settings.clone().unwrap_or_default());
+    execute(change.tx(), query, params! { id, settings, route.rate_limit }).await
+}
+
+/// The number of an app's routes, and the bytes of their paths, settings and uploaded certificates.
+pub(crate) async fn usage(db: &impl Db, app: &AppId) -> Result<(i64, i64)> {
+    let query = "SELECT count(*), coalesce(sum(octet_length(concat(path, settings, cert, key))), 0) \
+         FROM routes LEFT JOIN certificates ON certificates.id = certificate_id \
+         WHERE deleted_at IS NULL AND parent_ref = $1";
+    let row = single_row(db, query, &[&parent(app)]).await?;
+    Ok((row.try_get(0)?, row.try_get(1)?))
 }
 
 pub(crate) async fn find(db: &impl Db, id: &RouteId) -> Result<Route> {
@@ -217,8 +235,8 @@ async fn free_port(change: &Change<'_>) -> Result<i64> {
 pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let query = "INSERT INTO routes (type, parent_ref, service, port, leader, domain, path, sticky, \
            drain_backends, disable_keep_alives, certificate_id, upgrades, log_requests, settings, \
-           redirect_to, strip_prefix, restricted) \
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16, $17) \
+           redirect_to, strip_prefix, restricted, rate_limit) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16, $17, $18) \
          RETURNING id::text AS id, created_at, updated_at";
     let is_http = route.kind == RouteKind::Http;
     let (domain, path) =
@@ -231,7 +249,7 @@ pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let values = params! {
         kind, route.parent_ref, route.service, port, route.leader, domain, path, route.sticky,
         route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
-        settings, route.redirect_to, route.strips_prefix(), route.restricted,
+        settings, route.redirect_to, route.strips_prefix(), route.restricted, route.rate_limit,
     };
     let row = single_row(change.tx(), query, values).await?;
     Ok(Route {
@@ -281,6 +299,7 @@ fn from_row(row: &Row) -> Result<Route> {
         settings: Some(rows::json(row, "settings")?).filter(|one: &HttpSettings| !one.is_default()),
         redirect_to: row.try_get("redirect_to")?,
         strip_prefix: Some(row.try_get("strip_prefix")?).filter(|strips| *strips),
+        rate_limit: row.try_get("rate_limit")?,
         maintenance: match row.try_get("in_maintenance")? {
             true => Some(Maintenance { page: row.try_get("page")? }),
             false => None,

@@ -1,4 +1,4 @@
-//! Routes that redirect or strip their prefix.
+//! Routes that redirect, strip their prefix or limit requests.
 
 use serde_json::{Value, json};
 
@@ -37,6 +37,29 @@ async fn options_survive_updates_by_older_clients_and_can_be_removed() {
     let route = server.put(&path, &body("a.test/docs", &off)).await;
     assert_eq!(route.status, 200, "{route:?}");
     assert!(!route.body.contains("redirect_to") && !route.body.contains("strip"), "{route:?}");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_rate_limit_is_validated_kept_and_removed() {
+    let server = Server::start().await;
+    demo(&server).await;
+    let path = path(&add(&server, "a.test", json!({ "rate_limit": "100/m" })).await);
+    for (sent, want) in [
+        (json!({ "settings": { "hsts": 300 } }), json!("100/m")),
+        (json!({ "rate_limit": "05/s" }), json!("5/s")),
+        (json!({ "rate_limit": "" }), Value::Null),
+    ] {
+        assert_eq!(server.put(&path, &body("a.test", &sent)).await.status, 200);
+        assert_eq!(server.get(&path).await.json()["rate_limit"], want, "{sent}");
+    }
+    for (sent, want) in [
+        (json!({ "rate_limit": "100" }), "for example 100/m"),
+        (json!({ "type": "tcp", "rate_limit": "1/s" }), "a tcp route cannot have a rate limit"),
+    ] {
+        let refused = add(&server, "b.test", sent).await;
+        assert!(refused.status == 400 && refused.body.contains(want), "{refused:?}");
+    }
     server.stop().await;
 }
 

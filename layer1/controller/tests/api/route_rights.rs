@@ -328,3 +328,50 @@ async fn a_route_that_is_added_during_a_deletion_does_not_outlive_its_app() {
     tasks.shutdown(DEADLINE).await;
     server.stop().await;
 }
+
+#[tokio::test]
+async fn routes_have_limits_that_spare_existing_ones() {
+    let (server, red, _) = start().await;
+    let root = site("shop", "shop.example");
+    let id = post(&red, "shop", &root).await.field("id");
+    let names = vec!["a"; 17];
+    for (more, want) in [
+        (json!({"path": "/a".repeat(513)}), "at most 1024 bytes"),
+        (json!({"path": "/a", "tls_cert": "c".repeat(32_769), "tls_key": "k"}), "at most 32768"),
+        (json!({"path": "/a", "tls_cert": "c", "tls_key": "k".repeat(16_385)}), "at most 16384"),
+        (json!({"type": "tcp", "upgrades": names}), "up to 16"),
+    ] {
+        let refused = post(&red, "shop", &with(root.clone(), &more)).await;
+        assert!(refused.body.contains(want), "{want}: {}", refused.status);
+    }
+
+    let copy = async |count: u32, path: &str| {
+        let columns = "type, parent_ref, service, domain, drain_backends";
+        let query = format!(
+            "INSERT INTO routes ({columns}, path) SELECT {columns}, {path} \
+             FROM routes, generate_series(1, {count}) AS number WHERE id = '{id}'"
+        );
+        server.sql(&query).await;
+    };
+    // The app has its default route too.
+    copy(997, "'/' || number || '/'").await;
+    assert_eq!(post(&red, "shop", &site("shop", "last.example")).await.status, 200);
+    let refused = post(&red, "shop", &site("shop", "more.example")).await;
+    assert!(refused.status == 429 && refused.body.contains("1000 routes"), "{refused:?}");
+    let added = server.post("/apps/shop/routes", &site("shop", "more.example").to_string()).await;
+    assert_eq!(added.status, 200, "{added:?}");
+
+    let long = format!("/{}/", "a".repeat(2000));
+    copy(1, &format!("'{long}'")).await;
+    copy(1, "'/' || repeat('b', 2000) || '/'").await;
+    let large = "jsonb_build_object('unknown', repeat('x', 9000000))";
+    server.sql(&format!("UPDATE routes SET settings = {large} WHERE path LIKE '/bb%'")).await;
+    let routes = red.get("/apps/shop/routes").await.json();
+    let stored = routes.as_array().unwrap().iter().find(|route| route["path"] == long).unwrap();
+    let path = format!("/apps/shop/routes/http/{}", stored["id"].as_str().unwrap());
+    let put = async |more: Value| red.put(&path, &with(stored.clone(), &more).to_string()).await;
+    assert_eq!(put(json!({"sticky": true})).await.status, 200);
+    let refused = put(json!({"settings": {"allow": ["192.0.2.1"]}})).await;
+    assert!(refused.status == 429 && refused.body.contains("8 MiB"), "{refused:?}");
+    server.stop().await;
+}

@@ -6,6 +6,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated};
+use crate::body_limit::BodyLimit;
 use crate::routes::{self, maintenance, routers};
 
 const ROUTE: &str = "/apps/{app}/routes/{kind}/{id}";
@@ -22,9 +23,13 @@ fn rows() -> Vec<Row> {
             .returns("[Route]"),
         post("/apps/{app}/routes", App(Admin), routes::create, "Add a route")
             .takes("Route")
+            .limit(BodyLimit::MEDIUM)
             .returns("Route"),
         get(ROUTE, App(Viewer), routes::get, "Get a route").returns("Route"),
-        put(ROUTE, App(Admin), routes::update, "Change a route").takes("Route").returns("Route"),
+        put(ROUTE, App(Admin), routes::update, "Change a route")
+            .takes("Route")
+            .limit(BodyLimit::MEDIUM)
+            .returns("Route"),
         delete(ROUTE, App(Admin), routes::delete, "Remove a route"),
         get(
             "/apps/{app}/routers",
@@ -39,6 +44,7 @@ fn rows() -> Vec<Row> {
         put("/apps/{app}/maintenance", App(Deployer), maintenance::put, "Set maintenance mode")
             .query("wait", "count", WAIT)
             .takes("MaintenanceUpdate")
+            .limit(BodyLimit::MEDIUM)
             .returns("Maintenance"),
     ]
 }
@@ -69,6 +75,7 @@ fn schemas() -> Vec<Schema> {
                 ("upgrades", "[string]", "Protocols besides `websocket`."),
                 ("settings", "HttpSettings", ""),
                 ("redirect_to", "string", "The domain that all requests are redirected to."),
+                ("rate_limit", "string", "Requests per client address, such as `100/m`."),
                 ("maintenance", "RouteMaintenance", ""),
                 ("managed_certificate", "ManagedCertificate", ""),
                 ("shadowed", "boolean", "Another route serves the same domain."),
