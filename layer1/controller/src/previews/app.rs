@@ -1,11 +1,10 @@
-//! Creates the app of a preview. Of the parent it gets only the team, the preview variables and the route's access rules.
+//! Creates the app of a preview. Of the parent it gets only the team and the preview variables.
 
 use std::collections::BTreeMap;
 
 use access::{Grant, Role, Scope};
-use controller_api::{App, HttpSettings, META_PREVIEW_FORK, META_PREVIEW_OF, Release, Route};
+use controller_api::{App, META_PREVIEW_FORK, META_PREVIEW_OF, Release, Route};
 use kit_http::ApiError;
-use kit_ids::AppId;
 use kit_pg::GenericClient;
 
 use crate::auth::Caller;
@@ -52,7 +51,6 @@ pub(super) async fn create(
         let service = services::of_new_app(change.tx(), &app).await?;
         let mut route = Route::http(&format!("{}.{domain}", app.name), &service);
         route.drain_backends = true;
-        route.settings = access_rules(change.tx(), &parent_id).await?;
         env.insert("FLYNN_PREVIEW_DOMAIN".to_owned(), route.domain.clone());
         routes::create_in(controller, change, &id, route).await?;
     }
@@ -73,17 +71,4 @@ async fn name(db: &impl GenericClient, parent: &str, number: u32) -> Result<Stri
         return Ok(name);
     }
     Ok(with(format!("-pr-{number}-{:04x}", rand::random::<u16>())))
-}
-
-/// A preview of an app that is not public is not public either.
-async fn access_rules(db: &impl GenericClient, parent: &AppId) -> Result<Option<HttpSettings>> {
-    let roots =
-        store::routes::of_app(db, parent).await?.into_iter().filter(|route| route.path == "/");
-    let mut all = roots.filter_map(|route| route.settings);
-    let restricted = all.find(|settings| !settings.allow.is_empty() || !settings.users.is_empty());
-    Ok(restricted.map(|HttpSettings { allow, users, .. }| HttpSettings {
-        allow,
-        users,
-        ..HttpSettings::default()
-    }))
 }

@@ -3,6 +3,7 @@
 
 mod app;
 mod request;
+mod restrictions;
 pub(crate) mod sync;
 
 use std::collections::BTreeMap;

@@ -130,6 +130,8 @@ async fn build(controller: &Controller, link: &Link, parent: &App, preview: &Sto
                 .await?
         }
     };
+    super::restrictions::inherit(controller, &mut change, &link.app, &store::apps::id(&app)?)
+        .await?;
     let order = Order { input, requester: link.requester.clone(), key_of: Some(link.app.clone()) };
     let wanted = request.wanted.as_deref();
     forges::queue(&change, &link, &app, order, wanted.unwrap_or_default()).await?;

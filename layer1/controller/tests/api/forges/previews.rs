@@ -282,3 +282,53 @@ async fn a_renamed_preview_is_detached_and_never_deleted() {
     }
     it.stop().await;
 }
+
+#[tokio::test]
+async fn previews_inherit_the_restrictions_of_paths() {
+    let it = Fixture::start().await;
+    it.connect(&it.admin, json!({"type": "gitlab", "token": TOKEN})).await;
+    let add = async |domain: &str, path: &str, more: serde_json::Value| {
+        let mut route = json!({"type": "http", "domain": domain, "path": path, "service": "shop-web", "drain_backends": true});
+        route.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        it.admin.post("/apps/shop/routes", &route.to_string()).await.field("id");
+    };
+    let rules = async |app: &str| {
+        let rule = |route: controller_api::Route| {
+            assert_eq!(route.domain, format!("{app}.example.com"));
+            assert_eq!(route.service, format!("{app}-web"));
+            let settings = route.settings.unwrap_or_default();
+            let mut words = vec![route.path];
+            words.extend(settings.allow.iter().map(ToString::to_string));
+            let users = settings.users.into_iter().filter(|user| user.is(b"ann", b"secret"));
+            words.extend(users.map(|user| user.name).chain(route.rate_limit));
+            words.join(" ")
+        };
+        let routes = it.server.get(&format!("/apps/{app}/routes")).await;
+        let routes: Vec<_> = serde_json::from_str(&routes.body).unwrap();
+        let mut rules = Vec::from_iter(routes.into_iter().map(rule));
+        rules.sort();
+        rules
+    };
+    let ann = controller_api::BasicUser::new("ann", "secret", [7; 16]);
+    add("shop.test", "/", json!({})).await;
+    add("shop.test", "/admin", json!({"settings": {"users": [ann]}})).await;
+    add("shop.test", "/blog", json!({})).await;
+    it.merge_request(1, "open", 'a', 1).await;
+    assert_eq!(it.preview_states().await, [(1, Building)]);
+    assert_eq!(rules("shop-pr-1").await, ["/", "/admin/ ann"]);
+
+    // The whole app is behind a stripped prefix. A rate limit must not open a path below a restricted one.
+    let office = json!({"strip_prefix": true, "settings": {"allow": ["192.0.2.1"]}});
+    add("shop.test", "/office", office).await;
+    add("www.shop.test", "/", json!({"rate_limit": "100/m"})).await;
+    add("www.shop.test", "/admin/login", json!({"rate_limit": "5/m"})).await;
+    it.merge_request(1, "update", 'b', 2).await;
+    it.merge_request(2, "open", 'c', 2).await;
+    assert_eq!(it.preview_states().await, [(1, Building), (2, Building)]);
+    let want =
+        ["/ 192.0.2.1 100/m", "/admin/ 192.0.2.1 ann 100/m", "/admin/login/ 192.0.2.1 ann 5/m"];
+    for app in ["shop-pr-1", "shop-pr-2"] {
+        assert_eq!(rules(app).await, want, "{app}");
+    }
+    it.stop().await;
+}
