@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::io::{BufRead, Write};
 
+use kit_terminal::{printable, without_colors};
+
 use crate::connection::{self, Controller};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
@@ -34,13 +36,23 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// A line on stdout.
+    /// A line on stdout, without control characters.
     pub(crate) fn stdout(&mut self, line: impl Display) -> Result<()> {
-        write_all(self.streams.out, format!("{line}\n"))
+        self.print(&format!("{line}\n"))
     }
 
     /// Writes to stdout without appending a newline.
     pub(crate) fn print(&mut self, text: &str) -> Result<()> {
+        write_all(self.streams.out, printable(text))
+    }
+
+    /// Writes values that scripts read back: exactly, unless stdout is a terminal.
+    pub(crate) fn print_values(&mut self, text: &str) -> Result<()> {
+        if self.environment.prints_to_terminal { self.print(text) } else { self.print_raw(text) }
+    }
+
+    /// Writes a job's output, or the client's own control sequences, unfiltered.
+    pub(crate) fn print_raw(&mut self, text: &str) -> Result<()> {
         write_all(self.streams.out, text)
     }
 
@@ -53,7 +65,7 @@ impl Context<'_> {
 
     /// A line on stderr, where confirmations go.
     pub(crate) fn stderr(&mut self, line: impl Display) -> Result<()> {
-        write_all(self.streams.err, format!("{line}\n"))
+        write_all(self.streams.err, printable(&without_colors(&format!("{line}\n"))))
     }
 
     /// Reads a UTF-8 or UTF-16 file, or stdin for `-`.

@@ -18,16 +18,16 @@ pub fn hinted(message: impl Display, hint: impl Into<String>) -> anyhow::Error {
 
 /// Formats an error and its causes as an `error:` line, followed by a `hint:` line if it has one.
 pub fn format_error(error: &anyhow::Error) -> String {
-    match error.downcast_ref::<Hinted>() {
+    kit_terminal::printable(&match error.downcast_ref::<Hinted>() {
         Some(Hinted { hint, .. }) => format!("error: {error:#}\nhint: {hint}\n"),
         None => format!("error: {error:#}\n"),
-    }
+    })
 }
 
-/// Writes to standard output, ignoring errors such as a closed pipe.
+/// Writes to standard output without control characters, ignoring errors such as a closed pipe.
 pub fn stdout(text: &str) {
     let mut out = std::io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    let _ = out.write_all(kit_terminal::printable(text).as_bytes()).and_then(|()| out.flush());
 }
 
 /// Formats a map as `k=v k=v`.

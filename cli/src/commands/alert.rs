@@ -2,7 +2,7 @@
 
 use controller_api::{Alert, AlertChannel, AlertChannelType, ClientError, NewAlertChannel};
 use kit_http::ErrorCode;
-use kit_terminal::Table;
+use kit_terminal::{Table, printable_line};
 
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -135,7 +135,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                     Ok(()) => context.stderr(format!("Sent a test message to channel {id}."))?,
                     Err(error) => match error.api() {
                         Some(api) if api.code == ErrorCode::Conflict => {
-                            failures.push(format!("channel {id}: {}", printable(&api.message)));
+                            failures
+                                .push(format!("channel {id}: {}", printable_line(&api.message)));
                         }
                         Some(_) | None => return Err(failed(error)),
                     },
@@ -172,14 +173,14 @@ fn print(
                 channel.last_sent_at.map_or("never".to_owned(), |at| ago(Some(at.0), now)),
                 channel.queued.to_string(),
                 channel.dropped.to_string(),
-                printable(channel.last_error.as_deref().unwrap_or_default()),
+                channel.last_error.clone().unwrap_or_default(),
             ]);
         }
         context.print(&format!("{}\n", table.render()))?;
     }
     for alert in alerts {
         let [summary, cause, command] =
-            [&alert.summary, &alert.cause, &alert.command].map(|text| printable(text));
+            [&alert.summary, &alert.cause, &alert.command].map(|text| printable_line(text));
         let since = ago(Some(alert.started_at.0), now).to_lowercase();
         context.stdout(format!(
             "FIRING {summary} (started {since})\n  cause: {cause}\n  next:  {command}"
@@ -192,9 +193,4 @@ fn print(
         (_, []) => context.stdout("No alert is firing."),
         (_, _) => Ok(()),
     }
-}
-
-/// Users and receivers choose these texts, which must not reach the terminal as control sequences.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }

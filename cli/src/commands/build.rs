@@ -106,7 +106,7 @@ pub(super) async fn follow(
             Ok(mut stream) => {
                 let opened = Instant::now();
                 while let Some(Ok(output)) = stream.next_output().await {
-                    context.print(&output.text)?;
+                    context.print_raw(&output.text)?;
                     position = output.position;
                     if let Some(finished) = output.build {
                         break 'resume finished;

@@ -92,7 +92,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Action::Output { run } => {
             let output = controller.run_output(&app, &run).await.map_err(failed)?;
-            return if args.json { context.json(&output) } else { context.print(&output) };
+            return if args.json { context.json(&output) } else { context.print_raw(&output) };
         }
         Action::Cancel { run } => {
             let run = controller.cancel_run(&app, &run).await.map_err(failed)?;

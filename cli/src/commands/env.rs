@@ -104,13 +104,13 @@ async fn list(process_type: Option<&str>, json: bool, context: &mut Context<'_>)
         if json {
             return context.json(&vars.keys().map(|name| (name, ())).collect::<BTreeMap<_, _>>());
         }
-        return context.print(&vars.into_keys().map(|name| name + "\n").collect::<String>());
+        return vars.keys().try_for_each(|name| context.stdout(kit_terminal::printable_line(name)));
     }
     if json {
         return context.json(&vars);
     }
     let lines = vars.iter().map(|(name, value)| listing::line(name, value));
-    context.print(&lines.collect::<String>())
+    context.print_values(&lines.collect::<String>())
 }
 
 async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -> Result<()> {
@@ -123,7 +123,7 @@ async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -
         return Err(Error::msg(role::hidden_values(&app)));
     }
     match vars.get(var) {
-        Some(value) => context.stdout(value),
+        Some(value) => context.print_values(&format!("{value}\n")),
         None => Err(Error::verbatim(format!(
             "var {var:?} not found in release {:?}",
             release_id(&release)

@@ -4,7 +4,7 @@ use controller_api::{
     ClientError, ConnectedForge, ForgeAccess, ForgeLink, ForgeLinkUpdate, ForgeSetup, ForgeType,
     NewForgeLink,
 };
-use kit_terminal::Table;
+use kit_terminal::{Table, printable_line};
 
 use crate::connection::Controller;
 use crate::context::Context;
@@ -221,7 +221,7 @@ fn show(link: &ForgeLink, context: &mut Context<'_>) -> Result<()> {
         ("Last error:", link.last_error.as_ref()),
     ] {
         if let Some(value) = value {
-            context.stdout(format!("{label:<13}{}", printable(value)))?;
+            context.stdout(format!("{label:<13}{}", printable_line(value)))?;
         }
     }
     if link.deliveries.is_empty() {
@@ -233,9 +233,9 @@ fn show(link: &ForgeLink, context: &mut Context<'_>) -> Result<()> {
         let received = ago(Some(delivery.received_at.0), now);
         table.row([
             received,
-            printable(&delivery.event),
+            delivery.event.clone(),
             delivery.outcome.to_string(),
-            printable(&delivery.detail),
+            delivery.detail.clone(),
         ]);
     }
     context.print(&format!("\n{}", table.render()))
@@ -274,7 +274,7 @@ async fn github_apps(
 fn warn(warnings: &[String], context: &mut Context<'_>) -> Result<()> {
     warnings
         .iter()
-        .try_for_each(|warning| context.stderr(format!("warning: {}", printable(warning))))
+        .try_for_each(|warning| context.stderr(format!("warning: {}", printable_line(warning))))
 }
 
 pub(super) fn failed(error: ClientError) -> Error {
@@ -292,10 +292,4 @@ pub(super) fn failed(error: ClientError) -> Error {
             .hint("update it with `flynn-host update`"),
         Some(_) | None => Error::from(error).plain(),
     }
-}
-
-/// Strangers choose titles and branch names, which must not reach the terminal as control sequences.
-pub(super) fn printable(text: &str) -> String {
-    let changes_direction = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.replace(|c: char| c.is_control() || changes_direction(c), " ")
 }

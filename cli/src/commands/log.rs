@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use self::printed::PrintedLines;
 use super::deploy;
 use crate::connection::{Controller, is_missing};
-use crate::context::Context;
+use crate::context::{Context, write_all};
 use crate::error::{Error, Result};
 
 /// Show the app's log
@@ -314,8 +314,8 @@ impl Args {
         let line = if self.raw_output { message.msg.clone() } else { message.with_source() };
         match message.stream.as_str() {
             "init" => context.stderr(line),
-            "stderr" if self.split_stderr => context.stderr(line),
-            _ => context.stdout(line),
+            "stderr" if self.split_stderr => write_all(context.streams.err, line + "\n"),
+            _ => context.print_raw(&(line + "\n")),
         }
     }
 }

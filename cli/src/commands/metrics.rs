@@ -7,7 +7,7 @@ use std::time::Duration;
 use chrono::DateTime;
 use controller_api::{ClientError, MAX_HISTORY_SECONDS, MetricsHistory, MetricsPoint};
 use kit_http::ErrorCode;
-use kit_terminal::Table;
+use kit_terminal::{Table, printable_line};
 use kit_units::Bytes;
 
 use super::account::parse_lifetime;
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Scrape) => {
             let text = context.controller()?.scrape_metrics().await.map_err(failed)?;
             let text = String::from_utf8_lossy(&text);
-            return text.lines().try_for_each(|line| context.stdout(printable(line)));
+            return text.lines().try_for_each(|line| context.stdout(line));
         }
         None if args.hosts => context.controller()?.host_metrics_history(args.since).await,
         None => {
@@ -70,7 +70,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     .map_err(failed)?;
     history.series.retain(|series| !series.points.is_empty());
     if let Some(wanted) = &args.process_type {
-        let names: Vec<_> = history.series.iter().map(|series| printable(&series.name)).collect();
+        let names: Vec<_> =
+            history.series.iter().map(|series| printable_line(&series.name)).collect();
         history.series.retain(|series| series.name == *wanted);
         if history.series.is_empty() && !names.is_empty() {
             return Err(Error::msg(format!(
@@ -98,10 +99,6 @@ pub(super) fn failed(error: ClientError) -> Error {
         return Error::msg("this cluster does not support metrics").hint("update the cluster");
     }
     Error::from(error).plain()
-}
-
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }
 
 pub(super) fn size(bytes: u64) -> String {
@@ -143,7 +140,7 @@ fn row(name: &str, point: &MetricsPoint) -> [String; 14] {
     };
     [
         time.unwrap_or_default().format("%Y-%m-%dT%H:%MZ").to_string(),
-        printable(name),
+        name.to_owned(),
         ((point.jobs * 10.0).round() / 10.0).to_string(),
         format!("{:.1}%", point.cpu_cores * 100.0),
         size(point.memory_bytes),

@@ -6,7 +6,7 @@ use controller_api::{Preview, PreviewState};
 use kit_terminal::Table;
 
 use super::env::{listing, pair};
-use super::forge::{failed, printable};
+use super::forge::failed;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -90,7 +90,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             if args.json {
                 return context.json(&env);
             }
-            env.iter().try_for_each(|(name, value)| context.print(&listing::line(name, value)))
+            env.iter()
+                .try_for_each(|(name, value)| context.print_values(&listing::line(name, value)))
         }
         Action::Env { change: Some(change) } => {
             let changes: BTreeMap<_, _> = match change {
@@ -136,12 +137,13 @@ fn list(previews: &[Preview], app: &str, context: &mut Context<'_>) -> Result<()
             format!("{}{}", preview.author, if preview.fork { " (fork)" } else { "" }),
             format!("{:.MAX_TITLE$}", preview.title),
         ];
-        table.row(row.map(|cell| printable(&cell)));
+        table.row(row);
     }
     context.print(&table.render())?;
     for Preview { number, commit, state, error, fork, .. } in previews {
         if let Some(error) = error {
-            context.stderr(printable(&format!("Pull request {number}: {error}")))?;
+            context
+                .stderr(kit_terminal::printable_line(&format!("Pull request {number}: {error}")))?;
         }
         if [PreviewState::AwaitingApproval, PreviewState::Failed, PreviewState::Removed]
             .contains(state)

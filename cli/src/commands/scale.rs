@@ -105,7 +105,8 @@ async fn show(
 }
 
 fn listed<'a>(counts: impl Iterator<Item = (&'a String, u32)>) -> String {
-    counts.map(|(name, count)| format!("{name}={count}")).collect::<Vec<_>>().join(" ")
+    let counts: Vec<_> = counts.map(|(name, count)| format!("{name}={count}")).collect();
+    kit_terminal::printable_line(&counts.join(" "))
 }
 
 /// A block for each release with a formation, newest first.

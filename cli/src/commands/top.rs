@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_api::{AppMetrics, HostMetrics, ProcessMetrics};
 use kit_terminal::Table;
 
-use super::metrics::{failed, printable, size};
+use super::metrics::{failed, size};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let mut shown = (usage.table(args.types), usage.warning());
     loop {
-        context.print(&screen(&shown.0, shown.1.as_deref()))?;
+        context.print_raw(&screen(&shown.0, shown.1.as_deref()))?;
         tokio::time::sleep(REFRESH_INTERVAL).await;
         match fetch(&args, &controller, &app).await {
             Ok(usage) => shown = (usage.table(args.types), usage.warning()),
@@ -89,7 +89,7 @@ fn screen(table: &str, warning: Option<&str>) -> String {
         let hidden = lines.split_off(height - 2).len();
         lines.push(format!("{hidden} more rows: --once prints all"));
     }
-    format!("{CLEAR}{}\n", lines.join("\n"))
+    format!("{CLEAR}{}\n", kit_terminal::printable(&lines.join("\n")))
 }
 
 impl Usage {
@@ -131,11 +131,11 @@ fn job_table(app: &AppMetrics) -> Table {
     let mut table = Table::with_header(&["JOB", "CPU", "MEMORY", "LIMIT", "HOST", "ID"]);
     for (process_type, job) in jobs {
         table.row([
-            printable(if job.name.is_empty() { process_type } else { &job.name }),
+            if job.name.is_empty() { process_type } else { &job.name }.to_owned(),
             percent(job.cpu_cores),
             size(job.memory_bytes),
             size(job.memory_limit_bytes),
-            printable(&job.host),
+            job.host.clone(),
             job.id.to_string(),
         ]);
     }
@@ -168,7 +168,7 @@ fn cpu_cores(processes: &[ProcessMetrics]) -> f64 {
 fn usage_row(name: &str, processes: &[ProcessMetrics]) -> [String; 7] {
     let sum = |value: fn(&ProcessMetrics) -> u64| processes.iter().map(value).sum::<u64>();
     [
-        printable(name),
+        name.to_owned(),
         sum(|process| process.jobs.len() as u64).to_string(),
         percent(cpu_cores(processes)),
         size(sum(ProcessMetrics::memory_bytes)),
@@ -194,7 +194,7 @@ fn host_table(hosts: &[HostMetrics]) -> Table {
         if host.cpus == 0 {
             values.fill("unknown".to_owned());
         }
-        table.row(std::iter::once(printable(&host.id)).chain(values));
+        table.row(std::iter::once(host.id.clone()).chain(values));
     }
     table
 }

@@ -29,7 +29,7 @@ async fn alert_channels_are_added_from_stdin_listed_tested_and_removed() {
     assert_eq!(added.err, "Added slack channel C1. Try it with `flynn -a demo alert test`.\n");
     let listed = user.flynn("-a demo alert").await.out;
     let cells: Vec<_> = listed.lines().nth(1).unwrap().split_whitespace().collect();
-    assert_eq!(cells.join(" "), "C1 slack https://h/*** never 2 1 h responded with 404 [2J");
+    assert_eq!(cells.join(" "), r"C1 slack https://h/*** never 2 1 h responded with 404\u001b[2J");
     assert!(listed.contains("\n\nFIRING demo: process web keeps crashing (started "), "{listed}");
     assert!(listed.ends_with("\n  cause: 3 crashes\n  next:  flynn -a demo log\n"), "{listed}");
     assert_eq!(user.flynn("-a demo alert test").await.err, "Sent a test message to channel C1.\n");

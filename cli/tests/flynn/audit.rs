@@ -23,7 +23,7 @@ async fn entries_are_listed_as_text_and_a_broken_chain_fails() {
         );
     let listed = user.flynn("audit --app demo").await;
     assert!(listed.out.contains("2026-01-02T03:04:05Z  dev@example.com  demo"), "{listed:?}");
-    assert!(listed.out.contains("command=\u{fffd}[2Jsh"), "{listed:?}");
+    assert!(listed.out.contains(r"command=\u001b[2Jsh"), "{listed:?}");
     assert_eq!(user.flynn("audit --verify").await.out, "7:ab\n");
     let broken = user.flynn("audit --verify --checkpoint 7:ab").await;
     assert!(broken.status == 1 && broken.err.contains("entry 3 was modified"), "{broken:?}");

@@ -39,9 +39,12 @@ async fn forges_print_their_setup_and_previews_their_next_step() {
         shown.starts_with("Repository:  https://h/a/b (Gitea)\nBranch:      main\n"),
         "{shown}"
     );
-    assert!(shown.ends_with("x [2J\n"), "{shown}");
+    assert!(shown.ends_with("x\\u001b[2J\n"), "{shown}");
     let listed = user.flynn("-a demo preview").await;
-    assert!(listed.out.contains("dev (fork)") && listed.out.ends_with("Fix [2J !\n"), "{listed:?}");
+    assert!(
+        listed.out.contains("dev (fork)") && listed.out.ends_with("Fix\\u001b[2J\\u202e!\n"),
+        "{listed:?}"
+    );
     assert_eq!(
         listed.err,
         format!("After reviewing it: flynn -a demo preview approve 7 {commit}\n")

@@ -10,6 +10,7 @@ mod certificates;
 mod changes;
 mod clusters;
 mod completion;
+mod control_characters;
 mod controller;
 mod cron;
 mod databases;

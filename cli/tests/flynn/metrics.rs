@@ -41,9 +41,9 @@ async fn top_prints_one_table_without_a_terminal() {
     ];
     TestUser::check(&user.flynn("-a demo top").await, 0, &jobs);
     let types = [
-        "1| TYPE  JOBS  CPU    MEMORY  LIMIT  RESTARTS  OOM KILLS",
-        "1| web   2     25.0%  3MB     2GB    2         1",
-        "1| \u{fffd}c    0     0.0%   0B      0B     2         1",
+        "1| TYPE     JOBS  CPU    MEMORY  LIMIT  RESTARTS  OOM KILLS",
+        "1| web      2     25.0%  3MB     2GB    2         1",
+        r"1| \u001bc  0     0.0%   0B      0B     2         1",
         warning,
     ];
     TestUser::check(&user.flynn("-a demo top --types").await, 0, &types);

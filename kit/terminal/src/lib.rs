@@ -1,15 +1,17 @@
-//! Terminal input and output: window size, raw mode and tables.
+//! Terminal input and output: window size, raw mode, tables and the filter for users' text.
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
 mod table;
+mod text;
 
 use std::io;
 
 use rustix::termios::{OptionalActions, Termios, isatty, tcgetattr, tcgetwinsize, tcsetattr};
 
 pub use table::Table;
+pub use text::{printable, printable_line, without_colors};
 
 /// A terminal in raw mode at standard input. Its old mode is restored when dropped.
 #[derive(Debug)]

@@ -24,9 +24,9 @@ impl Table {
         table
     }
 
-    /// Appends a row. Rows may differ in length.
+    /// Appends a row. Rows may differ in length. Cells pass through [`crate::printable_line`].
     pub fn row<C: Into<String>>(&mut self, cells: impl IntoIterator<Item = C>) {
-        self.rows.push(cells.into_iter().map(Into::into).collect());
+        self.rows.push(cells.into_iter().map(|cell| crate::printable_line(&cell.into())).collect());
     }
 
     /// Renders the table, one line per row.

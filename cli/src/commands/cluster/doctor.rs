@@ -53,7 +53,7 @@ pub(super) async fn diagnose(args: Args, context: &mut Context<'_>) -> Result<()
     } else {
         let findings: String = diagnosis.findings.iter().map(ToString::to_string).collect();
         for line in findings.lines().chain([diagnosis.summary.as_str()]) {
-            context.stdout(line.replace(char::is_control, "\u{fffd}"))?;
+            context.stdout(line)?;
         }
     }
     if diagnosis.healthy { Ok(()) } else { Err(Error::Status(1)) }

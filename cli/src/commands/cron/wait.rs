@@ -44,7 +44,7 @@ async fn follow(
             failed(error).hint("the run may continue: see `flynn cron history`")
         })?;
         if run.state != RunState::Running && run.job.is_some() && run.job != printed {
-            context.print(&controller.run_output(app, id).await.map_err(failed)?)?;
+            context.print_raw(&controller.run_output(app, id).await.map_err(failed)?)?;
             printed.clone_from(&run.job);
         }
         if run.state.is_finished() {

@@ -2,6 +2,7 @@
 
 /// `NAME=value`, with quotes where a shell needs them.
 pub(crate) fn line(name: &str, value: &str) -> String {
+    let name = kit_terminal::printable_line(name);
     let is_plain =
         value.chars().all(is_plain) && !value.starts_with(['#', '~']) && !value.contains(":~");
     if is_plain {

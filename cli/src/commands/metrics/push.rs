@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_api::{MetricsPush, MetricsPushSettings, Temporality, Timestamp};
 use kit_terminal::Table;
 
-use super::{failed, printable};
+use super::failed;
 use crate::commands::drain::read_url_and_headers;
 use crate::context::Context;
 use crate::error::Result;
@@ -110,7 +110,7 @@ fn describe(push: &MetricsPush) -> Table {
         ("Last push:", last_push),
         ("Last error:", last_error.map(|(at, error)| format!("{}: {error}", when(at)))),
     ] {
-        table.row([name.to_owned(), printable(value.as_deref().unwrap_or("none"))]);
+        table.row([name, value.as_deref().unwrap_or("none")]);
     }
     table
 }

@@ -3,6 +3,8 @@
 
 mod body;
 pub(crate) mod fields;
+pub(crate) mod names;
+pub(crate) mod sizes;
 
 use std::collections::BTreeMap;
 
@@ -103,6 +105,7 @@ pub(crate) fn meta(
     meta: &BTreeMap<String, String>,
     before: &BTreeMap<String, String>,
 ) -> Result<()> {
+    names::keys("meta", meta, Some(before))?;
     let is_at_least = |least: u32| move |text: &str| text.parse().is_ok_and(|n: u32| n >= least);
     let is_kept = |text: &str| text == "false" || is_at_least(0)(text);
     let refuse_unless = |key: &str, is_good: &dyn Fn(&str) -> bool, wanted: &str| {

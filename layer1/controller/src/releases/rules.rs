@@ -21,6 +21,8 @@ pub(crate) async fn check(
     current: &Release,
 ) -> Result<()> {
     check::fields::release(caller, release, current)?;
+    check::sizes::release(change.tx(), caller, app, release, current).await?;
+    check::names::release(release, current)?;
     if !caller.is_cluster_admin() {
         let id = store::apps::id(app)?;
         for artifact in &release.artifacts {
