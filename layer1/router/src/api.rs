@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 use futures_util::{Stream, StreamExt as _, stream};
-use kit_http::{Json, Query, Status, sse};
+use kit_http::{Health, Json, Query, Status, sse};
 use parking_lot::Mutex;
 use router_api::{Event, EventKind, Route, RouterCounters};
 use serde::Deserialize;
@@ -42,17 +43,19 @@ impl Api {
         kit_http::finish(all.route("/counters", get(counters)).with_state(self))
     }
 
-    /// A running router is healthy. Interrupted sources and invalid routes are reported as details.
+    /// A running router is healthy, because it serves the routes that it has: a load balancer must not drop all routers
+    /// while the controller is unavailable. Interrupted sources and invalid routes are reported as details.
     fn status(&self) -> Status {
         let status_report = self.status_report.lock().clone();
-        let mut detail = serde_json::to_value(status_report).unwrap_or_default();
+        let mut detail = serde_json::to_value(&status_report).unwrap_or_default();
         let connections: usize = self.workers.iter().map(|worker| worker.connections()).sum();
         detail["connections"] = connections.into();
         let admission = self.workers.first().map(|worker| &worker.shared.admission);
         let refused = admission.map_or(0, |admission| admission.refused());
         detail["connections_refused"] = refused.into();
         detail["blocked_tcp_ports"] = serde_json::to_value(self.tcp.blocked()).unwrap_or_default();
-        Status::healthy().with_detail(detail)
+        let status = Status::healthy().with_detail(detail);
+        Status { status: Health::Healthy, ..status_report.rounds.apply(status, Instant::now()) }
     }
 }
 

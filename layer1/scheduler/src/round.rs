@@ -362,7 +362,7 @@ impl<C: Cluster> Scheduler<C> {
     }
 }
 
-fn no_answer() -> Unavailable {
+pub(crate) fn no_answer() -> Unavailable {
     Unavailable("timed out".to_owned())
 }
 

@@ -11,6 +11,7 @@ use kit_backoff::Backoff;
 use kit_clock::{Clock as _, Mono, SystemClock};
 use kit_http::{ClientError, Status};
 use kit_ids::HostId;
+use kit_rounds::Rounds;
 use kit_tasks::{Running, Tasks};
 use parking_lot::Mutex;
 use placement::{FormationKey, Plan, Policy};
@@ -36,6 +37,9 @@ const STANDBY_PAUSE: Duration = Duration::from_secs(4);
 const STANDBY_RESYNC: Duration = Duration::from_secs(30);
 /// Events within this time start one round.
 const DEBOUNCE: Duration = Duration::from_millis(20);
+
+/// What the status page says the scheduler cannot do.
+const TASK: &str = "schedule jobs";
 
 /// Settings of a scheduler.
 #[derive(Clone, Debug)]
@@ -84,6 +88,7 @@ struct Report {
     leads: bool,
     last_error: Option<String>,
     unplaced: Vec<String>,
+    rounds: Rounds,
 }
 
 type Shared<T> = Arc<Mutex<T>>;
@@ -159,8 +164,7 @@ fn status_page(version: &str, report: Shared<Report>) -> axum::Router {
             let detail = serde_json::json!({
                 "leads": report.leads, "error": report.last_error, "unplaced": report.unplaced,
             });
-            // A scheduler that waits for the controller is healthy; the detail says what it waits for.
-            Status::healthy().with_detail(detail)
+            report.rounds.apply(Status::healthy().with_detail(detail), Instant::now().into())
         }
     })
 }
@@ -262,6 +266,7 @@ async fn rounds(
         let leads = *leading.borrow_and_update();
         if std::mem::replace(&mut report.lock().leads, leads) && !leads {
             scheduler.end_leadership();
+            report.lock().rounds.succeeded(TASK);
         }
         if !leads {
             tokio::select! {
@@ -290,7 +295,7 @@ async fn rounds(
                 if scheduler.has_unresponsive_hosts() { wait.min(UNRESPONSIVE_PAUSE) } else { wait }
             }
             Err(error) => {
-                note_failure(&report, &error);
+                note_failure(&report, &error, Instant::now());
                 let wait = pause.next_delay();
                 if scheduler.has_unresponsive_hosts() { wait.min(UNRESPONSIVE_PAUSE) } else { wait }
             }
@@ -301,12 +306,13 @@ async fn rounds(
 }
 
 /// Logs an error once, however often it repeats.
-fn note_failure(report: &Shared<Report>, error: &Unavailable) {
+fn note_failure(report: &Shared<Report>, error: &Unavailable, now: Instant) {
     let mut report = report.lock();
     let text = error.to_string();
     if report.last_error.as_ref() != Some(&text) {
         tracing::warn!(%error, "scheduling round failed, retrying");
     }
+    report.rounds.failed(TASK, &text, now.into());
     report.last_error = Some(text);
 }
 
@@ -343,6 +349,7 @@ fn note(report: &Shared<Report>, plan: &Plan) {
         .map(|jobs| format!("{} of {}: {jobs}", jobs.process, jobs.formation.app));
     let mut report = report.lock();
     report.last_error = None;
+    report.rounds.succeeded(TASK);
     report.unplaced = unplaced.chain(protected).collect();
 }
 
@@ -358,6 +365,29 @@ fn until_next(plan: &Plan, now: Mono) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn it_is_unhealthy_while_its_rounds_keep_failing() {
+        let (report, tasks) = (Shared::<Report>::default(), Tasks::root("test"));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let running =
+            kit_http::serve(&tasks, listener, status_page("dev", report.clone())).unwrap();
+        let client = kit_http::Client::new(&format!("http://{}", running.addr())).unwrap();
+        let status = async || {
+            let response = client.send_raw(kit_http::Request::get(kit_http::STATUS_PATH)).await;
+            response.unwrap().json::<kit_http::StatusBody>().await.unwrap().data
+        };
+        let error = crate::round::no_answer();
+        note_failure(&report, &error, Instant::now());
+        assert_eq!(status().await.status, kit_http::Health::Healthy);
+        note_failure(&report, &error, Instant::now() + kit_rounds::FAILING_AFTER);
+        let failing = status().await;
+        assert_eq!(failing.status, kit_http::Health::Unhealthy);
+        assert_eq!(kit_rounds::failure(&failing), Some(&*format!("cannot schedule jobs: {error}")));
+        note(&report, &Plan::default());
+        assert_eq!(status().await.status, kit_http::Health::Healthy);
+        tasks.stop();
+    }
 
     #[tokio::test]
     async fn it_starts_while_other_components_are_unavailable() {

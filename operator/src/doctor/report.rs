@@ -161,6 +161,8 @@ pub(crate) struct Platform {
     pub(crate) services: Option<BTreeMap<String, usize>>,
     pub(crate) database: Observation,
     pub(crate) controller: Observation,
+    /// The instances whose background work keeps failing: the component, the address and the failure.
+    pub(crate) failing: Vec<(&'static str, String, String)>,
     /// The desired jobs; None when the controller did not respond.
     pub(crate) desired: Option<Vec<DesiredJobs>>,
     /// Jobs that wait for a host.
@@ -173,6 +175,7 @@ pub(crate) struct Platform {
     pub(crate) backups: Option<Backups>,
     pub(crate) app_databases: Vec<AppDatabase>,
     pub(crate) failing_receivers: Vec<FailingReceiver>,
+    pub(crate) plain_http_clients: Vec<controller_api::PlainHttpClient>,
     pub(crate) is_held: bool,
     /// The current names of renamed apps, by former name.
     pub(crate) renamed: BTreeMap<String, String>,

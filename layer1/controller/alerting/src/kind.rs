@@ -18,10 +18,11 @@ pub enum Kind {
     BackupMissing,
     ScheduleFailed,
     ScheduleMissed,
+    ComponentFailing,
 }
 
 impl Kind {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::CrashLoop,
         Self::OutOfMemory,
         Self::DeploymentFailed,
@@ -34,6 +35,7 @@ impl Kind {
         Self::BackupMissing,
         Self::ScheduleFailed,
         Self::ScheduleMissed,
+        Self::ComponentFailing,
     ];
 
     /// The name in the database and in webhooks.
@@ -51,6 +53,7 @@ impl Kind {
             Self::BackupMissing => "backup-missing",
             Self::ScheduleFailed => "schedule-failed",
             Self::ScheduleMissed => "schedule-missed",
+            Self::ComponentFailing => "component-failing",
         }
     }
 
@@ -72,6 +75,7 @@ impl Kind {
             Self::BackupFailed | Self::BackupMissing => "backups succeed again, or were disabled",
             Self::ScheduleFailed => "a later run succeeded, or the schedule was paused or removed",
             Self::ScheduleMissed => "a later run started, or the schedule was paused or removed",
+            Self::ComponentFailing => "the component works again",
         }
     }
 
@@ -87,7 +91,7 @@ impl Kind {
             | Self::ScheduleMissed
             | Self::Failover => (Duration::ZERO, Duration::ZERO),
             Self::ErrorRate => (Duration::ZERO, 5 * MINUTE),
-            Self::HostLost => (MINUTE, MINUTE),
+            Self::HostLost | Self::ComponentFailing => (MINUTE, MINUTE),
             Self::DiskFull => (MINUTE, 5 * MINUTE),
             Self::BackupFailed => (2 * MINUTE, 2 * MINUTE),
             Self::BackupMissing => (15 * MINUTE, Duration::ZERO),

@@ -84,6 +84,10 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
         let reading = last.as_ref().map_or(Unknown, |last| failover(service, last, now));
         readings.add(Kind::Failover, None, service, reading);
     }
+    for (name, failures) in readings.source(&facts.components, &[Kind::ComponentFailing]) {
+        let reading = failures.as_ref().map_or(Unknown, |failures| component(name, failures));
+        readings.add(Kind::ComponentFailing, None, name, reading);
+    }
     for run in readings.source(&facts.bad_runs, &[Kind::ScheduleFailed, Kind::ScheduleMissed]) {
         let kind = if run.is_missed { Kind::ScheduleMissed } else { Kind::ScheduleFailed };
         readings.add(kind, Some(&run.app), &run.schedule, bad_run(run, now));
@@ -229,6 +233,12 @@ fn host_lost(host: &Host) -> Reading {
             "flynn-host doctor",
         )),
     }
+}
+
+fn component(name: &str, failures: &[String]) -> Reading {
+    failures.first().map_or(Good, |failure| {
+        Bad(problem(&format!("the {name} keeps failing"), failure, "flynn-host doctor"))
+    })
 }
 
 fn disk_full(host: &str, Disk { total, free }: Disk) -> Reading {

@@ -15,7 +15,11 @@ use crate::store::{alert_channels, alerts};
 /// `wake` tells the delivery loop about new messages.
 pub(super) async fn run(alerter: Alerter, wake: Arc<Notify>) {
     loop {
-        if let Err(error) = round(&alerter).await {
+        let result = round(&alerter).await;
+        if !matches!(result, Ok(false)) {
+            crate::rounds::record(&alerter.rounds, "evaluate alerts", &result);
+        }
+        if let Err(error) = result {
             tracing::warn!(?error, "cannot evaluate alerts, retrying");
         }
         wake.notify_one();
@@ -23,13 +27,14 @@ pub(super) async fn run(alerter: Alerter, wake: Arc<Notify>) {
     }
 }
 
-async fn round(alerter: &Alerter) -> Result<()> {
+/// Returns false if another worker has this round.
+async fn round(alerter: &Alerter) -> Result<bool> {
     let client = alerter.pool.client().await?;
     let owners = alert_channels::owners(&client).await?;
     if owners.is_empty() {
-        return Ok(());
+        return Ok(true);
     }
-    let Some(now) = alerts::start_round(&client, alerter.interval).await? else { return Ok(()) };
+    let Some(now) = alerts::start_round(&client, alerter.interval).await? else { return Ok(false) };
     drop(client);
     let readings = alerting::evaluate(&facts::gather(alerter, &owners).await?, now);
     let mut client = alerter.pool.client().await?;
@@ -37,7 +42,8 @@ async fn round(alerter: &Alerter) -> Result<()> {
     if alerts::finish_round(&change, now).await? {
         apply(&change, &readings, now).await?;
     }
-    Ok(change.commit().await?)
+    change.commit().await?;
+    Ok(true)
 }
 
 /// Stores the states and their messages in one transaction, so that each change of state is queued exactly once.

@@ -51,11 +51,12 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
     let Some(discoverd) = &alerter.discoverd else { return Ok(facts) };
     let is_continuous =
         facts.backups.as_ref().is_some_and(|it| it.continuous != ContinuousBackup::Disabled);
-    let (recorders, traffic, hosts, failovers, continuous) = tokio::join!(
+    let (recorders, traffic, hosts, failovers, components, continuous) = tokio::join!(
         limited(true, job_recorders(discoverd)),
         limited(true, traffic(discoverd, apps)),
         limited(is_cluster, hosts(discoverd)),
         limited(is_cluster, failovers(discoverd, services)),
+        limited(is_cluster, Box::pin(components(discoverd))),
         limited(is_continuous, continuous_backup(discoverd)),
     );
     facts.processes = recorders.and(facts.processes);
@@ -65,7 +66,7 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
     if let (Some(backups), Some(errors)) = (&mut facts.backups, continuous) {
         backups.continuous = ContinuousBackup::Running(errors);
     }
-    Ok(Facts { hosts, failovers, ..facts })
+    Ok(Facts { hosts, failovers, components, ..facts })
 }
 
 fn known<T>(result: Result<T>) -> Option<T> {
@@ -85,6 +86,14 @@ async fn job_recorders(discoverd: &Discoverd) -> Option<()> {
         discoverd.instances(service).await.ok()?.first()?;
     }
     Some(())
+}
+
+async fn components(discoverd: &Discoverd) -> Option<Vec<(String, Option<Vec<String>>)>> {
+    let mut components = Vec::new();
+    for (name, service) in kit_rounds::COMPONENTS {
+        components.push((name.to_owned(), crate::rounds::failures(discoverd, service).await));
+    }
+    Some(components)
 }
 
 /// The requests of those of `apps` that have ever had a 5xx response, and whether some are missing.

@@ -45,6 +45,7 @@ pub(crate) struct Alerter {
     pub(crate) discoverd: Option<Discoverd>,
     /// The time between evaluations.
     pub(crate) interval: Duration,
+    pub(crate) rounds: kit_rounds::Rounds,
 }
 
 impl Alerter {

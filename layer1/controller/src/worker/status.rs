@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 const CACHE_TIME: Duration = Duration::from_secs(5);
 /// For discoverd, and again for each instance.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A component is healthy if one of this many instances is.
+/// A component is healthy if one of this many instances is, and none of its instances keeps failing.
 const MAX_INSTANCES: usize = 3;
 
 /// The names in the response with their services, in the order of the response.
@@ -90,7 +90,9 @@ impl PlatformStatus {
 
     /// The components' own details are left out: they contain addresses, errors and names of apps.
     async fn check(&self) -> Status {
-        let results = join_all(COMPONENTS.map(|(_, service)| self.is_healthy(service))).await;
+        // Unboxed, the array of these futures overflows the stack.
+        let checks = COMPONENTS.map(|(_, service)| Box::pin(self.is_healthy(service)));
+        let results = join_all(checks).await;
         let (mut status, mut detail) = (Health::Healthy, Map::new());
         for ((name, _), is_healthy) in COMPONENTS.into_iter().zip(results) {
             let health = if is_healthy { Health::Healthy } else { Health::Unhealthy };
@@ -103,6 +105,17 @@ impl PlatformStatus {
     }
 
     async fn is_healthy(&self, service: &str) -> bool {
+        let (responds, failures) = tokio::join!(self.responds(service), self.failures(service));
+        responds && failures.is_none_or(|failures| failures.is_empty())
+    }
+
+    /// A healthy standby must not hide a leader that fails.
+    async fn failures(&self, service: &str) -> Option<Vec<String>> {
+        kit_rounds::COMPONENTS.iter().find(|(_, reporting)| *reporting == service)?;
+        crate::rounds::failures(self.discoverd.as_ref()?, service).await
+    }
+
+    async fn responds(&self, service: &str) -> bool {
         let Ok(Some(instances)) = timeout(TIMEOUT, self.instances(service)).await else {
             return false;
         };

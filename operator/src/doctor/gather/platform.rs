@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use controller_api::{ExpandedFormation, JobState};
 use discoverd_api::{Instance, ServiceMeta};
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use kit_diagnostics::with_causes;
 use kit_http::{Client, ClientError, Health, Request, STATUS_PATH, StatusBody};
 use router_api::{Route, RouteKind};
@@ -38,12 +39,14 @@ pub(super) async fn add(
     key: Option<String>,
 ) {
     let Ok(registry) = registry else { return };
-    let (leases, services, controllers, database) = tokio::join!(
+    let (failing, leases, services, controllers, database) = tokio::join!(
+        Box::pin(failing(registry)),
         leases(registry),
         services(registry),
         instances(registry, CONTROLLER),
         leader(registry, DATABASE),
     );
+    report.platform.failing = failing;
     report.discovery.leases = leases;
     report.platform.services = services;
     if let Some(database) =
@@ -91,6 +94,21 @@ async fn services(registry: &Client) -> Option<BTreeMap<String, usize>> {
         counts.insert(service.to_owned(), instances(registry, service).await?.len());
     }
     Some(counts)
+}
+
+async fn failing(registry: &Client) -> Vec<(&'static str, String, String)> {
+    let of_component = async |(name, service)| {
+        let instances = instances(registry, service).await.unwrap_or_default();
+        join_all(instances.into_iter().map(async |Instance { addr, .. }| {
+            let client = short_timeout_client(&format!("http://{addr}")).ok()?;
+            let response = client.send_raw(Request::get(STATUS_PATH)).await.ok()?;
+            let StatusBody { data } = response.json().await.ok()?;
+            Some((name, addr, kit_rounds::failure(&data)?.to_owned()))
+        }))
+        .await
+    };
+    let found = join_all(kit_rounds::COMPONENTS.map(of_component)).await;
+    found.into_iter().flatten().flatten().collect()
 }
 
 /// The hosts with a subnet lease, from the overlay's metadata.
@@ -143,6 +161,7 @@ struct ControllerResponse {
     backups: Option<Backups>,
     databases: Vec<AppDatabase>,
     receivers: Vec<FailingReceiver>,
+    plain_http_clients: Vec<controller_api::PlainHttpClient>,
     is_held: bool,
 }
 
@@ -173,6 +192,7 @@ async fn query_controller(
         backups: backups::observe(&client, &apps, is_continuous).await,
         databases: databases::observe(&controller, &apps, &desired).await,
         receivers: receivers::observe(&controller, &apps).await,
+        plain_http_clients: controller.plain_http_clients().await.unwrap_or_default(),
         is_held: controller.hold().await.is_ok_and(|hold| hold.held),
         jobs: jobs.unwrap_or_default(),
         routes: routes.unwrap_or_default(),
@@ -191,9 +211,11 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
         backups,
         databases,
         receivers,
+        plain_http_clients,
         ..
     } = response;
     report.platform.failing_receivers = receivers;
+    report.platform.plain_http_clients = plain_http_clients;
     report.platform.app_databases = databases;
     report.platform.backups = backups;
     apply_renames(report, &apps);

@@ -103,6 +103,9 @@ async fn all_known_hosts_are_queried_despite_unreachable_ones() {
     fake.host(1, &[2, 3], job).await;
     fake.host(2, &[1, 3, 4], json!({})).await;
     let controller = format!("{}:1", fake.ip(1));
+    let router = SocketAddr::from((fake.ip(6), fake.host_port));
+    let status = json!({"data": {"status": "healthy", "detail": {"failing": "cannot read"}}});
+    fake.serve(router, vec![(kit_http::STATUS_PATH, status)]).await;
     let registry = vec![
         (
             "/services/flannel/meta",
@@ -110,7 +113,7 @@ async fn all_known_hosts_are_queried_despite_unreachable_ones() {
                 "100.100.1.0-24": {"PublicIP": fake.ip(1)},
                 "100.100.9.0-24": {"PublicIP": fake.ip(9)}}}, "index": 3}),
         ),
-        ("/services/router-api/instances", json!([{"addr": "10.0.0.1:80", "proto": "tcp"}])),
+        ("/services/router-api/instances", json!([{"addr": router, "proto": "tcp"}])),
         ("/services/controller/instances", json!([{"addr": controller, "proto": "tcp"}])),
         ("/services/controller-scheduler/instances", json!([])),
     ];
@@ -142,6 +145,7 @@ async fn all_known_hosts_are_queried_despite_unreachable_ones() {
     assert_eq!(best.leader, Some(fake.ip(1)));
     assert_eq!(best.learners, Some([fake.ip(9)].into()));
     assert_eq!(report.discovery.leases, Some([fake.ip(1), fake.ip(9)].into()));
+    assert_eq!(report.platform.failing, [("router", router.to_string(), "cannot read".to_owned())]);
     let services = report.platform.services.as_ref().unwrap();
     assert_eq!((services["router-api"], services["controller-scheduler"]), (1, 0));
     assert!(

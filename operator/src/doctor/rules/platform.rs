@@ -20,6 +20,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     all.extend(controller(report));
     all.extend(scheduler(report));
     all.extend(router(report));
+    all.extend(failing(report));
     let looping = looping(report);
     all.extend(short(report, &looping));
     all.extend(report.platform.routes.iter().filter_map(|route| misdirected(report, route)));
@@ -102,6 +103,24 @@ fn router(report: &ClusterReport) -> Option<Finding> {
             Finding::critical("router-away", seen).why("external requests cannot reach any app");
         suggest_log(report, "router", found)
     })
+}
+
+/// Without the controller or its database, all components fail, and those two have their own findings.
+fn failing(report: &ClusterReport) -> Vec<Finding> {
+    let has_other_cause = database(report).is_some() || controller(report).is_some();
+    let finding = |(name, address, failure): &(&str, String, String)| {
+        let (app, why) = match *name {
+            "scheduler" => {
+                ("scheduler", "nothing is deployed or scaled, and jobs are not replaced")
+            }
+            "router" => ("router", "it serves outdated routes, restrictions and certificates"),
+            _ => ("controller", "deployments, scheduled jobs or alerts do not run"),
+        };
+        let seen = format!("the {name} at {address} {}", kit_terminal::printable_line(failure));
+        let found = Finding::critical("component-failing", seen).why(why);
+        found.next(format!("flynn -a {app} log -n 100"))
+    };
+    report.platform.failing.iter().filter(|_| !has_other_cause).map(finding).collect()
 }
 
 /// Process types with fewer jobs than desired.

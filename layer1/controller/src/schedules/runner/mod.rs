@@ -15,6 +15,7 @@ use controller_api::RunState;
 use discoverd_api::Client as Discoverd;
 use kit_clock::Wall;
 use kit_pg::Pool;
+use kit_rounds::Rounds;
 use kit_tasks::Tasks;
 use tokio::sync::Semaphore;
 use tracing::Instrument as _;
@@ -39,7 +40,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    pub(crate) fn start(pool: Pool, discoverd: Option<Discoverd>, tasks: &Tasks) {
+    pub(crate) fn start(pool: Pool, discoverd: Option<Discoverd>, rounds: Rounds, tasks: &Tasks) {
         let runner = Self { pool, hosts: Hosts::new(discoverd.clone()), discoverd };
         let (steps, slots) = (tasks.clone(), Arc::new(Semaphore::new(CONCURRENT_STEPS)));
         tasks.spawn_until_stop("schedules", async move {
@@ -49,6 +50,7 @@ impl Runner {
                 if let (Err(error), false) = (&result, has_failed) {
                     tracing::warn!(?error, "cannot check the schedules, retrying");
                 }
+                crate::rounds::record(&rounds, "check the schedules", &result);
                 has_failed = result.is_err();
                 tokio::time::sleep(INTERVAL).await;
             }

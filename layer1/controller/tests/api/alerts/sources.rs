@@ -103,6 +103,33 @@ fn certificate(days: u64) -> Value {
     json!({"cert": identity.chain_pem(), "key": identity.key_pem()})
 }
 
+/// The status of a component whose rounds keep failing.
+pub(super) fn failing_status() -> Value {
+    json!({"data": {"status": "healthy", "detail": {"failing": "cannot work: too large"}}})
+}
+
+#[tokio::test]
+async fn a_component_that_keeps_failing_fires_until_it_reports_success() {
+    let it = Fixture::start().await;
+    let (standby, leader) = (Fake::start(&it.tasks).await, Fake::start(&it.tasks).await);
+    let healthy = json!({"data": {"status": "healthy"}});
+    standby.set(kit_http::STATUS_PATH, healthy.clone());
+    leader.set(kit_http::STATUS_PATH, failing_status());
+    let instances = json!([standby.instance(), leader.instance()]);
+    standby.set("/services/controller-scheduler/instances", instances);
+    let _worker = it.worker(standby.discoverd()).await;
+    it.channel("", "all", "webhook").await;
+    let cause = format!("the instance at {} cannot work: too large", leader.addr);
+    assert_eq!(it.later().await, [format!("firing the scheduler keeps failing | {cause}")]);
+    leader.set(kit_http::STATUS_PATH, Value::Null);
+    it.round().await;
+    assert_eq!(it.later().await, [""; 0]);
+    leader.set(kit_http::STATUS_PATH, healthy);
+    it.round().await;
+    assert_eq!(it.later().await, ["resolved the scheduler keeps failing | component-failing"]);
+    it.stop().await;
+}
+
 #[tokio::test]
 async fn each_source_fires_and_only_a_working_source_resolves() {
     let it = Fixture::start().await;

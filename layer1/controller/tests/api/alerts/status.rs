@@ -5,7 +5,7 @@ use kit_http::{Client, Request};
 use kit_tasks::Tasks;
 use serde_json::json;
 
-use super::sources::Fake;
+use super::sources::{Fake, failing_status};
 use super::until;
 use crate::support::{DEADLINE, Server, send, with_header};
 
@@ -55,9 +55,19 @@ async fn the_status_page_is_cached_and_needs_no_database() {
     let own = send(&http, Request::get(kit_http::STATUS_PATH)).await;
     assert!(own.status == 500 && own.body.contains("database"), "{own:?}");
 
+    // One failing instance counts although the others are healthy.
+    let failing = Fake::start(&tasks).await;
+    failing.set(kit_http::STATUS_PATH, failing_status());
+    let routers = [&fake, &fake, &fake, &failing].map(Fake::instance);
+    fake.set("/services/router-api/instances", json!(routers));
     fake.set("/services/postgres/leader", primary(&sick));
-    until("it is unhealthy", async || outside("/").await.status == 500).await;
-    assert_eq!(outside("/").await.json()["data"]["detail"]["postgres"]["status"], "unhealthy");
+    let is_unhealthy = async || {
+        let page = outside("/").await;
+        let is_named = |name| page.json()["data"]["detail"][name]["status"] == "unhealthy";
+        assert!(!page.body.contains("too large"), "{page:?}");
+        page.status == 500 && is_named("postgres") && is_named("router")
+    };
+    until("it is unhealthy", is_unhealthy).await;
 
     // The domain is protected only while it points to the worker.
     let system = r#"{"name":"controller","meta":{"flynn-system-app":"true"}}"#;

@@ -149,6 +149,22 @@ fn unavailable_platform_components() {
 }
 
 #[test]
+fn a_failing_component_is_reported_unless_the_controller_is_the_cause() {
+    let fail = |report: &mut ClusterReport| {
+        report.platform.failing = vec![("scheduler", "a:1".to_owned(), "cannot plan".to_owned())];
+    };
+    check(3, fail, "critical component-failing flynn -a scheduler log -n 100");
+    check(
+        3,
+        |report| {
+            fail(report);
+            report.platform.controller = Observation::Unhealthy("connection refused".to_owned());
+        },
+        "critical controller-away flynn-host log host1-controller",
+    );
+}
+
+#[test]
 fn database_finding_names_its_unreachable_host() {
     let mut report = healthy(3);
     disconnect(&mut report, 1);
