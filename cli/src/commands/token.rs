@@ -43,7 +43,7 @@ enum Action {
         #[arg(long, value_name = "lifetime", value_parser = account::parse_lifetime)]
         expires: Option<u64>,
     },
-    /// Revoke a token or a session
+    /// Revoke a token or a session, with the invitations that it issued
     Revoke {
         /// Name of the token, or the ID that flynn token shows
         token: String,
@@ -90,7 +90,7 @@ async fn create(new: &NewToken, controller: &Controller, context: &mut Context<'
     Ok(())
 }
 
-fn rights(token: &Token) -> String {
+pub(super) fn rights(token: &Token) -> String {
     let limit = |role| role_on(role, token.team.as_deref(), token.app.as_deref());
     token.role.map_or_else(|| "all roles of its owner".to_owned(), limit)
 }

@@ -1,6 +1,7 @@
 //! `flynn user`: users, invitations, and the user's own password and second factor.
 
 mod invitations;
+mod other_credentials;
 mod own;
 
 use controller_api::Role;
@@ -23,8 +24,9 @@ use crate::error::{Error, Result};
     flynn user reset <email>\n\
     flynn user promote [-y] <email>\n\
     flynn user demote <email>\n\
-    flynn user password [--password-stdin] [--totp <code>]\n\
-    flynn user totp enable|disable [--password-stdin] [--totp <code>]")]
+    flynn user password [--revoke] [--password-stdin] [--totp <code>]\n\
+    flynn user credentials [--revoke] [--json]\n\
+    flynn user totp enable|disable|recovery-codes [--password-stdin] [--totp <code>]")]
 pub(crate) struct Args {
     /// Print JSON
     #[arg(long)]
@@ -77,7 +79,24 @@ enum Action {
         email: String,
     },
     /// Change your password and end your other sessions
-    Password(Credentials),
+    ///
+    /// Then lists your tokens, SSH keys and invitations, which stay valid. At a terminal, it offers to revoke them.
+    Password {
+        /// Also revoke your tokens, SSH keys and invitations, without asking
+        #[arg(long)]
+        revoke: bool,
+        #[command(flatten)]
+        credentials: Credentials,
+    },
+    /// List your other sessions, tokens, SSH keys and invitations
+    Credentials {
+        /// Revoke all of them
+        #[arg(long)]
+        revoke: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// Manage your second factor, the one-time codes of an authenticator app
     #[command(subcommand)]
     Totp(own::Totp),
@@ -116,7 +135,12 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
             controller.remove_cluster_admin(&email).await?;
             context.stderr(format!("{email} is no longer a cluster admin."))
         }
-        Action::Password(credentials) => own::password(&credentials, controller, context).await,
+        Action::Password { revoke, credentials } => {
+            own::password(&credentials, revoke, controller, context).await
+        }
+        Action::Credentials { revoke, json } => {
+            other_credentials::run(revoke, json, controller, context).await
+        }
         Action::Totp(action) => own::totp(action, controller, context).await,
     }
 }

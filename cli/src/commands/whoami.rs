@@ -41,11 +41,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         None => (limit.or_else(|| Some(Role::ClusterAdmin.to_string())), None),
     };
+    let recovery_codes = caller.user.as_ref().and_then(|user| user.recovery_codes);
     let mut table = Table::new();
     for (label, value) in [
         ("Roles:", roles),
         ("Limited to:", limit),
         ("Expires:", token.and_then(|token| token.expires_at).map(time)),
+        ("Recovery codes:", recovery_codes.map(|count| format!("{count} left"))),
     ] {
         if let Some(value) = value {
             table.row([label.to_owned(), value]);

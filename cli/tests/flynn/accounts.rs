@@ -344,3 +344,71 @@ async fn users_change_their_password_and_second_factor() {
     assert_eq!(body(&controller, "POST /account/totp ")["totp"], "111111");
     assert_eq!(body(&controller, "POST /account/totp/confirm "), json!({"totp": "222222"}));
 }
+
+#[tokio::test]
+async fn a_password_change_lists_the_other_credentials_and_offers_to_revoke_them() {
+    const REVOKE: &str = "DELETE /account/credentials";
+    let key = json!({"id": "k1", "user": DEV, "key": "", "fingerprint": "SHA256:x", "comment": "laptop",
+        "created_at": AT});
+    let remaining =
+        json!({"tokens": [token("t1", "ci")], "ssh_keys": [key], "invitations": [invitation()]});
+    for (flag, is_terminal, reply, is_revoked) in [
+        ("", false, "yes", false),
+        ("", true, "no", false),
+        ("", true, "yes", true),
+        ("--revoke", false, "", true),
+    ] {
+        let controller = Controller::start().await;
+        for call in ["PUT /account/password", REVOKE] {
+            controller.answer(call, &remaining.to_string());
+        }
+        let mut user = TestUser::with(&controller);
+        user.environment.reads_from_terminal = is_terminal;
+        let command = format!("user password --password-stdin {flag}");
+        let output = user.flynn_answering(&command, &format!("old\n{PASSWORD}\n{reply}\n")).await;
+        assert_eq!(output.status, 0, "{output:?}");
+        for listed in ["all roles of its owner", "SHA256:x", "deployer on team shop"] {
+            assert!(output.out.contains(listed), "{output:?}");
+        }
+        assert_eq!(
+            controller.changes().iter().any(|call| call == REVOKE),
+            is_revoked,
+            "{output:?}"
+        );
+        assert_eq!(
+            output.err.contains("flynn user credentials --revoke"),
+            !is_revoked,
+            "{output:?}"
+        );
+    }
+
+    // An older controller cannot revoke them, which must not look like success.
+    let controller = Controller::start().await;
+    controller.answer("PUT /account/password", "{}");
+    let (user, input) = (TestUser::with(&controller), format!("old\n{PASSWORD}\n"));
+    let output = user.flynn_answering("user password --password-stdin --revoke", &input).await;
+    check_error(&output, "Changed your password");
+    check_error(&output, "does not support `flynn user credentials`");
+}
+
+#[tokio::test]
+async fn recovery_codes_are_printed_and_counted() {
+    let controller = Controller::start().await;
+    let account = json!({"id": "u1", "email": DEV, "verified": true, "invited_by": "", "totp": true,
+        "recovery_codes": 2, "grants": [], "created_at": AT});
+    let caller = json!({"kind": "session", "name": DEV, "cluster_admin": false, "user": account});
+    controller
+        .answer("GET /whoami", &caller.to_string())
+        .answer("POST /account/totp", r#"{"secret":"ABC","url":"otpauth://totp/x"}"#)
+        .answer("POST /account/totp/confirm", r#"{"recovery_codes":["a","b"]}"#)
+        .answer("POST /account/totp/recovery-codes", r#"{"recovery_codes":["c","d"]}"#);
+    let user = TestUser::with(&controller);
+    let output = user.flynn_answering("user totp enable --password-stdin", "old\n012345\n").await;
+    assert_eq!(output.out, "ABC\notpauth://totp/x\na\nb\n", "{output:?}");
+    let output =
+        user.flynn_answering("user totp recovery-codes --password-stdin --totp a", "old\n").await;
+    assert_eq!(output.out, "c\nd\n", "{output:?}");
+    let sent = body(&controller, "POST /account/totp/recovery-codes ");
+    assert_eq!(sent, json!({"password": "old", "totp": "a"}));
+    assert!(user.flynn("whoami").await.out.ends_with(" 2 left\n"));
+}

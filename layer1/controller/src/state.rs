@@ -8,6 +8,7 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use kit_http::{ApiError, ClientError};
 use kit_pg::{Client, PgError, Pool};
+use kit_shares::Shares;
 use kit_tasks::Tasks;
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -19,6 +20,7 @@ use crate::error::{Error, Result};
 use crate::hosts::{Hosts, http_client};
 use crate::hub::Hub;
 use crate::metrics::Sources;
+use crate::plain_http::LastWrites;
 
 /// The notification channel for new events.
 pub(crate) const EVENTS: &str = "events";
@@ -46,9 +48,11 @@ struct Inner {
     hub: Hub,
     access_changes: AccessChanges,
     token_lookups: Semaphore,
+    password_queue: Shares,
     key_cache: KeyCache,
     drains: Distribution,
     metrics: Sources,
+    plain_http_writes: LastWrites,
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
@@ -82,9 +86,11 @@ impl Controller {
             hub,
             access_changes,
             token_lookups,
+            password_queue: Shares::new(64, 8),
             key_cache: KeyCache::default(),
             drains: Distribution::default(),
             metrics: Sources::default(),
+            plain_http_writes: LastWrites::default(),
             http,
             tasks,
             is_ready,
@@ -123,6 +129,10 @@ impl Controller {
         &self.0.metrics
     }
 
+    pub(crate) fn plain_http_writes(&self) -> &LastWrites {
+        &self.0.plain_http_writes
+    }
+
     pub(crate) fn access_changes(&self) -> &AccessChanges {
         &self.0.access_changes
     }
@@ -130,6 +140,11 @@ impl Controller {
     /// Limits lookups of tokens to half of the database connections, since anybody can cause them.
     pub(crate) fn token_lookups(&self) -> &Semaphore {
         &self.0.token_lookups
+    }
+
+    /// The requests that wait for their turn to hash a password, by client address.
+    pub(crate) fn password_queue(&self) -> &Shares {
+        &self.0.password_queue
     }
 
     /// The client for calls to providers and for fetching manifests.

@@ -131,6 +131,11 @@ async function secureAccount(tester, page, email) {
   await page.locator("canvas[width]").waitFor();
   await submit(page, "Enable", { "One-time code": oneTimeCode(key) });
   await see(page, "The second factor is enabled");
+  const [recoveryCode] = (await page.locator("[data-secret] code").innerText()).split("\n");
+  await follow(page, "Done");
+  await see(page, "10 left");
+  await act(page, "Create new codes", { "Current password": NEW_PASSWORD, "One-time code": recoveryCode });
+  await see(page, "Your earlier codes no longer work");
 }
 
 /**

@@ -12,7 +12,7 @@ pub(in crate::commands) struct Credentials {
     /// Read passwords from stdin, one per line, instead of prompting
     #[arg(long)]
     password_stdin: bool,
-    /// The code of your authenticator app, instead of prompting
+    /// The code of your authenticator app or a recovery code, instead of prompting
     #[arg(long, value_name = "code")]
     totp: Option<String>,
 }
@@ -57,7 +57,8 @@ impl Credentials {
     ) -> Result<T> {
         match request(self.totp.clone()).await {
             Err(error) if error.api().and_then(|it| it.reason()) == Some(REASON_TOTP_REQUIRED) => {
-                Ok(request(Some(context.prompt("one-time code", "--totp CODE")?)).await?)
+                Ok(request(Some(context.prompt("one-time code or recovery code", "--totp CODE")?))
+                    .await?)
             }
             result => Ok(result?),
         }

@@ -57,7 +57,7 @@ fn print_link(issued: &IssuedInvitation, context: &mut Context<'_>) -> Result<()
     context.stdout(link)
 }
 
-fn purpose(invitation: &Invitation) -> String {
+pub(super) fn purpose(invitation: &Invitation) -> String {
     let Invitation { role, team, app, .. } = invitation;
     role.map_or("password reset".to_owned(), |role| role_on(role, team.as_deref(), app.as_deref()))
 }

@@ -1,8 +1,10 @@
 //! The user's own password and second factor. Each change requires the password.
 
-use controller_api::{PasswordChange, PasswordProof};
+use controller_api::{PasswordChange, PasswordProof, RecoveryCodes};
 
+use super::other_credentials;
 use crate::commands::account::credentials::Credentials;
+use crate::commands::info::needs_update;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -12,24 +14,34 @@ pub(super) enum Totp {
     /// Require a one-time code at each login
     ///
     /// Prints a secret for your authenticator app, then reads its first code, with --password-stdin from the next line.
-    /// Scripts can instead repeat the command with --totp, which confirms the printed secret.
+    /// Scripts can instead repeat the command with --totp, which confirms the printed secret. Then prints recovery codes.
     Enable(Credentials),
     /// Log in with the password alone
     Disable(Credentials),
+    /// Print new recovery codes, which replace the earlier ones
+    ///
+    /// Each works once in place of a one-time code. flynn whoami shows how many are left.
+    RecoveryCodes(Credentials),
 }
 
 pub(super) async fn password(
     credentials: &Credentials,
+    revoke: bool,
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
     let password = credentials.password("current password", context)?;
     let change =
         PasswordChange { password, totp: None, new_password: credentials.new_password(context)? };
-    let request =
-        async |totp| controller.change_password(&PasswordChange { totp, ..change.clone() }).await;
-    credentials.with_totp(request, context).await?;
-    context.stderr("Changed your password and ended your other sessions.")
+    let request = async |totp| {
+        controller.change_password_and_list(&PasswordChange { totp, ..change.clone() }).await
+    };
+    let remaining = credentials.with_totp(request, context).await?;
+    context.stderr("Changed your password and ended your other sessions.")?;
+    match revoke {
+        true => other_credentials::run(true, false, controller, context).await,
+        false => other_credentials::offer(&remaining, controller, context).await,
+    }
 }
 
 pub(super) async fn totp(
@@ -37,7 +49,8 @@ pub(super) async fn totp(
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let (Totp::Enable(credentials) | Totp::Disable(credentials)) = &action;
+    let (Totp::Enable(credentials) | Totp::Disable(credentials) | Totp::RecoveryCodes(credentials)) =
+        &action;
     // For an account that has a second factor, the code is the old factor's and permits replacing it.
     if let (Totp::Enable(_), Some(code)) = (&action, credentials.given_code())
         && controller.whoami().await?.user.and_then(|user| user.totp) != Some(true)
@@ -57,6 +70,13 @@ pub(super) async fn totp(
         credentials.with_totp(request, context).await?;
         return context.stderr("Logins no longer require a one-time code.");
     }
+    if matches!(action, Totp::RecoveryCodes(_)) {
+        let request = async |totp| controller.replace_recovery_codes(&proof(totp)).await;
+        return match credentials.with_totp(request, context).await {
+            Err(error) if error.is_missing() => Err(needs_update("user totp recovery-codes")),
+            codes => print_recovery_codes(&codes?, context),
+        };
+    }
     let request = async |totp| controller.enroll_totp(&proof(totp)).await;
     let enrollment = credentials.with_totp(request, context).await?;
     context.stderr("Add this secret, or this URL, to your authenticator app:")?;
@@ -72,8 +92,18 @@ async fn confirm(
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let confirmed = controller.confirm_totp(code).await;
-    confirmed
+    let confirmed = controller.enable_totp(code).await;
+    let codes = confirmed
         .map_err(|error| Error::from(error).plain().hint(format!("nothing has changed: {next}")))?;
-    context.stderr("Logins now require a one-time code.")
+    context.stderr("Logins now require a one-time code.")?;
+    print_recovery_codes(&codes, context)
+}
+
+fn print_recovery_codes(codes: &RecoveryCodes, context: &mut Context<'_>) -> Result<()> {
+    if codes.recovery_codes.is_empty() {
+        return Ok(());
+    }
+    context
+        .stderr("Store these recovery codes now. Each works once in place of a one-time code:")?;
+    context.stdout(codes.recovery_codes.join("\n"))
 }

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Role, Timestamp};
+use crate::{Role, SshKey, Timestamp};
 
 /// The minimum length of a password in characters.
 pub const MIN_PASSWORD_LENGTH: usize = 12;
@@ -26,7 +26,7 @@ macro_rules! opaque_debug {
 }
 pub(crate) use opaque_debug;
 opaque_debug!(Login, PasswordChange, PasswordProof, TotpEnrollment, TotpCode, IssuedToken);
-opaque_debug!(IssuedInvitation, InvitationCode, InvitationAcceptance);
+opaque_debug!(IssuedInvitation, InvitationCode, InvitationAcceptance, RecoveryCodes);
 
 /// A user's role on a team, an app or the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +63,9 @@ pub struct User {
     /// Whether logging in requires a one-time code. Only the user and cluster admins see it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totp: Option<bool>,
+    /// The number of unused recovery codes, if [`totp`](Self::totp) is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_codes: Option<u32>,
     /// The user's grants that the caller may see.
     pub grants: Vec<Grant>,
     pub created_at: Timestamp,
@@ -157,6 +160,23 @@ pub struct PasswordChange {
     pub new_password: String,
 }
 
+/// What gives access to an account or on its behalf, besides the password and the caller's own credential.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OtherCredentials {
+    /// The tokens and sessions that have not expired.
+    pub tokens: Vec<Token>,
+    pub ssh_keys: Vec<SshKey>,
+    /// The pending invitations and password resets that the user has issued.
+    pub invitations: Vec<Invitation>,
+}
+
+impl OtherCredentials {
+    pub fn is_empty(&self) -> bool {
+        self.tokens.is_empty() && self.ssh_keys.is_empty() && self.invitations.is_empty()
+    }
+}
+
 /// The body of requests that change the second factor.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -180,6 +200,14 @@ pub struct TotpEnrollment {
 #[serde(deny_unknown_fields)]
 pub struct TotpCode {
     pub totp: String,
+}
+
+/// New single-use replacements for one-time codes. No other response contains them.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoveryCodes {
+    /// Empty if an older controller has enabled TOTP.
+    pub recovery_codes: Vec<String>,
 }
 
 /// A token or a login session, without its secret.

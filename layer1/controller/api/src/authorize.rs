@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::App;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// What a client of gitreceive or the registry wants to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +53,8 @@ pub struct Authorization {
 pub struct Requester {
     authorization: HeaderValue,
     address: HeaderValue,
+    /// The controller reports clients that send their credential without TLS.
+    scheme: Option<HeaderValue>,
 }
 
 impl Requester {
@@ -59,14 +62,15 @@ impl Requester {
     pub fn new(authorization: &str, address: &str) -> Option<Self> {
         let mut authorization = HeaderValue::from_str(authorization).ok()?;
         authorization.set_sensitive(true);
-        Some(Self { authorization, address: HeaderValue::from_str(address).ok()? })
+        Some(Self { authorization, address: HeaderValue::from_str(address).ok()?, scheme: None })
     }
 
     /// None if the request has no credential. The client always counts as being outside the cluster, even without
     /// an address, so the controller refuses the credentials of components.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = |name| headers.get(name)?.to_str().ok();
-        Self::new(text(AUTHORIZATION)?, text(FORWARDED_FOR).unwrap_or("unknown"))
+        let requester = Self::new(text(AUTHORIZATION)?, text(FORWARDED_FOR).unwrap_or("unknown"))?;
+        Some(Self { scheme: headers.get(FORWARDED_PROTO).cloned(), ..requester })
     }
 
     /// The arguments of [`new`](Self::new). The first is a secret.
@@ -75,7 +79,8 @@ impl Requester {
     }
 
     pub(crate) fn headers(&self) -> HeaderMap {
-        let Self { authorization, address } = self.clone();
-        HeaderMap::from_iter([(AUTHORIZATION, authorization), (FORWARDED_FOR, address)])
+        let Self { authorization, address, scheme } = self.clone();
+        let always = [(AUTHORIZATION, authorization), (FORWARDED_FOR, address)];
+        always.into_iter().chain(scheme.map(|scheme| (FORWARDED_PROTO, scheme))).collect()
     }
 }

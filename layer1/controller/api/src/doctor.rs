@@ -63,6 +63,19 @@ impl fmt::Display for HostState {
     }
 }
 
+/// A key, token or session that was recently sent to the router without TLS.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlainHttpClient {
+    /// Its name in the audit log.
+    pub name: String,
+    /// The token's ID. The cluster key has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// The client's address at `last_used_at`.
+    pub address: String,
+    pub last_used_at: Timestamp,
+}
+
 /// The response of `GET /doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnosis {

@@ -2,16 +2,18 @@
 //! requires the current credentials.
 
 use chrono::Utc;
-use controller_api::{PasswordChange, PasswordProof, TotpCode, TotpEnrollment};
+use controller_api::{
+    OtherCredentials, PasswordChange, PasswordProof, RecoveryCodes, TotpCode, TotpEnrollment,
+};
 use kit_http::{ApiError, Json};
 use serde_json::Value;
 
 use super::attempts::ClientAddress;
 use super::password::Hasher;
 use super::verification::{Attempt, require_unchanged};
-use super::{begin, done, input, require_unlimited, totp};
+use super::{begin, done, input, other_credentials, own_account, recovery_codes, totp};
 use crate::auth::Caller;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::state::Controller;
 use crate::store;
 use crate::store::users::Account;
@@ -22,12 +24,12 @@ pub(crate) async fn change_password(
     caller: Caller,
     address: ClientAddress,
     Json(body): Json<Value>,
-) -> Result<Json<Value>> {
+) -> Result<Json<OtherCredentials>> {
     let email = own_email(&caller)?;
     let PasswordChange { password, totp, new_password } = input::parse(body)?;
     input::new_password("new_password", &new_password)?;
     let account = verify(&controller, email, &PasswordProof { password, totp }, &address).await?;
-    let hash = Hasher::acquire().await?.hash(&new_password).await?;
+    let hash = Hasher::acquire(&controller, &address).await?.hash(&new_password).await?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
     require_unchanged(&change, &account).await?;
@@ -35,8 +37,9 @@ pub(crate) async fn change_password(
     if let Some(own) = caller.token() {
         store::tokens::delete_other_sessions(&change, &account.id, &own.id).await?;
     }
+    let remaining = other_credentials::find(change.tx(), &caller, &account.id).await?;
     change.commit().await?;
-    Ok(done())
+    Ok(Json(remaining))
 }
 
 /// `POST /account/totp`. An existing second factor stays in effect until the new one is confirmed.
@@ -62,7 +65,7 @@ pub(crate) async fn confirm_totp(
     controller: Controller,
     caller: Caller,
     Json(body): Json<Value>,
-) -> Result<Json<Value>> {
+) -> Result<Json<RecoveryCodes>> {
     let email = own_email(&caller)?;
     let TotpCode { totp: code } = input::parse(body)?;
     let mut client = controller.client().await?;
@@ -78,8 +81,26 @@ pub(crate) async fn confirm_totp(
         return Err(ApiError::forbidden(text).into());
     };
     store::users::set_totp(&change, &id, Some(&secret), step).await?;
+    let codes = recovery_codes::replace(&change, &id).await?;
     change.commit().await?;
-    Ok(done())
+    Ok(Json(codes))
+}
+
+/// `POST /account/totp/recovery-codes`
+pub(crate) async fn replace_recovery_codes(
+    controller: Controller,
+    caller: Caller,
+    address: ClientAddress,
+    Json(body): Json<Value>,
+) -> Result<Json<RecoveryCodes>> {
+    let account = verify(&controller, own_email(&caller)?, &input::parse(body)?, &address).await?;
+    require_totp(&account)?;
+    let mut client = controller.client().await?;
+    let change = begin(&mut client, Some(&caller)).await?;
+    require_unchanged(&change, &account).await?;
+    let codes = recovery_codes::replace(&change, &account.id).await?;
+    change.commit().await?;
+    Ok(Json(codes))
 }
 
 /// `POST /account/totp/disable`
@@ -90,9 +111,7 @@ pub(crate) async fn disable_totp(
     Json(body): Json<Value>,
 ) -> Result<Json<Value>> {
     let account = verify(&controller, own_email(&caller)?, &input::parse(body)?, &address).await?;
-    if account.totp_secret.is_none() {
-        return Err(ApiError::conflict("TOTP is not enabled for this account").into());
-    }
+    require_totp(&account)?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
     require_unchanged(&change, &account).await?;
@@ -101,11 +120,16 @@ pub(crate) async fn disable_totp(
     Ok(done())
 }
 
+fn require_totp(account: &Account) -> Result<()> {
+    if account.totp_secret.is_none() {
+        return Err(ApiError::conflict("TOTP is not enabled for this account").into());
+    }
+    Ok(())
+}
+
 /// The address of the account whose credentials the caller may change.
 fn own_email(caller: &Caller) -> Result<&str> {
-    require_unlimited(caller, "change a password or a second factor")?;
-    let user = caller.user().map(|user| user.email.as_str());
-    user.ok_or_else(|| Error::invalid("the cluster key has no account: run `flynn login`"))
+    Ok(&own_account(caller, "change a password or a second factor")?.email)
 }
 
 /// The status of a failure is 403, because clients take 401 for an expired session.

@@ -84,6 +84,7 @@ async fn issue(
         role,
         inviter_id,
         invited_by,
+        credential: caller.token(),
         expires_at,
     };
     let code = auth::new_secret(CODE_PREFIX);

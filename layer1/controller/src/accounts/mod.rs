@@ -13,7 +13,9 @@ pub(crate) mod credentials;
 pub(crate) mod grants;
 mod input;
 pub(crate) mod invitations;
+pub(crate) mod other_credentials;
 mod password;
+mod recovery_codes;
 mod scope;
 pub(crate) mod sessions;
 pub(crate) mod setup;
@@ -28,7 +30,7 @@ use kit_pg::Client;
 use serde_json::Value;
 
 pub(crate) use self::attempts::forwarded_for;
-use crate::auth::Caller;
+use crate::auth::{Caller, User};
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::change::Change;
@@ -58,6 +60,12 @@ fn require_unlimited(caller: &Caller, action: &str) -> Result<()> {
     }
     let text = format!("a token that is limited to a role cannot {action}: run `flynn login`");
     Err(ApiError::forbidden(text).into())
+}
+
+/// The user whose own credentials the caller may manage.
+fn own_account<'a>(caller: &'a Caller, action: &str) -> Result<&'a User> {
+    require_unlimited(caller, action)?;
+    caller.user().ok_or_else(|| Error::invalid("the cluster key has no account: run `flynn login`"))
 }
 
 /// The error for an object that is missing or hidden.

@@ -143,7 +143,7 @@ pub(super) async fn issue(
     Ok(Json(IssuedToken { token, secret }))
 }
 
-/// `DELETE /tokens/ID`
+/// `DELETE /tokens/ID`. Unlike a logout, it implies distrust, so a session's invitations are deleted too.
 pub(crate) async fn delete(
     controller: Controller,
     caller: Caller,
@@ -157,6 +157,7 @@ pub(crate) async fn delete(
     audit::note("name", &token.name);
     audit::note("user", &token.user);
     scope::note(change.tx(), (token.team.as_deref(), token.app.as_deref()), token.role).await?;
+    store::invitations::delete_of_session(&change, &token.id).await?;
     store::tokens::delete(&change, &token.id).await?;
     change.commit().await?;
     Ok(done())

@@ -81,8 +81,10 @@ pub(super) async fn describe(
 
 fn to_wire(caller: &Caller, account: Account, grants: Vec<Grant>) -> User {
     let sees_credentials = caller.is_cluster_admin() || own_user(caller) == Some(&account.id);
+    let totp = sees_credentials.then_some(account.totp_secret.is_some());
     User {
-        totp: sees_credentials.then_some(account.totp_secret.is_some()),
+        totp,
+        recovery_codes: (totp == Some(true)).then_some(account.recovery_codes),
         id: account.id,
         email: account.email,
         verified: account.origin.is_verified,

@@ -1,5 +1,5 @@
-//! Checks a password and a one-time code. Every request that accepts a password comes through here, so that the
-//! limits on attempts cover them all.
+//! Checks a password and a one-time or recovery code. Every request that accepts a password comes through here, so
+//! that the limits on attempts cover them all.
 
 use chrono::Utc;
 use controller_api::REASON_TOTP_REQUIRED;
@@ -7,6 +7,7 @@ use kit_http::{ApiError, ErrorCode};
 
 use super::attempts::{ClientAddress, Counters};
 use super::password::Hasher;
+use super::recovery_codes::RecoveryCode;
 use super::totp;
 use crate::error::Result;
 use crate::state::Controller;
@@ -39,7 +40,7 @@ impl Attempt<'_> {
         counters.check(&client).await?;
         drop(client);
         // Counting with the permit in hand bounds the growth of the table by the speed of hashing.
-        let hasher = Hasher::acquire().await?;
+        let hasher = Hasher::acquire(controller, self.address).await?;
         counters.add(&controller.client().await?).await?;
         let hash = account.as_ref().and_then(|account| account.password_hash.clone());
         let is_correct = hasher.verify(self.password, hash).await?;
@@ -54,13 +55,21 @@ impl Attempt<'_> {
                 let error = ApiError::new(wrong_password.code, "a one-time code is required");
                 return Err(error.with_reason(REASON_TOTP_REQUIRED).into());
             };
-            let is_fresh = match totp::matching_step(secret, code, Utc::now().timestamp()) {
-                Some(step) => store::users::use_totp_step(&client, &account.id, step).await?,
-                None => false,
-            };
+            let recovery = RecoveryCode::parse(code);
+            let is_fresh =
+                match (&recovery, totp::matching_step(secret, code, Utc::now().timestamp())) {
+                    (Some(recovery), _) => recovery.redeem(&client, &account.id).await?,
+                    (None, Some(step)) => {
+                        store::users::use_totp_step(&client, &account.id, step).await?
+                    }
+                    (None, None) => false,
+                };
             if !is_fresh {
                 tracing::info!(address = %self.address.0, user = %account.email, "wrong one-time code");
-                let text = "the one-time code is wrong or was already used: wait for the next one";
+                let text = match recovery {
+                    Some(_) => "the recovery code is wrong or was already used: try another one",
+                    None => "the one-time code is wrong or was already used: wait for the next one",
+                };
                 return Err(ApiError::new(wrong_password.code, text).into());
             }
         }

@@ -41,6 +41,7 @@ async fn decide(controller: &Controller, mut request: Request, next: Next) -> Re
         Ok(caller) => caller,
         Err(error) => return auth::refusal(error),
     };
+    crate::plain_http::record(controller, &caller, request.headers());
     let (is_authenticated, is_anonymous) =
         (caller.is_authenticated(), matches!(caller.identity, Identity::Anonymous));
     request.extensions_mut().insert(caller);

@@ -1,6 +1,7 @@
 //! The OpenAPI 3.1 document, generated from the route table.
 //!
-//! Each operation states who may call it in `x-role` (a role, `none` or `any`) and in `x-access` (a phrase).
+//! Each operation states who may call it in `x-role` (a role, `none` or `any`) and in `x-access` (a phrase), and the
+//! limits of its request body in `x-body-limit`: `bytes` and `seconds`, or only `idle_seconds` for a stream.
 
 use std::sync::OnceLock;
 
@@ -55,17 +56,28 @@ fn operation(topic: &str, row: &Row) -> Value {
     let words = row.path.split(|symbol: char| !symbol.is_ascii_alphanumeric());
     let id: Vec<_> = [row.method].into_iter().chain(words).filter(|it| !it.is_empty()).collect();
     let (role, access) = access(row);
+    let seconds = row.body_limit.timeout.as_secs();
+    let body_limit = match row.body_limit.max_bytes {
+        Some(bytes) => json!({"bytes": bytes, "seconds": seconds}),
+        None => json!({"idle_seconds": seconds}),
+    };
     let mut operation = json!({
         "operationId": id.join("_"),
         "tags": [topic],
         "summary": row.summary,
         "x-role": role,
         "x-access": access,
+        "x-body-limit": body_limit,
         "parameters": parameters(row),
         "responses": responses(row),
     });
     if !row.note.is_empty() {
         operation["description"] = row.note.into();
+    }
+    if row.requires_tls {
+        operation["x-requires-tls"] = true.into();
+        let description = operation["description"].as_str().unwrap_or_default();
+        operation["description"] = format!("{description} Requires TLS.").trim_start().into();
     }
     if matches!(row.rule, Rule::Public) {
         operation["security"] = json!([]);
@@ -141,7 +153,7 @@ fn content(alternatives: &[Content]) -> Map<String, Value> {
 }
 
 /// The errors that any operation can return: status, name and description.
-const ERRORS: [(&str, &str, &str); 9] = [
+const ERRORS: [(&str, &str, &str); 11] = [
     ("400", "Invalid", "The request is invalid."),
     ("401", "Unauthorized", "The credential is missing, wrong, expired or revoked."),
     ("403", "Forbidden", "The role is too weak. The message names the required one."),
@@ -151,8 +163,10 @@ const ERRORS: [(&str, &str, &str); 9] = [
         "The object does not exist, or the caller cannot see it. The body is usually empty, and the header \
          `Flynn-Not-Found` names the object.",
     ),
+    ("408", "TooSlow", "The request body was not received within the endpoint's time limit."),
     ("409", "Conflict", "The request conflicts with the current state."),
     ("412", "PreconditionFailed", "A condition of the request is not met."),
+    ("413", "TooLarge", "The request body exceeds a limit. The message names it."),
     ("429", "TooManyRequests", "There are too many requests. Try again later."),
     ("500", "Failed", "A provider has failed, or an unexpected error occurred."),
     ("503", "Unavailable", "The database or another component is unavailable. Try again."),

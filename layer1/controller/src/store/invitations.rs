@@ -8,6 +8,7 @@ use kit_pg::Row;
 use super::change::Change;
 use super::grants::{self, Filter, columns};
 use super::{Db, all, execute, first, one, rows, scalar};
+use crate::auth::Token;
 use crate::error::Result;
 
 const SELECT: &str = "SELECT invitations.id::text AS id, email, invitations.team, apps.name AS app, \
@@ -22,6 +23,8 @@ pub(crate) struct NewInvitation<'a> {
     pub(crate) role: Option<Role>,
     pub(crate) inviter_id: Option<&'a str>,
     pub(crate) invited_by: &'a str,
+    /// The token or session that it is revoked with.
+    pub(crate) credential: Option<&'a Token>,
     pub(crate) expires_at: DateTime<Utc>,
 }
 
@@ -70,9 +73,13 @@ pub(crate) async fn replace(
              AND role IS NOT NULL AND $4::text IS NOT NULL)";
     execute(change.tx(), query, params! { new.email, team, app, role, new.inviter_id }).await?;
     let query = "INSERT INTO invitations (email, team, app_id, role, inviter_id, invited_by, \
-           expires_at, digest) VALUES ($1, $2, $3::text::uuid, $4, $5::text::uuid, $6, $7, $8)";
+           expires_at, digest, token_id, session_id) \
+         VALUES ($1, $2, $3::text::uuid, $4, $5::text::uuid, $6, $7, $8, $9::text::uuid, $10::text::uuid)";
+    let [token, session] = [false, true].map(|is_session| {
+        new.credential.filter(|it| it.is_session == is_session).map(|it| it.id.as_str())
+    });
     let values = params! {
-        new.email, team, app, role, new.inviter_id, new.invited_by, new.expires_at, digest
+        new.email, team, app, role, new.inviter_id, new.invited_by, new.expires_at, digest, token, session
     };
     execute(change.tx(), query, values).await?;
     one(change.tx(), &format!("{SELECT} AND digest = $1"), &[&digest], from_row).await
@@ -108,6 +115,12 @@ pub(crate) async fn delete_for_scope(
 pub(crate) async fn delete_issued_by(change: &Change<'_>, user: &str) -> Result<()> {
     execute(change.tx(), "DELETE FROM invitations WHERE inviter_id = $1::text::uuid", &[&user])
         .await
+}
+
+/// Those of other tokens are deleted with the token, by their foreign key.
+pub(crate) async fn delete_of_session(change: &Change<'_>, session: &str) -> Result<()> {
+    let query = "DELETE FROM invitations WHERE session_id = $1::text::uuid";
+    execute(change.tx(), query, &[&session]).await
 }
 
 fn from_row(row: &Row) -> Result<Invitation> {

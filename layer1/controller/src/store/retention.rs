@@ -74,6 +74,13 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
     (
+        "uses of plain HTTP",
+        Age::History,
+        "DELETE FROM plain_http_clients WHERE ctid IN ( \
+           SELECT ctid FROM plain_http_clients WHERE last_used_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
         "expired login attempts",
         Age::EventWait,
         "DELETE FROM login_attempts WHERE key IN ( \

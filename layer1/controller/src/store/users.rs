@@ -12,7 +12,8 @@ use crate::error::Result;
 const LOGIN_ADDRESSES: i32 = 10;
 
 const COLUMNS: &str = "id::text AS id, email, password_hash, is_verified, invited_by, \
-     inviter_id::text AS inviter_id, totp_secret, totp_pending, login_addresses, created_at";
+     inviter_id::text AS inviter_id, totp_secret, totp_pending, login_addresses, created_at, \
+     cardinality(recovery_codes) AS recovery_codes";
 
 /// A user's row. It has no `Debug`, because it contains secrets.
 pub(crate) struct Account {
@@ -22,6 +23,8 @@ pub(crate) struct Account {
     pub(crate) origin: Origin,
     pub(crate) totp_secret: Option<Vec<u8>>,
     pub(crate) totp_pending: Option<Vec<u8>>,
+    /// The number of unused recovery codes.
+    pub(crate) recovery_codes: u32,
     pub(crate) login_addresses: Vec<String>,
     pub(crate) created_at: Timestamp,
 }
@@ -96,8 +99,10 @@ pub(crate) async fn is_unchanged(db: &impl Db, account: &Account) -> Result<bool
     exists(db, query, params! { account.id, account.password_hash, account.totp_secret }).await
 }
 
+/// Also discards an unconfirmed TOTP secret, which only the former password has authorized.
 pub(crate) async fn set_password(change: &Change<'_>, id: &str, hash: &str) -> Result<()> {
-    let query = "UPDATE users SET password_hash = $2 WHERE id = $1::text::uuid";
+    let query =
+        "UPDATE users SET password_hash = $2, totp_pending = NULL WHERE id = $1::text::uuid";
     execute(change.tx(), query, &[&id, &hash]).await
 }
 
@@ -106,7 +111,7 @@ pub(crate) async fn set_pending_totp(change: &Change<'_>, id: &str, secret: &[u8
     execute(change.tx(), query, &[&id, &secret]).await
 }
 
-/// Replaces the second factor. The codes up to `step` count as used.
+/// Replaces the second factor. The codes up to `step` count as used. A trigger deletes the recovery codes.
 pub(crate) async fn set_totp(
     change: &Change<'_>,
     id: &str,
@@ -122,6 +127,26 @@ pub(crate) async fn set_totp(
 pub(crate) async fn use_totp_step(db: &impl Db, id: &str, step: i64) -> Result<bool> {
     let query = "UPDATE users SET totp_step = $2 WHERE id = $1::text::uuid AND totp_step < $2";
     Ok(db.execute(query, params! { id, step }).await? == 1)
+}
+
+pub(crate) async fn set_recovery_codes(
+    change: &Change<'_>,
+    id: &str,
+    digests: &[Vec<u8>],
+) -> Result<()> {
+    let query = "UPDATE users SET recovery_codes = $2 WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, digests }).await
+}
+
+/// Removes a recovery code, and returns how many are left. `None` if the account does not have it.
+pub(crate) async fn use_recovery_code(
+    db: &impl Db,
+    id: &str,
+    digest: &[u8],
+) -> Result<Option<i32>> {
+    let query = "UPDATE users SET recovery_codes = array_remove(recovery_codes, $2::bytea) \
+         WHERE id = $1::text::uuid AND $2::bytea = ANY(recovery_codes) RETURNING cardinality(recovery_codes)";
+    first(db, query, params! { id, digest }, |row| Ok(row.try_get(0)?)).await
 }
 
 pub(crate) async fn add_login_address(change: &Change<'_>, id: &str, address: &str) -> Result<()> {
@@ -143,6 +168,7 @@ fn from_row(row: &Row) -> Result<Account> {
         },
         totp_secret: row.try_get("totp_secret")?,
         totp_pending: row.try_get("totp_pending")?,
+        recovery_codes: row.try_get::<_, i32>("recovery_codes")?.unsigned_abs(),
         login_addresses: row.try_get("login_addresses")?,
         created_at: rows::time(row, "created_at")?,
     })

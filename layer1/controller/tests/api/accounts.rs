@@ -3,6 +3,9 @@
 mod grants;
 mod invitations;
 mod logins;
+mod plain_http;
+mod recovery_codes;
+mod revocation;
 mod tokens;
 
 use http::Method;

@@ -47,7 +47,7 @@ async fn log_in(Anonymous(api): Anonymous, fields: Fields) -> Result<Done> {
     let session = api.login(&login).await.map_err(|error| match error.api() {
         Some(api) if api.reason() == Some(REASON_TOTP_REQUIRED) => Error::field(
             "totp",
-            "Enter your password again, with the code from your authenticator app.",
+            "Enter your password again, with the code from your authenticator app or a recovery code.",
         ),
         Some(api) if api.status() == 401 => {
             Error::invalid("The email address, password or one-time code is incorrect.")

@@ -13,6 +13,7 @@ mod hosts;
 mod jobs;
 mod machines;
 mod network;
+mod plain_http;
 mod platform;
 mod receivers;
 mod routes;
@@ -28,7 +29,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 14] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 15] = [
         hold::findings,
         hosts::findings,
         machines::findings,
@@ -43,6 +44,7 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         jobs::findings,
         backups::findings,
         receivers::findings,
+        plain_http::findings,
     ];
     let mut findings: Vec<_> = rules.iter().flat_map(|rule| rule(report)).collect();
     findings.sort_by_key(|finding| finding.severity);

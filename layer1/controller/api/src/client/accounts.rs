@@ -7,8 +7,8 @@ use super::{Client, path};
 use crate::{
     AppAccess, AppMove, Dashboard, FirstAdmin, Grant, GrantUpdate, Invitation,
     InvitationAcceptance, InvitationCode, InvitationDetails, IssuedInvitation, IssuedToken, Login,
-    MovedApp, NewInvitation, NewTeam, NewToken, PasswordChange, PasswordProof, SetupLink, Team,
-    Token, TotpCode, TotpEnrollment, User, Whoami,
+    MovedApp, NewInvitation, NewTeam, NewToken, OtherCredentials, PasswordChange, PasswordProof,
+    RecoveryCodes, SetupLink, Team, Token, TotpCode, TotpEnrollment, User, Whoami,
 };
 
 type Result<T> = std::result::Result<T, ClientError>;
@@ -30,7 +30,24 @@ impl Client {
 
     /// Changes the caller's password and ends their other sessions.
     pub async fn change_password(&self, change: &PasswordChange) -> Result<()> {
-        self.http.put_json::<_, Ignored>("/account/password", change).await.map(drop)
+        self.change_password_and_list(change).await.map(drop)
+    }
+
+    /// Like [`change_password`](Self::change_password), and returns what still gives access.
+    pub async fn change_password_and_list(
+        &self,
+        change: &PasswordChange,
+    ) -> Result<OtherCredentials> {
+        self.http.put_json("/account/password", change).await
+    }
+
+    pub async fn other_credentials(&self) -> Result<OtherCredentials> {
+        self.http.get_json("/account/credentials").await
+    }
+
+    /// Revokes all of [`other_credentials`](Self::other_credentials) in one transaction, and returns them.
+    pub async fn revoke_other_credentials(&self) -> Result<OtherCredentials> {
+        self.http.call(Request::new(Method::DELETE, "/account/credentials")).await
     }
 
     pub async fn enroll_totp(&self, proof: &PasswordProof) -> Result<TotpEnrollment> {
@@ -38,8 +55,17 @@ impl Client {
     }
 
     pub async fn confirm_totp(&self, code: &str) -> Result<()> {
-        let body = TotpCode { totp: code.to_owned() };
-        self.http.post_json::<_, Ignored>("/account/totp/confirm", &body).await.map(drop)
+        self.enable_totp(code).await.map(drop)
+    }
+
+    /// Like [`confirm_totp`](Self::confirm_totp), and returns the recovery codes.
+    pub async fn enable_totp(&self, code: &str) -> Result<RecoveryCodes> {
+        self.http.post_json("/account/totp/confirm", &TotpCode { totp: code.to_owned() }).await
+    }
+
+    /// Creates recovery codes in place of the earlier ones.
+    pub async fn replace_recovery_codes(&self, proof: &PasswordProof) -> Result<RecoveryCodes> {
+        self.http.post_json("/account/totp/recovery-codes", proof).await
     }
 
     pub async fn disable_totp(&self, proof: &PasswordProof) -> Result<()> {

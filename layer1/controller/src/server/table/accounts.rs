@@ -3,7 +3,7 @@
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object};
-use crate::accounts::{credentials, sessions, tokens};
+use crate::accounts::{credentials, other_credentials, sessions, tokens};
 use crate::auth::Rule::{Authenticated, Build, Public};
 
 pub(super) fn topic() -> Topic {
@@ -13,23 +13,37 @@ pub(super) fn topic() -> Topic {
 fn rows() -> Vec<Row> {
     vec![
         post("/login", Public, sessions::login, "Log in")
+            .requires_tls()
             .note("A 401 with the reason `totp_required` must be repeated with a one-time code.")
             .takes("Login")
             .returns("IssuedToken"),
         post("/logout", Authenticated, sessions::logout, "Log out").returns("{any}"),
         get("/whoami", Build, sessions::whoami, "Describe the caller").returns("Whoami"),
         put("/account/password", Authenticated, credentials::change_password, "Change the password")
-            .note("Ends the user's other sessions.")
+            .requires_tls()
+            .note("Ends the user's other sessions, and returns what still gives access.")
             .takes("PasswordChange")
-            .returns("{any}"),
+            .returns("OtherCredentials"),
+        get("/account/credentials", Authenticated, other_credentials::list, "List the other credentials")
+            .returns("OtherCredentials"),
+        delete("/account/credentials", Authenticated, other_credentials::revoke, "Revoke the other credentials")
+            .note("Revokes all of them in one transaction, and returns them.")
+            .returns("OtherCredentials"),
         post("/account/totp", Authenticated, credentials::enroll_totp, "Create a TOTP secret")
+            .requires_tls()
             .note("It takes effect when it is confirmed.")
             .takes("PasswordProof")
             .returns("TotpEnrollment"),
         post("/account/totp/confirm", Authenticated, credentials::confirm_totp, "Enable TOTP")
+            .requires_tls()
             .takes("TotpCode")
-            .returns("{any}"),
+            .returns("RecoveryCodes"),
+        post("/account/totp/recovery-codes", Authenticated, credentials::replace_recovery_codes, "Replace the recovery codes")
+            .requires_tls()
+            .takes("PasswordProof")
+            .returns("RecoveryCodes"),
         post("/account/totp/disable", Authenticated, credentials::disable_totp, "Disable TOTP")
+            .requires_tls()
             .takes("PasswordProof")
             .returns("{any}"),
         get("/tokens", Authenticated, tokens::list, "List tokens and sessions")
@@ -41,13 +55,14 @@ fn rows() -> Vec<Row> {
             .takes("NewToken")
             .returns("IssuedToken"),
         delete("/tokens/{id}", Authenticated, tokens::delete, "Revoke a token").checks(controller_api::Role::Admin, "its team or app, or being its owner")
-            .note("Callers can revoke what they can list. Tokens that it created are revoked too.")
+            .note("Callers can revoke what they can list. Tokens and invitations that it created are revoked too, but not the tokens of a session.")
             .returns("{any}"),
     ]
 }
 
 fn schemas() -> Vec<Schema> {
-    let totp = ("totp", "string?", "A one-time code, if the account has TOTP enabled.");
+    let totp =
+        ("totp", "string?", "A one-time code or a recovery code, if the account has TOTP enabled.");
     vec![
         object(
             "Login",
@@ -74,6 +89,20 @@ fn schemas() -> Vec<Schema> {
             "PasswordChange",
             "The current credentials and a new password.",
             &[("password!", "string", ""), totp, ("new_password!", "string", "")],
+        ),
+        object(
+            "OtherCredentials",
+            "What gives access to the caller's account or on its behalf, besides the caller's own credential.",
+            &[
+                ("tokens!", "[Token]", "Tokens and sessions that have not expired."),
+                ("ssh_keys!", "[SshKey]", ""),
+                ("invitations!", "[Invitation]", "Pending links that the user has issued."),
+            ],
+        ),
+        object(
+            "RecoveryCodes",
+            "Single-use replacements for one-time codes. Earlier ones no longer work.",
+            &[("recovery_codes!", "[string]", "They cannot be retrieved again.")],
         ),
         object("PasswordProof", "The current credentials.", &[("password!", "string", ""), totp]),
         object(

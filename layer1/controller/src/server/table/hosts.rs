@@ -7,6 +7,7 @@ use super::row::get;
 use super::schema::{Schema, object};
 use crate::auth::Rule::ClusterAdmin;
 use crate::doctor::{self, Cache};
+use crate::plain_http;
 
 pub(super) fn topic() -> Topic {
     let rows = vec![
@@ -18,12 +19,25 @@ pub(super) fn topic() -> Topic {
             .note("Runs the checks of `flynn-host doctor`. The result is cached briefly.")
             .extension(Cache::<Diagnosis>::new())
             .returns("Diagnosis"),
+        get("/plain-http-clients", ClusterAdmin, plain_http::list, "List clients without TLS")
+            .note("The credentials that reached the router over plain HTTP recently, the latest first.")
+            .returns("[PlainHttpClient]"),
     ];
     Topic { name: "Hosts and findings", rows, schemas: schemas() }
 }
 
 fn schemas() -> Vec<Schema> {
     vec![
+        object(
+            "PlainHttpClient",
+            "A key, token or session that was sent without TLS.",
+            &[
+                ("name!", "string", "Its name in the audit log."),
+                ("token", "uuid", "Absent for the cluster key."),
+                ("address!", "string", "The client's address at `last_used_at`."),
+                ("last_used_at!", "time", ""),
+            ],
+        ),
         object(
             "ClusterHost",
             "A host that does not respond has only its address, its state and perhaps its ID.",

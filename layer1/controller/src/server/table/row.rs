@@ -5,6 +5,7 @@ use axum::routing::{self, MethodRouter};
 use controller_api::Role;
 
 use crate::auth::Rule;
+use crate::body_limit::BodyLimit;
 use crate::state::Controller;
 
 pub(crate) const JSON: &str = "application/json";
@@ -24,10 +25,12 @@ pub(crate) struct Row {
     pub(crate) checked: Option<(Role, Text)>,
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) request: Option<Content>,
+    pub(crate) body_limit: BodyLimit,
     /// The alternatives for a successful response. Without any, its body is empty.
     pub(crate) responses: Vec<Content>,
     /// Whether the response can be `101 Switching Protocols`.
     pub(crate) upgrades: bool,
+    pub(crate) requires_tls: bool,
 }
 
 pub(crate) struct Parameter {
@@ -76,8 +79,10 @@ impl Row {
             checked: None,
             parameters: Vec::new(),
             request: None,
+            body_limit: BodyLimit::SMALL,
             responses: Vec::new(),
             upgrades: false,
+            requires_tls: false,
         }
     }
 
@@ -116,6 +121,11 @@ impl Row {
         Self { request: Some(Content { media_type, kind: None }), ..self }
     }
 
+    /// Replaces the default limits of the request body.
+    pub(crate) fn limit(self, body_limit: BodyLimit) -> Self {
+        Self { body_limit, ..self }
+    }
+
     /// The response can be JSON.
     pub(crate) fn returns(self, kind: Text) -> Self {
         self.responds(JSON, Some(kind))
@@ -134,6 +144,12 @@ impl Row {
     /// The connection can switch to the attach protocol.
     pub(crate) fn upgrades(self) -> Self {
         Self { upgrades: true, ..self }
+    }
+
+    /// Refuses plain HTTP, because the request or the response contains a password, a code or a link.
+    pub(crate) fn requires_tls(self) -> Self {
+        let refuse = axum::middleware::from_fn(crate::plain_http::refuse);
+        Self { handler: self.handler.route_layer(refuse), requires_tls: true, ..self }
     }
 
     /// Gives the handler a request extension that all its requests share.

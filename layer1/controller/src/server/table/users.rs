@@ -21,12 +21,14 @@ fn rows() -> Vec<Row> {
             .returns("User"),
         delete("/users/{user}", ClusterAdmin, users::delete, "Remove a user").returns("{any}"),
         post("/users/{user}/reset", ClusterAdmin, invitations::create_reset, "Create a reset link")
+            .requires_tls()
             .note("Using it sets the password, disables TOTP and revokes all of the user's tokens.")
             .returns("IssuedInvitation"),
         get("/invitations", Authenticated, invitations::list, "List pending invitations")
             .filtered()
             .returns("[Invitation]"),
         post("/invitations", Authenticated, invitations::create, "Invite a user")
+            .requires_tls()
             .checks(Admin, "the team or app")
             .note("Replaces the caller's earlier invitation of this address to the same scope.")
             .takes("NewInvitation")
@@ -38,21 +40,26 @@ fn rows() -> Vec<Row> {
             .note("Redirects to the dashboard, if the cluster has one.")
             .downloads("text/plain"),
         post("/invite/inspect", Public, acceptance::inspect, "Inspect an invitation")
+            .requires_tls()
             .takes("InvitationCode")
             .returns("InvitationDetails"),
         post("/invite/accept", Public, acceptance::accept, "Accept an invitation")
+            .requires_tls()
             .note("Also uses a reset link. Returns a session.")
             .takes("InvitationAcceptance")
             .returns("IssuedToken"),
         get("/dashboard", Authenticated, setup::dashboard, "Get the dashboard's URL")
             .returns("Dashboard"),
         post("/setup/link", ClusterAdmin, setup::create_link, "Create a setup link")
+            .requires_tls()
             .note("Replaces the earlier link. The response is 409 once a user is a cluster admin.")
             .returns("SetupLink"),
         post("/setup/inspect", Public, setup::inspect, "Check a setup link")
+            .requires_tls()
             .takes("InvitationCode")
             .returns("{any}"),
         post("/setup/accept", Public, setup::accept, "Create the first cluster admin")
+            .requires_tls()
             .note("Returns a session.")
             .takes("FirstAdmin")
             .returns("IssuedToken"),
@@ -75,6 +82,7 @@ fn schemas() -> Vec<Schema> {
                 ),
                 ("invited_by!", "string", "Who issued that link."),
                 ("totp", "boolean", "Only for the user and cluster admins."),
+                ("recovery_codes", "count", "The number of unused ones, if `totp` is true."),
                 ("grants!", "[Grant]", "Those that the caller may see."),
                 ("created_at!", "time", ""),
             ],
@@ -156,7 +164,11 @@ fn schemas() -> Vec<Schema> {
             &[
                 code,
                 ("password!", "string", ""),
-                ("totp", "string?", "A one-time code, if the existing account has TOTP enabled."),
+                (
+                    "totp",
+                    "string?",
+                    "A one-time or recovery code, if the existing account has TOTP enabled.",
+                ),
                 ("name", "string?", "The session's name."),
             ],
         ),

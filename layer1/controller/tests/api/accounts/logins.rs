@@ -16,7 +16,7 @@ const DEV: &str = "dev@example.com";
 const HOME: &str = "192.0.2.1";
 
 /// The code of an authenticator app, `ahead` steps from now.
-fn code(secret: &str, ahead: i64) -> String {
+pub(super) fn code(secret: &str, ahead: i64) -> String {
     let secret = data_encoding::BASE32_NOPAD.decode(secret.as_bytes()).unwrap();
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &secret);
     let tag = hmac::sign(&key, &(chrono::Utc::now().timestamp() / 30 + ahead).to_be_bytes());
@@ -42,7 +42,7 @@ async fn sessions_begin_with_a_password_and_end() {
     assert_eq!(login(&server, HOME, "nobody@example.com", PASSWORD).await.line(), wrong.line());
     assert_response(&login(&server, HOME, "a\0@b", PASSWORD).await, 400, "email must be");
     let huge = login(&server, HOME, DEV, &"x".repeat(64 << 10)).await;
-    assert_response(&huge, 400, "request_body_too_big");
+    assert_response(&huge, 413, "request_body_too_big");
 
     let ci = server.limited_token(&first, "viewer", On::Cluster).await;
     let change = |old, new| json!({ "password": old, "new_password": new }).to_string();
@@ -51,7 +51,7 @@ async fn sessions_begin_with_a_password_and_end() {
     assert_response(&first.put(path, &change(PASSWORD, "short")).await, 400, "12 to 256");
     assert_response(&ci.put(path, &change(PASSWORD, new)).await, 403, "limited");
     assert_response(&server.put(path, &change(PASSWORD, new)).await, 400, "has no account");
-    assert_response(&first.put(path, &change(PASSWORD, new)).await, 200, "{}");
+    assert_response(&first.put(path, &change(PASSWORD, new)).await, 200, "ssh_keys");
     assert_eq!(second.get("/whoami").await.status, 401);
     assert_eq!(login(&server, HOME, DEV, PASSWORD).await.status, 401);
 

@@ -293,9 +293,12 @@ fn accounts() -> Vec<Case> {
         case("GET /whoami", Anybody).for_builds(),
         case("PUT /account/password", Password)
             .body(r#"{"password": "SECRET-password", "new_password": "SECRET-password-2"}"#),
+        case("GET /account/credentials", Password),
+        case("DELETE /account/credentials", Password),
         case("POST /account/totp", Password).body(password),
         // The account has no second factor.
         case("POST /account/totp/confirm", Password).body(r#"{"totp": "123456"}"#).status(409),
+        case("POST /account/totp/recovery-codes", Password).body(password).status(409),
         case("POST /account/totp/disable", Password).body(password).status(409),
         case("GET /tokens", Viewer),
         case("POST /tokens", Deployer)
@@ -394,6 +397,7 @@ fn cluster() -> Vec<Case> {
         case("GET /backup", ClusterAdmin).accept(JSON).status(404),
         case("GET /hosts", ClusterAdmin),
         case("GET /doctor", ClusterAdmin),
+        case("GET /plain-http-clients", ClusterAdmin),
         case("GET /metrics", Viewer),
         case("GET /metrics/apps", Viewer),
         case("GET /apps/$app/metrics", Viewer),

@@ -29,7 +29,7 @@ fn credential_error(error: ClientError, fields: &Fields) -> Error {
     match error.api() {
         Some(api) if api.reason() == Some(REASON_TOTP_REQUIRED) => Error::field(
             "totp",
-            "Enter your password again, with the code from your authenticator app.",
+            "Enter your password again, with the code from your authenticator app or a recovery code.",
         ),
         Some(api) if matches!(api.status().as_u16(), 401 | 403) => match one_time_code(fields) {
             Some(_) => Error::invalid(sentence(&api.message)),

@@ -1,16 +1,19 @@
-//! The password, the second factor and the sign-ins.
+//! The password, the second factor, the sign-ins and what else gives access.
 
 use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
-use controller_api::{MIN_PASSWORD_LENGTH, PasswordChange, PasswordProof, Token, TotpEnrollment};
+use controller_api::{
+    MIN_PASSWORD_LENGTH, OtherCredentials, PasswordChange, PasswordProof, RecoveryCodes, Token,
+    TotpEnrollment,
+};
 
 use super::{credential_error, one_time_code};
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result, sentence};
 use crate::page::{Page, View, render};
-use crate::pages::access::TokenExt as _;
+use crate::pages::access::{Scoped as _, TokenExt as _};
 use crate::visitor::Api;
 use crate::{Routes, ui};
 
@@ -18,8 +21,10 @@ pub(super) fn routes() -> Routes {
     Router::new()
         .route("/account", get(show))
         .route("/account/password", post(change_password))
+        .route("/account/credentials/revoke", post(revoke_others))
         .route("/account/totp", get(show_enrollment).post(enroll))
         .route("/account/totp/confirm", post(confirm))
+        .route("/account/totp/recovery-codes", post(replace_recovery_codes))
         .route("/account/totp/disable", post(disable))
 }
 
@@ -28,7 +33,10 @@ pub(super) fn routes() -> Routes {
 struct SecurityPage {
     page: Page,
     has_totp: bool,
+    recovery_codes: Option<u32>,
     sessions: Vec<Token>,
+    /// Sessions are left out, because they have their own table.
+    others: OtherCredentials,
 }
 
 async fn show(page: Page) -> View {
@@ -36,7 +44,14 @@ async fn show(page: Page) -> View {
     sessions.retain(|token| token.session && token.is_owned_by(&page) && !token.is_expired());
     sessions.sort_by_key(|session| !session.is_used_by(&page));
     let has_totp = page.who.user.as_ref().is_some_and(|user| user.totp == Some(true));
-    render(&SecurityPage { page, has_totp, sessions })
+    let recovery_codes = page.who.user.as_ref().and_then(|user| user.recovery_codes);
+    let mut others = match page.api.other_credentials().await {
+        // During an update, the controller may be older.
+        Err(error) if error.is_not_found() => OtherCredentials::default(),
+        others => others?,
+    };
+    others.tokens.retain(|token| !token.session);
+    render(&SecurityPage { page, has_totp, recovery_codes, sessions, others })
 }
 
 fn proof(fields: &Fields) -> PasswordProof {
@@ -49,9 +64,20 @@ async fn change_password(Api(api): Api, fields: Fields) -> Result<Done> {
     if new_password != fields.raw("repeated") {
         return Err(Error::field("repeated", "The new passwords do not match."));
     }
-    let changed = api.change_password(&PasswordChange { password, totp, new_password }).await;
-    changed.map_err(|error| credential_error(error, &fields))?;
-    Ok(Done::notice("Your password was changed, and your other sign-ins were revoked."))
+    let changed =
+        api.change_password_and_list(&PasswordChange { password, totp, new_password }).await;
+    let notice = "Your password was changed, and your other sign-ins were revoked.";
+    if changed.map_err(|error| credential_error(error, &fields))?.is_empty() {
+        return Ok(Done::notice(notice));
+    }
+    Ok(Done::notice(format!(
+        "{notice} Your tokens, SSH keys and invitations still work: review them on this page."
+    )))
+}
+
+async fn revoke_others(Api(api): Api) -> Result<Done> {
+    api.revoke_other_credentials().await?;
+    Ok(Done::notice("Your other sign-ins, tokens, SSH keys and invitations were revoked."))
 }
 
 #[derive(Template)]
@@ -79,12 +105,34 @@ async fn show_enrollment(page: Page) -> Result<Response> {
     }
 }
 
-async fn confirm(Api(api): Api, fields: Fields) -> Result<Done> {
-    api.confirm_totp(fields.required("totp")?).await.map_err(|error| match error.api() {
-        Some(api) if api.status() == 403 => Error::field("totp", sentence(&api.message)),
-        Some(_) | None => error.into(),
-    })?;
-    Ok(Done::notice("The second factor is enabled.").go_to("/account"))
+#[derive(Template)]
+#[template(path = "account/recovery_codes.html")]
+struct RecoveryCodesPage {
+    page: Page,
+    /// What the request has changed.
+    result: &'static str,
+    codes: RecoveryCodes,
+}
+
+async fn confirm(page: Page, fields: Fields) -> Result<Response> {
+    let codes =
+        page.api.enable_totp(fields.required("totp")?).await.map_err(|error| {
+            match error.api() {
+                Some(api) if api.status() == 403 => Error::field("totp", sentence(&api.message)),
+                Some(_) | None => error.into(),
+            }
+        })?;
+    let result = "The second factor is enabled.";
+    if codes.recovery_codes.is_empty() {
+        return Ok(Done::notice(result).go_to("/account").into_response());
+    }
+    render(&RecoveryCodesPage { page, result, codes }).map(Html::into_response)
+}
+
+async fn replace_recovery_codes(page: Page, fields: Fields) -> View {
+    let codes = page.api.replace_recovery_codes(&proof(&fields)).await;
+    let codes = codes.map_err(|error| credential_error(error, &fields))?;
+    render(&RecoveryCodesPage { page, result: "Your earlier codes no longer work.", codes })
 }
 
 async fn disable(Api(api): Api, fields: Fields) -> Result<Done> {
