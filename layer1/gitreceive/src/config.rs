@@ -62,11 +62,11 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            pushes: 8,
+            pushes: 12,
             builds: 4,
             ssh_connections: 64,
             ssh_handshake: Duration::from_secs(60),
-            reads: 16,
+            reads: 24,
             queue: Duration::from_secs(60),
             body: Bytes::gib(2),
             repository: Bytes::gib(4),

@@ -31,6 +31,7 @@ mod role;
 mod server;
 mod session;
 mod settings;
+mod slots;
 mod source;
 mod ssh;
 mod staged;

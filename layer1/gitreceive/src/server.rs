@@ -18,7 +18,7 @@ use kit_ids::AppId;
 use kit_tasks::{Running, Tasks};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
-use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -32,6 +32,7 @@ use crate::repository::{Repositories, Repository, RepositoryError};
 use crate::request::{GitRequest, Operation, Refusal, Service};
 use crate::session::{self, Ending, Input, OUTPUT_BOUND, Output};
 use crate::settings::SettingsError;
+use crate::slots::{Slot, Slots};
 
 /// Why the server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -83,8 +84,8 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
         controller,
         pushes,
         locks: PushLocks::default(),
-        push_slots: Arc::new(Semaphore::new(config.limits.pushes)),
-        read_slots: Arc::new(Semaphore::new(config.limits.reads)),
+        push_slots: Slots::new(config.limits.pushes),
+        read_slots: Slots::new(config.limits.reads),
         tasks: node.clone(),
         config,
     }));
@@ -111,8 +112,8 @@ struct Inner {
     controller: Client,
     pushes: Pushes,
     locks: PushLocks,
-    push_slots: Arc<Semaphore>,
-    read_slots: Arc<Semaphore>,
+    push_slots: Slots,
+    read_slots: Slots,
     tasks: Tasks,
 }
 
@@ -134,12 +135,12 @@ impl Server {
             return Err(Refusal::Forbidden);
         };
         let app = authorize(&controller, operation.action(), Some(&app)).await?;
-        let app = app.ok_or(Refusal::Internal)?;
+        let (app, team) = app.ok_or(Refusal::Internal)?;
         if !operation.is_download() {
-            return self.operate(operation, app, requester, &parts, body).await;
+            return self.operate(operation, app, &team, requester, &parts, body).await;
         }
         let denied = controller.denied(AuthorizeRequest::new(Action::Pull, Some(app.as_str())));
-        let response = self.operate(operation, app, requester, &parts, body).await?;
+        let response = self.operate(operation, app, &team, requester, &parts, body).await?;
         Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(denied))))
     }
 
@@ -147,17 +148,18 @@ impl Server {
         &self,
         operation: Operation,
         app: AppId,
+        team: &str,
         requester: Requester,
         parts: &Parts,
         body: Body,
     ) -> Result<Response, Refusal> {
         match operation {
-            Operation::Advertisement(service) => self.advertise(&app, service).await,
+            Operation::Advertisement(service) => self.advertise(&app, team, service).await,
             Operation::Rpc(service) => {
-                self.serve(app, service, requester, &parts.headers, body).await
+                self.serve(app, team, service, requester, &parts.headers, body).await
             }
             Operation::Lfs(request) => {
-                let _slot = self.slot(&self.0.read_slots).await?;
+                let _slot = self.slot(&self.0.read_slots, team).await?;
                 let (blobs, limit) = (&self.0.repositories.blobs, self.0.config.limits.body.0);
                 let files = Files { app: &app, blobs, limit };
                 let answered = files.answer(request, parts.uri.path(), &parts.headers, body).await;
@@ -166,8 +168,13 @@ impl Server {
         }
     }
 
-    async fn advertise(&self, app: &AppId, service: Option<Service>) -> Result<Response, Refusal> {
-        let _slot = self.slot(&self.0.read_slots).await?;
+    async fn advertise(
+        &self,
+        app: &AppId,
+        team: &str,
+        service: Option<Service>,
+    ) -> Result<Response, Refusal> {
+        let _slot = self.slot(&self.0.read_slots, team).await?;
         let repository = self.open(app).await?;
         let service = service.ok_or(Refusal::DumbProtocol)?;
         let refs = list_refs(&repository, service).await?;
@@ -180,12 +187,13 @@ impl Server {
     async fn serve(
         &self,
         app: AppId,
+        team: &str,
         service: Service,
         requester: Requester,
         headers: &HeaderMap,
         body: Body,
     ) -> Result<Response, Refusal> {
-        let claim = self.claim(&app, service).await?;
+        let claim = self.claim(&app, team, service).await?;
         let repository = self.open(&app).await?;
         let is_gzip = headers.get(CONTENT_ENCODING).is_some_and(|value| value == "gzip");
         let input = Input::open(body, is_gzip, self.0.config.limits).await;
@@ -219,8 +227,8 @@ impl Server {
     ) -> Result<(AppId, mpsc::Receiver<std::io::Result<bytes::Bytes>>), Refusal> {
         let controller = self.0.controller.on_behalf_of(&requester);
         let app = authorize(&controller, Operation::Rpc(service).action(), Some(app)).await?;
-        let app = app.ok_or(Refusal::Internal)?;
-        let claim = self.claim(&app, service).await?;
+        let (app, team) = app.ok_or(Refusal::Internal)?;
+        let claim = self.claim(&app, &team, service).await?;
         let repository = self.open(&app).await?;
         let limits = self.0.config.limits;
         let mut input = Input::open(body, false, limits).await.ok_or(Refusal::Internal)?;
@@ -304,26 +312,23 @@ impl Server {
     }
 
     /// A slot of those for parallel requests; for a push also the app's lock.
-    async fn claim(&self, app: &AppId, service: Service) -> Result<Claim, Refusal> {
+    async fn claim(&self, app: &AppId, team: &str, service: Service) -> Result<Claim, Refusal> {
         match service {
             Service::UploadPack => {
-                let slot = self.slot(&self.0.read_slots).await?;
+                let slot = self.slot(&self.0.read_slots, team).await?;
                 Ok(Claim { _lock: None, _slot: slot })
             }
             Service::ReceivePack => {
                 let lock = timeout(self.0.config.limits.queue, self.0.locks.wait(app)).await;
                 let lock = lock.map_err(|_| Refusal::Busy)?;
-                let slot = self.slot(&self.0.push_slots).await?;
+                let slot = self.slot(&self.0.push_slots, team).await?;
                 Ok(Claim { _lock: Some(lock), _slot: slot })
             }
         }
     }
 
-    async fn slot(&self, slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
-        match timeout(self.0.config.limits.queue, slots.clone().acquire_owned()).await {
-            Ok(Ok(slot)) => Ok(slot),
-            Ok(Err(_)) | Err(_) => Err(Refusal::Busy),
-        }
+    async fn slot(&self, slots: &Slots, team: &str) -> Result<Slot, Refusal> {
+        timeout(self.0.config.limits.queue, slots.take(team)).await.map_err(|_| Refusal::Busy)
     }
 
     async fn open(&self, app: &AppId) -> Result<Repository, Refusal> {
@@ -337,14 +342,18 @@ impl Server {
     }
 }
 
-/// Checks the client's credential and role with the controller, and returns the app's ID.
+/// Checks the client's credential and role with the controller, and returns the app's ID and team.
 async fn authorize(
     controller: &Client,
     action: Action,
     app: Option<&str>,
-) -> Result<Option<AppId>, Refusal> {
+) -> Result<Option<(AppId, String)>, Refusal> {
     let error = match controller.authorize(&AuthorizeRequest::new(action, app)).await {
-        Ok(allowed) => return Ok(allowed.app.and_then(|app| app.id)),
+        Ok(allowed) => {
+            return Ok(allowed
+                .app
+                .and_then(|app| Some((app.id.clone()?, app.team_name().to_owned()))));
+        }
         Err(error) => error,
     };
     Err(match Denial::from_error(&error) {
@@ -376,7 +385,7 @@ enum Transport {
 #[derive(Debug)]
 struct Claim {
     _lock: Option<OwnedMutexGuard<()>>,
-    _slot: OwnedSemaphorePermit,
+    _slot: Slot,
 }
 
 /// One push at a time for each app.
