@@ -78,6 +78,8 @@ pub(crate) async fn start(
     let deployment = if runs || wanted.has_jobs_of(release) {
         crate::hold::refuse_for(change.tx(), app, "deploy").await?;
         formations::deployable(release)?;
+        let current = app.release.as_ref().map(|id| id.as_str());
+        check::sizes::active_formations(change.tx(), &store::apps::id(app)?, current).await?;
         if !runs {
             releases::rules::startable(release)?;
         }

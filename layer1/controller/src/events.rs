@@ -5,9 +5,10 @@ mod audience;
 use std::sync::Arc;
 
 use axum::extract::Path;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use controller_api::{Event, EventType, Role};
-use futures_util::{Stream, StreamExt as _, stream};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use http::HeaderMap;
 use http::header::ACCEPT;
 use kit_http::{Json, Query, sse};
@@ -19,8 +20,8 @@ use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::hub::Subscription;
 use crate::state::Controller;
-use crate::store;
 use crate::store::events::{Filter, Range};
+use crate::{pages, store};
 
 /// The maximum number of stored events in one response. Clients get more with a further request after the last id.
 const MAX_COUNT: i64 = 10_000;
@@ -58,9 +59,9 @@ pub(crate) async fn list_or_stream(
             after: integer("since_id", params.since_id.as_deref())?.unwrap_or(0),
             count: count(&params)?,
         };
-        let events = store::events::list(&client, &filter, range).await?;
+        let keys = store::events::keys(&client, &filter, range).await?;
         drop(client);
-        return Ok(Json(audience.show_all(events).await?).into_response());
+        return pages::respond(stored(&controller, audience, keys)).await;
     }
     let last = headers.get("last-event-id").map(|id| id.to_str().unwrap_or("x"));
     let last = integer("Last-Event-Id", last)?.unwrap_or(0);
@@ -68,7 +69,7 @@ pub(crate) async fn list_or_stream(
     let (past, last) = if last > 0 || params.past.as_deref() == Some("true") {
         // Newer events come from the subscription: they may be of an app that is not in `filter.visible` yet.
         let range = Range { after: last, before: newest + 1, count };
-        let mut past = store::events::list(&client, &filter, range).await?;
+        let mut past = store::events::keys(&client, &filter, range).await?;
         past.reverse();
         (past, last.max(newest))
     } else {
@@ -76,9 +77,23 @@ pub(crate) async fn list_or_stream(
         (Vec::new(), newest)
     };
     drop(client);
-    let past = audience.show_all(past).await?;
-    let past = stream::iter(past).map(|event| sse::Event::json(&event));
+    let past = stored(&controller, audience.clone(), past).flat_map(|page| {
+        stream::iter(match page {
+            Ok(events) => events.iter().map(sse::Event::json).collect(),
+            Err(error) => vec![sse::Event::error(error.message())],
+        })
+    });
     Ok(sse::response(past.chain(live(subscription, audience, filter, last))))
+}
+
+/// The stored events with these IDs and sizes, as the caller may see them.
+fn stored(
+    controller: &Controller,
+    audience: Audience,
+    keys: Vec<(i64, i64)>,
+) -> BoxStream<'static, Result<Vec<Event>>> {
+    let pages = pages::read(controller, keys, store::events::page);
+    pages.and_then(move |events| audience.clone().show_all(events)).boxed()
 }
 
 /// `GET /events/:id`

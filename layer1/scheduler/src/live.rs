@@ -28,6 +28,8 @@ pub(crate) const SERVICE: &str = "controller-scheduler";
 const META_JOB: &str = "FLYNN_JOB_ID";
 /// Timeout for calls that a host answers from memory.
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit for a host's list of jobs, which contains the variables of each job.
+const MAX_HOST_RESPONSE: usize = 256 << 20;
 /// The capacity assumed for a host that does not report any; it refuses what does not fit.
 const UNKNOWN_CAPACITY: Reservation =
     Reservation { memory: Bytes::gib(1024), cpu: Millicpu(1_000_000) };
@@ -90,7 +92,8 @@ impl Live {
         if let Some(client) = hosts.get(&info.url) {
             return Ok(client.clone());
         }
-        let http = kit_http::Client::builder(&info.url).request_timeout(HOST_TIMEOUT).build();
+        let http = kit_http::Client::builder(&info.url).request_timeout(HOST_TIMEOUT);
+        let http = http.max_body(MAX_HOST_RESPONSE).build();
         let client = HostClient::from_client(http.map_err(unavailable)?);
         hosts.insert(info.url.clone(), client.clone());
         Ok(client)

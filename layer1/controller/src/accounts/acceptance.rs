@@ -62,7 +62,7 @@ pub(crate) async fn accept(
     let email = &before.pending.invitation.email;
     let proof = if before.sets_password {
         input::new_password("password", &password)?;
-        Proof::NewPassword(Hasher::acquire().await?.hash(&password).await?)
+        Proof::NewPassword(Hasher::acquire(&controller, &address).await?.hash(&password).await?)
     } else {
         let wrong_password = ApiError::unauthorized(format!(
             "{email} already has an account, and this is not its password. If you did not create the \

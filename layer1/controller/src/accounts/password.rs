@@ -5,21 +5,21 @@ use argon2::password_hash::{PasswordHasher as _, PasswordVerifier};
 use kit_http::ApiError;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::attempts::ClientAddress;
 use crate::error::{Error, Result};
+use crate::state::Controller;
 
 /// Hashes that are computed at a time. This bounds their CPU and memory use.
 static RUNNING: Semaphore = Semaphore::const_new(2);
-/// Requests that wait for their turn.
-static WAITING: Semaphore = Semaphore::const_new(64);
 
 /// The permission to compute one hash. Do not wait for it while holding a database connection.
 pub(super) struct Hasher(SemaphorePermit<'static>);
 
 impl Hasher {
-    pub(super) async fn acquire() -> Result<Self> {
-        let _waiting = WAITING
-            .try_acquire()
-            .map_err(|_full| ApiError::rate_limited("too many concurrent logins: try again"))?;
+    pub(super) async fn acquire(controller: &Controller, address: &ClientAddress) -> Result<Self> {
+        let _waiting = controller.password_queue().try_take(&address.0).map_err(|full| {
+            ApiError::rate_limited(format!("too many concurrent logins ({full}): try again"))
+        })?;
         RUNNING.acquire().await.map(Self).map_err(|error| Error::internal(&error))
     }
 

@@ -62,7 +62,7 @@ pub(crate) async fn accept(
     issuer(&controller.client().await?, &code).await?;
     let (email, name) = (input::email(&email)?, sessions::name(name.as_deref())?);
     input::new_password("password", &password)?;
-    let hash = Hasher::acquire().await?.hash(&password).await?;
+    let hash = Hasher::acquire(&controller, &address).await?.hash(&password).await?;
 
     let mut client = controller.client().await?;
     let change = begin(&mut client, None).await?;

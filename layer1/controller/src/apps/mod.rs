@@ -41,6 +41,7 @@ pub(crate) async fn create(
     check::deploy_timeout(&body, 0)?;
     let mut app: App = check::read(body)?;
     check::meta(&app.meta, &BTreeMap::new())?;
+    check::sizes::app_meta(&caller, &app.meta, &BTreeMap::new())?;
     let mut client = controller.client().await?;
     audit::note("name", Some(&app.name).filter(|name| !name.is_empty()));
     app.team = team::choose(&client, &caller, &app.team).await?;
@@ -178,7 +179,9 @@ async fn apply(
     let mut change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), app).await?;
     let before = store::apps::lock(&change, &id).await?;
-    check::meta(changes.meta.as_ref().unwrap_or(&before.meta), &before.meta)?;
+    let meta = changes.meta.as_ref().unwrap_or(&before.meta);
+    check::meta(meta, &before.meta)?;
+    check::sizes::app_meta(caller, meta, &before.meta)?;
     check::fields::app_update(caller, &before, changes.meta.as_ref(), changes.strategy)?;
     protection::check_app_update(&before, changes.meta.as_ref(), changes.strategy)?;
     store::apps::update(&change, &id, &changes).await?;

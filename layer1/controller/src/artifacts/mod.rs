@@ -66,6 +66,7 @@ pub(crate) async fn create(
         };
         artifact.manifest = Some(manifest::fetch(&http, &artifact).await?);
     }
+    check::sizes::artifact(&caller, &artifact)?;
     if let Some(given) = &artifact.manifest {
         manifest::check(given)?;
     }

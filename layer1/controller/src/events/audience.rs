@@ -20,6 +20,7 @@ use crate::resources::rights::clear_values;
 use crate::state::Controller;
 use crate::{redact, store};
 
+#[derive(Clone)]
 pub(super) struct Audience {
     controller: Controller,
     caller: Caller,
@@ -79,7 +80,7 @@ impl Audience {
         Ok(Some(Arc::new(event)))
     }
 
-    pub(super) async fn show_all(&mut self, events: Vec<Event>) -> Result<Vec<Event>> {
+    pub(super) async fn show_all(mut self, events: Vec<Event>) -> Result<Vec<Event>> {
         let mut shown = Vec::with_capacity(events.len());
         for event in events {
             shown.extend(self.show(Arc::new(event)).await?.map(Arc::unwrap_or_clone));

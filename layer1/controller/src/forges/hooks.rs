@@ -1,43 +1,27 @@
 //! Receives webhooks. A delivery and what it asks for are one transaction, with no call to the forge: GitHub waits
 //! only ten seconds.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use axum::Extension;
 use axum::body::Body;
 use axum::extract::Path;
-use controller_api::{DeliveryOutcome, ForgeType, MAX_WEBHOOK_BYTES};
+use controller_api::{DeliveryOutcome, ForgeType};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
 use kit_http::{ApiError, Json};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
 
 use super::Link;
 use super::webhook::{self, Event, Push, Rejection, Webhook};
 use crate::error::{Error, Result, optional};
-use crate::previews;
 use crate::state::Controller;
 use crate::store::change::Change;
 use crate::store::forge_deliveries::{self, NewDelivery};
 use crate::store::{self, rows};
+use crate::{body_limit, previews};
 
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bodies up to this size need no slot, so that slow senders cannot block ordinary webhooks.
-const SMALL_BODY: usize = 256 << 10;
-
-/// Limits the memory for large bodies, which are read before they can be verified.
-#[derive(Clone, Debug)]
-pub(crate) struct Slots(Arc<Semaphore>);
-
-impl Default for Slots {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(4)))
-    }
-}
+/// Limits the memory for parsing. A turn begins when the body is complete, so slow senders cannot hold one.
+static PARSING: Semaphore = Semaphore::const_new(2);
 
 /// What a verified webhook has changed, or why it has changed nothing.
 pub(crate) type Effect = std::result::Result<String, String>;
@@ -46,7 +30,6 @@ pub(crate) type Effect = std::result::Result<String, String>;
 pub(crate) async fn receive(
     controller: Controller,
     Path(id): Path<String>,
-    Extension(slots): Extension<Slots>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Value>> {
@@ -62,25 +45,22 @@ pub(crate) async fn receive(
         (None, None) => return Err(unknown()),
     };
     let read = async {
-        let (mut chunks, mut bytes, mut slot) = (body.into_data_stream(), Vec::new(), None);
+        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
         while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|_| Rejection::Incomplete)?;
-            let length = bytes.len() + chunk.len();
-            if length > MAX_WEBHOOK_BYTES {
-                return Err(Rejection::TooLarge);
-            }
-            if length > SMALL_BODY && slot.is_none() {
-                slot = slots.0.acquire().await.ok();
-            }
-            bytes.extend_from_slice(&chunk);
+            bytes.extend_from_slice(&chunk.map_err(|error| {
+                match body_limit::is_too_large(&error) {
+                    true => Rejection::TooLarge,
+                    false => Rejection::Incomplete,
+                }
+            })?);
         }
+        let _turn = PARSING.acquire().await;
         Ok((webhook::read(kind, secret, &headers, &bytes)?, Sha256::digest(&bytes)))
     };
-    let (webhook, digest) =
-        match timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(Rejection::Incomplete)) {
-            Ok(verified) => verified,
-            Err(rejection) => return Err(reject(&controller, &links, rejection).await?),
-        };
+    let (webhook, digest) = match read.await {
+        Ok(verified) => verified,
+        Err(rejection) => return Err(reject(&controller, &links, rejection).await?),
+    };
     if github_app.is_some() {
         links.retain(|link| is_about(link, &webhook));
     }

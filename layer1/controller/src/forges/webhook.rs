@@ -28,7 +28,9 @@ pub(super) enum Rejection {
     NotJson,
     #[error("the body has no valid {0}")]
     Field(&'static str),
-    #[error("the body is larger than 5 MiB: deploy with `flynn forge deploy`")]
+    #[error(
+        "the body is larger than 5 MiB or has too many values: deploy with `flynn forge deploy`"
+    )]
     TooLarge,
     #[error("the body did not arrive completely")]
     Incomplete,

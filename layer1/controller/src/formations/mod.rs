@@ -7,6 +7,7 @@ mod stream;
 use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use controller_api::{ExpandedFormation, Formation, ProcessCounts, Release, Role, ScaleRequest};
+use futures_util::TryStreamExt as _;
 use http::HeaderMap;
 use kit_http::{Json, Query};
 use serde::Deserialize;
@@ -15,7 +16,7 @@ use serde_json::Value;
 use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
-use crate::{check, redact, releases, store};
+use crate::{check, pages, redact, releases, store};
 
 /// `PUT /apps/A/formations/:rel`
 pub(crate) async fn put(
@@ -122,11 +123,15 @@ pub(crate) async fn list(
         return Err(Error::invalid("must either request a stream or only active formations"));
     }
     let mut client = controller.client().await?;
-    let client = kit_pg::snapshot(&mut client).await?;
-    let apps = caller.visible(&client).await?.ids();
-    let active = store::formations::active(&client, apps.as_deref()).await?.into_iter();
-    Ok(Json(active.map(|formation| seen_by(&caller, formation)).collect::<Vec<_>>())
-        .into_response())
+    let snapshot = kit_pg::snapshot(&mut client).await?;
+    let apps = caller.visible(&snapshot).await?.ids();
+    let active = store::formations::active(&snapshot, apps.as_deref()).await?;
+    drop(snapshot);
+    drop(client);
+    let show = move |page: Vec<ExpandedFormation>| {
+        Vec::from_iter(page.into_iter().map(|formation| seen_by(&caller, formation)))
+    };
+    pages::respond(pages::read(&controller, active, store::formations::page).map_ok(show)).await
 }
 
 /// A cluster admin can scale another app's release in an app, whose deployers do not get its secrets.

@@ -91,6 +91,18 @@ pub(crate) async fn submit(
         };
         protection::check_scale(change.tx(), hosts, &locked, &before, &request).await?;
     }
+    if starts && deployment.is_none() {
+        check::sizes::active_formations(change.tx(), app, Some(id.as_str())).await?;
+    }
+    if let Some(added) = request.wanted_tags() {
+        let before = match &deployment {
+            Some(deployment) => Some(store::deployments::desired_counts(deployment).tags),
+            None => store::formations::find(change.tx(), app, id.as_str())
+                .await?
+                .and_then(|formation| formation.tags),
+        };
+        check::sizes::tags(&before.unwrap_or_default(), added)?;
+    }
     let memory = crate::quotas::memory_of(&change, app).await?;
     audit::note("release", release.label());
     if let Some(counts) = request.wanted_processes() {

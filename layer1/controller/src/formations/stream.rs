@@ -10,7 +10,8 @@ use tokio::sync::mpsc;
 use crate::error::{Error, Result, optional};
 use crate::hub::Subscription;
 use crate::state::Controller;
-use crate::store;
+use crate::store::formations::Partial;
+use crate::{pages, store};
 
 /// Items queued for one client. A slow client delays its own task only; when it falls behind the hub's buffer, its
 /// stream ends with an error.
@@ -49,10 +50,14 @@ async fn feed(
     to_client: &mpsc::Sender<sse::Event>,
 ) -> Result<(), sse::Event> {
     let existing = existing(controller, since).await.map_err(|error| unavailable(&error))?;
-    let sentinel = ExpandedFormation::default();
-    for formation in existing.iter().chain([&sentinel]) {
-        if to_client.send(sse::Event::json(formation)).await.is_err() {
-            return Ok(());
+    let pages = pages::read(controller, existing, store::formations::page);
+    let sentinel = vec![ExpandedFormation::default()];
+    let mut pages = pages.chain(futures_util::stream::iter([Ok(sentinel)]));
+    while let Some(page) = pages.next().await {
+        for formation in page.map_err(|error| unavailable(&error))? {
+            if to_client.send(sse::Event::json(&formation)).await.is_err() {
+                return Ok(());
+            }
         }
     }
     loop {
@@ -69,7 +74,7 @@ async fn feed(
     }
 }
 
-async fn existing(controller: &Controller, since: Timestamp) -> Result<Vec<ExpandedFormation>> {
+async fn existing(controller: &Controller, since: Timestamp) -> Result<Vec<(Partial, i64)>> {
     let mut client = controller.client().await?;
     store::formations::changed_since(&kit_pg::snapshot(&mut client).await?, since).await
 }

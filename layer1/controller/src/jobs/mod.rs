@@ -10,7 +10,9 @@ mod original_client;
 pub(crate) mod run;
 
 use axum::extract::Path;
+use axum::response::Response;
 use controller_api::{EventType, Job, JobState, Role};
+use futures_util::TryStreamExt as _;
 use http::HeaderMap;
 use kit_http::Json;
 use serde_json::Value;
@@ -19,7 +21,7 @@ use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
-use crate::{audit, check, redact, store};
+use crate::{audit, check, pages, redact, store};
 
 /// The states that can be stored; a blocked job is stored as pending.
 const RECORDED: [&str; 7] = ["pending", "starting", "up", "stopping", "down", "crashed", "failed"];
@@ -50,14 +52,17 @@ pub(crate) async fn list_of_app(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-) -> Result<Json<Vec<Job>>> {
+) -> Result<Response> {
     let client = controller.client().await?;
     let app = store::apps::find(&client, &app).await?;
-    let mut jobs = store::jobs::of_app(&client, &store::apps::id(&app)?).await?;
-    if !caller.can(&app, Role::Deployer) {
-        jobs.iter_mut().for_each(redact::job);
-    }
-    Ok(Json(jobs))
+    let keys = store::jobs::keys_of_app(&client, &store::apps::id(&app)?).await?;
+    drop(client);
+    let is_deployer = caller.can(&app, Role::Deployer);
+    let show = move |mut jobs: Vec<Job>| {
+        jobs.iter_mut().filter(|_| !is_deployer).for_each(redact::job);
+        jobs
+    };
+    pages::respond(pages::read(&controller, keys, store::jobs::page).map_ok(show)).await
 }
 
 /// `GET /apps/A/jobs/:id`
@@ -114,16 +119,22 @@ pub(crate) async fn resolve_log_query(
 }
 
 /// `GET /active-jobs`
-pub(crate) async fn list_active(controller: Controller, caller: Caller) -> Result<Json<Vec<Job>>> {
+pub(crate) async fn list_active(controller: Controller, caller: Caller) -> Result<Response> {
     let client = controller.client().await?;
     let visible = caller.visible(&client).await?;
-    let mut jobs = store::jobs::active(&client, visible.ids().as_deref()).await?;
-    for job in &mut jobs {
-        if !job.app.as_ref().is_some_and(|app| visible.can(app, Role::Deployer)) {
-            redact::job(job);
+    let keys = store::jobs::active_keys(&client, visible.ids().as_deref()).await?;
+    drop(client);
+    let show = move |mut jobs: Vec<Job>| {
+        // A job may have exited since its key was read.
+        jobs.retain(|job| job.state.is_some_and(JobState::is_active));
+        for job in &mut jobs {
+            if !job.app.as_ref().is_some_and(|app| visible.can(app, Role::Deployer)) {
+                redact::job(job);
+            }
         }
-    }
-    Ok(Json(jobs))
+        jobs
+    };
+    pages::respond(pages::read(&controller, keys, store::jobs::page).map_ok(show)).await
 }
 
 /// Adds a command's name to the request's audit entry. Arguments and assignments of variables can be secrets.

@@ -125,6 +125,7 @@ impl JobSpec {
         app: &str,
         request: NewJob,
     ) -> Result<Self> {
+        check::sizes::job(caller, &request)?;
         let client = controller.client().await?;
         let app = store::apps::find(&client, app).await?;
         let release = request.release.as_ref().map_or("", |id| id.as_str());

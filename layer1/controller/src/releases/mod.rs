@@ -9,7 +9,9 @@ pub(crate) mod rules;
 pub(crate) mod services;
 
 use axum::extract::Path;
+use axum::response::Response;
 use controller_api::{App, EventType, ProcessType, Release, Role, VolumeReq, with_defaults};
+use futures_util::TryStreamExt as _;
 use kit_http::{Json, Query};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
@@ -22,7 +24,7 @@ use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::store::{self, desired};
-use crate::{audit, check, protection, redact, volumes};
+use crate::{audit, check, pages, protection, redact, volumes};
 
 /// Where a process with the deprecated field `data` gets its volume.
 const DATA_PATH: &str = "/data";
@@ -111,15 +113,18 @@ async fn store_checked(
 }
 
 /// `GET /releases`
-pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Release>>> {
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Response> {
     let client = controller.client().await?;
     let visible = caller.visible(&client).await?;
-    let releases = store::releases::list(&client, visible.ids().as_deref()).await?;
-    let releases = releases.into_iter().map(|release| {
-        let role = release.app_id.as_ref().and_then(|app| visible.role(app));
-        seen_by(role, release)
-    });
-    Ok(Json(releases.collect()))
+    let keys = store::releases::keys(&client, visible.ids().as_deref()).await?;
+    drop(client);
+    let show = move |page: Vec<Release>| {
+        Vec::from_iter(page.into_iter().map(|release| {
+            let role = release.app_id.as_ref().and_then(|app| visible.role(app));
+            seen_by(role, release)
+        }))
+    };
+    pages::respond(pages::read(&controller, keys, store::releases::page).map_ok(show)).await
 }
 
 /// `GET /releases/:id`
@@ -197,16 +202,20 @@ pub(crate) async fn list_of_app(
     caller: Caller,
     Path(app): Path<String>,
     Query(query): Query<ListQuery>,
-) -> Result<Json<Vec<Release>>> {
+) -> Result<Response> {
     let client = controller.client().await?;
     let app = store::apps::find(&client, &app).await?;
     let (id, role) = (store::apps::id(&app)?, caller.role_on(&app));
-    let mut releases = match query.served.as_deref() {
-        Some("true") => store::releases::that_served(&client, &id).await?,
-        Some(_) | None => store::releases::of_app(&client, &id).await?,
+    let keys = match query.served.as_deref() {
+        Some("true") => store::releases::served_keys(&client, &id).await?,
+        Some(_) | None => store::releases::keys(&client, Some(&[id.to_string()])).await?,
     };
-    releases.retain(|release| caller.is_cluster_admin() || belongs_to(release, &app));
-    Ok(Json(releases.into_iter().map(|release| seen_by(role, release)).collect()))
+    drop(client);
+    let show = move |mut page: Vec<Release>| {
+        page.retain(|release| caller.is_cluster_admin() || belongs_to(release, &app));
+        Vec::from_iter(page.into_iter().map(|release| seen_by(role, release)))
+    };
+    pages::respond(pages::read(&controller, keys, store::releases::page).map_ok(show)).await
 }
 
 /// `GET /apps/A/release`. For a console, the original client runs the release of the database's app.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::hold::after_release;
 use crate::state::{Controller, EVENTS, StartError};
-use crate::store;
+use crate::{body_limit, store};
 
 /// The service the controller registers itself in.
 const SERVICE: &str = "controller";
@@ -86,7 +86,9 @@ fn register(controller: &Controller, tasks: &Tasks) {
 fn router(controller: Controller) -> Router {
     let (mut limited, mut unlimited) = (Router::new(), Router::new());
     for row in table::topics().into_iter().flat_map(|topic| topic.rows) {
-        let handler = crate::auth::guard(row.handler, &controller, row.rule, row.summary);
+        let limit = (controller.tasks().clone(), row.body_limit);
+        let handler = row.handler.route_layer(from_fn_with_state(limit, body_limit::enforce));
+        let handler = crate::auth::guard(handler, &controller, row.rule, row.summary);
         // A busy controller is still healthy.
         if row.path == kit_http::STATUS_PATH {
             unlimited = unlimited.route(row.path, handler);

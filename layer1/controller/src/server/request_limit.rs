@@ -1,88 +1,124 @@
-//! Limits the requests of clients that are handled at a time, so that one script cannot keep scheduler, routers and
-//! pushes from the database. Clients come through a router; components call the controller directly. Requests
-//! without a credential, such as logins, have limits of their own, so that strangers cannot displace users.
+//! Limits concurrent requests, streams and the memory for request bodies, so that no caller can displace the others.
+//!
+//! Users, cluster admins, callers without a credential and webhooks have separate pools, and each user or address gets
+//! only a share of its pool. Components are not limited. When they call on behalf of a client, they pass on its
+//! credential and its address, so the request counts as the client's.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{ConnectInfo, MatchedPath, Request, State};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
-use http::HeaderMap;
-use kit_http::{ApiError, BodyLimit};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use axum::response::Response;
+use futures_util::StreamExt as _;
+use http::Method;
+use http::header::CONTENT_TYPE;
+use kit_http::ApiError;
+use kit_shares::{Share, Shares, client_network};
 
+use super::table::row::JSON;
+use crate::accounts::forwarded_for;
 use crate::auth::{Caller, Identity};
+use crate::body_limit::Admission;
 
-/// A stream counts until its response begins.
-const MAX_CONCURRENT: usize = 256;
-const MAX_ANONYMOUS: usize = 128;
-const MAX_ANONYMOUS_BODY: usize = 64 << 10;
 /// The router sets this header in every request.
 const FROM_ROUTER: &str = "x-forwarded-for";
+const WEBHOOKS: &str = "/hooks/";
+const MIB: usize = 1 << 20;
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct RequestLimit {
-    clients: Arc<Semaphore>,
-    anonymous: Arc<Semaphore>,
+    users: Pool,
+    admins: Pool,
+    anonymous: Pool,
+    webhooks: Pool,
+}
+
+#[derive(Debug)]
+struct Pool {
+    requests: Shares,
+    /// Responses that can stay open for hours: events, logs and downloads.
+    streams: Shares,
+    memory: Shares,
+}
+
+impl Pool {
+    /// Each argument is the total and one caller's share.
+    fn new(requests: (usize, usize), streams: (usize, usize), memory_mib: (usize, usize)) -> Self {
+        Self {
+            requests: Shares::new(requests.0, requests.1),
+            streams: Shares::new(streams.0, streams.1),
+            memory: Shares::new(memory_mib.0 * MIB, memory_mib.1 * MIB),
+        }
+    }
 }
 
 impl RequestLimit {
-    pub(super) fn new() -> Self {
-        Self {
-            clients: Arc::new(Semaphore::new(MAX_CONCURRENT)),
-            anonymous: Arc::new(Semaphore::new(MAX_ANONYMOUS)),
-        }
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            users: Pool::new((512, 64), (4096, 128), (256, 64)),
+            admins: Pool::new((256, 128), (1024, 512), (128, 64)),
+            anonymous: Pool::new((256, 32), (0, 0), (32, 32)),
+            webhooks: Pool::new((128, 32), (0, 0), (64, 16)),
+        })
     }
 
-    fn acquire(
-        &self,
-        headers: &HeaderMap,
-        is_anonymous: bool,
-    ) -> Result<Option<SemaphorePermit<'_>>, ApiError> {
-        let (slots, limit) = match is_anonymous {
-            true => (&self.anonymous, MAX_ANONYMOUS),
-            false => (&self.clients, MAX_CONCURRENT),
+    /// The request's pool, and whose share it uses. None for a component.
+    fn classify(&self, caller: &Caller, route: &str, request: &Request) -> Option<(&Pool, String)> {
+        let address = || {
+            let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
+            let address = forwarded_for(request.headers()).or(peer.map(|peer| peer.0.ip()));
+            address.map(|address| client_network(address).to_string()).unwrap_or_default()
         };
-        let permit = headers.contains_key(FROM_ROUTER).then(|| slots.try_acquire());
-        permit.transpose().map_err(|_full| {
-            ApiError::rate_limited(format!("more than {limit} concurrent requests: try again"))
-        })
+        let pool = if caller.is_cluster_admin() { &self.admins } else { &self.users };
+        match &caller.identity {
+            _ if route.starts_with(WEBHOOKS) => Some((&self.webhooks, address())),
+            Identity::Anonymous => Some((&self.anonymous, address())),
+            Identity::Component(_) => None,
+            // The components of earlier versions use the cluster key.
+            Identity::ClusterKey => {
+                request.headers().contains_key(FROM_ROUTER).then(|| (pool, caller.name()))
+            }
+            Identity::Build(scope) => Some((pool, scope.app.to_string())),
+            Identity::Token(token) => {
+                Some((pool, token.user.as_ref().map_or(&token.id, |user| &user.id).clone()))
+            }
+        }
     }
 }
 
 pub(super) async fn enforce(
-    State(limit): State<RequestLimit>,
+    State(limit): State<Arc<RequestLimit>>,
+    route: MatchedPath,
     caller: Caller,
     mut request: Request,
     next: Next,
-) -> Response {
-    let is_anonymous = matches!(caller.identity, Identity::Anonymous);
-    if is_anonymous {
-        request.extensions_mut().insert(BodyLimit(MAX_ANONYMOUS_BODY));
+) -> Result<Response, ApiError> {
+    let Some((pool, caller)) = limit.classify(&caller, route.as_str(), &request) else {
+        return Ok(next.run(request).await);
+    };
+    let slot = take(&pool.requests, &caller, "requests")?;
+    let (memory, _slot) = (pool.memory.clone(), Arc::clone(&slot));
+    request.extensions_mut().insert(Admission { caller: caller.clone(), memory, _slot });
+    let is_read = request.method() == Method::GET;
+    let response = next.run(request).await;
+    if response.body().size_hint().exact().is_some() {
+        return Ok(response);
     }
-    match limit.acquire(request.headers(), is_anonymous) {
-        Ok(_permit) => next.run(request).await,
-        Err(error) => error.into_response(),
-    }
+    // A change cannot be refused after it has begun, and a long list holds a page in memory. Both keep their slot.
+    let is_list = response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == JSON);
+    let slot = if is_read && !is_list { take(&pool.streams, &caller, "streams")? } else { slot };
+    let holding = |body: Body| {
+        Body::from_stream(body.into_data_stream().inspect(move |_| {
+            let _held_until_the_stream_is_dropped = &slot;
+        }))
+    };
+    Ok(response.map(holding))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_beyond_the_limit_are_refused_and_components_are_not() {
-        let (limit, mut client) = (RequestLimit::new(), HeaderMap::new());
-        client.insert(FROM_ROUTER, "192.0.2.1".parse().unwrap());
-        // Anonymous requests take none of the clients' permits.
-        let _anonymous: Vec<_> =
-            (0..MAX_ANONYMOUS).map(|_| limit.acquire(&client, true).unwrap()).collect();
-        assert_eq!(limit.acquire(&client, true).unwrap_err().into_response().status(), 429);
-        let mut permits: Vec<_> =
-            (0..MAX_CONCURRENT).map(|_| limit.acquire(&client, false).unwrap()).collect();
-        assert_eq!(limit.acquire(&client, false).unwrap_err().into_response().status(), 429);
-        assert!(limit.acquire(&HeaderMap::new(), false).unwrap().is_none());
-        permits.pop();
-        assert!(limit.acquire(&client, false).unwrap().is_some());
-    }
+fn take(shares: &Shares, caller: &str, what: &str) -> Result<Arc<Share>, ApiError> {
+    shares.try_take(caller).map(Arc::new).map_err(|full| {
+        ApiError::rate_limited(format!("too many concurrent {what} ({full}): try again"))
+    })
 }

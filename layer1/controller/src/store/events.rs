@@ -3,7 +3,7 @@
 use controller_api::{ClusterBackup, Event, EventType, Timestamp};
 use kit_pg::{Json as Jsonb, Row};
 
-use super::{Db, all, first, one, rows, scalar};
+use super::{Db, all, first, key_and_size, one, rows, scalar};
 use crate::error::{Error, Result};
 
 /// The columns that [`from_row`] reads.
@@ -32,10 +32,14 @@ pub(crate) struct Range {
     pub(crate) count: i64,
 }
 
-/// Stored events, the newest first.
-pub(crate) async fn list(db: &impl Db, filter: &Filter, range: Range) -> Result<Vec<Event>> {
+/// An estimate of an event's size, for which its data need not be read. Compression saves less than a factor of 100.
+const SIZE: &str = "200 + coalesce(pg_column_size(data), 0)::bigint \
+     * CASE WHEN pg_column_compression(data) IS NULL THEN 1 ELSE 32 END";
+
+/// The IDs and sizes of stored events, the newest first.
+pub(crate) async fn keys(db: &impl Db, filter: &Filter, range: Range) -> Result<Vec<(i64, i64)>> {
     let query = format!(
-        "SELECT {COLUMNS} FROM events WHERE id > $1 AND id < $2 \
+        "SELECT id, {SIZE} FROM events WHERE id > $1 AND id < $2 \
          AND ($3::text IS NULL OR app_id = $3::text::uuid) \
          AND (cardinality($4::text[]) = 0 OR object_type = ANY($4)) \
          AND ($7::text[] IS NULL OR app_id = ANY($7::text[]::uuid[])) \
@@ -44,7 +48,16 @@ pub(crate) async fn list(db: &impl Db, filter: &Filter, range: Range) -> Result<
     let values = params! {
         range.after, range.before, filter.app, filter.types, filter.object_id, range.count, filter.visible,
     };
-    all(db, &query, values, from_row).await
+    all(db, &query, values, key_and_size).await
+}
+
+/// The events with these IDs, in that order.
+pub(crate) async fn page(db: kit_pg::Client, ids: Vec<i64>) -> Result<Vec<Event>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM unnest($1::bigint[]) WITH ORDINALITY AS page (key, position) \
+         JOIN events ON id = key ORDER BY position"
+    );
+    all(&db, &query, &[&ids], from_row).await
 }
 
 /// The id of the newest event; 0 when there is none.

@@ -18,17 +18,42 @@ const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, p
        AND EXISTS (SELECT 1 FROM deployments WHERE new_release_id = jobs.release_id \
          AND status = 'complete' AND restart -> 'jobs' ? uuid::text)) AS replaced";
 
-/// The formations that have a count above zero and are not held.
-pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<ExpandedFormation>> {
+const IS_ACTIVE: &str = "deleted_at IS NULL AND processes IS NOT NULL AND \
+     (SELECT coalesce(sum(value::int), 0) FROM jsonb_each_text(processes)) > 0";
+
+/// The stored size of an expanded formation.
+const SIZE: &str = "coalesce(octet_length(tags::text), 0) \
+     + (SELECT coalesce(octet_length(meta::text), 0) FROM apps WHERE apps.id = formations.app_id) \
+     + (SELECT octet_length(releases::text) FROM releases WHERE releases.id = formations.release_id) \
+     + (SELECT coalesce(sum(octet_length(artifacts::text)), 0) FROM release_artifacts \
+        JOIN artifacts ON artifacts.id = artifact_id WHERE release_artifacts.release_id = formations.release_id) \
+     AS size";
+
+/// An expanded formation without its release and artifacts. They are its large parts and never change, so they can be
+/// read later than the rest.
+pub(crate) struct Partial {
+    release: String,
+    formation: ExpandedFormation,
+}
+
+/// The formations that have a count above zero and are not held, with their sizes.
+pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<(Partial, i64)>> {
     let query = format!(
-        "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND processes IS NOT NULL AND \
-         (SELECT coalesce(sum(value::int), 0) FROM jsonb_each_text(processes)) > 0 \
+        "SELECT {COLUMNS}, {SIZE} FROM formations WHERE {IS_ACTIVE} \
          AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
          AND {OF_APPS} ORDER BY updated_at DESC"
     );
-    let mut found = expand_all(db, &query_rows(db, &query, &[&apps]).await?).await?;
-    found.retain(|formation| !formation.processes.is_empty());
+    let mut found = with_sizes(db, &query_rows(db, &query, &[&apps]).await?).await?;
+    found.retain(|(partial, _)| !partial.formation.processes.is_empty());
     Ok(found)
+}
+
+/// The IDs of the releases that have a count above zero in the app.
+pub(crate) async fn active_releases(db: &impl Db, app: &AppId) -> Result<Vec<String>> {
+    let query = format!(
+        "SELECT release_id::text AS id FROM formations WHERE app_id = $1::text::uuid AND {IS_ACTIVE}"
+    );
+    all(db, &query, &[&app.as_str()], |row| rows::text(row, "id")).await
 }
 
 /// The formations of an app, the newest first.
@@ -44,12 +69,12 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Formation>> 
 pub(crate) async fn changed_since(
     db: &impl Db,
     since: controller_api::Timestamp,
-) -> Result<Vec<ExpandedFormation>> {
+) -> Result<Vec<(Partial, i64)>> {
     let query = format!(
-        "SELECT {COLUMNS} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
+        "SELECT {COLUMNS}, {SIZE} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
          ORDER BY updated_at DESC"
     );
-    expand_all(db, &query_rows(db, &query, &[&since.0]).await?).await
+    with_sizes(db, &query_rows(db, &query, &[&since.0]).await?).await
 }
 
 /// A formation as it is now, deleted ones included; none when there never was one.
@@ -59,7 +84,7 @@ pub(crate) async fn expanded(
     release: &str,
 ) -> Result<Option<ExpandedFormation>> {
     match find_row(db, app, release).await? {
-        Some(row) => Ok(expand_all(db, &[row]).await?.pop()),
+        Some(row) => Ok(complete(db, expand_all(db, &[row]).await?).await?.pop()),
         None => Ok(None),
     }
 }
@@ -103,39 +128,60 @@ fn from_row(row: &Row) -> Result<Formation> {
     })
 }
 
-/// With app, release and artifacts, which may be deleted while jobs of the formation still run. The scheduler
-/// requests all formations in every round, so the number of queries is constant. They belong together: `db` is a
-/// snapshot. The formations of held apps get no counts, so that no scheduler starts their jobs.
-async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<ExpandedFormation>> {
-    let ids =
-        |column| found.iter().map(|row| row.try_get(column)).collect::<Result<Vec<&str>, _>>();
-    let (app_ids, release_ids) = (ids("app_id")?, ids("release_id")?);
-    let apps = apps::find_all(db, &app_ids).await?;
+async fn with_sizes(db: &impl Db, found: &[Row]) -> Result<Vec<(Partial, i64)>> {
+    let partials = expand_all(db, found).await?.into_iter().zip(found);
+    partials.map(|(partial, row)| Ok((partial, row.try_get("size")?))).collect()
+}
+
+/// Completes the formations of one page of a list.
+pub(crate) async fn page(db: kit_pg::Client, page: Vec<Partial>) -> Result<Vec<ExpandedFormation>> {
+    complete(&db, page).await
+}
+
+/// Adds releases and artifacts, which may be deleted while jobs of the formation still run.
+async fn complete(db: &impl Db, partials: Vec<Partial>) -> Result<Vec<ExpandedFormation>> {
+    let release_ids: Vec<&str> = partials.iter().map(|partial| partial.release.as_str()).collect();
     let releases = releases::find_all(db, &release_ids).await?;
     let artifact_ids = releases.values().flat_map(|release| &release.artifacts);
     let artifact_ids: Vec<&str> = artifact_ids.map(|id| id.as_str()).collect();
     let artifacts = artifacts::find_all(db, &artifact_ids).await?;
+    let complete = |Partial { release, formation }| {
+        let release = releases.get(&release).ok_or(Error::NotFound)?;
+        let artifacts = release.artifacts.iter().filter_map(|id| artifacts.get(id.as_str()));
+        let (release, artifacts) = (Some(release.clone()), artifacts.cloned().collect());
+        Ok(ExpandedFormation { release, artifacts, ..formation })
+    };
+    partials.into_iter().map(complete).collect()
+}
+
+/// Adds the apps and pending requests. The scheduler requests all formations in every round, so the number of queries
+/// is constant. They belong together: `db` is a snapshot. The formations of held apps get no counts, so that no
+/// scheduler starts their jobs.
+async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {
+    let ids =
+        |column| found.iter().map(|row| row.try_get(column)).collect::<Result<Vec<&str>, _>>();
+    let (app_ids, release_ids) = (ids("app_id")?, ids("release_id")?);
+    let apps = apps::find_all(db, &app_ids).await?;
     let mut pending = scale_requests::pending(db, &release_ids).await?;
     let is_held = super::hold::is_held(db).await?;
     let expand = |row: &Row| {
         let formation = from_row(row)?;
         let key = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
-        let release = releases.get(&key.1).ok_or(Error::NotFound)?;
-        let artifacts = release.artifacts.iter().filter_map(|id| artifacts.get(id.as_str()));
         let app = apps.get(&key.0).ok_or(Error::NotFound)?;
         let has_jobs = formation.processes.iter().flatten().any(|(_, count)| *count > 0);
         let may_run = !(is_held && has_jobs && Hold::applies_to(app));
-        Ok(ExpandedFormation {
+        let formation = ExpandedFormation {
             app: Some(app.clone()),
-            release: Some(release.clone()),
-            artifacts: artifacts.cloned().collect(),
+            release: None,
+            artifacts: Vec::new(),
             processes: formation.processes.filter(|_| may_run).unwrap_or_default(),
             tags: formation.tags.unwrap_or_default(),
             updated_at: rows::time(row, "updated_at")?,
             deleted: rows::maybe_time(row, "deleted_at")?.is_some(),
             pending_scale_request: pending.remove(&key).filter(|_| may_run),
             restart_step: restart_step(row)?,
-        })
+        };
+        Ok(Partial { release: key.1, formation })
     };
     found.iter().map(expand).collect()
 }

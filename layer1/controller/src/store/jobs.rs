@@ -7,7 +7,8 @@ use kit_pg::{Json as Jsonb, Row};
 use super::change::Change;
 pub(crate) use super::job_names::{resolve, running};
 use super::{
-    AppFilter, Db, OF_APPS, all, apps, exists, job_names, one, query_rows, rows, scalar, single_row,
+    AppFilter, Db, Keys, OF_APPS, PAGE, all, apps, exists, job_names, key_and_size, one,
+    query_rows, rows, scalar, single_row,
 };
 use crate::error::{Error, Result};
 
@@ -21,21 +22,27 @@ const MAX_LISTED: i64 = 1000;
 /// The states of active jobs.
 const IS_ACTIVE: &str = "state IN ('pending', 'starting', 'up', 'stopping')";
 
-pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Job>> {
+const SELECT_KEYS: &str = "SELECT uuid::text, octet_length(jobs::text)::bigint FROM jobs";
+
+pub(crate) async fn keys_of_app(db: &impl Db, app: &AppId) -> Result<Keys> {
     let query = format!(
-        "SELECT {COLUMNS} FROM jobs WHERE uuid IN ( \
+        "{SELECT_KEYS} WHERE uuid IN ( \
            SELECT uuid FROM jobs WHERE app_id = $1::text::uuid AND {IS_ACTIVE} UNION \
            (SELECT uuid FROM jobs WHERE app_id = $1::text::uuid ORDER BY created_at DESC LIMIT $2)) \
          ORDER BY created_at DESC"
     );
-    all(db, &query, &[&app.as_str(), &MAX_LISTED], from_row).await
+    all(db, &query, &[&app.as_str(), &MAX_LISTED], key_and_size).await
 }
 
-pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Job>> {
-    let query = format!(
-        "SELECT {COLUMNS} FROM jobs WHERE {IS_ACTIVE} AND {OF_APPS} ORDER BY updated_at DESC"
-    );
-    all(db, &query, &[&apps], from_row).await
+pub(crate) async fn active_keys(db: &impl Db, apps: AppFilter<'_>) -> Result<Keys> {
+    let query = format!("{SELECT_KEYS} WHERE {IS_ACTIVE} AND {OF_APPS} ORDER BY updated_at DESC");
+    all(db, &query, &[&apps], key_and_size).await
+}
+
+/// The jobs with these UUIDs, in that order.
+pub(crate) async fn page(db: kit_pg::Client, uuids: Vec<String>) -> Result<Vec<Job>> {
+    let query = format!("SELECT {COLUMNS} FROM {PAGE} JOIN jobs ON uuid = key ORDER BY position");
+    all(&db, &query, &[&uuids], from_row).await
 }
 
 /// A job by its UUID, or by its id on a host.

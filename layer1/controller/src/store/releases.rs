@@ -8,8 +8,8 @@ use kit_pg::{Json as Jsonb, Row};
 
 use super::change::{Change, Op};
 use super::{
-    AppFilter, Db, OF_APPS, all, apps, execute, exists, one, optional_row, query_rows, rows,
-    single_row,
+    AppFilter, Db, Keys, OF_APPS, all, apps, execute, exists, key_and_size, one, optional_row,
+    query_rows, rows, single_row,
 };
 use crate::error::{Error, Result};
 
@@ -18,9 +18,41 @@ const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, 
      ARRAY(SELECT artifact_id::text FROM release_artifacts \
            WHERE release_id = releases.id ORDER BY index) AS artifacts FROM releases";
 
-pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Release>> {
-    let query = format!("{SELECT} WHERE deleted_at IS NULL AND {OF_APPS} ORDER BY created_at DESC");
-    all(db, &query, &[&apps], from_row).await
+const SELECT_KEYS: &str = "SELECT id::text, octet_length(releases::text)::bigint FROM releases";
+const SERVED: &str = "JOIN (SELECT release_id, served FROM formations \
+       WHERE app_id = $1::text::uuid AND served IS NOT NULL) AS serving ON release_id = id \
+     WHERE deleted_at IS NULL ORDER BY served DESC";
+
+/// The releases of these apps, the newest first.
+pub(crate) async fn keys(db: &impl Db, apps: AppFilter<'_>) -> Result<Keys> {
+    let query =
+        format!("{SELECT_KEYS} WHERE deleted_at IS NULL AND {OF_APPS} ORDER BY created_at DESC");
+    all(db, &query, &[&apps], key_and_size).await
+}
+
+/// The keys of [`that_served`].
+pub(crate) async fn served_keys(db: &impl Db, app: &AppId) -> Result<Keys> {
+    all(db, &format!("{SELECT_KEYS} {SERVED}"), &[&app.as_str()], key_and_size).await
+}
+
+/// The releases with these IDs, in that order.
+pub(crate) async fn page(db: kit_pg::Client, ids: Vec<String>) -> Result<Vec<Release>> {
+    let mut found = find_all(&db, &Vec::from_iter(ids.iter().map(String::as_str))).await?;
+    Ok(ids.iter().filter_map(|id| found.remove(id)).collect())
+}
+
+/// Whether a release of the app's team has the same `env`, `meta` or `processes` as this one.
+pub(crate) async fn team_has_same(
+    db: &impl Db,
+    app: &AppId,
+    release: &Release,
+    field: &str,
+) -> Result<bool> {
+    let query = "SELECT 1 FROM releases WHERE app_id IN (SELECT id FROM apps \
+           WHERE team IS NOT DISTINCT FROM (SELECT team FROM apps WHERE id = $1::text::uuid)) \
+         AND CASE $2::text WHEN 'env' THEN env = $3 WHEN 'meta' THEN meta = $4 ELSE processes = $5 END LIMIT 1";
+    let (env, meta) = (Jsonb(&release.env), Jsonb(&release.meta));
+    exists(db, query, params! { app.as_str(), field, env, meta, Jsonb(&release.processes) }).await
 }
 
 /// The releases of an app, the newest first.
@@ -33,12 +65,7 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
 
 /// The releases that had running jobs, the most recently served first.
 pub(crate) async fn that_served(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
-    let query = format!(
-        "{SELECT} JOIN (SELECT release_id, served FROM formations \
-           WHERE app_id = $1::text::uuid AND served IS NOT NULL) AS serving ON release_id = id \
-         WHERE deleted_at IS NULL ORDER BY served DESC"
-    );
-    all(db, &query, &[&app.as_str()], from_row).await
+    all(db, &format!("{SELECT} {SERVED}"), &[&app.as_str()], from_row).await
 }
 
 /// A release by id. A malformed id is `NotFound`.

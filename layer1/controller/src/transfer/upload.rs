@@ -5,7 +5,6 @@
 //! its SHA-512/256, which the blob store verifies. The artifact keeps no other hash, ID or URL of the request.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
 use axum::extract::Path;
@@ -23,6 +22,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::artifacts::layers::{self, BLOBSTORE, DELETION_DELAY};
+use crate::auth::Caller;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store::change::Change;
@@ -33,8 +33,6 @@ const MAX_JSON: usize = 1 << 20;
 const MAX_LAYERS: usize = 256;
 /// The limit for all layers of an artifact, which is a build's quota.
 const MAX_BYTES: u64 = 32 << 30;
-/// How long the client may send nothing.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const HASH: HashAlgorithm = HashAlgorithm::Sha512_256;
 /// Metadata that the platform trusts. The last two name layers that gitreceive mounts in the app's next build.
 const TRUSTED_META: [&str; 3] =
@@ -45,6 +43,7 @@ const META_TAR_LAYER: &str = "tar.layer_id";
 /// `POST /apps/A/artifacts`
 pub(crate) async fn create(
     controller: Controller,
+    caller: Caller,
     Path(app): Path<String>,
     body: Body,
 ) -> Result<Json<Artifact>> {
@@ -54,6 +53,7 @@ pub(crate) async fn create(
         Error::invalid(format!("the first line must be an artifact as JSON: {error}"))
     })?;
     let given: Artifact = check::read(check::object(given)?)?;
+    check::sizes::artifact(&caller, &given)?;
     let manifest = checked_manifest(&given)?;
     let (text, id) = manifest.canonical().map_err(|error| Error::internal(&error))?;
     let manifest_path = format!("/slugs/images/{id}.json");
@@ -144,8 +144,7 @@ impl Upload {
     /// Whether more bytes follow. If so, `rest` has some of them.
     async fn fill(&mut self) -> Result<bool> {
         while self.rest.is_empty() {
-            let next = timeout(IDLE_TIMEOUT, self.body.next()).await.map_err(|_| too_slow())?;
-            let Some(piece) = next else { return Ok(false) };
+            let Some(piece) = self.body.next().await else { return Ok(false) };
             self.rest = piece.map_err(|_| Error::invalid("the upload was interrupted"))?;
         }
         Ok(true)

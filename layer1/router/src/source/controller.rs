@@ -49,7 +49,8 @@ impl ControllerRoutes {
     /// Parsed one by one, so that an invalid route affects no other.
     async fn list(&self) -> Result<Vec<Value>, SourceError> {
         let listed = async {
-            self.client.http().send(Request::get("/routes")).await?.json::<Vec<Value>>().await
+            let first = self.client.http().send(Request::get("/routes")).await?.json().await;
+            self.client.reread_if_too_large("/routes", first).await
         };
         let what = "list of routes";
         match tokio::time::timeout(LIST, listed).await {

@@ -24,7 +24,7 @@ struct MetaBody<'a> {
 impl Client {
     /// All apps, the newest first.
     pub async fn apps(&self) -> Result<Vec<App>, ClientError> {
-        self.http.get_json("/apps").await
+        self.list("/apps").await
     }
 
     pub async fn app(&self, app: &str) -> Result<App, ClientError> {
@@ -166,7 +166,7 @@ impl Client {
     }
 
     pub async fn volumes(&self) -> Result<Vec<Volume>, ClientError> {
-        self.http.get_json("/volumes").await
+        self.list("/volumes").await
     }
 
     pub async fn put_volume(&self, volume: &Volume) -> Result<Volume, ClientError> {

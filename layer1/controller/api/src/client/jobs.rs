@@ -27,7 +27,7 @@ impl Client {
 
     /// All pending, starting, running and stopping jobs, most recently updated first.
     pub async fn active_jobs(&self) -> Result<Vec<Job>, ClientError> {
-        self.http.get_json("/active-jobs").await
+        self.list("/active-jobs").await
     }
 
     /// Records a job's state. Used by the scheduler.

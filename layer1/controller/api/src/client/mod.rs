@@ -21,6 +21,7 @@ mod exec;
 mod forges;
 mod hold;
 mod jobs;
+mod lists;
 mod logs;
 mod metrics;
 mod path;
@@ -42,6 +43,7 @@ use kit_http::{ClientError, Ignored, Request, StatusBody};
 pub use authorize::Denial;
 pub use builds::BuildOutputStream;
 pub use deployments::DeployRefusal;
+pub use lists::JsonScanner;
 pub use streams::{EventStream, EventsFrom, FormationStream};
 
 use path::path;

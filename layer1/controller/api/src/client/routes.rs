@@ -9,7 +9,7 @@ use crate::{AppMaintenance, MaintenanceUpdate, Route, RouteKind, RouterConfirmat
 impl Client {
     /// All routes, with certificates and their keys.
     pub async fn routes(&self) -> Result<Vec<Route>, ClientError> {
-        self.http.get_json("/routes").await
+        self.list("/routes").await
     }
 
     /// An app's routes, the newest first.

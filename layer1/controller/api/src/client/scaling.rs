@@ -49,7 +49,7 @@ impl Client {
 
     /// All formations with at least one job.
     pub async fn active_formations(&self) -> Result<Vec<ExpandedFormation>, ClientError> {
-        self.http.get_json("/formations?active=true").await
+        self.list("/formations?active=true").await
     }
 
     /// Creates a scale request or, with a state other than pending, reports its result.

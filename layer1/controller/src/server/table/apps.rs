@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated};
+use crate::body_limit::BodyLimit;
 use crate::{apps, events};
 
 pub(super) fn topic() -> Topic {
@@ -19,10 +20,12 @@ fn rows() -> Vec<Row> {
         post("/apps", Authenticated, apps::create, "Create an app")
             .checks(Admin, "the team")
             .takes("App")
+            .limit(BodyLimit::LARGE)
             .returns("App"),
         get("/apps/{app}", App(Viewer), apps::get, "Get an app").returns("App"),
         post("/apps/{app}", App(Deployer), apps::update, "Change an app's settings")
             .takes("AppUpdate")
+            .limit(BodyLimit::LARGE)
             .returns("App"),
         delete("/apps/{app}", App(Admin), apps::deletion::delete, "Delete an app").note(
             "Also deletes its jobs, routes, and the releases and resources that no other app uses.",
@@ -46,6 +49,7 @@ fn rows() -> Vec<Row> {
             .returns("AppStatusList"),
         post("/apps/{app}/meta", App(Deployer), apps::update_meta, "Replace an app's metadata")
             .takes("AppUpdate")
+            .limit(BodyLimit::LARGE)
             .returns("App"),
         post("/apps/{app}/rename", App(Admin), apps::rename::rename, "Rename an app")
             .takes("NewName")

@@ -5,6 +5,7 @@ use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object};
 use crate::auth::Rule::ClusterAdmin;
 use crate::backup::schedule;
+use crate::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Backup schedule", rows: rows(), schemas: schemas() }
@@ -17,6 +18,7 @@ fn rows() -> Vec<Row> {
         put("/backup/schedule", ClusterAdmin, schedule::set, "Set the backup schedule")
             .note("Checks first that files can be written to the bucket, read, listed and deleted.")
             .takes("BackupScheduleUpdate")
+            .limit(BodyLimit::MEDIUM)
             .returns("BackupSchedule"),
         delete("/backup/schedule", ClusterAdmin, schedule::delete, "Remove the backup schedule")
             .note("Deletes the credentials too. The stored backups stay.")

@@ -5,6 +5,7 @@ use super::row::{Row, get, put};
 use super::schema::{Schema, object};
 use crate::auth::Rule::ClusterAdmin;
 use crate::blob_storage;
+use crate::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Blob storage", rows: rows(), schemas: schemas() }
@@ -17,6 +18,7 @@ fn rows() -> Vec<Row> {
         put("/blob-storage", ClusterAdmin, blob_storage::set, "Change the blob storage")
             .note("Checks the location first. Existing files are moved in the background.")
             .takes("BlobStorageUpdate")
+            .limit(BodyLimit::MEDIUM)
             .returns("BlobStorage"),
     ]
 }

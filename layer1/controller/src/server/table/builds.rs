@@ -6,6 +6,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::body_limit::BodyLimit;
 use crate::builds::{self, claims, deploy_key, output};
 use crate::ssh_keys::{self, server};
 
@@ -31,6 +32,7 @@ fn rows() -> Vec<Row> {
             "Build and deploy an archive",
         )
         .uploads("application/x-tar")
+        .limit(BodyLimit::ARCHIVE)
         .returns("Build"),
         get("/apps/{app}/builds/{id}", viewer, builds::get, "Get a build")
             .note("Its number can be used in place of its ID.")
@@ -57,6 +59,7 @@ fn rows() -> Vec<Row> {
             .returns("BuildClaim?"),
         put("/build-claims/{id}", ClusterAdmin, claims::report, "Report on a claimed build")
             .takes("BuildReport")
+            .limit(BodyLimit::LARGE)
             .returns("{any}"),
         get("/keys", Authenticated, ssh_keys::list, "List SSH keys")
             .note("Users get their own, and cluster admins those of all users.")

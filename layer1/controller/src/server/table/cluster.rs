@@ -7,6 +7,7 @@ use super::row::{Row, get, post};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{Authenticated, ClusterAdmin, Public};
 use crate::backup::{self, outcome};
+use crate::body_limit::BodyLimit;
 use crate::server::{about, openapi};
 
 pub(super) fn topic() -> Topic {
@@ -27,6 +28,7 @@ fn rows() -> Vec<Row> {
             .returns("ClusterBackup"),
         post("/backup/outcomes", ClusterAdmin, outcome::report, "Report the outcome of a backup")
             .takes("BackupOutcome")
+            .limit(BodyLimit::MEDIUM)
             .returns("ClusterBackup"),
         get("/hold", Authenticated, crate::hold::get, "Check whether the cluster is held")
             .returns("Hold"),

@@ -4,6 +4,7 @@ use super::Topic;
 use super::row::{Row, get, put};
 use super::schema::{Schema, object};
 use crate::auth::Rule::{Authenticated, ClusterAdmin};
+use crate::body_limit::BodyLimit;
 use crate::domain;
 
 pub(super) fn topic() -> Topic {
@@ -19,7 +20,7 @@ fn rows() -> Vec<Row> {
                 "Also resumes a failed migration. A `domain_migration` event with `finished_at` or `error` reports \
                  the result.",
             )
-            .takes("DomainMigration")
+            .takes("DomainMigration").limit(BodyLimit::MEDIUM)
             .returns("DomainMigration"),
     ]
 }

@@ -6,6 +6,7 @@ use super::Topic;
 use super::row::{JSON, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated, Public};
+use crate::body_limit::BodyLimit;
 use crate::forges::{self, connect, github_apps, hooks};
 use crate::previews;
 
@@ -39,8 +40,8 @@ pub(super) fn topic() -> Topic {
             .returns("Build"),
         post("/hooks/{id}", Public, hooks::receive, "Receive a forge's webhook")
             .note("The forge's signature takes the place of a credential.")
-            .extension(hooks::Slots::default())
             .uploads(JSON)
+            .limit(BodyLimit::WEBHOOK)
             .returns("{[string]}"),
         get("/apps/{app}/previews", viewer, previews::list, "List an app's previews")
             .returns("[Preview]"),
@@ -70,6 +71,7 @@ pub(super) fn topic() -> Topic {
         )
         .note("Null removes a variable.")
         .takes("{string?}")
+        .limit(BodyLimit::MEDIUM)
         .returns("{string}"),
         get(
             "/teams/{team}/github-apps",

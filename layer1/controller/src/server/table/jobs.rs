@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::body_limit::BodyLimit;
 use crate::jobs::{self, exec, fencing, kill, log, run};
 
 pub(super) fn topic() -> Topic {
@@ -23,6 +24,7 @@ fn rows() -> Vec<Row> {
         post("/apps/{app}/jobs", App(Deployer), run::run, "Run a one-off job")
             .note("An upgrade attaches to the job.")
             .takes("NewJob")
+            .limit(BodyLimit::LARGE)
             .returns("Job")
             .upgrades(),
         get("/apps/{app}/jobs/{id}", App(Viewer), jobs::get, "Get a job")
@@ -32,11 +34,13 @@ fn rows() -> Vec<Row> {
             .note("For the scheduler.")
             .header("Flynn-Scheduler-Turn", "integer", "The scheduler's fencing token.")
             .takes("Job")
+            .limit(BodyLimit::LARGE)
             .returns("Job"),
         delete("/apps/{app}/jobs/{id}", App(Deployer), kill::delete, "Stop a job")
             .note("A process type stops all of its jobs."),
         post("/apps/{app}/jobs/{id}/exec", App(Deployer), exec::exec, "Run a command in a job")
             .takes("NewExec")
+            .limit(BodyLimit::MEDIUM)
             .upgrades(),
         post(
             "/apps/{app}/jobs/{id}/copy",

@@ -6,6 +6,7 @@ use super::Topic;
 use super::row::{Row, delete, get, put};
 use super::schema::{Schema, object};
 use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::body_limit::BodyLimit;
 use crate::metrics::{self, push_settings};
 
 const SECONDS: &str = "How far back the history reaches: up to 30 days, by default one hour.";
@@ -51,6 +52,7 @@ fn rows() -> Vec<Row> {
         put("/metrics/push", ClusterAdmin, push_settings::put, "Push metrics to an OTLP receiver")
             .note("Replaces all settings.")
             .takes("MetricsPushSettings")
+            .limit(BodyLimit::MEDIUM)
             .returns("MetricsPush"),
         delete("/metrics/push", ClusterAdmin, push_settings::delete, "Stop pushing metrics"),
     ]

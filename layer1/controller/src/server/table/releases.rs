@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated, Build};
+use crate::body_limit::BodyLimit;
 use crate::releases::{self, deletion, promotion};
 use crate::{artifacts, deployments};
 
@@ -22,6 +23,7 @@ fn rows() -> Vec<Row> {
         post("/releases", Authenticated, releases::create, "Create a release")
             .checks(Deployer, "the release's app")
             .takes("Release")
+            .limit(BodyLimit::LARGE)
             .returns("Release"),
         get("/releases/{id}", Authenticated, releases::get, "Get a release")
             .checks(Viewer, "the release's app")
@@ -40,6 +42,7 @@ fn rows() -> Vec<Row> {
         put("/apps/{app}/release", App(Deployer), releases::set_current, "Set the current release")
             .note("Does not start or stop jobs.")
             .takes("ReleaseReference")
+            .limit(BodyLimit::LARGE)
             .returns("Release"),
         post(
             "/apps/{app}/gc",
@@ -49,6 +52,7 @@ fn rows() -> Vec<Row> {
         ),
         post("/apps/{app}/deploy", App(Deployer), deployments::create, "Deploy a release")
             .takes("NewDeployment")
+            .limit(BodyLimit::LARGE)
             .returns("Deployment"),
         post(
             "/apps/{app}/promote",
@@ -71,6 +75,7 @@ fn rows() -> Vec<Row> {
             .checks(controller_api::Role::ClusterAdmin, "")
             .query("app", "string", "The name or ID of the app that may use it.")
             .takes("Artifact")
+            .limit(BodyLimit::LARGE)
             .returns("Artifact"),
         get("/artifacts/{id}", Authenticated, artifacts::get, "Get an artifact")
             .checks(Viewer, "an app that has the artifact")

@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object};
 use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::body_limit::BodyLimit;
 use crate::resources::{self, dumps, engines, info, providers, tunnel};
 
 const RESOURCES: &str = "/providers/{provider}/resources";
@@ -64,6 +65,7 @@ fn rows() -> Vec<Row> {
             .returns("Resource"),
         put(RESOURCE, ClusterAdmin, resources::put, "Record an existing resource")
             .takes("Resource")
+            .limit(BodyLimit::MEDIUM)
             .returns("Resource"),
         delete(RESOURCE, Authenticated, resources::delete, "Remove a resource")
             .checks(Admin, OWNER)
@@ -88,6 +90,7 @@ fn rows() -> Vec<Row> {
         put(DUMP, Authenticated, dumps::restore, "Restore a dump")
             .checks(Admin, OWNER)
             .uploads("application/octet-stream")
+            .limit(BodyLimit::STREAM)
             .downloads(TRANSFER),
         post(COPY, Authenticated, dumps::copy, "Replace a resource's data with another's")
             .checks(Admin, OWNER)

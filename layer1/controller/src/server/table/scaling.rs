@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated};
+use crate::body_limit::BodyLimit;
 use crate::formations::{self, scaling};
 use crate::processes::{restart, settings};
 
@@ -41,12 +42,12 @@ fn rows() -> Vec<Row> {
             .query("expand", "boolean", "Include the app, the release and the artifacts.")
             .returns("Formation|ExpandedFormation"),
         put(FORMATION, App(Deployer), formations::put, "Set a formation")
-            .takes("Formation")
+            .takes("Formation").limit(BodyLimit::LARGE)
             .returns("Formation"),
         delete(FORMATION, App(Deployer), formations::delete, "Delete a formation"),
         put("/apps/{app}/scale/{release}", App(Deployer), scaling::put, "Request a scale")
             .note("States other than `pending` are for the scheduler.")
-            .takes("ScaleRequest")
+            .takes("ScaleRequest").limit(BodyLimit::LARGE)
             .returns("ScaleRequest"),
         post("/apps/{app}/restart", App(Deployer), restart::post, "Restart jobs")
             .takes("RestartRequest")

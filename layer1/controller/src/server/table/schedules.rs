@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::App;
+use crate::body_limit::BodyLimit;
 use crate::schedules::{self, runs};
 
 pub(super) fn topic() -> Topic {
@@ -45,6 +46,7 @@ fn rows() -> Vec<Row> {
         get("/apps/{app}/runs", viewer, runs::list, "List an app's newest runs").returns("[Run]"),
         post("/apps/{app}/runs", deployer, runs::create, "Run a one-off job with retries")
             .takes("NewRun")
+            .limit(BodyLimit::LARGE)
             .returns("Run"),
         get("/apps/{app}/runs/{id}", viewer, runs::get, "Get a run").returns("Run"),
         get("/apps/{app}/runs/{id}/output", viewer, runs::get_output, "Read a run's output")

@@ -6,6 +6,7 @@ use super::Topic;
 use super::row::{Row, get, post};
 use super::schema::{Schema, object};
 use crate::auth::Rule::App;
+use crate::body_limit::BodyLimit;
 use crate::transfer::{self, download, upload};
 
 pub(super) fn topic() -> Topic {
@@ -35,7 +36,7 @@ fn rows() -> Vec<Row> {
         .downloads("application/octet-stream"),
         post("/apps/{app}/artifacts", App(Deployer), upload::create, "Upload an artifact")
             .note("The body is an artifact as one line of JSON, then the bytes of all layers of its manifest.")
-            .uploads("application/octet-stream")
+            .uploads("application/octet-stream").limit(BodyLimit::LAYERS)
             .returns("Artifact"),
     ]
 }

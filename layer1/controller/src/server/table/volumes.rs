@@ -7,6 +7,7 @@ use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
 use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::body_limit::BodyLimit;
 use crate::volumes::{self, files, size};
 
 const ARCHIVE: &str = "application/gzip";
@@ -24,7 +25,7 @@ fn rows() -> Vec<Row> {
             .returns("[Volume]"),
         put("/volumes/{id}", ClusterAdmin, volumes::put, "Record a volume")
             .note("For the scheduler.")
-            .takes("Volume")
+            .takes("Volume").limit(BodyLimit::MEDIUM)
             .returns("Volume"),
         get("/apps/{app}/volumes", App(Viewer), volumes::list_of_app, "List an app's volumes")
             .returns("[Volume]"),
@@ -46,7 +47,7 @@ fn rows() -> Vec<Row> {
             .query("path!", "string", PATH)
             .query("size", "count", "The size limit in bytes. It is raised if the files need more.")
             .query("host", "string", "The host that gets the volume.")
-            .uploads(ARCHIVE)
+            .uploads(ARCHIVE).limit(BodyLimit::STREAM)
             .returns("Volume"),
         delete("/apps/{app}/volumes", App(Admin), volumes::remove, "Remove volumes")
             .query("type!", "string", TYPE)
@@ -82,7 +83,7 @@ fn rows() -> Vec<Row> {
             "Decommission a volume",
         )
         .note("No new job gets the volume.")
-        .takes("Volume")
+        .takes("Volume").limit(BodyLimit::MEDIUM)
         .returns("Volume"),
     ]
 }

@@ -18,6 +18,7 @@ cluster key as the password of basic authentication. Cookies are ignored. For wh
 - `[T]` is an array, and `{T}` is an object with any keys. Fields and parameters in **bold** are required. Other fields are omitted when
   they are empty. Later versions may add fields.
 - "Events" are server-sent events with JSON data. Request them with `Accept: text/event-stream`.
+- A request shows the largest body and the time to send it. See also the [limits](../operating/limits.md#controller-api).
 - "Upgrade" is the response 101 to a request with `Upgrade: flynn-attach/0`.
 "#;
 
@@ -62,6 +63,14 @@ fn field_name(name: &str, is_required: bool) -> String {
     if is_required { format!("**`{name}`**") } else { format!("`{name}`") }
 }
 
+fn body_limit(limit: &Value) -> String {
+    match limit["bytes"].as_u64().map(|bytes| bytes >> 10) {
+        Some(kib @ 1024..) => format!("{} MiB in {} s", kib >> 10, limit["seconds"]),
+        Some(kib) => format!("{kib} KiB in {} s", limit["seconds"]),
+        None => format!("a stream, idle for at most {} s", limit["idle_seconds"]),
+    }
+}
+
 fn row(document: &Document, operation: Operation<'_>) -> String {
     let definition = operation.definition;
     let mut description =
@@ -73,12 +82,16 @@ fn row(document: &Document, operation: Operation<'_>) -> String {
     }
     let mut responses = body_names(document, &definition["responses"]["200"]["content"]);
     responses.extend(definition["responses"].get("101").map(|_| "upgrade".to_owned()));
+    let mut request = join(body_names(document, &definition["requestBody"]["content"]), " or ");
+    if !request.is_empty() {
+        request += &format!("<br>{}", body_limit(&definition["x-body-limit"]));
+    }
     format!(
         "| `{}` | {} | {} | {} | {} |\n",
         operation.name(),
         text(&definition["x-access"]),
         join(description, "<br>").trim_end(),
-        join(body_names(document, &definition["requestBody"]["content"]), " or "),
+        request,
         join(responses, " or "),
     )
 }
