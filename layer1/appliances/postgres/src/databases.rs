@@ -1,19 +1,23 @@
 //! Creates databases for apps, each with its own owner, and deletes them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use appliance_api::provider::{Connections, ResourceUsage};
 pub(crate) use appliance_provider::{Database, Secret};
 use kit_http::ApiError;
 use kit_tasks::Tasks;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Config, NoTls, Row};
+use tokio_postgres::{Client, Config, NoTls, Row, SimpleQueryMessage};
 
 use crate::disk_guard::IS_STOPPED;
+use crate::load::Target;
 use crate::sql::{self, SqlError};
 
 /// Timeout for an answer. Deleting a large database takes a while.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the session of an app may block a forced statement.
+const BLOCKING_GRACE: Duration = Duration::from_millis(200);
 
 /// The address and account for connections to the server.
 #[derive(Clone, Debug)]
@@ -35,8 +39,8 @@ pub(crate) enum ConnectionLimit {
     Platform,
 }
 
-/// Creates `database`, or sets its owner's password if an earlier request created it. If a step fails, the
-/// previous ones are undone.
+/// Creates `database`, or sets its owner's password if an earlier request created it. A failed request
+/// leaves no owner without a database.
 pub(crate) async fn create(
     tasks: &Tasks,
     connection: &Connection,
@@ -74,7 +78,8 @@ pub(crate) async fn create(
     };
     let made = made.await;
     if made.is_err() {
-        drop(destroy(&client, user, name).await);
+        // This fails if the database exists, which a repeated request then finds.
+        drop(order(&client, &format!("DROP ROLE IF EXISTS \"{user}\"")).await);
     }
     made
 }
@@ -94,7 +99,7 @@ pub(crate) async fn close_shared(client: &Client) -> Result<(), SqlError> {
     Ok(())
 }
 
-pub(crate) async fn set_password(client: &Client, database: &Database) -> Result<(), ApiError> {
+async fn set_password(client: &Client, database: &Database) -> Result<(), ApiError> {
     let password = sql::literal(&database.password.0);
     order(client, &format!("ALTER ROLE \"{}\" PASSWORD {password}", database.user)).await
 }
@@ -161,10 +166,18 @@ pub(crate) async fn limit_connections(client: &Client, connections: u16) -> Resu
     Ok(())
 }
 
-/// Deletes a database and its owner, if they exist.
-pub(crate) async fn destroy(client: &Client, user: &str, name: &str) -> Result<(), ApiError> {
-    order(client, &format!("DROP DATABASE IF EXISTS \"{name}\" WITH (FORCE)")).await?;
-    order(client, &format!("DROP ROLE IF EXISTS \"{user}\"")).await
+/// Drops a database if it exists, even if its owner has made it a template.
+pub(crate) async fn drop_database(
+    target: Target<'_>,
+    client: &Client,
+    name: &str,
+) -> Result<(), ApiError> {
+    let template = "SELECT FROM pg_database WHERE datname = $1 AND datistemplate";
+    if !rows(client, template, &[&name]).await?.is_empty() {
+        force(target, client, &format!("ALTER DATABASE \"{name}\" IS_TEMPLATE false")).await?;
+    }
+    let statement = format!("DROP DATABASE IF EXISTS \"{name}\" WITH (FORCE)");
+    force(target, client, &statement).await.map(drop)
 }
 
 /// Checks that the server answers.
@@ -174,9 +187,19 @@ pub(crate) async fn ping(tasks: &Tasks, connection: &Connection) -> Result<(), A
 }
 
 pub(crate) async fn connect(tasks: &Tasks, to: &Connection) -> Result<Client, ApiError> {
+    connect_to(tasks, to, "postgres", "").await
+}
+
+/// `options` has the session's settings, in the format of PGOPTIONS.
+pub(crate) async fn connect_to(
+    tasks: &Tasks,
+    to: &Connection,
+    database: &str,
+    options: &str,
+) -> Result<Client, ApiError> {
     let mut config = Config::new();
     config.host(&to.host).port(to.port).user(&to.user).password(&to.password.0);
-    config.dbname("postgres").connect_timeout(Duration::from_secs(5));
+    config.dbname(database).options(options).connect_timeout(Duration::from_secs(5));
     config.application_name("flynn-postgres-api");
     let (client, connection) = with_timeout(config.connect(NoTls)).await?;
     tasks.spawn_until_stop("provision-connection", async move {
@@ -190,6 +213,54 @@ pub(crate) async fn connect(tasks: &Tasks, to: &Connection) -> Result<Client, Ap
 /// Runs one or several statements.
 pub(crate) async fn order(client: &Client, sql: &str) -> Result<(), ApiError> {
     with_timeout(client.batch_execute(sql)).await
+}
+
+/// Runs statements that no app may prevent: sessions that block them are terminated, and a conflict repeats them.
+/// Returns the first value of the last row.
+pub(crate) async fn force(
+    target: Target<'_>,
+    client: &Client,
+    sql: &str,
+) -> Result<Option<String>, ApiError> {
+    let pid = rows(client, "SELECT pg_backend_pid()", &[]).await?;
+    let pid: Option<i32> = pid.first().map(|row| row.get(0));
+    let unblock = async {
+        let terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity JOIN pg_roles ON oid = usesysid \
+                         WHERE pid = ANY (pg_blocking_pids($1)) AND NOT rolsuper";
+        tokio::time::sleep(BLOCKING_GRACE).await;
+        loop {
+            // If this fails, the statements time out.
+            if let Ok(other) = connect(target.tasks, target.connection).await {
+                while rows(&other, terminate, &[&pid]).await.is_ok() {
+                    tokio::time::sleep(BLOCKING_GRACE).await;
+                }
+            }
+            tokio::time::sleep(BLOCKING_GRACE).await;
+        }
+    };
+    // A concurrent change of a catalog's row is an internal error.
+    let is_conflict = |error: &tokio_postgres::Error| {
+        matches!(error.code(), Some(&SqlState::INTERNAL_ERROR | &SqlState::T_R_DEADLOCK_DETECTED))
+    };
+    let (started, mut pause) = (Instant::now(), Duration::ZERO);
+    let run = with_timeout(async {
+        loop {
+            match client.simple_query(sql).await {
+                Err(error) if is_conflict(&error) && started.elapsed() < TIMEOUT / 2 => {}
+                result => return result,
+            }
+            tokio::time::sleep(pause).await;
+            pause = BLOCKING_GRACE.min(pause + Duration::from_millis(1));
+        }
+    });
+    let messages = tokio::select! {
+        messages = run => messages?,
+        never = unblock => never,
+    };
+    Ok(messages.iter().rev().find_map(|message| {
+        let SimpleQueryMessage::Row(row) = message else { return None };
+        row.get(0).map(str::to_owned)
+    }))
 }
 
 /// Runs a query and returns its rows.

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use tokio_postgres::Client;
 
 use crate::Account;
-use crate::databases::{Connection, connect, order, rows};
+use crate::databases::{Connection, connect, drop_database, order, rows};
 use crate::load::{DUMP_OPTIONS, Target};
 use crate::server::Installation;
 
@@ -62,7 +62,7 @@ pub(crate) async fn replace(
     if rows(&client, is_open, &[name, user]).await?.is_empty() {
         return Err(ApiError::not_found("database not found"));
     }
-    drop_copies(&client, name).await?;
+    drop_copies(target, &client, name).await?;
     let staged = Database { name: format!("{STAGED}{name}"), ..database.clone() };
     let restored = async {
         let create = format!("CREATE DATABASE {STAGED}{name} OWNER \"{user}\" TEMPLATE template0");
@@ -90,21 +90,21 @@ pub(crate) async fn replace(
         swap(target, &client, name).await.map(|()| report.warnings)
     };
     let restored = restored.await;
-    if let Err(error) = drop_copies(&client, name).await {
+    if let Err(error) = drop_copies(target, &client, name).await {
         tracing::warn!(%error, "cannot drop a temporary database, retrying later");
     }
     restored
 }
 
 /// Drops the databases that interrupted restores left.
-pub(crate) async fn drop_leftovers(client: &Client) -> Result<()> {
+pub(crate) async fn drop_leftovers(target: Target<'_>, client: &Client) -> Result<()> {
     let query = format!(
         "SELECT right(datname, 32) FROM pg_database WHERE datname ~ '^({STAGED}|{REPLACED})[0-9a-f]{{32}}$'"
     );
     for row in rows(client, &query, &[]).await? {
         let name: String = row.get(0);
         if try_lock(client, &name).await? {
-            drop_copies(client, &name).await?;
+            drop_copies(target, client, &name).await?;
         }
     }
     Ok(())
@@ -160,14 +160,14 @@ async fn swap(target: Target<'_>, client: &Client, name: &str) -> Result<()> {
 }
 
 /// The provider has several jobs. The lock is held until the connection closes.
-async fn try_lock(client: &Client, name: &str) -> Result<bool> {
+pub(crate) async fn try_lock(client: &Client, name: &str) -> Result<bool> {
     let query = "SELECT 1 WHERE pg_try_advisory_lock(hashtextextended($1, 0))";
     Ok(!rows(client, query, &[&name]).await?.is_empty())
 }
 
-async fn drop_copies(client: &Client, name: &str) -> Result<()> {
+async fn drop_copies(target: Target<'_>, client: &Client, name: &str) -> Result<()> {
     for prefix in [STAGED, REPLACED] {
-        order(client, &format!("DROP DATABASE IF EXISTS {prefix}{name} WITH (FORCE)")).await?;
+        drop_database(target, client, &format!("{prefix}{name}")).await?;
     }
     Ok(())
 }

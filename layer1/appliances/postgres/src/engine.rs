@@ -17,7 +17,7 @@ use crate::settings::Settings;
 use crate::sql::{self, SqlError};
 use crate::upstream::Upstream;
 use crate::{Account, AccountError};
-use crate::{extensions, space};
+use crate::{extensions, session_guard, space};
 
 /// How often a condition of a server is checked for which an operation waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -149,8 +149,11 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// A server that is not running yet. Its connections are tasks of `tasks`.
+    /// A server that is not running yet. Its connections and its session guard are tasks of `tasks`.
     pub fn new(config: Config, tasks: &Tasks) -> Self {
+        let socket_dir = config.socket_dir.to_string_lossy().into_owned();
+        let guard = session_guard::run(tasks.clone(), socket_dir, config.port);
+        tasks.spawn_until_stop("session guard", guard);
         Self {
             config,
             tasks: tasks.clone(),

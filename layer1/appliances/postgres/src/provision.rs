@@ -13,7 +13,7 @@ use tokio_postgres::Client;
 pub use crate::databases::Connection;
 use crate::databases::{self, ConnectionLimit};
 use crate::load::Target;
-use crate::{dumps, removed};
+use crate::{dumps, removed, retired, revocation};
 
 const PASSWORD: &str = "PGPASSWORD";
 
@@ -42,6 +42,10 @@ pub async fn start(config: Config, tasks: &Tasks) -> std::io::Result<Running> {
 }
 
 impl Provisioner {
+    fn target(&self) -> Target<'_> {
+        Target { tasks: &self.tasks, connection: &self.config.connection }
+    }
+
     async fn connect(&self) -> Result<Client> {
         databases::connect(&self.tasks, &self.config.connection).await
     }
@@ -107,11 +111,10 @@ impl Provider for Provisioner {
         databases::usage(&self.connect().await?, &name).await
     }
 
-    /// Connections that are already open keep working.
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
         let (user, name) = Database::parse_id(&resource.id)?;
         let database = Database { user, password, name };
-        databases::set_password(&self.connect().await?, &database).await?;
+        revocation::rotate(self.target(), &database).await?;
         Ok(self.resource(&database))
     }
 
@@ -135,8 +138,9 @@ impl Provider for Provisioner {
         let (user, name) = Database::parse_id(id)?;
         let client = self.connect().await?;
         // The owner cannot be dropped while it has a second database.
-        dumps::drop_leftovers(&client).await?;
-        databases::destroy(&client, &user, &name).await
+        dumps::drop_leftovers(self.target(), &client).await?;
+        databases::drop_database(self.target(), &client, &name).await?;
+        retired::retire(self.target(), &client, &user).await
     }
 
     async fn dump(&self, resource: &Provisioned, output: &mut Output) -> Result<()> {
@@ -150,19 +154,18 @@ impl Provider for Provisioner {
         dump: &Path,
         _progress: &Progress,
     ) -> Result<Vec<String>> {
-        let target = Target { tasks: &self.tasks, connection: &self.config.connection };
-        dumps::restore(target, &Database::from_resource(resource, PASSWORD)?, dump).await
+        dumps::restore(self.target(), &Database::from_resource(resource, PASSWORD)?, dump).await
     }
 
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {
-        let target = Target { tasks: &self.tasks, connection: &self.config.connection };
-        dumps::replace(target, &Database::from_resource(resource, PASSWORD)?, None).await
+        dumps::replace(self.target(), &Database::from_resource(resource, PASSWORD)?, None).await
     }
 
     /// Also limits the connections of databases that were created without a limit.
     async fn maintain(&self) -> Result<()> {
         let client = self.connect().await?;
         databases::limit_connections(&client, self.config.app_connections).await?;
-        dumps::drop_leftovers(&client).await
+        dumps::drop_leftovers(self.target(), &client).await?;
+        retired::drop_unused(&client).await
     }
 }

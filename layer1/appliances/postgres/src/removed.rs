@@ -30,8 +30,9 @@ pub(crate) async fn remove(client: &Client, user: &str, name: &str) -> Result<()
          ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS false"
     );
     order(client, &close).await?;
-    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1";
-    rows(client, end, &[&name]).await.map(drop)
+    let end =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1 OR usename = $2";
+    rows(client, end, &[&name, &user]).await.map(drop)
 }
 
 /// Opens a removed database again, with a new password for its owner.

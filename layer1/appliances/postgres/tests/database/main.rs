@@ -11,5 +11,6 @@ mod full_disk;
 mod load;
 mod long_queries;
 mod replicas;
+mod revocation;
 mod single_server;
 mod support;

@@ -14,13 +14,13 @@ use crate::support::{TIMEOUT, query, superuser};
 const SLOTS: &str = "SELECT slot_name FROM pg_replication_slots ORDER BY 1";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-async fn start_primary(subject: &Subject) -> (Postgres, Following) {
+pub(crate) async fn start_primary(subject: &Subject) -> (Postgres, Following) {
     let (mut primary, upstream) = subject.server("one");
     primary.lead(&Leadership { generation: 1, sync: None, writable: true }).await.unwrap();
     (primary, Following { generation: 1, upstream })
 }
 
-async fn until_following(replica: &mut Postgres, wanted: bool) {
+pub(crate) async fn until_following(replica: &mut Postgres, wanted: bool) {
     let started = Instant::now();
     while replica.report().await.unwrap().is_following != wanted {
         assert!(started.elapsed() < TIMEOUT, "is_following is not {wanted}");
