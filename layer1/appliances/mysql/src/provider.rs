@@ -7,6 +7,7 @@ mod load;
 mod objects;
 mod reset;
 mod rewrite;
+mod rotation;
 mod script;
 mod swap;
 mod tables;
@@ -271,11 +272,7 @@ impl Provider for Databases {
     }
 
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
-        let (user, name) = Database::parse_id(&resource.id)?;
-        let mut server = self.connect_and_lock(&name).await?;
-        find(&mut server, &resource.id, "1").await?;
-        swap::set_password(&mut server, &user, &name, &password).await?;
-        Ok(self.provisioned(&Database { user, password, name }))
+        self.replace_password(&resource.id, password).await
     }
 
     async fn remove(&self, id: &str) -> Result<()> {

@@ -7,6 +7,7 @@ mod peers;
 mod process;
 mod relay;
 mod replica;
+mod session_guard;
 mod settings;
 
 use std::io;
@@ -131,11 +132,12 @@ struct Session {
 }
 
 impl Mariadb {
-    /// A server that is not running yet. Its API for other servers and its disk guard are tasks of `tasks`.
+    /// A server that is not running yet. Its API for other servers and its guards are tasks of `tasks`.
     pub fn new(config: Config, tasks: &Tasks) -> io::Result<Self> {
         let data = Data::new(&config.volume);
         let shared = peers::serve(&config, &data, tasks)?;
         tasks.spawn_until_stop("disk guard", disk_guard::run(config.clone(), data.clone()));
+        tasks.spawn_until_stop("session guard", session_guard::run(config.clone(), data.clone()));
         Ok(Self {
             config,
             data,

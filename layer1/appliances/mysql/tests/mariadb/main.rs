@@ -5,5 +5,6 @@ mod awkward;
 mod dumps;
 mod engine;
 mod resources;
+mod revocation;
 mod support;
 mod swaps;
