@@ -7,6 +7,7 @@ mod dump;
 mod load;
 mod reset;
 mod restore;
+mod rotation;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -304,9 +305,7 @@ impl Provider for MongoDb {
     }
 
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
-        let (mut admin, database) = self.open(resource).await?;
-        admin.run(&database.name, json!({"updateUser": database.user, "pwd": password.0})).await?;
-        Ok(self.resource(&Database { password, ..database }))
+        self.replace_user(resource, password).await
     }
 
     async fn remove(&self, id: &str) -> Result<()> {

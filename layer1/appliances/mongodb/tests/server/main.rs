@@ -6,4 +6,5 @@ mod dumps;
 mod membership;
 mod packages;
 mod provider;
+mod revocation;
 mod support;

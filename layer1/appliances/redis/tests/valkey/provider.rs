@@ -108,7 +108,13 @@ async fn a_resource_keeps_its_data_through_rotation_and_an_undone_removal() {
         "{usage:?}"
     );
 
+    let mut held = platform.discoverd.connect(app, password).await.unwrap();
+    for command in [&["ACL", "SETUSER", "another", "on"], &["CONFIG", "SET", "requirepass", "mine"]]
+    {
+        assert!(is_refused(&held.call(command).await, "NOPERM"), "{command:?}");
+    }
     let rotated = platform.provider.rotate(&first).await.unwrap();
+    held.call(&["PING"]).await.unwrap_err();
     assert_eq!(platform.call(&rotated, &["GET", "kept"]).await, "yes");
     assert!(platform.refuses(&rotated, "default", password).await);
 
