@@ -1,6 +1,6 @@
 //! `credentials rotate`: a new password for the app's database, in every app that uses it.
 
-use controller_api::Resource;
+use controller_api::{App, Resource};
 
 use super::Engine;
 use crate::commands::deploy;
@@ -23,16 +23,18 @@ pub(in crate::commands) async fn rotate(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
+    // Apps also share a database by copies of its URL. Each is without it until it is deployed.
+    let mut users = controller.apps().await?;
+    let is_attached = |user: &App| user.id.as_ref().is_some_and(|id| old.apps.contains(id));
+    users.sort_by_key(|user| !is_attached(user));
     let new = controller.rotate_credentials(engine.provider, required_id(old)?).await?;
     let updated = |env: &Vars| engine.with_password(env, &old.env, &new.env);
     let mut result = Ok(());
-    // Apps also share a database by copies of its URL.
-    for user in controller.apps().await?.into_iter().filter(|app| !app.is_system()) {
+    for user in users.into_iter().filter(|app| !app.is_system()) {
         let env = deploy::current(&controller, &user.name).await?.unwrap_or_default().env;
-        let is_attached = user.id.as_ref().is_some_and(|id| old.apps.contains(id));
         let is_hidden = role::hides_values(&controller, &user.name, env.values());
         // The deployment of an attached app whose values are hidden fails, and is reported below.
-        if updated(&env) == env && !(is_attached && is_hidden.await?) {
+        if updated(&env) == env && !(is_attached(&user) && is_hidden.await?) {
             continue;
         }
         let deployed = deploy::change(&controller, &user.name, context, |release| {
@@ -45,7 +47,7 @@ pub(in crate::commands) async fn rotate(
             Err(error) => {
                 context.stderr(error.message().unwrap_or_default())?;
                 context.stderr(format!(
-                    "{} still has the old password and cannot open new connections.",
+                    "{} still has the old password and cannot use the database.",
                     user.name
                 ))?;
                 let option = db.map(|db| format!(" --db {db}")).unwrap_or_default();

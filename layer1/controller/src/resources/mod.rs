@@ -13,7 +13,7 @@ use axum::extract::Path;
 use controller_api::{
     App, EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage, Role,
 };
-use kit_http::{ClientError, Json, Query};
+use kit_http::{ClientError, ErrorCode, Json, Query};
 use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::GenericClient;
 use serde::Deserialize;
@@ -206,7 +206,14 @@ async fn replace_credentials(
         provisioning::client(&controller, &provider).await?.rotate(&resource.provisioned()).await;
     let env = match rotated {
         Ok(rotated) if rotated.id == resource.external_id => rotated.env,
-        Err(error) if !is_unsupported(&error) => return Err(forwarded(&provider, &error).into()),
+        Err(error) if !is_unsupported(&error) => {
+            let mut error = forwarded(&provider, &error);
+            if error.code == ErrorCode::Unknown {
+                error.message +=
+                    "; rotate again, because the database may refuse logins until then";
+            }
+            return Err(error.into());
+        }
         Ok(_) | Err(_) => {
             return Err(Error::invalid(format!(
                 "provider {} did not rotate the credentials: it does not support that, or does not know the resource",

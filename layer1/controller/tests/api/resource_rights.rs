@@ -324,6 +324,11 @@ async fn a_tunnel_ends_with_its_grant() {
     let mut connection = deployer.api().connect_to_resource("shop", &id).await.unwrap();
     fixture.server.sql("UPDATE grants SET role = 'viewer' WHERE app_id IS NOT NULL").await;
     assert_eq!(timeout(DEADLINE, connection.read(&mut [0])).await.unwrap().unwrap(), 0);
+
+    let member = fixture.server.user("member", "deployer", On::Team("red")).await;
+    let mut connection = member.api().connect_to_resource("shop", &id).await.unwrap();
+    fixture.red.http.delete("/teams/red/members/member@example.com").await.unwrap();
+    assert_eq!(timeout(DEADLINE, connection.read(&mut [0])).await.unwrap().unwrap(), 0);
     fixture.stop().await;
 }
 

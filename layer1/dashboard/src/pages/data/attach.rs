@@ -174,7 +174,7 @@ async fn rotate(page: AppPage, Path((_, id)): Path<(String, String)>) -> Result<
             };
             if let Err(error) = deployed.await {
                 failures.push(format!(
-                    "{app} still has the old password and cannot open new connections. {}",
+                    "{app} still has the old password and cannot use the database. {}",
                     error.message()
                 ));
             }
