@@ -34,7 +34,7 @@ const FREE_MEMORY: usize = 512 << 10;
 /// fail before it has read the response.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// An endpoint's limits.
+/// The limits of one endpoint's request body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyLimit {
     /// None for a stream, which is not held in memory.
