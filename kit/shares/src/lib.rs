@@ -35,9 +35,9 @@ struct Used {
 /// Which limit was reached, and its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Full {
-    /// The caller's share.
+    /// The caller holds its whole share.
     Share(usize),
-    /// The whole pool.
+    /// All callers together hold the whole pool.
     Pool(usize),
 }
 
@@ -58,7 +58,7 @@ impl Shares {
     /// Takes one unit.
     ///
     /// # Errors
-    /// The caller's share or the pool is exhausted.
+    /// The caller holds its whole share.or the pool is exhausted.
     pub fn try_take(&self, caller: &str) -> Result<Share, Full> {
         self.try_take_many(caller, 1)
     }

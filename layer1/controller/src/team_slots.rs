@@ -13,7 +13,7 @@ pub(crate) struct TeamSlots {
     freed: Arc<Notify>,
 }
 
-/// A free slot.
+/// A slot that no team holds yet.
 pub(crate) struct Vacancy<'a> {
     slots: &'a TeamSlots,
     permit: Option<OwnedSemaphorePermit>,

@@ -28,7 +28,6 @@ struct Rotation<'a> {
     target: Target<'a>,
     client: Client,
     database: &'a Database,
-    /// The role's OID.
     role: u32,
 }
 
