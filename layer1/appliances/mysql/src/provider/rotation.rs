@@ -4,6 +4,7 @@
 //! user take the grant option with `GRANT PROXY`. Others can act as the user through objects that have it as their
 //! definer. So the account is locked, and gets its password only when none of this is left.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use appliance_provider::{ApiError, Database, Provisioned, Result, Secret};
@@ -47,8 +48,14 @@ async fn lock_out(server: &mut Connection, user: &str, name: &str) -> Result<boo
     end_sessions(server, &sessions).await?;
     let (revocations, objects) =
         (revocations(server, user, name).await?, objects(server, user, name).await?);
-    for statement in &revocations {
-        execute_unless_gone(server, statement).await?;
+    for (grantee, statements) in &revocations {
+        // An open HANDLER or transaction outlasts its privileges. After an interruption, the grantee would be unknown.
+        let sessions = format!("user = {}", quoted(grantee));
+        end_sessions(server, &sessions).await?;
+        for statement in statements {
+            execute_unless_gone(server, statement).await?;
+        }
+        end_sessions(server, &sessions).await?;
     }
     for (database, drop) in &objects {
         // Sessions may lock the object or be running it.
@@ -63,9 +70,13 @@ async fn lock_out(server: &mut Connection, user: &str, name: &str) -> Result<boo
     Ok(revocations.is_empty() && objects.is_empty())
 }
 
-/// The statements that revoke the privileges of others on a database. The platform's accounts are skipped: they are not
-/// replicated, so a replica could not apply the statement.
-async fn revocations(server: &mut Connection, user: &str, name: &str) -> Result<Vec<String>> {
+/// The statements that revoke the privileges of others on a database, by user. The platform's accounts are skipped: they
+/// are not replicated, so a replica could not apply the statement.
+async fn revocations(
+    server: &mut Connection,
+    user: &str,
+    name: &str,
+) -> Result<BTreeMap<String, Vec<String>>> {
     let foreign = format!(
         "WHERE Db = '{name}' AND User NOT IN ('{user}', '{DUMPER}{name}') AND User NOT LIKE '{ADMIN}%'"
     );
@@ -75,17 +86,18 @@ async fn revocations(server: &mut Connection, user: &str, name: &str) -> Result<
          UNION SELECT User, Host, Routine_type, CONVERT(Routine_name USING utf8mb3) COLLATE utf8mb3_bin \
          FROM mysql.procs_priv {foreign}"
     );
-    let mut statements = Vec::new();
+    let mut by_user = BTreeMap::<_, Vec<_>>::new();
     for grant in server.query(&grants).await? {
         let object = if grant.at(3).is_empty() { "*".to_owned() } else { identifier(grant.at(3)) };
         // A role has no host.
         let parts = [grant.at(0), grant.at(1)].into_iter().filter(|part| !part.is_empty());
         let grantee = parts.map(identifier).collect::<Vec<_>>().join("@");
+        let statements = by_user.entry(grant.at(0).to_owned()).or_default();
         statements.extend(["GRANT OPTION", "ALL"].map(|privileges| {
             format!("REVOKE {privileges} ON {} `{name}`.{object} FROM {grantee}", grant.at(2))
         }));
     }
-    Ok(statements)
+    Ok(by_user)
 }
 
 /// The database and the DROP statement of each object that runs as the user in another database, and of each trigger

@@ -126,6 +126,30 @@ async fn a_rotation_revokes_grants_and_ends_sessions_on_all_servers() {
     platform.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_ends_the_sessions_of_grantees_in_any_database() {
+    let volume = volume();
+    let platform = Platform::start(volume.path()).await;
+    let (app, other) = (platform.create().await, platform.create().await);
+    let (name, guest) = (&app.env["MYSQL_DATABASE"], &other.env["MYSQL_USER"]);
+    for sql in [
+        "CREATE TABLE t (a int)",
+        &format!("GRANT PROXY ON `{0}` TO `{0}` WITH GRANT OPTION", app.env["MYSQL_USER"]),
+        &format!("GRANT SELECT ON `{name}`.* TO `{guest}`"),
+    ] {
+        run(&app, sql).await.unwrap();
+    }
+    // The server checks privileges only when a handler is opened.
+    let mut reader = connect(&other).await.unwrap();
+    reader.execute(format!("HANDLER `{name}`.t OPEN")).await.unwrap();
+    let rotated = platform.provider.rotate(&app).await.unwrap();
+    run(&rotated, "INSERT INTO t VALUES (1)").await.unwrap();
+    let read = reader.query("HANDLER t READ FIRST").await.map(|rows| rows.len());
+    assert!(read.is_err(), "{read:?}");
+    assert_eq!(run(&other, "SELECT 1").await.unwrap(), ["1"]);
+    platform.stop().await;
+}
+
 /// Names another authentication plugin, so that the server reads the user's password and then waits for the client.
 async fn begin_login(user: &str, port: u16) -> TcpStream {
     let (mut server, mut buffer) =
