@@ -103,7 +103,7 @@ async fn create(
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
 ) -> Result<()> {
-    let mut print = |line: &str| write_all(stderr, format!("{line}\n"));
+    let mut print = |line: &str| write_all(stderr, kit_terminal::printable(line) + "\n");
     if !args.quiet {
         print("Creating cluster backup...")?;
     }
@@ -385,27 +385,40 @@ mod tests {
             format!(r#"[{{"app":"{ID}","type":"data","job_type":"web","path":"/data"}}]"#)
         };
         let sum = hex::encode(Sha512::digest(DATABASES));
+        let data =
+            serde_json::json!({"status": "complete", "sha512": sum, "warnings": ["a\u{1b}[2J"]});
         axum::Router::new()
             .route("/backup", get(backup))
             .route("/volumes", get(volumes))
             .route("/apps", get(format!(r#"[{{"id":"{ID}","name":"shop"}}]"#)))
             .route("/apps/controller", get(format!(r#"{{"id":"{ID}"}}"#)))
-            .route(
-                "/events",
-                get(format!(r#"[{{"data":{{"status":"complete","sha512":"{sum}"}}}}]"#)),
-            )
+            .route("/events", get(format!(r#"[{{"data":{data}}}]"#)))
+    }
+
+    async fn listen() -> (tokio::net::TcpListener, Controller) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let controller_url = format!("http://{}", listener.local_addr().unwrap());
+        let cluster = crate::rc::Cluster { controller_url, ..Default::default() };
+        (listener, crate::connection::connect(&cluster).unwrap())
+    }
+
+    #[tokio::test]
+    async fn warnings_are_filtered() {
+        static IS_FULL: AtomicBool = AtomicBool::new(false);
+        let ((listener, client), directory) = (listen().await, tempfile::tempdir().unwrap());
+        let args = Args { quiet: true, no_volumes: true, ..Args::default() };
+        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+        tokio::select! {
+            created = create(&client, &args, directory.path(), &mut stdout, &mut stderr) => created.unwrap(),
+            served = axum::serve(listener, controller(&IS_FULL)) => panic!("{served:?}"),
+        }
+        assert_eq!(String::from_utf8(stderr).unwrap(), "warning: a\\u001b[2J\n");
     }
 
     #[tokio::test]
     async fn a_full_disk_falls_back_to_an_incomplete_backup_without_volumes() {
         static IS_FULL: AtomicBool = AtomicBool::new(false);
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let controller_url = format!("http://{}", listener.local_addr().unwrap());
-        let client = crate::connection::connect(&crate::rc::Cluster {
-            controller_url,
-            ..Default::default()
-        })
-        .unwrap();
+        let (listener, client) = listen().await;
         let directory = tempfile::tempdir().unwrap();
         let place = Place::new(".", directory.path()).unwrap();
         let args = Args { quiet: true, ..Args::default() };
