@@ -23,6 +23,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct Shares {
     total: usize,
     share: usize,
+    /// The part of `total` from which a caller gets only its first unit.
+    reserve: usize,
     used: Arc<Mutex<Used>>,
 }
 
@@ -52,7 +54,12 @@ pub struct Share {
 impl Shares {
     /// A pool of `total` units, of which one caller can hold `share`.
     pub fn new(total: usize, share: usize) -> Self {
-        Self { total, share, used: Arc::default() }
+        Self { total, share, reserve: 0, used: Arc::default() }
+    }
+
+    /// A pool for addresses, of which a stranger can have several. While it is half full, the share is one unit.
+    pub fn of_addresses(total: usize, share: usize) -> Self {
+        Self { reserve: total / 2, ..Self::new(total, share) }
     }
 
     /// Takes one unit.
@@ -91,7 +98,7 @@ impl Share {
     /// # Errors
     /// They do not fit into the caller's share or the pool. The units taken earlier stay taken.
     pub fn try_grow(&mut self, units: usize) -> Result<(), Full> {
-        let Shares { total, share, .. } = self.pool;
+        let Shares { total, share, reserve, .. } = self.pool;
         let mut used = self.pool.used();
         let held = used.by_caller.get(&self.caller).copied().unwrap_or(0);
         if units > share - held {
@@ -101,6 +108,9 @@ impl Share {
             return Err(Full::Pool(total));
         }
         if units > 0 {
+            if held + units > 1 && used.total + units > total - reserve {
+                return Err(Full::Share(1));
+            }
             used.by_caller.insert(self.caller.clone(), held + units);
             used.total += units;
             self.units += units;

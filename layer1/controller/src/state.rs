@@ -10,9 +10,9 @@ use kit_http::{ApiError, ClientError};
 use kit_pg::{Client, PgError, Pool};
 use kit_shares::Shares;
 use kit_tasks::Tasks;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
-use crate::auth::AccessChanges;
+use crate::auth::{AccessChanges, Lookups};
 use crate::cluster_key::KeyCache;
 use crate::config::Config;
 use crate::drains::Distribution;
@@ -47,7 +47,7 @@ struct Inner {
     hosts: Hosts,
     hub: Hub,
     access_changes: AccessChanges,
-    token_lookups: Semaphore,
+    token_lookups: Lookups,
     password_queue: Shares,
     key_cache: KeyCache,
     drains: Distribution,
@@ -77,7 +77,6 @@ impl Controller {
         let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
         let (hosts, hub) = (Hosts::new(config.discoverd.clone()), Hub::new());
         let access_changes = AccessChanges::default();
-        let token_lookups = Semaphore::new(kit_pg::DEFAULT_SIZE / 2);
         let tasks = tasks.clone();
         Ok(Self(Arc::new(Inner {
             config,
@@ -85,8 +84,8 @@ impl Controller {
             hosts,
             hub,
             access_changes,
-            token_lookups,
-            password_queue: Shares::new(64, 8),
+            token_lookups: Lookups::default(),
+            password_queue: Shares::of_addresses(64, 8),
             key_cache: KeyCache::default(),
             drains: Distribution::default(),
             metrics: Sources::default(),
@@ -137,8 +136,7 @@ impl Controller {
         &self.0.access_changes
     }
 
-    /// Limits lookups of tokens to half of the database connections, since anybody can cause them.
-    pub(crate) fn token_lookups(&self) -> &Semaphore {
+    pub(crate) fn token_lookups(&self) -> &Lookups {
         &self.0.token_lookups
     }
 

@@ -60,7 +60,7 @@ pub(crate) struct AddressPool {
 
 impl AddressPool {
     fn new(what: &'static str, total: usize, share: usize) -> Self {
-        Self { what, shares: Shares::new(total, share) }
+        Self { what, shares: Shares::of_addresses(total, share) }
     }
 
     pub(crate) fn take(&self, headers: &HeaderMap) -> Result<Share> {

@@ -209,6 +209,22 @@ async fn slow_forms_take_only_their_senders_share() {
 }
 
 #[tokio::test]
+async fn a_few_addresses_cannot_fill_the_pools_of_strangers() {
+    let tasks = Tasks::root("test");
+    let stranger = Visitor::start(&tasks, NEVER).await;
+    for (path, addresses, share) in [("/login", 16, 16), ("/hooks/1", 4, 32)] {
+        let mut held = Vec::new();
+        for address in 0..addresses {
+            let attacker = stranger.at(&format!("198.51.100.{address}"));
+            for _ in 0..share {
+                held.extend(Some(attacker.stall(path, 9).await).filter(|open| open.status == 100));
+            }
+        }
+        assert_eq!(stranger.stall(path, 9).await.status, 100, "{path}");
+    }
+}
+
+#[tokio::test]
 async fn large_forms_have_a_budget_with_a_reserve_for_admins() {
     let tasks = Tasks::root("test");
     let (stranger, mut held) = (Visitor::start(&tasks, NEVER).await, Vec::new());

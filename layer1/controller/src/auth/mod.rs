@@ -5,6 +5,7 @@
 mod caller;
 mod guard;
 mod keys;
+mod lookups;
 mod principal;
 mod revocation;
 
@@ -17,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::caller::{Caller, Identity, Token, User, Visible};
 pub(crate) use self::guard::{Guarded, Rule, authorized_app, guard};
+pub(crate) use self::lookups::Lookups;
 pub(crate) use self::principal::Principal;
 pub(crate) use self::revocation::{ACCESS, AccessChanges};
 use crate::error::{Error, Result};
@@ -66,7 +68,7 @@ pub(crate) async fn authenticate(controller: &Controller, headers: &HeaderMap) -
     if !controller.is_ready() {
         return Err(not_ready().into());
     }
-    let _permit = controller.token_lookups().acquire().await;
+    let _permit = controller.token_lookups().acquire(crate::accounts::forwarded_for(headers)).await;
     let found = store::access::token(&controller.client().await?, &digest(secret)).await?;
     let (token, rights) = found.ok_or_else(|| {
         ApiError::unauthorized(

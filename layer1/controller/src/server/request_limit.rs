@@ -52,6 +52,11 @@ impl Pool {
             memory: Shares::new(memory_mib.0 * MIB, memory_mib.1 * MIB),
         }
     }
+
+    fn of_addresses((total, share): (usize, usize), memory_mib: (usize, usize)) -> Self {
+        let requests = Shares::of_addresses(total, share);
+        Self { requests, ..Self::new((0, 0), (0, 0), memory_mib) }
+    }
 }
 
 impl RequestLimit {
@@ -59,8 +64,8 @@ impl RequestLimit {
         Arc::new(Self {
             users: Pool::new((512, 64), (4096, 128), (256, 64)),
             admins: Pool::new((256, 128), (1024, 512), (128, 64)),
-            anonymous: Pool::new((256, 32), (0, 0), (32, 32)),
-            webhooks: Pool::new((128, 32), (0, 0), (64, 16)),
+            anonymous: Pool::of_addresses((256, 32), (32, 32)),
+            webhooks: Pool::of_addresses((128, 32), (64, 16)),
         })
     }
 
@@ -121,4 +126,19 @@ fn take(shares: &Shares, caller: &str, what: &str) -> Result<Arc<Share>, ApiErro
     shares.try_take(caller).map(Arc::new).map_err(|full| {
         ApiError::rate_limited(format!("too many concurrent {what} ({full}): try again"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_addresses_cannot_block_logins_or_webhooks() {
+        let limit = RequestLimit::new();
+        for pool in [&limit.anonymous, &limit.webhooks] {
+            let attempts = (0..32 * 32).map(|n| pool.requests.try_take(&(n / 32).to_string()));
+            let _held = Vec::from_iter(attempts);
+            pool.requests.try_take("other").unwrap();
+        }
+    }
 }

@@ -54,7 +54,7 @@ pub(crate) async fn login(
     let app = body.remove("app");
     let SshLogin { fingerprint, .. } = check::read(body)?;
     // Anybody who connects can cause this lookup.
-    let _permit = controller.token_lookups().acquire().await;
+    let _permit = controller.token_lookups().acquire(None).await;
     let mut client = controller.client().await?;
     let found = store::ssh_keys::owner(&client, &fingerprint).await?;
     let (key, user) = found.ok_or_else(super::missing)?;
