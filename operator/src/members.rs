@@ -106,6 +106,7 @@ fn note() {
 /// Prints a timestamped line to standard error.
 #[expect(clippy::print_stderr, reason = "matches the original's output")]
 fn log(text: &str) {
+    let text = kit_terminal::printable(text);
     eprintln!("{} {text}", chrono::Local::now().format("%Y/%m/%d %H:%M:%S"));
 }
 

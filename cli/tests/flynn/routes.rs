@@ -146,13 +146,24 @@ async fn redirects_and_prefixes_are_set_listed_and_removed() {
     }
     let table = user.flynn("-a demo route").await.out;
     assert!(table.contains("PATH    CERTIFICATE  OPTIONS\n"), "{table}");
-    assert!(table.ends_with("  redirect-to=b.test,strip-prefix\n"), "{table}");
+    assert!(table.ends_with("  redirect-to=b.test,strip-prefix,password\n"), "{table}");
     let listed: Value =
         serde_json::from_str(&user.flynn("-a demo route --json").await.out).unwrap();
     assert_eq!(listed[0]["redirect_to"], "b.test");
     assert!(
         listed[0]["certificate"]["cert"] == "public" && !listed.to_string().contains("private")
     );
+}
+
+#[tokio::test]
+async fn restrictions_are_listed() {
+    let controller = demo().await;
+    let mut stored = route(1, "a.test", "/admin/");
+    let user = json!({"name": "ann", "salt": "", "digest": ""});
+    stored["settings"] = json!({"users": [user], "allow": ["192.0.2.0/24"]});
+    controller.answer("GET /apps/demo/routes", &format!("[{stored}]"));
+    let listed = TestUser::with(&controller).flynn("-a demo route").await;
+    assert!(listed.out.ends_with("  password,allow-list\n"), "{listed:?}");
 }
 
 #[tokio::test]

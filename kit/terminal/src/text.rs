@@ -22,9 +22,10 @@ pub fn printable_line(text: &str) -> String {
     printable(&text.replace(['\n', '\r', '\t'], " "))
 }
 
-/// Removes the color sequences from a message that quotes a program's output, where escapes would be noise.
+/// Removes the color sequences and the CR of line endings from a message that quotes a program's output, where escapes would be noise.
 pub fn without_colors(text: &str) -> String {
     const START: &str = "\u{1b}[";
+    let text = text.replace("\r\n", "\n");
     let mut parts = text.split(START);
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -45,6 +46,6 @@ mod tests {
         let text = "é\t\u{1b}[2J\u{9b}\u{7f}\u{202e}\r\n日本";
         assert_eq!(printable(text), "é\t\\u001b[2J\\u009b\\u007f\\u202e\\u000d\n日本");
         assert_eq!(printable_line(text), "é \\u001b[2J\\u009b\\u007f\\u202e  日本");
-        assert_eq!(without_colors("\u{1b}[1;31mred\u{1b}[m \u{1b}[2J"), "red \u{1b}[2J");
+        assert_eq!(without_colors("\u{1b}[1;31mred\u{1b}[m\r\n\u{1b}[2J"), "red\n\u{1b}[2J");
     }
 }

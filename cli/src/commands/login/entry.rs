@@ -104,7 +104,7 @@ fn new_cluster(place: &str, options: &Options, mut rc: Rc) -> Result<Cluster> {
     if domain.is_empty() || !domain.chars().all(is_plain) {
         // The text is not repeated: it may be a damaged link, which is a secret.
         return Err(Error::msg("invalid cluster domain or invitation link")
-            .hint("use `flynn login example.com`, with --email for your address"));
+            .hint("use `flynn login example.com`, with --email for your address, or a link that starts with https://"));
     }
     let default = if rc.clusters.is_empty() { "default" } else { domain };
     cluster.name = options.name.clone().unwrap_or_else(|| default.to_owned());

@@ -95,5 +95,8 @@ pub(super) fn shown(route: &Route) -> String {
     let redirect = route.redirect_to.as_ref().map(|domain| format!("redirect-to={domain}"));
     let strip = route.strips_prefix().then(|| "strip-prefix".to_owned());
     let limit = route.rate_limit.as_ref().map(|limit| format!("rate-limit={limit}"));
-    redirect.into_iter().chain(strip).chain(limit).collect::<Vec<_>>().join(",")
+    let settings = route.settings.as_ref();
+    let password = settings.filter(|it| !it.users.is_empty()).map(|_| "password".to_owned());
+    let allow = settings.filter(|it| !it.allow.is_empty()).map(|_| "allow-list".to_owned());
+    [redirect, strip, password, allow, limit].into_iter().flatten().collect::<Vec<_>>().join(",")
 }

@@ -14,7 +14,8 @@ pub(super) enum Totp {
     /// Require a one-time code at each login
     ///
     /// Prints a secret for your authenticator app, then reads its first code, with --password-stdin from the next line.
-    /// Scripts can instead repeat the command with --totp, which confirms the printed secret. Then prints recovery codes.
+    /// Then prints recovery codes. If the account has no second factor yet, scripts can instead repeat the command with
+    /// --totp, which confirms the printed secret.
     Enable(Credentials),
     /// Log in with the password alone
     Disable(Credentials),

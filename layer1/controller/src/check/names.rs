@@ -13,7 +13,14 @@ pub(crate) fn release(release: &Release, current: &Release) -> Result<()> {
     keys("meta", &release.meta, Some(&current.meta))?;
     keys("processes", &release.processes, Some(&current.processes))?;
     release.processes.iter().try_for_each(|(name, process)| {
-        keys("env", &process.env, current.processes.get(name).map(|before| &before.env))
+        let before = current.processes.get(name);
+        // `flynn scale` prints `TYPE=COUNT` separated by spaces.
+        if before.is_none() && name.contains([' ', '=']) {
+            let what = format!("has the invalid name {name:?}: remove its spaces and equals signs");
+            return Err(Error::field("processes", what));
+        }
+        keys("resources", &process.resources.0, before.map(|before| &before.resources.0))?;
+        keys("env", &process.env, before.map(|before| &before.env))
     })
 }
 

@@ -15,12 +15,14 @@ async fn only_stored_names_may_contain_control_characters() {
         ("/releases", json!({"app_id": app, "meta": pairs})),
         ("/releases", json!({"app_id": app, "processes": {name: {}}})),
         ("/releases", json!({"app_id": app, "processes": {"web": {"env": pairs}}})),
+        ("/releases", json!({"app_id": app, "processes": {"web": {"resources": {name: {}}}}})),
+        ("/releases", json!({"app_id": app, "processes": {"a=0 web": {}}})),
         ("/apps", json!({"name": "other", "meta": pairs})),
         ("/apps/shop/meta", json!({"meta": pairs})),
     ] {
         let response = server.post(path, &body.to_string()).await;
         assert!(
-            response.status == 400 && response.body.contains("control"),
+            response.status == 400 && response.body.contains("invalid name"),
             "{body}: {response:?}"
         );
     }

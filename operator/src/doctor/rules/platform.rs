@@ -118,7 +118,9 @@ fn failing(report: &ClusterReport) -> Vec<Finding> {
         };
         let seen = format!("the {name} at {address} {}", kit_terminal::printable_line(failure));
         let found = Finding::critical("component-failing", seen).why(why);
-        found.next(format!("flynn -a {app} log -n 100"))
+        // Clients of the controller do not get the cause of its internal errors.
+        let found = found.next("flynn -a controller log -n 100");
+        if app == "controller" { found } else { found.next(format!("flynn -a {app} log -n 100")) }
     };
     report.platform.failing.iter().filter(|_| !has_other_cause).map(finding).collect()
 }

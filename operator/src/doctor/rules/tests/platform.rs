@@ -153,7 +153,7 @@ fn a_failing_component_is_reported_unless_the_controller_is_the_cause() {
     let fail = |report: &mut ClusterReport| {
         report.platform.failing = vec![("scheduler", "a:1".to_owned(), "cannot plan".to_owned())];
     };
-    check(3, fail, "critical component-failing flynn -a scheduler log -n 100");
+    check(3, fail, "critical component-failing flynn -a controller log -n 100");
     check(
         3,
         |report| {
