@@ -146,13 +146,59 @@ async fn redirects_and_prefixes_are_set_listed_and_removed() {
     }
     let table = user.flynn("-a demo route").await.out;
     assert!(table.contains("PATH    CERTIFICATE  OPTIONS\n"), "{table}");
-    assert!(table.ends_with("  redirect-to=b.test,strip-prefix\n"), "{table}");
+    assert!(table.ends_with("  redirect-to=b.test,strip-prefix,password\n"), "{table}");
     let listed: Value =
         serde_json::from_str(&user.flynn("-a demo route --json").await.out).unwrap();
     assert_eq!(listed[0]["redirect_to"], "b.test");
     assert!(
         listed[0]["certificate"]["cert"] == "public" && !listed.to_string().contains("private")
     );
+}
+
+#[tokio::test]
+async fn restrictions_are_listed() {
+    let controller = demo().await;
+    let mut stored = route(1, "a.test", "/admin/");
+    let user = json!({"name": "ann", "salt": "", "digest": ""});
+    stored["settings"] = json!({"users": [user], "allow": ["192.0.2.0/24"]});
+    controller.answer("GET /apps/demo/routes", &format!("[{stored}]"));
+    let listed = TestUser::with(&controller).flynn("-a demo route").await;
+    assert!(listed.out.ends_with("  password,allow-list\n"), "{listed:?}");
+}
+
+#[tokio::test]
+async fn a_rate_limit_is_set_listed_and_removed() {
+    let controller = demo().await;
+    let user = TestUser::with(&controller);
+    let mut stored = route(1, "a.test", "/");
+    let ignored = stored.to_string();
+    stored["rate_limit"] = json!("100/m");
+    let text = stored.to_string();
+    controller
+        .answer("GET /apps/demo/routers", "{}")
+        .answer("POST /apps/demo/routes", &text)
+        .answer("POST /apps/demo/routes", &ignored)
+        .answer("GET /apps/demo/routes", &format!("[{text}]"))
+        .answer(&format!("GET {}", path(1)), &text)
+        .answer(&format!("PUT {}", path(1)), &text);
+    for (words, want) in [
+        ("add a.test --rate-limit 100/m", "100/m"),
+        ("update a.test --sticky", "100/m"),
+        ("update a.test --rate-limit 5/s", "5/s"),
+        ("update a.test --rate-limit 0", ""),
+    ] {
+        let output = user.flynn(&format!("-a demo route {words}")).await;
+        assert_eq!(output.status, 0, "{output:?}");
+        assert_eq!(sent(&controller)["rate_limit"], want, "{words}");
+    }
+    assert!(user.flynn("-a demo route").await.out.ends_with("  rate-limit=100/m\n"));
+    for (words, want) in [
+        ("update a.test --rate-limit 100", "for example 100/m"),
+        ("add a.test --rate-limit 100/m", "does not support --rate-limit"),
+    ] {
+        let output = user.flynn(&format!("-a demo route {words}")).await;
+        assert!(output.status == 1 && output.err.contains(want), "{output:?}");
+    }
 }
 
 #[tokio::test]
@@ -197,6 +243,7 @@ async fn export_and_import_keep_the_options_and_the_page() {
     let user = TestUser::with(&controller);
     let mut stored = route(1, "a.test", "/docs/");
     (stored["redirect_to"], stored["strip_prefix"]) = (json!("b.test"), json!(true));
+    stored["rate_limit"] = json!("100/m");
     controller
         .answer("GET /apps/demo", &json!({ "id": A, "name": "demo" }).to_string())
         .answer("GET /apps/demo/routes", &json!([stored]).to_string())
@@ -212,4 +259,5 @@ async fn export_and_import_keep_the_options_and_the_page() {
     assert!(controller.changes().contains(&page), "{:?}", controller.changes());
     let route = sent(&controller);
     assert!(route["redirect_to"] == "b.test" && route["strip_prefix"] == true, "{route}");
+    assert_eq!(route["rate_limit"], "100/m");
 }

@@ -8,10 +8,11 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use kit_http::{ApiError, ClientError};
 use kit_pg::{Client, PgError, Pool};
+use kit_shares::Shares;
 use kit_tasks::Tasks;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
-use crate::auth::AccessChanges;
+use crate::auth::{AccessChanges, Lookups};
 use crate::cluster_key::KeyCache;
 use crate::config::Config;
 use crate::drains::Distribution;
@@ -19,6 +20,7 @@ use crate::error::{Error, Result};
 use crate::hosts::{Hosts, http_client};
 use crate::hub::Hub;
 use crate::metrics::Sources;
+use crate::plain_http::LastWrites;
 
 /// The notification channel for new events.
 pub(crate) const EVENTS: &str = "events";
@@ -45,10 +47,12 @@ struct Inner {
     hosts: Hosts,
     hub: Hub,
     access_changes: AccessChanges,
-    token_lookups: Semaphore,
+    token_lookups: Lookups,
+    password_queue: Shares,
     key_cache: KeyCache,
     drains: Distribution,
     metrics: Sources,
+    plain_http_writes: LastWrites,
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
@@ -73,7 +77,6 @@ impl Controller {
         let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
         let (hosts, hub) = (Hosts::new(config.discoverd.clone()), Hub::new());
         let access_changes = AccessChanges::default();
-        let token_lookups = Semaphore::new(kit_pg::DEFAULT_SIZE / 2);
         let tasks = tasks.clone();
         Ok(Self(Arc::new(Inner {
             config,
@@ -81,10 +84,12 @@ impl Controller {
             hosts,
             hub,
             access_changes,
-            token_lookups,
+            token_lookups: Lookups::default(),
+            password_queue: Shares::of_addresses(64, 8),
             key_cache: KeyCache::default(),
             drains: Distribution::default(),
             metrics: Sources::default(),
+            plain_http_writes: LastWrites::default(),
             http,
             tasks,
             is_ready,
@@ -123,13 +128,21 @@ impl Controller {
         &self.0.metrics
     }
 
+    pub(crate) fn plain_http_writes(&self) -> &LastWrites {
+        &self.0.plain_http_writes
+    }
+
     pub(crate) fn access_changes(&self) -> &AccessChanges {
         &self.0.access_changes
     }
 
-    /// Limits lookups of tokens to half of the database connections, since anybody can cause them.
-    pub(crate) fn token_lookups(&self) -> &Semaphore {
+    pub(crate) fn token_lookups(&self) -> &Lookups {
         &self.0.token_lookups
+    }
+
+    /// The requests that wait for their turn to hash a password, by client address.
+    pub(crate) fn password_queue(&self) -> &Shares {
+        &self.0.password_queue
     }
 
     /// The client for calls to providers and for fetching manifests.
