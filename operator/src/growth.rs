@@ -55,6 +55,9 @@ impl Growth {
         if record.joins.get(&joined.address) != Some(&joined.id) {
             let view = view(&discoverd).await?;
             record = change(&discoverd, |record| record.enroll(joined, &view)).await?;
+            if record.joins.get(&joined.address) != Some(&joined.id) {
+                bail!("discoverd does not list this host and the others yet");
+            }
         }
         if !record.is_planning && !record.needs_scaling() {
             self.half_promoted_since = None;

@@ -45,8 +45,12 @@ pub(super) struct View {
 }
 
 impl Record {
-    /// Notes a join, unless it is known.
+    /// Notes a join, unless it is known. A new host's discoverd serves reads before it has received the log, so a view
+    /// without this host and another one says nothing about the cluster's size, and is ignored.
     pub(super) fn enroll(&mut self, joined: &Joined, view: &View) {
+        if !view.known.contains(&joined.address) || view.known.len() < 2 {
+            return;
+        }
         if self.joins.insert(joined.address, joined.id.clone()).as_ref() == Some(&joined.id) {
             return;
         }
@@ -184,6 +188,17 @@ mod tests {
         assert!(!record.needs_scaling());
         join_among(&mut record, 4, &[1, 3, 4]);
         assert!(record.needs_scaling());
+    }
+
+    #[test]
+    fn a_join_is_noted_only_when_the_hosts_own_discoverd_has_the_log() {
+        for known in [&[][..], &[1], &[2]] {
+            let mut record = Record::default();
+            join_among(&mut record, 2, known);
+            assert_eq!(record, Record::default());
+            [2, 3].into_iter().for_each(|number| join(&mut record, number));
+            assert!(record.needs_scaling(), "{known:?}");
+        }
     }
 
     #[test]
