@@ -483,7 +483,7 @@ async fn the_controller_decides_about_the_cluster_key_and_keys_from_outside() {
     tasks.stop();
 }
 
-const DUMP: &str = include_str!("../../controller/src/backup/dump.sh");
+const DUMP: &str = include_str!("../../controller/src/integrations/backup/dump.sh");
 /// The target database exists, so the statements that create it are skipped.
 const LOAD_NAMES: &str = r#"gunzip | sed '1,/^\\connect/d' | psql -qX -v ON_ERROR_STOP=1 "$1""#;
 const LOAD_CONTENTS: &str = include_str!("../../../bootstrap/src/actions/restore/blobs.sh");

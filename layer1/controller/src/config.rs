@@ -7,8 +7,8 @@ use discoverd_api::Client as Discoverd;
 use kit_auth::Keys;
 use kit_pg::Settings;
 
-use crate::certificate_orders::{CertificateSettings, CertificateSettingsError};
-use crate::domain::variables;
+use crate::apps::certificate_orders::{CertificateSettings, CertificateSettingsError};
+use crate::apps::domain::variables;
 
 /// The port without `PORT`.
 const DEFAULT_PORT: u16 = 3000;

@@ -8,13 +8,14 @@ use axum::extract::Path;
 use controller_api::{App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion};
 use kit_ids::AppId;
 
+use crate::apps::formations::scaling;
+use crate::apps::{protection, releases, resources, routes};
 use crate::error::{Error, Result};
-use crate::formations::scaling;
 use crate::state::Controller;
+use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::queue::{self, Task};
 use crate::store::scale_requests::ScaleOrigin;
-use crate::{protection, releases, resources, routes, store};
 
 /// `DELETE /apps/A`
 pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> Result<()> {

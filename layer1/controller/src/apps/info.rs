@@ -9,10 +9,11 @@ use controller_api::{
 use kit_http::Json;
 use kit_pg::GenericClient;
 
-use crate::auth::Caller;
+use crate::apps::redact;
 use crate::error::Result;
+use crate::identity::auth::Caller;
 use crate::state::Controller;
-use crate::{redact, store};
+use crate::store;
 
 /// Process types that only hold the settings of builds and of the release command.
 const NOT_SCALED: [&str; 2] = ["slugbuilder", "release"];

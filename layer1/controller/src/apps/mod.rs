@@ -1,11 +1,32 @@
 //! Apps: creation, listing and changes; `deletion` deletes them.
 
+pub(crate) mod artifacts;
+pub(crate) mod blob_storage;
+pub(crate) mod certificate_orders;
+pub(crate) mod databases;
 pub(crate) mod deletion;
+pub(crate) mod deployments;
+pub(crate) mod domain;
+pub(crate) mod egress;
+pub(crate) mod events;
+pub(crate) mod formations;
+pub(crate) mod hold;
 pub(crate) mod info;
+pub(crate) mod jobs;
+pub(crate) mod moving;
 mod names;
+pub(crate) mod processes;
+pub(crate) mod protection;
+pub(crate) mod quotas;
+pub(crate) mod redact;
+pub(crate) mod releases;
 pub(crate) mod rename;
+pub(crate) mod resources;
+pub(crate) mod routes;
 pub(crate) mod status;
 mod team;
+pub(crate) mod transfer;
+pub(crate) mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -15,13 +36,16 @@ use kit_http::{ApiError, ErrorCode, Json};
 use kit_pg::GenericClient;
 use serde_json::Value;
 
-use crate::auth::Caller;
+use crate::apps::releases::{namespace, services};
+use crate::apps::{protection, routes};
 use crate::error::{Error, Result};
-use crate::releases::{namespace, services};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::request::check;
 use crate::state::Controller;
+use crate::store;
 use crate::store::apps::Changes;
 use crate::store::change::{Change, Op};
-use crate::{audit, check, protection, routes, store};
 
 /// Inactive releases created by a push that are kept by default.
 const DEFAULT_GC_MAX: &str = "10";
@@ -71,7 +95,7 @@ pub(crate) async fn insert(
     namespace::check_app_name(change, caller, &app).await?;
     routes::check_default_domain(controller, change.tx(), caller, &app).await?;
     change.announce(app.id.as_ref(), EventType::App, store::apps::id(&app)?, Op::Create, &app)?;
-    crate::quotas::check_new_app(change, &app).await?;
+    crate::apps::quotas::check_new_app(change, &app).await?;
     Ok(app)
 }
 
@@ -187,7 +211,7 @@ async fn apply(
     store::apps::update(&change, &id, &changes).await?;
     let after = store::apps::find(change.tx(), id.as_str()).await?;
     change.announce(Some(&id), EventType::App, &id, Op::Update, &after)?;
-    crate::releases::description::note_names("meta", &before.meta, &after.meta);
+    crate::apps::releases::description::note_names("meta", &before.meta, &after.meta);
     if let Some(strategy) = changes.strategy {
         audit::note("strategy", strategy);
     }

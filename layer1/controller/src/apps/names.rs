@@ -55,8 +55,8 @@ mod tests {
         for _ in 0..200 {
             let name = super::random();
             let body = serde_json::json!({ "name": name });
-            let body = crate::check::object(body).unwrap();
-            assert!(crate::check::app_name(&body).is_ok(), "{name}");
+            let body = crate::request::check::object(body).unwrap();
+            assert!(crate::request::check::app_name(&body).is_ok(), "{name}");
         }
     }
 }

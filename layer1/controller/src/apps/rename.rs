@@ -13,12 +13,15 @@ use controller_api::{App, AppRename, EventType, Route, RouteSummary};
 use kit_http::Json;
 use serde_json::Value;
 
-use crate::auth::Caller;
+use crate::apps::releases::{namespace, services};
+use crate::apps::routes;
 use crate::error::{Error, Result};
-use crate::releases::{namespace, services};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::request::check;
 use crate::state::Controller;
+use crate::store;
 use crate::store::change::{Change, Op};
-use crate::{audit, check, routes, store};
 
 /// How many names one app may reserve besides its current one.
 const MAX_FORMER_NAMES: usize = 20;

@@ -11,8 +11,8 @@ use kit_http::{Json, Query};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
-use crate::auth::Caller;
 use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
 use crate::state::Controller;
 use crate::store;
 use crate::store::app_status::{self, Facts};

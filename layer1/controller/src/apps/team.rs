@@ -4,8 +4,8 @@ use controller_api::{DEFAULT_TEAM, Role};
 use kit_http::ApiError;
 use kit_pg::GenericClient;
 
-use crate::auth::Caller;
 use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
 use crate::store;
 
 /// The requested team, else the only one in which the caller creates apps.

@@ -1,5 +1,5 @@
 //! Runs before every handler: cross-origin headers, authentication, redirects of paths with trailing slashes,
-//! and refusal while the database is not ready. Authorization follows in `crate::auth::guard`.
+//! and refusal while the database is not ready. Authorization follows in `crate::identity::auth::guard`.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -7,8 +7,8 @@ use axum::response::{IntoResponse, Response};
 use http::header::{HeaderName, HeaderValue, LOCATION, ORIGIN};
 use http::{HeaderMap, Method, StatusCode};
 
-use crate::auth::{self, Guarded, Identity};
-use crate::databases;
+use crate::apps::databases;
+use crate::identity::auth::{self, Guarded, Identity};
 use crate::state::Controller;
 
 const CA_CERT: &str = "/ca-cert";
@@ -41,7 +41,7 @@ async fn decide(controller: &Controller, mut request: Request, next: Next) -> Re
         Ok(caller) => caller,
         Err(error) => return auth::refusal(error),
     };
-    crate::plain_http::record(controller, &caller, request.headers());
+    crate::identity::plain_http::record(controller, &caller, request.headers());
     let (is_authenticated, is_anonymous) =
         (caller.is_authenticated(), matches!(caller.identity, Identity::Anonymous));
     request.extensions_mut().insert(caller);

@@ -16,10 +16,11 @@ use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::apps::hold::after_release;
 use crate::config::Config;
-use crate::hold::after_release;
+use crate::request::body_limit;
 use crate::state::{Controller, EVENTS, StartError};
-use crate::{body_limit, store};
+use crate::store;
 
 /// The service the controller registers itself in.
 const SERVICE: &str = "controller";
@@ -48,25 +49,25 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     store::migrate(database).await;
     let listener = kit_pg::listen(controller.tasks(), database, EVENTS);
     controller.hub().start(controller.tasks(), controller.pool(), listener).await;
-    let listener = kit_pg::listen(controller.tasks(), database, crate::auth::ACCESS);
+    let listener = kit_pg::listen(controller.tasks(), database, crate::identity::auth::ACCESS);
     let follower = controller.clone();
     let follow = async move { follower.access_changes().follow(listener).await };
     controller.tasks().spawn_until_stop("access", follow);
-    crate::cluster_key::start(&controller).await;
+    crate::identity::cluster_key::start(&controller).await;
     ready.send_replace(true);
     tracing::info!("ready");
-    let activity = crate::activity::keep_sending(controller.clone());
+    let activity = crate::observability::activity::keep_sending(controller.clone());
     controller.tasks().spawn_until_stop("activity", activity);
     let pool = || controller.pool().clone();
-    let forwarding = crate::activity::drains::keep_forwarding(controller.clone());
+    let forwarding = crate::observability::activity::drains::keep_forwarding(controller.clone());
     controller.tasks().spawn_until_stop("activity for drains", after_release(pool(), forwarding));
-    let drains = crate::drains::keep_distributing(controller.clone());
+    let drains = crate::observability::drains::keep_distributing(controller.clone());
     controller.tasks().spawn_until_stop("drains", after_release(pool(), drains));
-    let push = crate::metrics::push::keep_pushing(controller.clone());
+    let push = crate::observability::metrics::push::keep_pushing(controller.clone());
     controller.tasks().spawn_until_stop("metrics push", after_release(pool(), push));
-    let builds = crate::builds::recovery::keep_settling(controller.clone());
+    let builds = crate::integrations::builds::recovery::keep_settling(controller.clone());
     controller.tasks().spawn_until_stop("builds", builds);
-    let forges = crate::forges::sync::keep_syncing(controller.clone());
+    let forges = crate::integrations::forges::sync::keep_syncing(controller.clone());
     controller.tasks().spawn_until_stop("forges", after_release(pool(), forges));
     let deletions = retention::keep_deleting(controller.clone());
     controller.tasks().spawn_until_stop("retention", deletions);
@@ -88,7 +89,7 @@ fn router(controller: Controller) -> Router {
     for row in table::topics().into_iter().flat_map(|topic| topic.rows) {
         let limit = (controller.tasks().clone(), row.body_limit);
         let handler = row.handler.route_layer(from_fn_with_state(limit, body_limit::enforce));
-        let handler = crate::auth::guard(handler, &controller, row.rule, row.summary);
+        let handler = crate::identity::auth::guard(handler, &controller, row.rule, row.summary);
         // A busy controller is still healthy.
         if row.path == kit_http::STATUS_PATH {
             unlimited = unlimited.route(row.path, handler);

@@ -12,8 +12,8 @@ use http::{StatusCode, Uri};
 use kit_http::{ApiError, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
 use kit_pg::GenericClient;
 
-use crate::auth::Caller;
 use crate::error::{Result, optional};
+use crate::identity::auth::Caller;
 use crate::state::Controller;
 use crate::store;
 

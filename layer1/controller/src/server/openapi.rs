@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::table::row::{Content, EVENT_STREAM, JSON, Row};
 use super::table::{self, schema};
-use crate::auth::Rule;
+use crate::identity::auth::Rule;
 use crate::state::Controller;
 
 /// `GET /openapi.json`

@@ -18,9 +18,9 @@ use kit_http::ApiError;
 use kit_shares::{Share, Shares, client_network};
 
 use super::table::row::JSON;
-use crate::accounts::forwarded_for;
-use crate::auth::{Caller, Identity};
-use crate::body_limit::Admission;
+use crate::identity::accounts::forwarded_for;
+use crate::identity::auth::{Caller, Identity};
+use crate::request::body_limit::Admission;
 
 /// The router sets this header in every request.
 const FROM_ROUTER: &str = "x-forwarded-for";

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use kit_pg::PgError;
 
+use crate::apps::releases;
+use crate::apps::resources::requests;
 use crate::error::Result;
-use crate::resources::requests;
 use crate::state::Controller;
+use crate::store;
 use crate::store::retention::{Age, BATCH, STATEMENTS};
-use crate::{releases, store};
 
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(600);

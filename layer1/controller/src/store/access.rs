@@ -5,8 +5,8 @@ use kit_ids::AppId;
 use kit_pg::Row;
 
 use super::{Db, all, execute, first, rows};
-use crate::auth::{Token, User};
 use crate::error::Result;
+use crate::identity::auth::{Token, User};
 
 const APP_COLUMNS: &str = "id::text AS id, coalesce(team, '') AS team, \
      coalesce(meta ->> 'flynn-system-app' = 'true', false) AS is_system";

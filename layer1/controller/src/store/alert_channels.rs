@@ -8,8 +8,8 @@ use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
 use super::{Db, all, execute, first, rows, scalar};
-use crate::alerts::Destination;
 use crate::error::Result;
+use crate::observability::alerts::Destination;
 
 /// A channel's queue keeps its newest messages, for a limited time.
 const MAX_QUEUED: i64 = 200;

@@ -60,7 +60,7 @@ pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
     if id_or_name.contains('\0') {
         return Err(Error::NotFound);
     }
-    let authorized = crate::auth::authorized_app(id_or_name);
+    let authorized = crate::identity::auth::authorized_app(id_or_name);
     let id_or_name = authorized.as_ref().map_or(id_or_name, |id| id.as_str());
     one(db, &query, &[&id_or_name, &rows::uuid_form(id_or_name)], from_row).await
 }

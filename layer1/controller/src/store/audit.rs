@@ -6,8 +6,8 @@ use kit_ids::AppId;
 use kit_pg::{PgError, Row, Transaction};
 
 use super::{Db, all, rows};
-use crate::audit::chain::{self, Link};
 use crate::error::{Error, Result};
+use crate::identity::audit::chain::{self, Link};
 
 const COLUMNS: &str = "id, created_at, actor, address, action, request, app_id::text AS app_id, app, \
      outcome, detail, hash";

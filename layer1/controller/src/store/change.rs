@@ -8,8 +8,8 @@ use kit_ids::AppId;
 use kit_pg::{Client, Json, PgError, Transaction};
 use serde::Serialize;
 
-use crate::audit;
 use crate::error::{Error, Result};
+use crate::identity::audit;
 
 /// Serializes the writers of events.
 const EVENT_LOCK: i64 = 0x6576_656e_7473;

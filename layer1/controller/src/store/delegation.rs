@@ -7,8 +7,8 @@ use kit_pg::Json;
 
 use super::change::Change;
 use super::{Db, execute, rows};
-use crate::auth::{Principal, Token, User};
 use crate::error::Result;
+use crate::identity::auth::{Principal, Token, User};
 
 pub(crate) struct NewToken<'a> {
     pub(crate) name: &'a str,

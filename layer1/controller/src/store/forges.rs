@@ -8,7 +8,7 @@ use kit_pg::{Json, Row};
 use super::change::Change;
 use super::{Db, all, execute, first, one, rows};
 use crate::error::Result;
-use crate::forges::{Link, Progress, Settings};
+use crate::integrations::forges::{Link, Progress, Settings};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, github_app::text AS github_app, settings, requester, \
      is_connected, pushes, handled_pushes, pushed_commit, extract(epoch FROM now() - pushed_at)::float8 AS since_push, \

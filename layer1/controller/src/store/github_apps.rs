@@ -6,7 +6,7 @@ use kit_pg::{Json, Row};
 use super::change::Change;
 use super::{Db, all, execute, first, one, rows};
 use crate::error::Result;
-use crate::forges::Registration;
+use crate::integrations::forges::Registration;
 
 const COLUMNS: &str = "id::text AS id, team, server, registration, created_at";
 /// Registrations that one team can have started.

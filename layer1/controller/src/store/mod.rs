@@ -153,7 +153,7 @@ pub(crate) type AppFilter<'a> = Option<&'a [String]>;
 /// The condition for an [`AppFilter`] in `$1`.
 const OF_APPS: &str = "($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))";
 
-/// The IDs and stored sizes of a list's objects, from which [`crate::pages`] reads them.
+/// The IDs and stored sizes of a list's objects, from which [`crate::request::pages`] reads them.
 pub(crate) type Keys = Vec<(String, i64)>;
 /// A table for joins: the IDs in `$1` as `key`, and their `position`.
 const PAGE: &str = "unnest($1::text[]::uuid[]) WITH ORDINALITY AS page (key, position)";

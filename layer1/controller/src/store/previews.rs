@@ -9,7 +9,7 @@ use kit_pg::{Json, Row};
 use super::change::Change;
 use super::{Db, all, execute, first, rows};
 use crate::error::{Error, Result};
-use crate::previews::Request;
+use crate::integrations::previews::Request;
 
 /// Requests that are kept besides those that have or want an app. Strangers can open them.
 const MAX_INACTIVE: i64 = 200;

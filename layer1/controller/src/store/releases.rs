@@ -130,7 +130,7 @@ pub(crate) async fn make_current(
     let query =
         "UPDATE apps SET release_id = $2::text::uuid, updated_at = now() WHERE id = $1::text::uuid";
     execute(change.tx(), query, &[&app_id.as_str(), &id.as_str()]).await?;
-    crate::schedules::app_json::apply(change, app, release).await?;
+    crate::integrations::schedules::app_json::apply(change, app, release).await?;
     let prev_release = match &app.release {
         Some(previous) => find(change.tx(), previous.as_str()).await.ok(),
         None => None,

@@ -18,7 +18,7 @@ use rollout::{ChainPeer, ChainStep, chain_step};
 
 use super::Worker;
 use super::view::DeploymentView;
-use crate::databases::{api_of, persistent_id, spread};
+use crate::apps::databases::{api_of, persistent_id, spread};
 
 /// Names the process type whose jobs are the servers.
 const PROCESS_VARIABLE: &str = "SIRENIA_PROCESS";

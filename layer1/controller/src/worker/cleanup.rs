@@ -4,11 +4,12 @@ use controller_api::ReleaseDeletion;
 use kit_http::{ApiError, Request};
 
 use super::Worker;
-use crate::artifacts::layers::BLOBSTORE;
+use crate::apps::artifacts::layers::BLOBSTORE;
+use crate::apps::releases;
 use crate::error::{Error, Result};
+use crate::store;
 use crate::store::change::Change;
 use crate::store::queue::Claim;
-use crate::{releases, store};
 
 /// Deletes the files that no image uses, then announces the deletion of the release that they belonged to.
 pub(super) async fn perform(

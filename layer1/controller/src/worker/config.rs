@@ -6,7 +6,7 @@ use std::time::Duration;
 use discoverd_api::Client as Discoverd;
 use kit_pg::Settings;
 
-use crate::certificate_orders::CertificateSettings;
+use crate::apps::certificate_orders::CertificateSettings;
 use crate::config::ConfigError;
 
 /// How long a claim lasts without being renewed, and so how long the tasks of a killed worker wait.

@@ -10,13 +10,14 @@ use kit_http::ErrorCode;
 use kit_ids::AppId;
 
 use super::Worker;
-use crate::certificate_orders::CertificateSettings;
-use crate::domain::{self, variables};
+use crate::apps::certificate_orders::CertificateSettings;
+use crate::apps::domain::{self, variables};
+use crate::apps::{deployments, releases, routes};
 use crate::error::{Error, Result, optional};
+use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::domain_migrations::{self, Stored};
 use crate::store::queue::Claim;
-use crate::{deployments, releases, routes, store};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a step is retried after an error that may be temporary. The pauses add up to a minute.

@@ -10,10 +10,11 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::GenericClient;
 
 use super::Worker;
+use crate::apps::releases;
 use crate::error::{Result, optional};
+use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::queue::Claim;
-use crate::{releases, store};
 
 const META_GIT: &str = "git";
 

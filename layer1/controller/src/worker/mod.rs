@@ -29,16 +29,16 @@ use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::alerts::Alerter;
-use crate::artifacts::layers;
-use crate::certificate_orders::{Orders, keep_ordering};
+use crate::apps::artifacts::layers;
+use crate::apps::certificate_orders::{Orders, keep_ordering};
 use crate::error::{Error, Result};
-use crate::hosts::Hosts;
-use crate::schedules::runner::Runner;
+use crate::integrations::schedules::runner::Runner;
+use crate::observability::alerts::Alerter;
+use crate::state::hosts::Hosts;
+use crate::state::team_slots::TeamSlots;
 use crate::state::{EVENTS, StartError};
 use crate::store::queue::{self, Claim, Task};
 use crate::store::{self};
-use crate::team_slots::TeamSlots;
 
 pub use config::Config;
 
@@ -116,7 +116,8 @@ impl Worker {
         tasks.spawn_until_stop("images", garbage::keep_collecting_images(self.clone()));
         let (worker, listener) = (self.clone(), notifications.clone());
         let start = async move { worker.start_outside_tasks(&listener) };
-        tasks.spawn_until_stop("hold", crate::hold::after_release(self.0.pool.clone(), start));
+        tasks
+            .spawn_until_stop("hold", crate::apps::hold::after_release(self.0.pool.clone(), start));
         let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
         while !tasks.is_stopping() {
             let vacancy = tokio::select! {
@@ -124,7 +125,7 @@ impl Worker {
                 vacancy = slots.vacancy() => vacancy,
             };
             let claimed = self.claim(&vacancy.busy_teams).await;
-            crate::rounds::record(&self.0.rounds, "read its queue", &claimed);
+            crate::state::rounds::record(&self.0.rounds, "read its queue", &claimed);
             match claimed {
                 Ok(Some(claim)) => {
                     let slot = vacancy.fill(&claim.team);

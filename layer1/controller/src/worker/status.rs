@@ -112,7 +112,7 @@ impl PlatformStatus {
     /// A healthy standby must not hide a leader that fails.
     async fn failures(&self, service: &str) -> Option<Vec<String>> {
         kit_rounds::COMPONENTS.iter().find(|(_, reporting)| *reporting == service)?;
-        crate::rounds::failures(self.discoverd.as_ref()?, service).await
+        crate::state::rounds::failures(self.discoverd.as_ref()?, service).await
     }
 
     async fn responds(&self, service: &str) -> bool {

@@ -12,7 +12,7 @@ use tokio::process::Command;
 use crate::single_server::{known_volume, provisioner, start, until_running};
 use crate::support::{PASSWORD, TIMEOUT, connection, free_port, query, superuser};
 
-const BACKUP: &str = include_str!("../../../../controller/src/backup/dump.sh");
+const BACKUP: &str = include_str!("../../../../controller/src/integrations/backup/dump.sh");
 /// What the schema `stale` has that cannot be recreated. The comment of the index is one more warning.
 const STALE: [&str; 7] = [
     "stale_check",

@@ -3,8 +3,8 @@
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object};
-use crate::accounts::{credentials, other_credentials, sessions, tokens};
-use crate::auth::Rule::{Authenticated, Build, Public};
+use crate::identity::accounts::{credentials, other_credentials, sessions, tokens};
+use crate::identity::auth::Rule::{Authenticated, Build, Public};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Logins and tokens", rows: rows(), schemas: schemas() }

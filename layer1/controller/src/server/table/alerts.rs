@@ -5,8 +5,8 @@ use controller_api::{AlertChannelType, Role};
 use super::Topic;
 use super::row::{delete, get, post};
 use super::schema::{object, one_of};
-use crate::alerts::{add, channels, list, remove, test};
-use crate::auth::Rule::{App, ClusterAdmin};
+use crate::identity::auth::Rule::{App, ClusterAdmin};
+use crate::observability::alerts::{add, channels, list, remove, test};
 
 const TEST: &str = "Responds with status 409 and the cause if the message is not delivered.";
 

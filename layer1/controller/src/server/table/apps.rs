@@ -6,9 +6,10 @@ use controller_api::{AppState, EventType, ProblemKind, Strategy};
 use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated};
-use crate::body_limit::BodyLimit;
-use crate::{apps, events};
+use crate::apps;
+use crate::apps::events;
+use crate::identity::auth::Rule::{App, Authenticated};
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Apps", rows: rows(), schemas: schemas() }

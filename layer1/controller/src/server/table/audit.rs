@@ -5,8 +5,8 @@ use controller_api::Role::Admin;
 use super::Topic;
 use super::row::{Row, get};
 use super::schema::{Schema, object};
-use crate::audit;
-use crate::auth::Rule::{Authenticated, ClusterAdmin};
+use crate::identity::audit;
+use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Audit log", rows: rows(), schemas: schemas() }

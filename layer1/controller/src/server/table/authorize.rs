@@ -5,8 +5,8 @@ use controller_api::Role;
 use super::Topic;
 use super::row::post;
 use super::schema::{object, one_of};
-use crate::auth::Rule::Authenticated;
-use crate::authorize;
+use crate::identity::auth::Rule::Authenticated;
+use crate::identity::authorize;
 
 pub(super) fn topic() -> Topic {
     let rows = vec![

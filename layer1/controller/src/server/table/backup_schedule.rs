@@ -3,9 +3,9 @@
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object};
-use crate::auth::Rule::ClusterAdmin;
-use crate::backup::schedule;
-use crate::body_limit::BodyLimit;
+use crate::identity::auth::Rule::ClusterAdmin;
+use crate::integrations::backup::schedule;
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Backup schedule", rows: rows(), schemas: schemas() }

@@ -3,9 +3,9 @@
 use super::Topic;
 use super::row::{Row, get, put};
 use super::schema::{Schema, object};
-use crate::auth::Rule::ClusterAdmin;
-use crate::blob_storage;
-use crate::body_limit::BodyLimit;
+use crate::apps::blob_storage;
+use crate::identity::auth::Rule::ClusterAdmin;
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Blob storage", rows: rows(), schemas: schemas() }

@@ -5,10 +5,10 @@ use controller_api::{BuildKind, BuildOutcome, BuildState, Role};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
-use crate::body_limit::BodyLimit;
-use crate::builds::{self, claims, deploy_key, output};
-use crate::ssh_keys::{self, server};
+use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::identity::ssh_keys::{self, server};
+use crate::integrations::builds::{self, claims, deploy_key, output};
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     let schemas = build_schemas().into_iter().chain(claim_schemas()).chain(key_schemas());

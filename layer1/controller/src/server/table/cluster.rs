@@ -5,9 +5,9 @@ use controller_api::{BackupOutcome, BackupStatus};
 use super::Topic;
 use super::row::{Row, get, post};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{Authenticated, ClusterAdmin, Public};
-use crate::backup::{self, outcome};
-use crate::body_limit::BodyLimit;
+use crate::identity::auth::Rule::{Authenticated, ClusterAdmin, Public};
+use crate::integrations::backup::{self, outcome};
+use crate::request::body_limit::BodyLimit;
 use crate::server::{about, openapi};
 
 pub(super) fn topic() -> Topic {
@@ -30,9 +30,9 @@ fn rows() -> Vec<Row> {
             .takes("BackupOutcome")
             .limit(BodyLimit::MEDIUM)
             .returns("ClusterBackup"),
-        get("/hold", Authenticated, crate::hold::get, "Check whether the cluster is held")
+        get("/hold", Authenticated, crate::apps::hold::get, "Check whether the cluster is held")
             .returns("Hold"),
-        super::row::delete("/hold", ClusterAdmin, crate::hold::release, "Release the hold")
+        super::row::delete("/hold", ClusterAdmin, crate::apps::hold::release, "Release the hold")
             .note("The status is 409 if the cluster is not held."),
         get("/ca-cert", Public, about::ca_cert, "Get the cluster's CA certificate")
             .downloads(about::CERTIFICATE),

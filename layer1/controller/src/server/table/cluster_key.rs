@@ -3,8 +3,8 @@
 use super::Topic;
 use super::row::{Row, get, post};
 use super::schema::{Schema, object};
-use crate::auth::Rule::ClusterAdmin;
-use crate::cluster_key;
+use crate::identity::auth::Rule::ClusterAdmin;
+use crate::identity::cluster_key;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Cluster key", rows: rows(), schemas: schemas() }

@@ -5,8 +5,8 @@ use controller_api::Role::{Admin, Viewer};
 use super::Topic;
 use super::row::{Row, get, post};
 use super::schema::{Schema, object};
-use crate::auth::Rule::{Authenticated, ClusterAdmin};
-use crate::databases::{self, backups};
+use crate::apps::databases::{self, backups};
+use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Database servers", rows: rows(), schemas: schemas() }

@@ -3,9 +3,9 @@
 use super::Topic;
 use super::row::{Row, get, put};
 use super::schema::{Schema, object};
-use crate::auth::Rule::{Authenticated, ClusterAdmin};
-use crate::body_limit::BodyLimit;
-use crate::domain;
+use crate::apps::domain;
+use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Cluster domain", rows: rows(), schemas: schemas() }

@@ -5,9 +5,9 @@ use controller_api::{DRAIN_FORMATS, Role};
 use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, ClusterAdmin};
-use crate::drains::{self, sinks};
-use crate::egress;
+use crate::apps::egress;
+use crate::identity::auth::Rule::{App, ClusterAdmin};
+use crate::observability::drains::{self, sinks};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Log drains", rows: rows(), schemas: schemas() }

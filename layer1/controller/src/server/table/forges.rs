@@ -5,10 +5,10 @@ use controller_api::{DeliveryOutcome, ForgeAccess, ForgeType, PreviewState, Role
 use super::Topic;
 use super::row::{JSON, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated, Public};
-use crate::body_limit::BodyLimit;
-use crate::forges::{self, connect, github_apps, hooks};
-use crate::previews;
+use crate::identity::auth::Rule::{App, Authenticated, Public};
+use crate::integrations::forges::{self, connect, github_apps, hooks};
+use crate::integrations::previews;
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     let (viewer, deployer, admin) = (App(Role::Viewer), App(Role::Deployer), App(Role::Admin));

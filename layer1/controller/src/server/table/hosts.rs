@@ -5,9 +5,9 @@ use controller_api::{ClusterHost, Diagnosis};
 use super::Topic;
 use super::row::get;
 use super::schema::{Schema, object};
-use crate::auth::Rule::ClusterAdmin;
-use crate::doctor::{self, Cache};
-use crate::plain_http;
+use crate::identity::auth::Rule::ClusterAdmin;
+use crate::identity::plain_http;
+use crate::observability::doctor::{self, Cache};
 
 pub(super) fn topic() -> Topic {
     let rows = vec![

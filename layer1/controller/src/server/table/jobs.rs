@@ -6,9 +6,9 @@ use controller_api::{JobState, Partition};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
-use crate::body_limit::BodyLimit;
-use crate::jobs::{self, exec, fencing, kill, log, run};
+use crate::apps::jobs::{self, exec, fencing, kill, log, run};
+use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Jobs", rows: rows(), schemas: schemas() }

@@ -5,9 +5,9 @@ use controller_api::Role::{Admin, Viewer};
 use super::Topic;
 use super::row::{Row, get, put};
 use super::schema::{Schema, object};
-use crate::auth::Rule::App;
-use crate::log_search::{self, Searches};
-use crate::routes::router_log;
+use crate::apps::routes::router_log;
+use crate::identity::auth::Rule::App;
+use crate::observability::log_search::{self, Searches};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Logs", rows: rows(), schemas: schemas() }

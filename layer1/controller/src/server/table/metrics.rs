@@ -5,9 +5,9 @@ use controller_api::Role;
 use super::Topic;
 use super::row::{Row, delete, get, put};
 use super::schema::{Schema, object};
-use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
-use crate::body_limit::BodyLimit;
-use crate::metrics::{self, push_settings};
+use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::observability::metrics::{self, push_settings};
+use crate::request::body_limit::BodyLimit;
 
 const SECONDS: &str = "How far back the history reaches: up to 30 days, by default one hour.";
 

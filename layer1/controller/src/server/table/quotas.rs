@@ -5,8 +5,8 @@ use controller_api::Role;
 use super::Topic;
 use super::row::{get, put};
 use super::schema::object;
-use crate::auth::Rule::{Authenticated, ClusterAdmin};
-use crate::quotas;
+use crate::apps::quotas;
+use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 
 pub(super) fn topic() -> Topic {
     let rows = vec![

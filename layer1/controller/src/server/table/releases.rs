@@ -6,10 +6,10 @@ use controller_api::{ArtifactType, DeploymentStatus};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated, Build};
-use crate::body_limit::BodyLimit;
-use crate::releases::{self, deletion, promotion};
-use crate::{artifacts, deployments};
+use crate::apps::releases::{self, deletion, promotion};
+use crate::apps::{artifacts, deployments};
+use crate::identity::auth::Rule::{App, Authenticated, Build};
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Releases", rows: rows(), schemas: schemas() }

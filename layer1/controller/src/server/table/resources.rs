@@ -6,9 +6,9 @@ use controller_api::Role::{Admin, Deployer, Viewer};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object};
-use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
-use crate::body_limit::BodyLimit;
-use crate::resources::{self, dumps, engines, info, providers, tunnel};
+use crate::apps::resources::{self, dumps, engines, info, providers, tunnel};
+use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::request::body_limit::BodyLimit;
 
 const RESOURCES: &str = "/providers/{provider}/resources";
 const REMOVED: &str = "/providers/{provider}/removed-resources";

@@ -5,9 +5,9 @@ use controller_api::Role::{Admin, Deployer, Viewer};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated};
-use crate::body_limit::BodyLimit;
-use crate::routes::{self, maintenance, routers};
+use crate::apps::routes::{self, maintenance, routers};
+use crate::identity::auth::Rule::{App, Authenticated};
+use crate::request::body_limit::BodyLimit;
 
 const ROUTE: &str = "/apps/{app}/routes/{kind}/{id}";
 const WAIT: &str = "Seconds to wait for the routers, at most 20.";

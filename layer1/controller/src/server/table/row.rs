@@ -4,8 +4,8 @@ use axum::handler::Handler;
 use axum::routing::{self, MethodRouter};
 use controller_api::Role;
 
-use crate::auth::Rule;
-use crate::body_limit::BodyLimit;
+use crate::identity::auth::Rule;
+use crate::request::body_limit::BodyLimit;
 use crate::state::Controller;
 
 pub(crate) const JSON: &str = "application/json";
@@ -148,7 +148,7 @@ impl Row {
 
     /// Refuses plain HTTP, because the request or the response contains a password, a code or a link.
     pub(crate) fn requires_tls(self) -> Self {
-        let refuse = axum::middleware::from_fn(crate::plain_http::refuse);
+        let refuse = axum::middleware::from_fn(crate::identity::plain_http::refuse);
         Self { handler: self.handler.route_layer(refuse), requires_tls: true, ..self }
     }
 

@@ -6,10 +6,10 @@ use controller_api::ScaleState;
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated};
-use crate::body_limit::BodyLimit;
-use crate::formations::{self, scaling};
-use crate::processes::{restart, settings};
+use crate::apps::formations::{self, scaling};
+use crate::apps::processes::{restart, settings};
+use crate::identity::auth::Rule::{App, Authenticated};
+use crate::request::body_limit::BodyLimit;
 
 const FORMATION: &str = "/apps/{app}/formations/{release}";
 const CHECK: &str = "/apps/{app}/processes/{type}/check";

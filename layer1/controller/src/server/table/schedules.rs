@@ -6,9 +6,9 @@ use controller_api::{Concurrency, RunState};
 use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::App;
-use crate::body_limit::BodyLimit;
-use crate::schedules::{self, runs};
+use crate::identity::auth::Rule::App;
+use crate::integrations::schedules::{self, runs};
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Schedules", rows: rows(), schemas: schemas() }

@@ -5,8 +5,8 @@ use controller_api::Role::{self, Admin, Viewer};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::accounts::{app_move, grants, teams};
-use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::identity::accounts::{app_move, grants, teams};
+use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Teams and roles", rows: rows(), schemas: schemas() }

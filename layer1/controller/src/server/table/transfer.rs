@@ -5,9 +5,9 @@ use controller_api::Role::{Deployer, Viewer};
 use super::Topic;
 use super::row::{Row, get, post};
 use super::schema::{Schema, object};
-use crate::auth::Rule::App;
-use crate::body_limit::BodyLimit;
-use crate::transfer::{self, download, upload};
+use crate::apps::transfer::{self, download, upload};
+use crate::identity::auth::Rule::App;
+use crate::request::body_limit::BodyLimit;
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Consoles, exports and imports", rows: rows(), schemas: schemas() }

@@ -5,8 +5,8 @@ use controller_api::Role::Admin;
 use super::Topic;
 use super::row::{Row, delete, get, post};
 use super::schema::{Schema, object};
-use crate::accounts::{acceptance, invitations, setup, users};
-use crate::auth::Rule::{Authenticated, ClusterAdmin, Public};
+use crate::identity::accounts::{acceptance, invitations, setup, users};
+use crate::identity::auth::Rule::{Authenticated, ClusterAdmin, Public};
 
 pub(super) fn topic() -> Topic {
     Topic { name: "Users and invitations", rows: rows(), schemas: schemas() }

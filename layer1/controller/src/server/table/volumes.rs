@@ -6,9 +6,9 @@ use controller_api::{VolumeState, VolumeType};
 use super::Topic;
 use super::row::{Row, delete, get, post, put};
 use super::schema::{Schema, object, one_of};
-use crate::auth::Rule::{App, Authenticated, ClusterAdmin};
-use crate::body_limit::BodyLimit;
-use crate::volumes::{self, files, size};
+use crate::apps::volumes::{self, files, size};
+use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
+use crate::request::body_limit::BodyLimit;
 
 const ARCHIVE: &str = "application/gzip";
 const TYPE: &str = "The process type.";

@@ -1,0 +1,140 @@
+//! Forwards requests about a database's continuous backup to its backup service.
+
+use axum::extract::Path;
+use controller_api::{DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest};
+use kit_http::{ApiError, ClientError, Json, encode_component};
+use kit_pg::GenericClient;
+
+use crate::apps::resources::rights::{self, Need};
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store;
+use crate::store::resources::Owned;
+
+/// The variable of a resource that names its database.
+const DATABASE: &str = "PGDATABASE";
+/// Replaces messages that may name the backup's storage and other apps' databases.
+const WITHHELD: &str = "a cluster admin can see the cause with `flynn pg backups`";
+
+/// `GET /databases/S/backups`: for everybody who sees a database of the service.
+pub(crate) async fn get(
+    controller: Controller,
+    caller: Caller,
+    Path(service): Path<String>,
+) -> Result<Json<DatabaseBackups>> {
+    let url = url(&caller, &service, "backups")?;
+    if caller.is_cluster_admin() {
+        return forward(&caller, controller.http().get_json(&url).await);
+    }
+    let client = controller.client().await?;
+    let apps = caller.visible(&client).await?.ids();
+    let own = store::resources::list_owned(&client, None, apps).await?;
+    drop(client);
+    if own.iter().all(|owned| owned.resource.database_service() != Some(service.as_str())) {
+        caller
+            .require_cluster_admin("listing the backups of an engine that your apps do not use")?;
+    }
+    let mut backups = forward::<DatabaseBackups>(&caller, controller.http().get_json(&url).await)?;
+    if !backups.0.problems.is_empty() {
+        backups.0.problems = vec![format!("backups are failing: {WITHHELD}")];
+    }
+    if let Some(error) = backups.0.drill.as_mut().and_then(|drill| drill.error.as_mut()) {
+        WITHHELD.clone_into(error);
+    }
+    Ok(backups)
+}
+
+/// `POST /databases/S/restores`: the caller manages both the source, which may have been removed, and the target.
+pub(crate) async fn begin_restore(
+    controller: Controller,
+    caller: Caller,
+    Path(service): Path<String>,
+    Json(mut request): Json<DatabaseRestoreRequest>,
+) -> Result<Json<DatabaseRestore>> {
+    let url = url(&caller, &service, "restores")?;
+    if !caller.is_cluster_admin() {
+        check_restore(&controller.client().await?, &caller, &service, &mut request).await?;
+    }
+    audit::note("database", &request.database);
+    audit::note("at", request.at);
+    audit::note("into", request.into.get(DATABASE));
+    forward(&caller, controller.http().post_json(&url, &request).await)
+}
+
+/// `GET /databases/S/restores/:id`: the ID is the name of the target database.
+pub(crate) async fn get_restore(
+    controller: Controller,
+    caller: Caller,
+    Path((service, id)): Path<(String, String)>,
+) -> Result<Json<DatabaseRestore>> {
+    let url = url(&caller, &service, &format!("restores/{}", encode_component(&id)))?;
+    if !caller.is_cluster_admin() {
+        find_own(&controller.client().await?, &caller, &service, &id).await?;
+    }
+    forward(&caller, controller.http().get_json(&url).await)
+}
+
+/// Checks both ends, and replaces the target's variables with the stored ones.
+async fn check_restore(
+    db: &impl GenericClient,
+    caller: &Caller,
+    service: &str,
+    request: &mut DatabaseRestoreRequest,
+) -> Result<()> {
+    if request.into.is_empty() {
+        return caller.require_cluster_admin("a dump to the backup's storage");
+    }
+    let unknown = |field| Error::field(field, "does not name a database of your apps");
+    let source = find_own(db, caller, service, &request.database).await;
+    let source = source.map_err(|error| error.if_not_found(unknown("database")))?;
+    let name = request.into.get(DATABASE).map_or("", String::as_str);
+    let target = find_own(db, caller, service, name).await;
+    let target = target.map_err(|error| error.if_not_found(unknown("into")))?;
+    // A removed resource has no variables.
+    if !target.resource.env.contains_key(DATABASE) {
+        return Err(unknown("into"));
+    }
+    (request.into, request.untrusted) = (target.resource.env, true);
+    rights::note_in_audit(db, &source).await
+}
+
+async fn find_own(
+    db: &impl GenericClient,
+    caller: &Caller,
+    service: &str,
+    name: &str,
+) -> Result<Owned> {
+    if name.contains('\0') {
+        return Err(Error::NotFound);
+    }
+    let owned = store::resources::find_database(db, service, name).await?;
+    rights::require(db, caller, &owned, Need::Owner).await?;
+    Ok(owned)
+}
+
+fn url(caller: &Caller, service: &str, path: &str) -> Result<String> {
+    if !service.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        return Err(Error::NotFound);
+    }
+    let backup = format!("{service}-backup");
+    // Any app can register under a name that is not reserved, and redirect the controller to a host's API.
+    if !caller.is_cluster_admin() && !host_api::is_platform_service(&backup) {
+        return Err(Error::invalid(format!("{service} has no continuous backups")));
+    }
+    Ok(format!("http://{backup}.discoverd/{path}"))
+}
+
+fn forward<T>(caller: &Caller, response: Result<T, ClientError>) -> Result<Json<T>> {
+    response.map(Json).map_err(|error| {
+        let silent = || {
+            let cause = match caller.is_cluster_admin() {
+                true => kit_diagnostics::with_causes(&error),
+                false => "ask a cluster admin whether continuous backups are enabled".to_owned(),
+            };
+            format!("the backup service is unavailable: {cause}")
+        };
+        error.api().cloned().unwrap_or_else(|| ApiError::service_unavailable(silent())).into()
+    })
+}

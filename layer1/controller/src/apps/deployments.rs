@@ -1,0 +1,149 @@
+//! Deployments. One without jobs to start or stop is complete at once; all others go into the queue, and the
+//! worker runs them step by step.
+//!
+//! During a deployment its row holds the app's desired counts: scale requests for the old or the new release
+//! change them there, and the worker follows (`formations::scaling`).
+
+use axum::extract::Path;
+use controller_api::{App, Deployment, DeploymentStatus, ProcessCounts, Release};
+use kit_http::{ApiError, Json};
+use kit_ids::DeploymentId;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::apps::{formations, protection, releases};
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::request::check;
+use crate::state::Controller;
+use crate::store::change::{Change, Op};
+use crate::store::deployments::{EventDetail, announce, insert};
+use crate::store::queue::{self, Task};
+use crate::store::{self, desired, rows};
+
+/// What a request for a deployment holds besides the release.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    /// The release that the new one is based on; empty when the app had none.
+    base: Option<String>,
+    /// Counts for an app without running jobs.
+    processes: Option<ProcessCounts>,
+}
+
+/// `POST /apps/A/deploy`
+pub(crate) async fn create(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Json<Deployment>> {
+    let fields = check::object(body.clone())?;
+    check::counts(&fields, "processes")?;
+    let request: Request = check::read(fields)?;
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
+    let app = store::apps::lock(&change, &app).await?;
+    let release = releases::named_in(&change, &caller, &app, body).await?;
+    check::fields::strategy(&caller, app.strategy)?;
+    store::deployments::refuse_concurrent(&change, &app).await?;
+    let base = match &request.base {
+        Some(base) => {
+            let id = store::releases::resolve(change.tx(), &store::apps::id(&app)?, base).await;
+            Some(crate::error::optional(id)?.unwrap_or_else(|| base.clone()))
+        }
+        None => None,
+    };
+    refuse_outdated_base(&app, base.as_deref())?;
+    let requested = request.processes.unwrap_or_default();
+    let deployment = start(&mut change, &app, &release, requested).await?;
+    change.commit().await?;
+    Ok(Json(Deployment { deploy_batch_size: None, ..deployment }))
+}
+
+/// Starts a deployment of a locked app. `requested` are the counts for an app without running jobs.
+pub(crate) async fn start(
+    change: &mut Change<'_>,
+    app: &App,
+    release: &Release,
+    requested: ProcessCounts,
+) -> Result<Deployment> {
+    protection::scaling::check_release(change.tx(), app, release).await?;
+    let memory = crate::apps::quotas::memory_of(change, &store::apps::id(app)?).await?;
+    let (mut wanted, runs) = desired::of_app(change.tx(), app).await?;
+    if !runs {
+        formations::check_types(release, &requested)?;
+        wanted.processes.extend(requested);
+    }
+    let deployment = if runs || wanted.has_jobs_of(release) {
+        crate::apps::hold::refuse_for(change.tx(), app, "deploy").await?;
+        formations::deployable(release)?;
+        let current = app.release.as_ref().map(|id| id.as_str());
+        check::sizes::active_formations(change.tx(), &store::apps::id(app)?, current).await?;
+        if !runs {
+            releases::rules::startable(release)?;
+        }
+        let status = DeploymentStatus::Pending;
+        let deployment = insert(change, app, release, status, Some(&wanted), !runs).await?;
+        announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
+        let id = deployment.id.clone().ok_or(Error::NotFound)?;
+        queue::add(change, &Task::Deployment { id }).await?;
+        deployment
+    } else {
+        // There are no jobs to start or stop.
+        let (status, id) = (DeploymentStatus::Complete, store::apps::id(app)?);
+        store::releases::make_current(change, app, release).await?;
+        desired::store(change, &id, &wanted).await?;
+        let deployment = insert(change, app, release, status, None, false).await?;
+        announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
+        if app.release.is_some() {
+            queue::add(change, &Task::AppGarbageCollection { app: id }).await?;
+        }
+        deployment
+    };
+    crate::apps::quotas::check_memory(change, &store::apps::id(app)?, memory).await?;
+    Ok(deployment)
+}
+
+/// `GET /apps/A/deployments`
+pub(crate) async fn list_of_app(
+    controller: Controller,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<Deployment>>> {
+    let client = controller.client().await?;
+    let app = store::apps::find_id(&client, &app).await?;
+    store::deployments::of_app(&client, &app).await.map(Json)
+}
+
+/// `GET /deployments/:id`
+pub(crate) async fn get(
+    controller: Controller,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<Deployment>> {
+    let id: DeploymentId = id.parse().map_err(|_| Error::NotFound)?;
+    let client = controller.client().await?;
+    let (deployment, _) = store::deployments::find(&client, &id).await?;
+    let app = deployment.app.as_ref().ok_or(Error::NotFound)?;
+    caller.role_on_app_id(&client, app).await?.ok_or(Error::NotFound)?;
+    Ok(Json(deployment))
+}
+
+/// A release based on another than the current one would undo the changes in between.
+fn refuse_outdated_base(app: &App, base: Option<&str>) -> Result<()> {
+    let current = rows::text_of(app.release.as_ref()).unwrap_or_default();
+    match base {
+        Some(base) if !base.eq_ignore_ascii_case(&current) => {
+            let named = |id: &str| if id.is_empty() { "none".to_owned() } else { id.to_owned() };
+            let text = format!(
+                "the app's current release has changed: it is {}, and the new release is based on {}. \
+                 Create it again from the current one",
+                named(&current),
+                named(base)
+            );
+            Err(ApiError::conflict(text).into())
+        }
+        Some(_) | None => Ok(()),
+    }
+}

@@ -1,0 +1,125 @@
+//! The variables of the platform's apps that depend on the cluster's domain. Pure.
+//!
+//! Each former domain has a number N. `FORMER_DOMAIN_N` is its name, and `FORMER_X_N` the value that `X` had with it.
+
+use std::collections::BTreeMap;
+
+use controller_api::{DASHBOARD_APP, DASHBOARD_URL_VARIABLE, DomainMigration, MAX_FORMER_DOMAINS};
+
+use crate::apps::routes::migration::moved;
+use crate::error::{Error, Result};
+
+pub(crate) type Env = BTreeMap<String, String>;
+
+pub(crate) const DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
+/// In the order of their deployments: the routers have the new certificate before any name needs it.
+pub(crate) const APPS: [&str; 3] = ["router", "controller", DASHBOARD_APP];
+
+/// The values that a variable had with each of the former domains.
+pub(crate) fn former(get: impl Fn(&str) -> Option<String>, name: &str) -> Vec<String> {
+    let used = (1..=MAX_FORMER_DOMAINS).filter(|n| get(&former_name("DOMAIN", *n)).is_some());
+    used.filter_map(|n| get(&former_name(name, n))).collect()
+}
+
+/// The certificates of the cluster's CA and of the former ones.
+pub(crate) fn ca_bundle(get: impl Fn(&str) -> Option<String>) -> String {
+    let all = get("CA_CERT").into_iter().chain(former(&get, "CA_CERT"));
+    all.reduce(|bundle, next| format!("{}\n{next}", bundle.trim_end())).unwrap_or_default()
+}
+
+/// An app's variables after the migration. Applying it again changes nothing.
+pub(crate) fn after(migration: &DomainMigration, app: &str, mut env: Env) -> Result<Env> {
+    let DomainMigration { old_domain, domain, .. } = migration;
+    let [old, new] =
+        [&migration.old_tls_cert, &migration.tls_cert].map(|it| it.clone().unwrap_or_default());
+    let changes = match app {
+        "router" => vec![
+            ("TLSCERT", old.cert, new.cert),
+            ("TLSKEY", old.key.expose().to_owned(), new.key.expose().to_owned()),
+        ],
+        "controller" => {
+            env.insert(DOMAIN.to_owned(), domain.clone());
+            // The default depends on the domain, and apps' own domains still need renewals.
+            let has_directory = env.get("ACME_DIRECTORY").is_some_and(|url| !url.is_empty());
+            if acme::is_public(old_domain) && !acme::is_public(domain) && !has_directory {
+                env.insert("ACME_DIRECTORY".to_owned(), acme::LETS_ENCRYPT.to_owned());
+            }
+            vec![("CA_CERT", old.ca_cert, new.ca_cert)]
+        }
+        _ => {
+            let url = env.get(DASHBOARD_URL_VARIABLE).cloned().unwrap_or_default();
+            let host = url.parse::<http::Uri>().ok().and_then(|it| it.host().map(str::to_owned));
+            let host = host.unwrap_or_default();
+            let Some(to) = moved(&host.to_ascii_lowercase(), old_domain, domain) else {
+                return Ok(env);
+            };
+            vec![(DASHBOARD_URL_VARIABLE, url.clone(), url.replacen(&host, &to, 1))]
+        }
+    };
+    let number_of = |env: &Env, domain: Option<&String>| {
+        (1..=MAX_FORMER_DOMAINS).find(|n| env.get(&former_name("DOMAIN", *n)) == domain)
+    };
+    if let Some(number) = number_of(&env, Some(domain)) {
+        env.remove(&former_name("DOMAIN", number));
+        for (name, ..) in &changes {
+            env.remove(&former_name(name, number));
+        }
+    }
+    let number = number_of(&env, Some(old_domain)).or_else(|| number_of(&env, None));
+    let number = number.ok_or_else(|| {
+        Error::invalid(format!(
+            "the cluster has {MAX_FORMER_DOMAINS} former domains, which is the limit: unset one of the variables \
+             FORMER_DOMAIN_1 to FORMER_DOMAIN_{MAX_FORMER_DOMAINS} of the app {app}"
+        ))
+    })?;
+    env.insert(former_name("DOMAIN", number), old_domain.clone());
+    for (name, old, new) in changes {
+        env.insert(former_name(name, number), old);
+        env.insert(name.to_owned(), new);
+    }
+    Ok(env)
+}
+
+fn former_name(name: &str, number: usize) -> String {
+    format!("FORMER_{name}_{number}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn migrate(app: &str, env: Env, old: &str, new: &str) -> Result<Env> {
+        let (old_domain, domain) = (old.to_owned(), new.to_owned());
+        let migration = DomainMigration { old_domain, domain, ..DomainMigration::default() };
+        let env = after(&migration, app, env)?;
+        assert_eq!(after(&migration, app, env.clone())?, env);
+        Ok(env)
+    }
+
+    #[test]
+    fn former_domains_are_kept_up_to_the_limit() {
+        let mut env = migrate("controller", Env::new(), "flynn.io", "0.test").unwrap();
+        assert_eq!(env["ACME_DIRECTORY"], acme::LETS_ENCRYPT);
+        for n in 1..MAX_FORMER_DOMAINS {
+            let [old, new] = [n - 1, n].map(|n| format!("{n}.test"));
+            env = migrate("controller", env, &old, &new).unwrap();
+        }
+        assert!(migrate("controller", env.clone(), "7.test", "8.test").is_err());
+        let env = migrate("controller", env, "7.test", "flynn.io").unwrap();
+        let domains = former(|name| env.get(name).cloned(), "DOMAIN");
+        assert_eq!((domains.len(), domains[0].as_str()), (MAX_FORMER_DOMAINS, "7.test"));
+    }
+
+    #[test]
+    fn the_dashboard_moves_only_if_it_is_below_the_domain() {
+        for (url, new, want) in [
+            ("https://Dashboard.a.test:8443/", "b.test", "https://dashboard.b.test:8443/"),
+            ("https://dashboard.a.test", "in.a.test", "https://dashboard.in.a.test"),
+            ("https://admin.data.test", "b.test", "https://admin.data.test"),
+        ] {
+            let env = Env::from([(DASHBOARD_URL_VARIABLE.to_owned(), url.to_owned())]);
+            let env = migrate(DASHBOARD_APP, env, "a.test", new).unwrap();
+            assert_eq!(env[DASHBOARD_URL_VARIABLE], want);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Who creates a release: the owner of the request's token. A key is shared, so its client may claim any name.
+
+use std::convert::Infallible;
+
+use axum::extract::FromRequestParts;
+use controller_api::{AUTHOR_HEADER, Release};
+use http::request::Parts;
+use percent_encoding::percent_decode;
+
+use super::description::{new_commit, single_line};
+use crate::identity::auth::Caller;
+
+/// Counted in characters, not bytes.
+const MAX_LENGTH: usize = 100;
+
+/// Empty for a key without the author header.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Author(String);
+
+impl<S: Sync> FromRequestParts<S> for Author {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        if let Some(caller) = parts.extensions.get::<Caller>().filter(|it| it.token().is_some()) {
+            return Ok(Self(caller.name()));
+        }
+        let encoded = parts.headers.get(AUTHOR_HEADER).map_or(&[][..], |value| value.as_bytes());
+        Ok(Self(percent_decode(encoded).decode_utf8_lossy().into_owned()))
+    }
+}
+
+impl Author {
+    pub(super) fn name(&self) -> String {
+        single_line(&self.0, MAX_LENGTH)
+    }
+
+    /// The author of the release that follows `old`. Releases inherit `git.author`, so it counts only for a push.
+    pub(super) fn name_for(&self, old: &Release, new: &Release) -> String {
+        let of_commit = new_commit(old, new).and_then(|_| new.meta.get("git.author"));
+        let of_commit = of_commit.filter(|_| self.0.is_empty());
+        of_commit.map_or_else(|| self.name(), |name| single_line(name, MAX_LENGTH))
+    }
+}

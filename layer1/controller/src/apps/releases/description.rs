@@ -1,0 +1,186 @@
+//! Describes a release by its difference to another one. A description names variables and settings, never their
+//! values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller_api::{ProcessType, Release};
+use registry_api::{META_DIGEST, META_IMAGE};
+use serde_json::Value;
+
+/// Counted in characters, not bytes.
+pub(super) const MAX_LENGTH: usize = 200;
+/// How many names a list shows.
+const MAX_NAMES: usize = 3;
+const META_COMMIT: &str = "git.commit";
+/// The length of an abbreviated commit, digest or ID.
+const SHORT: usize = 7;
+
+pub(crate) fn describe(old: &Release, new: &Release) -> String {
+    let mut parts = Vec::new();
+    // A build brings its own commands and ports, which are not listed.
+    let is_deploy = old.artifacts != new.artifacts && !new.artifacts.is_empty();
+    if is_deploy {
+        parts.push(format!("Deploy {}", build_name(old, new)));
+    }
+    parts.extend(variables(&old.env, &new.env));
+    if !is_deploy {
+        parts.extend((old.artifacts != new.artifacts).then(|| "Remove the image".to_owned()));
+        parts.extend(process_types(old, new));
+    }
+    if parts.is_empty() {
+        parts.push(if old.meta == new.meta { "No changes" } else { "Change metadata" }.to_owned());
+    }
+    single_line(&parts.join("; "), MAX_LENGTH)
+}
+
+/// The commit, if `new` runs another build of another commit than `old`.
+pub(super) fn new_commit<'a>(old: &Release, new: &'a Release) -> Option<&'a str> {
+    changed_meta(old, new, META_COMMIT).filter(|_| old.artifacts != new.artifacts)
+}
+
+/// Replaces control characters, which terminals would interpret, and truncates to `max` characters.
+pub(crate) fn single_line(text: &str, max: usize) -> String {
+    text.chars().take(max).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// The commit or image of `new`. Metadata that equals that of `old` was inherited, and says nothing about the build.
+pub(super) fn build_name(old: &Release, new: &Release) -> String {
+    let short = |text: &str| text.chars().take(SHORT).collect::<String>();
+    if let Some(commit) = changed_meta(old, new, META_COMMIT) {
+        return short(commit);
+    }
+    match (new.meta.get(META_IMAGE), changed_meta(old, new, META_DIGEST)) {
+        (Some(image), Some(digest)) => {
+            let name = image.split('@').next().unwrap_or(image);
+            format!("{name} ({})", short(digest.trim_start_matches("sha256:")))
+        }
+        _ => format!("artifact {}", short(new.artifacts.last().map_or("", |id| id.as_str()))),
+    }
+}
+
+fn changed_meta<'a>(old: &Release, new: &'a Release, key: &str) -> Option<&'a str> {
+    new.meta.get(key).filter(|value| old.meta.get(key) != Some(value)).map(String::as_str)
+}
+
+/// Adds the names of the changed entries to the request's audit entry.
+pub(crate) fn note_names(
+    key: &str,
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+) {
+    let names = old.keys().chain(new.keys());
+    let changed: BTreeSet<_> = names.filter(|name| old.get(*name) != new.get(*name)).collect();
+    if !changed.is_empty() {
+        crate::identity::audit::note(key, changed);
+    }
+}
+
+fn variables(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Vec<String> {
+    let set = new.keys().filter(|name| old.get(*name) != new.get(*name));
+    let unset = old.keys().filter(|name| !new.contains_key(*name));
+    list("Set", set).into_iter().chain(list("Unset", unset)).collect()
+}
+
+fn process_types(old: &Release, new: &Release) -> Vec<String> {
+    let (old, new) = (&old.processes, &new.processes);
+    let added = list("Add process type", new.keys().filter(|name| !old.contains_key(*name)));
+    let removed = list("Remove process type", old.keys().filter(|name| !new.contains_key(*name)));
+    let mut parts: Vec<String> = added.into_iter().chain(removed).collect();
+    for (name, after) in new {
+        let Some(before) = old.get(name) else { continue };
+        let variables = variables(&before.env, &after.env);
+        parts.extend(variables.iter().map(|part| format!("{part} for {name}")));
+        let settings = list("Change", changed_settings(before, after).iter());
+        parts.extend(settings.map(|part| format!("{part} of {name}")));
+    }
+    parts
+}
+
+/// Compares the wire form, so that a new field needs no code here.
+fn changed_settings(old: &ProcessType, new: &ProcessType) -> BTreeSet<String> {
+    let fields = |process: &ProcessType| match serde_json::to_value(process) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) | Err(_) => serde_json::Map::new(),
+    };
+    let numbers = |process: &ProcessType| -> Vec<u16> {
+        process.ports.iter().map(|port| port.port).collect()
+    };
+    let checks = |process: &ProcessType| -> Vec<_> {
+        process.ports.iter().filter_map(|port| port.service.clone()?.check).collect()
+    };
+    let is_check = numbers(old) == numbers(new) && checks(old) != checks(new);
+    let (before, after) = (fields(old), fields(new));
+    let keys = before.keys().chain(after.keys());
+    let changed = keys.filter(|key| *key != "env" && before.get(*key) != after.get(*key));
+    let words = |key: &String| match key.as_str() {
+        "args" | "cmd" | "entrypoint" => "command".to_owned(),
+        "resources" => "limits".to_owned(),
+        "ports" if is_check => "health check".to_owned(),
+        other => other.replace('_', " "),
+    };
+    changed.map(words).collect()
+}
+
+/// `Set A, B, C and 2 more`, or nothing without names.
+fn list<'a>(verb: &str, names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let names: Vec<&str> = names.map(String::as_str).collect();
+    let (shown, more) = names.split_at(names.len().min(MAX_NAMES));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    (!shown.is_empty()).then(|| format!("{verb} {}{more}", shown.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const OTHER: &str = "0c111111-0000-4000-8000-000000000002";
+
+    #[test]
+    fn each_kind_of_change_is_named_without_values() {
+        let port = |kind| json!([{ "port": 80, "service": { "check": { "type": kind } } }]);
+        let old = json!({
+            "artifacts": ["0c000000-0000-4000-8000-000000000001"],
+            "env": { "A": "1" },
+            "meta": { "git.commit": "0123456789" },
+            "processes": { "web": { "ports": port("tcp") } },
+        });
+        let web = |key: &str, value| {
+            let mut processes = old["processes"].clone();
+            processes["web"][key] = value;
+            json!({ "processes": processes })
+        };
+        let image = json!({ "image": "nginx:1.27", "image.digest": "sha256:abcdef0123" });
+        for (changes, expected) in [
+            (json!({}), "No changes"),
+            (json!({ "meta": {} }), "Change metadata"),
+            (
+                json!({ "artifacts": [OTHER], "meta": { "git.commit": "3f2a1c9e" } }),
+                "Deploy 3f2a1c9",
+            ),
+            (json!({ "artifacts": [OTHER], "meta": image }), "Deploy nginx:1.27 (abcdef0)"),
+            (json!({ "artifacts": [OTHER], "env": {} }), "Deploy artifact 0c11111; Unset A"),
+            (json!({ "artifacts": [] }), "Remove the image"),
+            (json!({ "env": { "A": "secret" } }), "Set A"),
+            (json!({ "env": { "A": "1", "B\u{1b}[2J": "" } }), "Set B [2J"),
+            (
+                json!({ "env": { "B": "", "C": "", "D": "", "E": "" } }),
+                "Set B, C, D and 1 more; Unset A",
+            ),
+            (web("env", json!({ "B": "secret" })), "Set B for web"),
+            (web("resources", json!({ "cpu": { "limit": 5 } })), "Change limits of web"),
+            (web("stop_timeout", json!(5)), "Change stop timeout of web"),
+            (web("ports", port("http")), "Change health check of web"),
+            (
+                json!({ "processes": { "bot": {} } }),
+                "Add process type bot; Remove process type web",
+            ),
+        ] {
+            let mut new = old.clone();
+            new.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+            let [old, new] = [old.clone(), new].map(|json| serde_json::from_value(json).unwrap());
+            assert_eq!(describe(&old, &new), expected);
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! Releases, which never change, and the current release of each app.
+
+mod author;
+pub(crate) mod deletion;
+pub(crate) mod description;
+pub(crate) mod namespace;
+pub(crate) mod promotion;
+pub(crate) mod rules;
+pub(crate) mod services;
+
+use axum::extract::Path;
+use axum::response::Response;
+use controller_api::{App, EventType, ProcessType, Release, Role, VolumeReq, with_defaults};
+use futures_util::TryStreamExt as _;
+use kit_http::{Json, Query};
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+use serde::Deserialize;
+use serde_json::Value;
+
+pub(crate) use self::author::Author;
+use crate::apps::{protection, redact, volumes};
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::request::{check, pages};
+use crate::state::Controller;
+use crate::store::change::{Change, Op};
+use crate::store::{self, desired};
+
+/// Where a process with the deprecated field `data` gets its volume.
+const DATA_PATH: &str = "/data";
+
+/// `POST /releases`
+pub(crate) async fn create(
+    controller: Controller,
+    caller: Caller,
+    author: Author,
+    Json(body): Json<Value>,
+) -> Result<Json<Release>> {
+    let mut release: Release = check::read(check::object(body)?)?;
+    check_env(&release)?;
+    let app = release.app_id.clone();
+    let no_app = || Error::field("app_id", "must be the id of an app");
+    let app = app.ok_or_else(no_app)?;
+    if !caller.is_cluster_admin() {
+        let found = caller.app(&controller.client().await?, app.as_str(), Role::Deployer).await;
+        audit::set_app(&found.map_err(|error| error.if_not_found(no_app()))?);
+    }
+    if let Some(only) = release.artifact.as_ref().filter(|_| release.artifacts.is_empty()) {
+        release.artifacts = vec![only.clone()];
+    }
+    // Only `artifacts` is checked, but the response and the event repeat this field.
+    if !caller.is_cluster_admin() && release.artifact.is_some() {
+        release.artifact = release.artifacts.first().cloned();
+    }
+    volumes::size::check_capacity(&controller, &app, &release).await?;
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    // The app is locked before its services and its release number, as in every change that creates a release.
+    store::apps::lock(&change, &app).await.map_err(|error| error.if_not_found(no_app()))?;
+    let release = create_in(&mut change, &caller, &app, release, &author).await?;
+    change.commit().await?;
+    Ok(Json(release))
+}
+
+/// Checks and stores a release, described by its difference to the app's current one.
+pub(crate) async fn create_in(
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &AppId,
+    mut release: Release,
+    author: &Author,
+) -> Result<Release> {
+    complete(change, app, &mut release).await?;
+    let app = store::apps::find(change.tx(), app.as_str()).await?;
+    let current = match &app.release {
+        Some(id) => store::releases::find_any(change.tx(), id.as_str()).await?,
+        None => Release::default(),
+    };
+    release.author = author.name_for(&current, &release);
+    release.description = description::describe(&current, &release);
+    store_checked(change, caller, &app, release, &current).await
+}
+
+/// Adds what a new release has implicitly: default limits, and the volumes of returning process types.
+async fn complete(change: &Change<'_>, app: &AppId, release: &mut Release) -> Result<()> {
+    for (name, process) in &mut release.processes {
+        convert(name, process);
+    }
+    services::keep_names(change.tx(), app, release).await?;
+    volumes::request_returning(change, app, release).await
+}
+
+/// `current` is empty if the app has no release.
+async fn store_checked(
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &App,
+    release: Release,
+    current: &Release,
+) -> Result<Release> {
+    rules::check(change, caller, app, &release, current).await?;
+    let app = &store::apps::id(app)?;
+    let release = store::releases::insert(change, release, app).await?;
+    audit::note("release", release.label());
+    audit::note("description", &release.description);
+    description::note_names("variables", &current.env, &release.env);
+    let id = release.id.clone().ok_or(Error::NotFound)?;
+    if let Some(token) = caller.token().filter(|token| token.principal.is_some()) {
+        store::builds::set_release(change, &token.id, &id).await?;
+    }
+    change.announce(Some(app), EventType::Release, &id, Op::Create, &release)?;
+    Ok(release)
+}
+
+/// `GET /releases`
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Response> {
+    let client = controller.client().await?;
+    let visible = caller.visible(&client).await?;
+    let keys = store::releases::keys(&client, visible.ids().as_deref()).await?;
+    drop(client);
+    let show = move |page: Vec<Release>| {
+        Vec::from_iter(page.into_iter().map(|release| {
+            let role = release.app_id.as_ref().and_then(|app| visible.role(app));
+            seen_by(role, release)
+        }))
+    };
+    pages::respond(pages::read(&controller, keys, store::releases::page).map_ok(show)).await
+}
+
+/// `GET /releases/:id`
+pub(crate) async fn get(
+    controller: Controller,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<Release>> {
+    let client = controller.client().await?;
+    let release = store::releases::find(&client, &id).await?;
+    let app = release.app_id.as_ref().ok_or(Error::NotFound)?;
+    let role = caller.role_on_app_id(&client, app).await?.ok_or(Error::NotFound)?;
+    Ok(Json(seen_by(Some(role), release)))
+}
+
+fn seen_by(role: Option<Role>, mut release: Release) -> Release {
+    if role < Some(Role::Deployer) {
+        redact::release(&mut release);
+    }
+    release
+}
+
+/// The release that a request below an app refers to, by number or ID. Only cluster admins can name another app's.
+pub(crate) async fn find_for(
+    db: &impl GenericClient,
+    caller: &Caller,
+    app: &AppId,
+    reference: &str,
+) -> Result<Release> {
+    let release = store::releases::find_in(db, app, reference).await?;
+    if caller.is_cluster_admin()
+        || belongs_to(&release, &store::apps::find(db, app.as_str()).await?)
+    {
+        return Ok(release);
+    }
+    Err(Error::NotFound)
+}
+
+/// Whether it is one of the app's releases, or another app's that a cluster admin has made its current one.
+pub(crate) fn belongs_to(release: &Release, app: &App) -> bool {
+    release.app_id == app.id || release.id == app.release
+}
+
+/// Whether the app runs database servers. Their image has the client programs, which any app may run.
+pub(crate) fn has_console_image(app: &App) -> bool {
+    app.database_process().is_some() || (app.is_system() && app.name == "postgres")
+}
+
+/// What other apps get of a release with a console image.
+pub(crate) fn image_only(release: Release) -> Release {
+    let Release { id, app_id, artifacts, artifact, .. } = release;
+    Release { id, app_id, artifacts, artifact, ..Release::default() }
+}
+
+/// `GET /apps/A/releases/:id`: by ID or number.
+pub(crate) async fn get_of_app(
+    controller: Controller,
+    caller: Caller,
+    Path((app, reference)): Path<(String, String)>,
+) -> Result<Json<Release>> {
+    let client = controller.client().await?;
+    let app = store::apps::find(&client, &app).await?;
+    let release = store::releases::find_own(&client, &store::apps::id(&app)?, &reference).await?;
+    Ok(Json(seen_by(caller.role_on(&app), release)))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct ListQuery {
+    served: Option<String>,
+}
+
+/// `GET /apps/A/releases`: all, or those that served.
+pub(crate) async fn list_of_app(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    Query(query): Query<ListQuery>,
+) -> Result<Response> {
+    let client = controller.client().await?;
+    let app = store::apps::find(&client, &app).await?;
+    let (id, role) = (store::apps::id(&app)?, caller.role_on(&app));
+    let keys = match query.served.as_deref() {
+        Some("true") => store::releases::served_keys(&client, &id).await?,
+        Some(_) | None => store::releases::keys(&client, Some(&[id.to_string()])).await?,
+    };
+    drop(client);
+    let show = move |mut page: Vec<Release>| {
+        page.retain(|release| caller.is_cluster_admin() || belongs_to(release, &app));
+        Vec::from_iter(page.into_iter().map(|release| seen_by(role, release)))
+    };
+    pages::respond(pages::read(&controller, keys, store::releases::page).map_ok(show)).await
+}
+
+/// `GET /apps/A/release`. For a console, the original client runs the release of the database's app.
+pub(crate) async fn current(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+) -> Result<Json<Release>> {
+    let client = controller.client().await?;
+    let app = store::apps::find(&client, &app).await?;
+    let role = caller.role_on(&app);
+    if role.is_none() {
+        let is_deployer = |ids: Vec<String>| !ids.is_empty();
+        let is_for_console = has_console_image(&app)
+            && caller.visible(&client).await?.ids_with(Role::Deployer).is_some_and(is_deployer);
+        if !is_for_console {
+            return Err(Error::NotFound);
+        }
+    }
+    let current = app.release.ok_or(Error::NotFound)?;
+    let release = store::releases::find(&client, current.as_str()).await?;
+    Ok(Json(if role.is_some() { seen_by(role, release) } else { image_only(release) }))
+}
+
+/// `PUT /apps/A/release`
+pub(crate) async fn set_current(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Json<Release>> {
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
+    let app = store::apps::lock(&change, &app).await?;
+    let release = named_in(&change, &caller, &app, body).await?;
+    protection::scaling::check_current(change.tx(), &app, &release).await?;
+    // The formation of the release before holds counts of types that the new one may lack.
+    let (wanted, _) = desired::of_app(change.tx(), &app).await?;
+    desired::store(&change, &store::apps::id(&app)?, &wanted).await?;
+    store::releases::make_current(&mut change, &app, &release).await?;
+    change.commit().await?;
+    Ok(Json(release))
+}
+
+/// The release that a body of the form `{"id": …}` names, locked against deletion until the transaction ends.
+pub(crate) async fn named_in(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    body: Value,
+) -> Result<Release> {
+    // The token was valid when the request arrived, but its build may have been canceled since.
+    if let Some(token) = caller.token().filter(|token| token.principal.is_some())
+        && !store::builds::hold_token(change, &token.id).await?
+    {
+        return Err(kit_http::ApiError::unauthorized("the token was revoked").into());
+    }
+    let body = check::object(body)?;
+    let id = match body.get("id") {
+        None | Some(Value::Null) => "",
+        Some(Value::String(id)) => id.as_str(),
+        Some(Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_)) => {
+            return Err(kit_http::ApiError::syntax().into());
+        }
+    };
+    let missing = |error: Error| {
+        error.if_not_found(Error::invalid(format!("could not find release with ID {id}")))
+    };
+    let found = find_for(change.tx(), caller, &store::apps::id(app)?, id).await.map_err(missing)?;
+    audit::note("release", found.label());
+    let resolved = found.id.as_ref().map_or("", |id| id.as_str());
+    store::releases::lock_shared(change, resolved).await.map_err(missing)
+}
+
+/// Replaces a release number in the member `release` of a body with the release's ID.
+pub(crate) async fn resolve_member(
+    controller: &Controller,
+    app: &str,
+    body: &mut Value,
+) -> Result<()> {
+    if let Some(Value::String(reference)) = body.get_mut("release")
+        && controller_api::parse_release_number(reference).is_some()
+    {
+        let client = controller.client().await?;
+        let app = store::apps::find_id(&client, app).await?;
+        *reference = store::releases::resolve(&client, &app, reference).await?;
+    }
+    Ok(())
+}
+
+fn check_env(release: &Release) -> Result<()> {
+    let own = release.processes.values().map(|process| &process.env);
+    let empty = std::iter::once(&release.env).chain(own).find_map(|env| env.get(""));
+    match empty {
+        Some(value) => Err(Error::field(
+            "env",
+            format!("you can't create an env var with an empty key (tried to set \"\"={value:?})"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Turns deprecated fields into their replacements and fills in default limits.
+fn convert(name: &str, process: &mut ProcessType) {
+    if process.args.is_empty() {
+        process.args = [process.entrypoint.clone(), process.cmd.clone()].concat();
+    }
+    if process.data && process.volumes.is_empty() {
+        process.volumes = vec![VolumeReq { path: DATA_PATH.to_owned(), ..VolumeReq::default() }];
+        process.data = false;
+    }
+    // Builds have defaults of their own: their memory limit depends on the host.
+    if name != "slugbuilder" {
+        process.resources = with_defaults(std::mem::take(&mut process.resources));
+    }
+}

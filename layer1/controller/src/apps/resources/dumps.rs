@@ -1,0 +1,120 @@
+//! Relays dumps, restores, copies and resets of a resource between the client and the resource's provider.
+
+use std::convert::Infallible;
+
+use appliance_api::provider::ProviderClient;
+use appliance_api::transfer::{MEDIA_TYPE, Transfer, encode};
+use axum::body::Body;
+use axum::extract::Path;
+use axum::response::{IntoResponse as _, Response};
+use controller_api::{CopyRequest, Provider, Role};
+use futures_util::StreamExt as _;
+use http::HeaderMap;
+use http::header::{ACCEPT, CONTENT_TYPE};
+use kit_http::{ClientError, Json};
+
+use super::provisioning::{self, forwarded};
+use super::rights::{self, Need};
+use super::{find_of_app, find_of_provider, is_unsupported};
+use crate::apps::protection;
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store::resources::Owned;
+
+/// Deployers can read the data with the credentials in their app's variables anyway.
+const READ: Need = Need::User(Role::Deployer);
+
+/// `GET /providers/P/resources/:id/dump`: frames for clients that accept them. Others get the dump itself, and an
+/// aborted connection if it fails.
+pub(crate) async fn dump(
+    controller: Controller,
+    caller: Caller,
+    Path((provider, id)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response> {
+    let (provider, owned) = find_of_provider(&controller, &caller, &provider, &id, READ).await?;
+    let client = client(&controller, &provider).await?;
+    rights::note_in_audit(&controller.client().await?, &owned).await?;
+    audit::record_read(&controller).await?;
+    let transfer = client.dump(&owned.resource.provisioned()).await;
+    if headers.get(ACCEPT).is_some_and(|accept| accept == MEDIA_TYPE) {
+        return relay(provider, transfer);
+    }
+    let data = transfer.map_err(|error| forwarded(&provider, &error))?.into_data();
+    Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(data)).into_response())
+}
+
+/// `PUT /providers/P/resources/:id/dump`
+pub(crate) async fn restore(
+    controller: Controller,
+    caller: Caller,
+    Path((provider, id)): Path<(String, String)>,
+    body: Body,
+) -> Result<Response> {
+    let (provider, Owned { resource, .. }) =
+        find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
+    protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
+    let (client, resource) = (client(&controller, &provider).await?, resource.provisioned());
+    let transfer =
+        client.restore(&resource, |request| request.body_stream(body.into_data_stream())).await;
+    relay(provider, transfer)
+}
+
+/// `POST /providers/P/resources/:id/copy`
+pub(crate) async fn copy(
+    controller: Controller,
+    caller: Caller,
+    Path((name, id)): Path<(String, String)>,
+    Json(CopyRequest { from }): Json<CopyRequest>,
+) -> Result<Response> {
+    let (provider, Owned { resource, .. }) =
+        find_of_provider(&controller, &caller, &name, &id, Need::Owner).await?;
+    protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
+    let unknown =
+        Error::field("from", format!("{from} is not a resource of provider {}", provider.name));
+    let source = find_of_provider(&controller, &caller, &name, from.as_str(), READ).await;
+    let (_, Owned { resource: source, .. }) =
+        source.map_err(|error| error.if_not_found(unknown))?;
+    audit::note("from", &from);
+    let client = client(&controller, &provider).await?;
+    let transfer = client.copy(&resource.provisioned(), &source.provisioned()).await;
+    relay(provider, transfer)
+}
+
+/// `POST /apps/A/resources/:id/reset`
+pub(crate) async fn reset(
+    controller: Controller,
+    caller: Caller,
+    Path((app, id)): Path<(String, String)>,
+) -> Result<Response> {
+    let (app, provider, resource) =
+        find_of_app(&controller, &caller, &app, &id, Need::Owner).await?;
+    protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
+    tracing::info!(app = %app.name, resource = %id, "resetting a database");
+    let transfer =
+        provisioning::client(&controller, &provider).await?.reset(&resource.provisioned()).await;
+    if transfer.as_ref().is_err_and(is_unsupported) {
+        return Err(Error::invalid(format!("provider {} does not support resets", provider.name)));
+    }
+    relay(provider, transfer)
+}
+
+/// Fails unless the provider supports dumps.
+async fn client(controller: &Controller, provider: &Provider) -> Result<ProviderClient> {
+    let client = provisioning::client(controller, provider).await?;
+    let description = client.describe().await.map_err(|error| forwarded(provider, &error))?;
+    if description.is_some_and(|description| description.dumps) {
+        return Ok(client);
+    }
+    Err(Error::invalid(format!("provider {} does not support dumps", provider.name)))
+}
+
+fn relay(provider: Provider, transfer: Result<Transfer, ClientError>) -> Result<Response> {
+    let events = transfer.map_err(|error| forwarded(&provider, &error))?.into_events();
+    let frames = events.map(move |event| {
+        Ok::<_, Infallible>(encode(&event.map_err(|error| forwarded(&provider, &error))))
+    });
+    Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(frames)).into_response())
+}

@@ -1,0 +1,163 @@
+//! Starts the platform's database engines at first use. Until then their apps have no jobs.
+//!
+//! The provider's job starts first and prepares what the servers need. Every step can be repeated, so the next request
+//! continues an interrupted start.
+
+use std::time::Duration;
+
+use axum::extract::Path;
+use controller_api::{
+    App, META_PROVIDER, ProcessCounts, Provider, ProviderStatus, Role, ScaleRequest,
+};
+use kit_http::{ApiError, ClientError, ErrorCode, Json};
+use tokio::time::Instant;
+
+use super::provisioning::{self, forwarded};
+use crate::apps::formations::scaling::{self, Kind};
+use crate::apps::protection;
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::scale_requests::ScaleOrigin;
+
+/// The process type that serves the provider's API.
+pub(crate) const API_PROCESS: &str = "web";
+/// With fewer hosts, a database has one server.
+const REPLICATED: u32 = 3;
+/// How long jobs may take to start. Their host may have to fetch the image.
+const START_TIMEOUT: Duration = Duration::from_secs(240);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// `GET /providers/P/status`
+pub(crate) async fn get_status(
+    controller: Controller,
+    Path(provider): Path<String>,
+) -> Result<Json<ProviderStatus>> {
+    let provider = store::providers::find(&controller.client().await?, &provider).await?;
+    status(&controller, &provider).await.map(Json)
+}
+
+/// `POST /providers/P/start`
+pub(crate) async fn post_start(
+    controller: Controller,
+    caller: Caller,
+    Path(provider): Path<String>,
+) -> Result<Json<ProviderStatus>> {
+    let provider = store::providers::find(&controller.client().await?, &provider).await?;
+    let managed = caller.visible(&controller.client().await?).await?.ids_with(Role::Admin);
+    if managed.is_some_and(|apps| apps.is_empty()) {
+        let error = ApiError::forbidden("starting an engine requires the role admin on an app");
+        return Err(error.with_detail(serde_json::json!({ "role": Role::Admin })).into());
+    }
+    start(&controller, &provider).await?;
+    status(&controller, &provider).await.map(Json)
+}
+
+/// The app that serves a provider, if it is one of the platform's engines.
+pub(crate) async fn app_of(controller: &Controller, provider: &Provider) -> Result<Option<App>> {
+    let found =
+        store::apps::with_meta(&controller.client().await?, META_PROVIDER, &provider.url).await?;
+    Ok(found.into_iter().find(App::is_system))
+}
+
+/// False for an engine before its first use.
+pub(crate) async fn is_in_use(controller: &Controller, provider: &Provider) -> Result<bool> {
+    match app_of(controller, provider).await? {
+        Some(app) => is_started(controller, &app).await,
+        None => Ok(true),
+    }
+}
+
+async fn status(controller: &Controller, provider: &Provider) -> Result<ProviderStatus> {
+    let started = is_in_use(controller, provider).await?;
+    let description = match started {
+        true => provisioning::client(controller, provider).await?.describe().await,
+        false => Ok(None),
+    };
+    let description = description.map_err(|error| forwarded(provider, &error))?;
+    Ok(ProviderStatus { started, description, servers: server_count(controller).await? })
+}
+
+/// Starts the provider's engine and waits until it is ready. Returns the number of servers for a new database, or
+/// `None` if the provider is not one of the platform's engines.
+pub(crate) async fn start(controller: &Controller, provider: &Provider) -> Result<Option<u32>> {
+    let Some(app) = app_of(controller, provider).await? else { return Ok(None) };
+    let (client, servers) =
+        (provisioning::client(controller, provider).await?, server_count(controller).await?);
+    if !is_started(controller, &app).await? {
+        scale_up(controller, &app, API_PROCESS, 1).await?;
+        wait(&app, || client.describe()).await?;
+        client.prepare().await.map_err(|error| forwarded(provider, &error))?;
+        if let Some(process) = app.database_process() {
+            scale_up(controller, &app, process, servers).await?;
+        }
+    }
+    wait(&app, || client.ready()).await?;
+    Ok(Some(servers))
+}
+
+async fn server_count(controller: &Controller) -> Result<u32> {
+    Ok(if controller.hosts().count().await? >= REPLICATED as usize { REPLICATED } else { 1 })
+}
+
+async fn is_started(controller: &Controller, app: &App) -> Result<bool> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let (app, counts) = lock_counts(&change, app).await?;
+    let has_jobs = |process: &str| counts.get(process).is_some_and(|count| *count > 0);
+    Ok(has_jobs(API_PROCESS) && app.database_process().is_none_or(has_jobs))
+}
+
+/// The app as it is now, with its desired counts. During a deployment the formations have fewer.
+async fn lock_counts(change: &Change<'_>, app: &App) -> Result<(App, ProcessCounts)> {
+    let id = store::apps::id(app)?;
+    let app = store::apps::lock(change, &id).await?;
+    let Some(release) = &app.release else { return Ok((app, ProcessCounts::new())) };
+    let counts = match store::deployments::in_progress(change, &id, release).await? {
+        Some(deployment) => deployment.processes,
+        None => protection::scaling::counts(change.tx(), &app, release.as_str()).await?,
+    };
+    Ok((app, counts))
+}
+
+/// Gives a process type its first jobs. The count of one that has jobs is left alone.
+async fn scale_up(controller: &Controller, app: &App, process: &str, count: u32) -> Result<()> {
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let (app, counts) = lock_counts(&change, app).await?;
+    if counts.get(process).is_some_and(|count| *count > 0) {
+        return Ok(());
+    }
+    store::deployments::refuse_concurrent(&change, &app).await?;
+    let missing =
+        || Error::invalid(format!("{} has no release: run `flynn-host update`", app.name));
+    let release =
+        store::releases::find(change.tx(), app.release.as_ref().ok_or_else(missing)?.as_str())
+            .await?;
+    let request = ScaleRequest::pending(Some([(process.to_owned(), count)].into()), None);
+    let id = store::apps::id(&app)?;
+    scaling::add_in(&mut change, &id, &release, request, Kind::Scale, ScaleOrigin::User).await?;
+    tracing::info!(app = %app.name, process, count, "starting a database engine");
+    Ok(change.commit().await?)
+}
+
+async fn wait<T, F>(app: &App, attempt: impl Fn() -> F) -> Result<()>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        let Err(error) = attempt().await else { return Ok(()) };
+        if Instant::now() >= deadline {
+            let (name, reason) = (&app.name, provisioning::reason(&error));
+            let text = format!(
+                "{name} is not ready after {} s: {reason}. Check `flynn -a {name} ps` and `flynn -a {name} log`",
+                START_TIMEOUT.as_secs()
+            );
+            return Err(ApiError::new(ErrorCode::Unknown, text).into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,189 @@
+//! Calls to a provider's own API: create and remove resources, and what only some providers offer.
+
+use std::time::Duration;
+
+use appliance_api::provider::{IDEMPOTENCY_KEY, ProviderClient, Provisioned, RemovedResource};
+use controller_api::Provider;
+use http::{HeaderName, Method, StatusCode};
+use kit_http::{ApiError, Client, ClientError, ErrorCode, Request, encode_component};
+use serde_json::Value;
+
+use crate::apps::hold;
+use crate::error::Result;
+use crate::state::Controller;
+
+/// A provider may have to start a database cluster first.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(320);
+
+/// Why a call to a provider failed.
+#[derive(Debug, thiserror::Error)]
+enum ProviderError {
+    /// The provider responded that it did nothing.
+    #[error("provider {name}: {reason}")]
+    Status { name: String, status: StatusCode, reason: String },
+    #[error("provider {name}: invalid or missing response")]
+    InvalidResponse { name: String },
+    #[error("provider {name} cannot be reached")]
+    Unreachable {
+        name: String,
+        #[source]
+        source: ClientError,
+    },
+}
+
+/// The result of a request for a resource.
+pub(crate) enum Outcome {
+    Created(Provisioned),
+    /// The provider responded that it created nothing.
+    Refused(ApiError),
+    /// There was no valid response: the provider may have created something.
+    Unknown(ApiError),
+}
+
+/// Calls the provider to create a resource. `request_id` identifies the request.
+pub(crate) async fn provision(
+    controller: &Controller,
+    provider: &Provider,
+    config: &Value,
+    request_id: &str,
+) -> Outcome {
+    let http = match http(controller, provider).await {
+        Ok(http) => http,
+        Err(error) => return Outcome::Refused(ApiError::precondition_failed(error.message())),
+    };
+    let request = Request::new(Method::POST, &provider.url).json(config);
+    let key = HeaderName::from_static(IDEMPOTENCY_KEY);
+    let request = request.and_then(|request| request.header(key, request_id));
+    let body = match call(http, provider, request).await {
+        Ok(body) => body,
+        Err(error @ ProviderError::Status { .. }) => return Outcome::Refused(failed(&error)),
+        Err(error) => return Outcome::Unknown(failed(&error)),
+    };
+    let created =
+        serde_json::from_slice::<Provisioned>(&body).ok().filter(|created| !created.id.is_empty());
+    match created {
+        Some(created) => Outcome::Created(created),
+        None => Outcome::Unknown(failed(&ProviderError::InvalidResponse {
+            name: provider.name.clone(),
+        })),
+    }
+}
+
+/// What happens to a removed resource's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Data {
+    /// The provider keeps it for some time, if it supports that.
+    Keep,
+    Destroy,
+}
+
+/// Calls the provider to remove a resource.
+pub(crate) async fn deprovision(
+    controller: &Controller,
+    provider: &Provider,
+    external_id: &str,
+    data: Data,
+) -> Result<()> {
+    let http = http(controller, provider).await?;
+    let separator = if provider.url.contains('?') { '&' } else { '?' };
+    let now = if data == Data::Destroy { "&now=true" } else { "" };
+    let url = format!("{}{separator}id={}{now}", provider.url, encode_component(external_id));
+    let done = call(http, provider, Ok(Request::new(Method::DELETE, &url))).await;
+    Ok(done.map(drop).map_err(|error| failed(&error))?)
+}
+
+/// The removed resources that a provider still keeps; none if it does not support the request.
+pub(crate) async fn removed(
+    controller: &Controller,
+    provider: &Provider,
+) -> Result<Vec<RemovedResource>> {
+    let http = http(controller, provider).await?;
+    let (base, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
+    let url = format!("{}/removed?{query}", base.trim_end_matches('/'));
+    let body = match call(http, provider, Ok(Request::get(&url))).await {
+        Ok(body) => body,
+        Err(ProviderError::Status { status, .. }) if status != StatusCode::SERVICE_UNAVAILABLE => {
+            return Ok(Vec::new());
+        }
+        Err(error) => return Err(failed(&error).into()),
+    };
+    let unusable = |_| failed(&ProviderError::InvalidResponse { name: provider.name.clone() });
+    Ok(serde_json::from_slice::<Option<_>>(&body).map_err(unusable)?.unwrap_or_default())
+}
+
+pub(crate) async fn client(controller: &Controller, provider: &Provider) -> Result<ProviderClient> {
+    Ok(ProviderClient::new(http(controller, provider).await?.clone(), &provider.url))
+}
+
+/// The client for all calls to a provider. A held cluster has none for a provider outside it.
+pub(crate) async fn http<'a>(
+    controller: &'a Controller,
+    provider: &Provider,
+) -> Result<&'a Client> {
+    if hold::is_outside(provider) {
+        let action = format!("call provider {}", provider.name);
+        hold::refuse(&controller.client().await?, &action).await?;
+    }
+    Ok(controller.http())
+}
+
+/// The provider's own message, or what went wrong on the way to it.
+pub(crate) fn reason(error: &ClientError) -> String {
+    error.api().map_or_else(|| kit_diagnostics::with_causes(error), |error| error.message.clone())
+}
+
+/// A message without the credentials and the query of the provider's URL, which only cluster admins may see.
+pub(crate) fn without_credentials(provider: &Provider, message: &str) -> String {
+    let (address, query) = provider.url.split_once('?').unwrap_or((&provider.url, ""));
+    let user = address.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
+    let secrets = [user.map_or("", |(user, _)| user), query];
+    let secrets = secrets.into_iter().filter(|secret| !secret.is_empty());
+    secrets.fold(message.to_owned(), |message, secret| message.replace(secret, "…"))
+}
+
+/// A provider's error for the client. Its codes 401 and 404 would be mistaken for the controller's own.
+pub(crate) fn forwarded(provider: &Provider, error: &ClientError) -> ApiError {
+    match error.api() {
+        Some(own) if [ErrorCode::Validation, ErrorCode::Conflict].contains(&own.code) => {
+            own.clone()
+        }
+        _ => ApiError::new(
+            ErrorCode::Unknown,
+            format!(
+                "provider {}: {}",
+                provider.name,
+                without_credentials(provider, &reason(error))
+            ),
+        ),
+    }
+}
+
+async fn call(
+    http: &Client,
+    provider: &Provider,
+    request: Result<Request, ClientError>,
+) -> Result<bytes::Bytes, ProviderError> {
+    let name = || provider.name.clone();
+    let unreachable = |source| ProviderError::Unreachable { name: name(), source };
+    let whole = async {
+        let response = http.send_raw(request.map_err(unreachable)?.timeout(TIMEOUT)).await;
+        let response = response.map_err(unreachable)?;
+        let status = response.status();
+        if status != StatusCode::OK {
+            let own =
+                response.checked().await.err().and_then(|error| Some(error.api()?.message.clone()));
+            let reason =
+                own.unwrap_or_else(|| format!("resource: unexpected status code {status}"));
+            return Err(ProviderError::Status { name: name(), status, reason });
+        }
+        response.bytes().await.map_err(unreachable)
+    };
+    let answer = tokio::time::timeout(TIMEOUT, whole).await;
+    answer.unwrap_or_else(|_| Err(ProviderError::InvalidResponse { name: name() }))
+}
+
+/// A provider's failure as an error for the client, which may try again.
+fn failed(error: &ProviderError) -> ApiError {
+    tracing::warn!(error = %kit_diagnostics::with_causes(error), "provider failed");
+    ApiError::new(ErrorCode::Unknown, error.to_string())
+}

@@ -1,0 +1,400 @@
+//! Routes of apps: the domains, paths and ports that point to services. `router_api` checks a route by itself;
+//! this module checks it against other routes and the caller's rights, and stores it.
+
+pub(crate) mod certificates;
+mod domains;
+mod limits;
+pub(crate) mod maintenance;
+mod managed;
+pub(crate) mod migration;
+mod redirects;
+mod rights;
+pub(crate) mod router_log;
+pub(crate) mod routers;
+mod secrets;
+
+use axum::extract::Path;
+use bytes::Bytes;
+use controller_api::{EventType, Route, RouteKind};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use kit_http::{ApiError, ErrorCode, Json};
+use kit_ids::{AppId, RouteId};
+use kit_pg::PgError;
+use router_api::{RouteBodyError, RouteRefusal, WARNING_HEADER};
+
+pub(crate) use self::domains::ClusterDomain;
+pub(crate) use self::rights::{check_default_domain, check_tcp_limit};
+use crate::apps::protection;
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store::change::{Change, Op};
+use crate::store::{self, rows};
+
+/// A stored route with warnings about it.
+type Stored = (HeaderMap, Json<Route>);
+
+/// `GET /routes`
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Route>>> {
+    let client = controller.client().await?;
+    let routes = match caller.visible(&client).await?.ids() {
+        Some(apps) => store::routes::of_apps(&client, &apps).await?,
+        None => store::routes::list(&client).await?,
+    };
+    Ok(Json(routes.into_iter().map(|route| secrets::shown(&caller, route)).collect()))
+}
+
+/// `GET /apps/A/routes`
+pub(crate) async fn list_of_app(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<Route>>> {
+    let client = controller.client().await?;
+    let app = store::apps::find_id(&client, &app).await?;
+    let routes = store::routes::of_app(&client, &app).await?;
+    let shown = |route: Route| secrets::shown(&caller, route.without_page());
+    Ok(Json(routes.into_iter().map(shown).collect()))
+}
+
+/// `POST /apps/A/routes`
+pub(crate) async fn create(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Stored> {
+    is_json(&headers)?;
+    let app = store::apps::find_id(&controller.client().await?, &app).await?;
+    let route = Route::from_create_body(&body).map_err(|error| body_error(&error))?;
+    let route = Route { restricted: !caller.is_cluster_admin(), ..route };
+    let stored = commit_new(&controller, Some(&caller), &app, route).await?;
+    Ok((warnings(&stored), Json(secrets::shown(&caller, stored))))
+}
+
+/// `GET /apps/A/routes/:type/:id`
+pub(crate) async fn get(
+    controller: Controller,
+    caller: Caller,
+    Path((app, kind, id)): Path<(String, String, String)>,
+) -> Result<Json<Route>> {
+    let client = controller.client().await?;
+    let app = store::apps::find_id(&client, &app).await?;
+    let (kind, id) = key(&kind, &id)?;
+    let route = store::routes::find_of(&client, &app, kind, &id).await?;
+    Ok(Json(secrets::shown(&caller, route.without_page())))
+}
+
+/// `PUT /apps/A/routes/:type/:id`
+pub(crate) async fn update(
+    controller: Controller,
+    caller: Caller,
+    Path((app, kind, id)): Path<(String, String, String)>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Stored> {
+    is_json(&headers)?;
+    let mut client = controller.client().await?;
+    let app = store::apps::find_id(&client, &app).await?;
+    let (kind, id) = key(&kind, &id)?;
+    let mut wanted =
+        Route::from_update_body(&body, kind, id.clone()).map_err(|error| body_error(&error))?;
+    let mut change = Change::begin(&mut client).await?;
+    store::routes::lock(&change).await?;
+    let stored = store::routes::find_of(change.tx(), &app, kind, &id).await?;
+    protection::routes::check_change(controller.config(), &stored, Some(&wanted))?;
+    secrets::restore(&caller, &mut wanted, &stored);
+    let is_new_pair = wanted.wanted_certificate().is_some();
+    let route = replace(&controller, &change, &caller, &app, &stored, wanted).await?;
+    redirects::refuse_loop(&change, Some(&caller), &route).await?;
+    note_in_audit(&route);
+    if is_new_pair {
+        audit::note("new_certificate", true);
+    }
+    change.announce(Some(&app), EventType::Route, &id, Op::Update, &route)?;
+    change.commit().await?;
+    let warnings = if is_new_pair { warnings(&route) } else { HeaderMap::new() };
+    Ok((warnings, Json(secrets::shown(&caller, route.without_page()))))
+}
+
+/// `DELETE /apps/A/routes/:type/:id`
+pub(crate) async fn delete(
+    controller: Controller,
+    Path((app, kind, id)): Path<(String, String, String)>,
+) -> Result<()> {
+    let mut client = controller.client().await?;
+    let app = store::apps::find_id(&client, &app).await?;
+    let (kind, id) = key(&kind, &id)?;
+    let mut change = Change::begin(&mut client).await?;
+    store::routes::lock(&change).await?;
+    let route = store::routes::find_of(change.tx(), &app, kind, &id).await?;
+    protection::routes::check_change(controller.config(), &route, None)?;
+    refuse_orphans(&change, &route).await?;
+    store::routes::delete(&change, &id).await?;
+    note_in_audit(&route);
+    change.announce(Some(&app), EventType::RouteDeletion, &id, Op::Other, &route)?;
+    change.commit().await?;
+    Ok(())
+}
+
+/// Stores a route that the controller has chosen, without checking the caller's rights.
+pub(crate) async fn create_for(
+    controller: &Controller,
+    app: &AppId,
+    route: Route,
+) -> Result<Route> {
+    commit_new(controller, None, app, route).await
+}
+
+/// Like [`create_for`], in the caller's transaction.
+pub(crate) async fn create_in(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    app: &AppId,
+    route: Route,
+) -> Result<Route> {
+    insert(controller, change, None, app, route).await
+}
+
+async fn commit_new(
+    controller: &Controller,
+    caller: Option<&Caller>,
+    app: &AppId,
+    route: Route,
+) -> Result<Route> {
+    let requested = route.clone();
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let stored = insert(controller, &mut change, caller, app, route).await?;
+    if caller.is_some() {
+        note_in_audit(&stored);
+    }
+    change.commit().await.map_err(|error| duplicate(error, &requested))?;
+    Ok(stored)
+}
+
+/// Checks and stores a route. `caller` is `None` for one that the controller has chosen.
+async fn insert(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    caller: Option<&Caller>,
+    app: &AppId,
+    mut route: Route,
+) -> Result<Route> {
+    route.parent_ref = store::routes::parent(app);
+    route.maintenance = None;
+    let requested = route.clone();
+    let refused = |refusal: RouteRefusal| refuse(&refusal, &requested);
+    let orders = controller.config().certificates.as_ref();
+    route.normalize().map_err(refused)?;
+    protection::routes::check_new(change.tx(), controller.config(), &route).await?;
+    store::routes::lock(change).await?;
+    let usage = limits::check(change, caller, app, &route, None).await?;
+    keep_service(change, app, &mut route).await?;
+    if let Some(caller) = caller {
+        rights::check(controller, change, caller, app, &route, None).await?;
+    }
+    if let Err(refusal) = store::routes::check_conflicts(change, &mut route, None).await? {
+        return Err(refused(rights::conceal(change.tx(), caller, refusal).await?));
+    }
+    if is_whole_domain(&route) {
+        store::certificate_orders::discard_foreign(change, app, &route.domain).await?;
+    }
+    route.certificate = match route.wanted_certificate() {
+        Some(pair) => certificates::store(change, orders, &route, pair).await?,
+        // An empty certificate counts as none and is returned as sent.
+        None => route.certificate,
+    };
+    managed::expect(change, orders, app, &mut route).await?;
+    let mut stored = store::routes::insert(change, route).await?;
+    usage.check_growth(change).await?;
+    let id = stored.id.clone().ok_or(Error::NotFound)?;
+    let announced = store::routes::find(change.tx(), &id).await?;
+    redirects::refuse_loop(change, caller, &announced).await?;
+    stored.managed_certificate.clone_from(&announced.managed_certificate);
+    stored.router_log = announced.router_log;
+    stored.maintenance.clone_from(&announced.maintenance);
+    change.announce(Some(app), EventType::Route, &id, Op::Create, &announced)?;
+    Ok(stored.without_page())
+}
+
+/// A renamed app's services keep their names, but clients derive them from the current name.
+async fn keep_service(change: &Change<'_>, app: &AppId, route: &mut Route) -> Result<()> {
+    let app = store::apps::find(change.tx(), app.as_str()).await?;
+    crate::apps::releases::services::keep_name(change.tx(), &app, &mut route.service).await
+}
+
+/// Deletes all routes of an app and its maintenance page, and returns the routes.
+pub(crate) async fn delete_all_of(controller: &Controller, app: &AppId) -> Result<Vec<Route>> {
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let found = delete_all_in(&mut change, app).await?;
+    change.commit().await?;
+    Ok(found)
+}
+
+/// Like [`delete_all_of`], in the caller's transaction.
+pub(crate) async fn delete_all_in(change: &mut Change<'_>, app: &AppId) -> Result<Vec<Route>> {
+    store::routes::lock(change).await?;
+    store::maintenance::delete(change, app).await?;
+    let found = store::routes::of_app(change.tx(), app).await?;
+    store::routes::delete_all_of(change, app).await?;
+    for route in &found {
+        let id = rows::text_of(route.id.as_ref()).unwrap_or_default();
+        change.announce(Some(app), EventType::RouteDeletion, id, Op::Other, route)?;
+    }
+    Ok(found)
+}
+
+fn is_whole_domain(route: &Route) -> bool {
+    route.kind == RouteKind::Http && route.path == "/"
+}
+
+/// The domain and path, or the port.
+fn label(route: &Route) -> String {
+    match route.kind {
+        RouteKind::Http => format!("{}{}", route.domain, route.path.trim_end_matches('/')),
+        RouteKind::Tcp => format!("tcp:{}", route.port),
+    }
+}
+
+fn note_in_audit(route: &Route) {
+    audit::note("route", label(route));
+    audit::note("service", &route.service);
+    if let Some(domain) = &route.redirect_to {
+        audit::note("redirect_to", domain);
+    }
+    if let Some(limit) = &route.rate_limit {
+        audit::note("rate_limit", limit);
+    }
+    if let Some(settings) = route.settings.as_ref().filter(|settings| !settings.users.is_empty()) {
+        audit::note("users", Vec::from_iter(settings.users.iter().map(|user| &user.name)));
+    }
+}
+
+async fn refuse_orphans(change: &Change<'_>, route: &Route) -> Result<()> {
+    if !is_whole_domain(route) {
+        return Ok(());
+    }
+    let has_paths = store::routes::has_paths(change, route).await?;
+    if has_paths { Err(refuse(&RouteRefusal::Dependents, route)) } else { Ok(()) }
+}
+
+/// Domain and draining cannot change; a body without a certificate keeps the stored one.
+async fn replace(
+    controller: &Controller,
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &AppId,
+    stored: &Route,
+    wanted: Route,
+) -> Result<Route> {
+    let (requested, orders) = (wanted.clone(), controller.config().certificates.as_ref());
+    if wanted.kind == RouteKind::Http
+        && store::routes::normal(&wanted.domain) != store::routes::normal(&stored.domain)
+    {
+        return Err(Error::NotFound);
+    }
+    let mut route = Route {
+        parent_ref: store::routes::parent(app),
+        drain_backends: stored.drain_backends,
+        created_at: stored.created_at,
+        upgrades: wanted.upgrades.clone().or_else(|| stored.upgrades.clone()),
+        log_requests: wanted.log_requests.or(stored.log_requests),
+        settings: wanted.settings.clone().or_else(|| stored.settings.clone()),
+        redirect_to: wanted.redirect_to.clone().or_else(|| stored.redirect_to.clone()),
+        strip_prefix: wanted.strip_prefix.or(stored.strip_prefix),
+        rate_limit: wanted.rate_limit.clone().or_else(|| stored.rate_limit.clone()),
+        ..wanted
+    };
+    if route.kind == RouteKind::Tcp && route.port == 0 {
+        route.port = stored.port;
+    }
+    route.normalize().map_err(|refusal| refuse(&refusal, &requested))?;
+    let usage = limits::check(change, Some(caller), app, &route, Some(stored)).await?;
+    if route.service != stored.service {
+        keep_service(change, app, &mut route).await?;
+    }
+    let is_same_service = route.service == stored.service;
+    route.restricted = if is_same_service { stored.restricted } else { !caller.is_cluster_admin() };
+    rights::check(controller, change, caller, app, &route, Some(stored)).await?;
+    let id = stored.id.clone().ok_or(Error::NotFound)?;
+    if !stored.shadowed
+        && let Err(refusal) = store::routes::check_conflicts(change, &mut route, Some(&id)).await?
+    {
+        let refusal = rights::conceal(change.tx(), Some(caller), refusal).await?;
+        return Err(refuse(&refusal, &requested));
+    }
+    if is_whole_domain(&route) && !is_whole_domain(stored) && !stored.shadowed {
+        store::certificate_orders::discard_foreign(change, app, &route.domain).await?;
+    }
+    if stored.path == "/" && route.path != "/" {
+        refuse_orphans(change, stored).await?;
+    }
+    route.certificate = match route.wanted_certificate() {
+        Some(pair) => certificates::store(change, orders, &route, pair).await?,
+        None if managed::is_wanted(&route) || managed::has_ordered(stored) => None,
+        None => stored.certificate.clone(),
+    };
+    managed::expect(change, orders, app, &mut route).await?;
+    let updated = store::routes::update(change, &id, route).await?;
+    usage.check_growth(change).await?;
+    Ok(updated)
+}
+
+fn key(kind: &str, id: &str) -> Result<(RouteKind, RouteId)> {
+    let kind = kind.parse().map_err(|_| Error::NotFound)?;
+    let id = id.parse().map_err(|_| Error::NotFound)?;
+    Ok((kind, id))
+}
+
+fn is_json(headers: &HeaderMap) -> Result<()> {
+    let mut types = headers.get_all(http::header::CONTENT_TYPE).iter();
+    if types.any(|value| value.to_str().is_ok_and(|value| value.contains("application/json"))) {
+        return Ok(());
+    }
+    Err(Error::invalid("Content-Type must be application/json"))
+}
+
+fn body_error(error: &RouteBodyError) -> Error {
+    match error {
+        RouteBodyError::Type => Error::field(router_api::TYPE_FIELD, router_api::TYPE_MESSAGE),
+        RouteBodyError::Json(_) => ApiError::syntax().into(),
+    }
+}
+
+/// Warnings about a route that was just stored.
+fn warnings(route: &Route) -> HeaderMap {
+    let certificate = route.certificate.as_ref().filter(|certificate| !certificate.is_empty());
+    let warnings = certificate.map(|own| certificates::warnings(&own.cert, &route.domain));
+    let lines = warnings.into_iter().flatten().filter_map(|text| HeaderValue::from_str(&text).ok());
+    lines.map(|line| (HeaderName::from_static(WARNING_HEADER), line)).collect()
+}
+
+/// A refusal as the error that clients know.
+fn refuse(refusal: &RouteRefusal, requested: &Route) -> Error {
+    let code = match refusal {
+        RouteRefusal::Duplicate | RouteRefusal::Taken { .. } | RouteRefusal::ReservedPort => {
+            ErrorCode::Conflict
+        }
+        RouteRefusal::Invalid(_)
+        | RouteRefusal::Domain(_)
+        | RouteRefusal::NoRoot { .. }
+        | RouteRefusal::RedirectLoop(_)
+        | RouteRefusal::Certificate(_)
+        | RouteRefusal::Dependents => ErrorCode::Validation,
+    };
+    let error = ApiError::new(code, refusal.to_string());
+    // Private keys must not reach terminals and logs.
+    match serde_json::to_value(requested.without_certificate()) {
+        Ok(detail) if refusal.has_detail() => error.with_detail(detail).into(),
+        Ok(_) | Err(_) => error.into(),
+    }
+}
+
+fn duplicate(error: PgError, requested: &Route) -> Error {
+    let is_duplicate = matches!(error, PgError::Unique { .. });
+    if is_duplicate { refuse(&RouteRefusal::Duplicate, requested) } else { error.into() }
+}

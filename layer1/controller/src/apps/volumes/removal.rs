@@ -1,0 +1,142 @@
+//! Removes volumes by name. No new job gets a removed volume, and for some days it can be restored with its
+//! data. Then the scheduler destroys it. `updated_at` is not changed, because the next job gets the
+//! volume that was used last. The volumes of a deleted app are kept in the same way, and another app can adopt them.
+
+use axum::extract::Path;
+use controller_api::{App, EventType, OrphanedVolume, Role, Volume};
+use kit_http::{ApiError, Json, Query};
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+use serde::Deserialize;
+
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store::change::{Change, Op};
+use crate::store::volumes::Name;
+use crate::store::{self, rows};
+
+/// `DELETE /apps/A/volumes?type=T&path=P`: returns the removed volumes, which may be none.
+pub(crate) async fn remove(
+    controller: Controller,
+    Path(app): Path<String>,
+    Query(name): Query<Name>,
+) -> Result<Json<Vec<Volume>>> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
+    crate::apps::protection::data::check_volume_removal(
+        change.tx(),
+        &app,
+        &name.job_type,
+        &name.path,
+    )
+    .await?;
+    crate::identity::audit::note("volume", format!("{}:{}", name.job_type, name.path));
+    let removed = store::volumes::remove(&change, &app, &name).await?;
+    announce(change, &app, removed).await
+}
+
+/// `POST /apps/A/volumes/restore?type=T&path=P`: restores the volumes last removed under that name.
+pub(crate) async fn restore(
+    controller: Controller,
+    Path(app): Path<String>,
+    Query(name): Query<Name>,
+) -> Result<Json<Vec<Volume>>> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
+    crate::identity::audit::note("volume", format!("{}:{}", name.job_type, name.path));
+    let restored = store::volumes::restore(&change, &app, &name).await?;
+    if restored.is_empty() {
+        let Name { job_type, path } = name;
+        let text = format!("{job_type} has no removed volume {path} to restore");
+        return Err(Error::invalid(text));
+    }
+    announce(change, &app, restored).await
+}
+
+/// `GET /apps/A/volumes/orphaned`
+pub(crate) async fn list_orphaned(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<OrphanedVolume>>> {
+    let client = controller.client().await?;
+    let app = store::apps::find(&client, &app).await?;
+    orphaned(&client, &caller, &app).await.map(Json)
+}
+
+/// The volumes that the caller may give to the app. Roles on a deleted app end with it, so only its team's count.
+async fn orphaned(
+    db: &impl GenericClient,
+    caller: &Caller,
+    app: &App,
+) -> Result<Vec<OrphanedVolume>> {
+    let is_team_admin = caller.rights.role_on_team(app.team_name()) >= Some(Role::Admin);
+    if app.is_system() || !(is_team_admin || caller.is_cluster_admin()) {
+        return Ok(Vec::new());
+    }
+    store::volumes::orphaned(db, Some(app.team_name()).filter(|_| !caller.is_cluster_admin())).await
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Source {
+    /// The name or ID of a deleted app, or the ID of one of its volumes.
+    from: String,
+}
+
+/// `POST /apps/A/volumes/adopt?from=APP&type=T&path=P`: takes over the volumes that a deleted app had last.
+pub(crate) async fn adopt(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    Query(Source { from }): Query<Source>,
+    Query(Name { job_type, path }): Query<Name>,
+) -> Result<Json<Vec<Volume>>> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let id = store::apps::find_id(change.tx(), &app).await?;
+    let app = store::apps::lock(&change, &id).await?;
+    let missing = || {
+        Error::invalid(format!(
+            "the deleted app {from} has no volume {job_type}:{path} that you can restore: this requires the role \
+             admin on its team, and `flynn volume removed --deleted-apps` lists the volumes"
+        ))
+    };
+    let is_wanted = |OrphanedVolume { volume, app_name }: &OrphanedVolume| {
+        let ids = [rows::text_of(volume.app.as_ref()), rows::text_of(volume.id.as_ref())];
+        (*app_name == from || ids.iter().flatten().any(|id| *id == from))
+            && (&volume.job_type, &volume.path) == (&job_type, &path)
+    };
+    let found = orphaned(change.tx(), &caller, &app).await?.into_iter().find(is_wanted);
+    let found = found.and_then(|it| it.volume.id).ok_or_else(missing)?;
+    let own = store::volumes::of_types(change.tx(), &id, std::slice::from_ref(&job_type)).await?;
+    if own.iter().any(|(_, own, _)| *own == path) {
+        let text = format!(
+            "{} already has a volume {job_type}:{path}: remove it first with `flynn volume remove`",
+            app.name
+        );
+        return Err(ApiError::conflict(text).into());
+    }
+    crate::identity::audit::note("volume", format!("{job_type}:{path}"));
+    crate::identity::audit::note("from", &from);
+    let adopted = store::volumes::adopt(&change, &app, &found).await?;
+    if adopted.is_empty() {
+        return Err(missing());
+    }
+    announce(change, &id, adopted).await
+}
+
+async fn announce(
+    mut change: Change<'_>,
+    app: &AppId,
+    volumes: Vec<Volume>,
+) -> Result<Json<Vec<Volume>>> {
+    for volume in &volumes {
+        let id = volume.id.as_ref().ok_or(Error::NotFound)?;
+        change.announce(Some(app), EventType::Volume, id, Op::Other, volume)?;
+    }
+    change.commit().await?;
+    Ok(Json(volumes))
+}

@@ -1,0 +1,180 @@
+//! Accepts invitations and password resets. The code in the body is the caller's only credential.
+
+use access::{AppRef, Rights, Role, Scope};
+use axum::response::{IntoResponse as _, Response};
+use controller_api::{InvitationAcceptance, InvitationCode, InvitationDetails, IssuedToken};
+use http::StatusCode;
+use http::header::LOCATION;
+use kit_http::{ApiError, Json};
+use kit_pg::GenericClient;
+use serde_json::Value;
+
+use super::attempts::{ClientAddress, Counters};
+use super::password::Hasher;
+use super::verification::{Attempt, require_unchanged};
+use super::{begin, input, invitations, sessions};
+use crate::error::{Error, Result};
+use crate::identity::{audit, auth};
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::invitations::Pending;
+use crate::store::users::{Account, Origin};
+
+/// How many accounts the admins of teams and apps can create.
+const MAX_UNVERIFIED_USERS: i64 = 10_000;
+
+const INSTRUCTIONS: &str = "This link is an invitation to a Flynn cluster, or resets your password there.\n\
+     Install the flynn command and run it with the complete link, in quotes:\n\n    \
+     flynn login 'LINK'\n";
+
+/// `GET /invite`: a link with the controller's URL in a browser, which keeps the fragment when it is redirected.
+pub(crate) async fn page(controller: Controller) -> Result<Response> {
+    let dashboard = store::dashboard::url(&controller.client().await?).await?;
+    Ok(match dashboard {
+        Some(url) => (StatusCode::FOUND, [(LOCATION, format!("{url}/invite"))]).into_response(),
+        None => INSTRUCTIONS.into_response(),
+    })
+}
+
+/// `POST /invite/inspect`
+pub(crate) async fn inspect(
+    controller: Controller,
+    Json(body): Json<Value>,
+) -> Result<Json<InvitationDetails>> {
+    let InvitationCode { code } = input::parse(body)?;
+    let valid = Valid::find(&controller.client().await?, &code).await?;
+    let sets_password = valid.sets_password;
+    Ok(Json(InvitationDetails { invitation: valid.pending.invitation, sets_password }))
+}
+
+/// `POST /invite/accept`
+pub(crate) async fn accept(
+    controller: Controller,
+    address: ClientAddress,
+    Json(body): Json<Value>,
+) -> Result<Json<IssuedToken>> {
+    let InvitationAcceptance { code, password, totp, name } = input::parse(body)?;
+    let name = sessions::name(name.as_deref())?;
+    let before = Valid::find(&controller.client().await?, &code).await?;
+    if before.pending.invitation.role.is_none() {
+        audit::set_action("Use a reset link");
+    }
+    let email = &before.pending.invitation.email;
+    let proof = if before.sets_password {
+        input::new_password("password", &password)?;
+        Proof::NewPassword(Hasher::acquire(&controller, &address).await?.hash(&password).await?)
+    } else {
+        let wrong_password = ApiError::unauthorized(format!(
+            "{email} already has an account, and this is not its password. If you did not create the \
+             account or forgot the password, ask a cluster admin to reset it"
+        ));
+        let attempt =
+            Attempt { email, password: &password, totp: totp.as_deref(), address: &address };
+        Proof::Verified(Box::new(attempt.verify(&controller, wrong_password).await?))
+    };
+
+    let mut client = controller.client().await?;
+    let change = begin(&mut client, None).await?;
+    let Valid { pending, origin, sets_password } = Valid::find(change.tx(), &code).await?;
+    let Pending { invitation, scope, .. } = &pending;
+    store::invitations::delete(&change, &invitation.id).await?;
+    let account = match proof {
+        Proof::Verified(account) => {
+            require_unchanged(&change, &account).await?;
+            *account
+        }
+        Proof::NewPassword(_) if !sets_password => {
+            let text = format!("an account for {email} has just been created: try again");
+            return Err(ApiError::conflict(text).into());
+        }
+        Proof::NewPassword(hash) => set_password(&change, email, &hash, &origin, &address).await?,
+    };
+    if let Some(role) = invitation.role
+        && store::grants::role(change.tx(), &account.id, scope).await? < Some(role)
+    {
+        store::grants::set(&change, &account.id, scope, role).await?;
+    }
+    invitations::note(&change, invitation).await?;
+    audit::note("invited_by", &invitation.invited_by);
+    sessions::start(change, &account, name, &address).await
+}
+
+/// The result of hashing the request's password, which happens before the lock is taken.
+enum Proof {
+    NewPassword(String),
+    Verified(Box<Account>),
+}
+
+/// Creates an account, or takes an existing one from whoever had access to it.
+async fn set_password(
+    change: &Change<'_>,
+    email: &str,
+    hash: &str,
+    origin: &Origin,
+    address: &ClientAddress,
+) -> Result<Account> {
+    if !origin.is_verified
+        && store::users::count_unverified(change.tx()).await? >= MAX_UNVERIFIED_USERS
+    {
+        let text = format!(
+            "team and app admins have created {MAX_UNVERIFIED_USERS} accounts, which is the limit: \
+             ask a cluster admin for an invitation"
+        );
+        return Err(ApiError::conflict(text).into());
+    }
+    let account = store::users::create_or_reset(change, email, hash, origin).await?;
+    store::tokens::delete_of_user(change, &account.id).await?;
+    store::ssh_keys::delete_of_user(change, &account.id).await?;
+    store::invitations::delete_issued_by(change, &account.id).await?;
+    Counters::new(email, address, true).clear(change.tx()).await?;
+    Ok(account)
+}
+
+/// An invitation that can be accepted now.
+struct Valid {
+    pending: Pending,
+    origin: Origin,
+    /// True for a reset, and for an invitation of an address without an account.
+    sets_password: bool,
+}
+
+impl Valid {
+    async fn find(db: &impl GenericClient, code: &str) -> Result<Self> {
+        let Some(pending) = store::invitations::with_digest(db, &auth::digest(code)).await? else {
+            let text =
+                "the link is incomplete, expired, revoked or already used: ask for a new one";
+            return Err(ApiError::object_not_found(text).with_missing_kind("invitation").into());
+        };
+        let Pending { invitation, scope, inviter_id } = &pending;
+        let rights = match inviter_id {
+            Some(id) => Rights { grants: store::grants::of_user(db, id).await?, limit: None },
+            None => Rights::all(),
+        };
+        if !administers(db, &rights, scope).await? {
+            let text =
+                "the link's issuer no longer has the role that it requires: ask for a new one";
+            return Err(Error::Api(ApiError::forbidden(text)));
+        }
+        let origin = Origin {
+            is_verified: rights.is_cluster_admin(),
+            invited_by: invitation.invited_by.clone(),
+            inviter_id: inviter_id.clone(),
+        };
+        let sets_password = invitation.role.is_none()
+            || store::users::with_email(db, &invitation.email).await?.is_none();
+        Ok(Self { pending, origin, sets_password })
+    }
+}
+
+async fn administers(db: &impl GenericClient, rights: &Rights, scope: &Scope) -> Result<bool> {
+    let role = match scope {
+        Scope::Cluster => return Ok(rights.is_cluster_admin()),
+        Scope::Team(team) => rights.role_on_team(team),
+        Scope::App(id) => {
+            let app = store::apps::find(db, id.as_str()).await?;
+            rights.role_on_app(AppRef { id, team: app.team_name(), is_system: app.is_system() })
+        }
+    };
+    Ok(role >= Some(Role::Admin))
+}

@@ -1,0 +1,193 @@
+//! Gives users roles on teams, apps and the cluster, and removes them.
+
+use access::{Role, Scope};
+use axum::extract::Path;
+use controller_api::{AppAccess, Grant, GrantUpdate, REASON_UNVERIFIED_USER};
+use kit_http::{ApiError, Json};
+use serde_json::Value;
+
+use super::{begin, done, input, own_user, require_unlimited, scope, users};
+use crate::error::Result;
+use crate::identity::auth::Caller;
+use crate::identity::{audit, cluster_key};
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::users::Account;
+
+/// The team or the app that a path names. With neither, it is the cluster.
+type Target<'a> = (Option<&'a str>, Option<&'a str>);
+
+/// `GET /apps/A/access`
+pub(crate) async fn list_of_app(
+    controller: Controller,
+    Path(app): Path<String>,
+) -> Result<Json<AppAccess>> {
+    let client = controller.client().await?;
+    let app = store::apps::find(&client, &app).await?;
+    let mut grants = Vec::new();
+    let mut tokens = store::tokens::reaching(&client, &app).await?;
+    if app.is_system() {
+        tokens.retain(|token| token.role == Some(Role::ClusterAdmin));
+    } else {
+        for scope in [Scope::App(store::apps::id(&app)?), Scope::Team(app.team_name().to_owned())] {
+            grants.extend(store::grants::of_scope(&client, &scope).await?);
+        }
+    }
+    grants.extend(store::grants::of_scope(&client, &Scope::Cluster).await?);
+    Ok(Json(AppAccess { grants, tokens }))
+}
+
+/// `PUT /apps/A/access/U`
+pub(crate) async fn put_on_app(
+    controller: Controller,
+    caller: Caller,
+    Path((app, user)): Path<(String, String)>,
+    Json(body): Json<Value>,
+) -> Result<Json<Grant>> {
+    put(&controller, &caller, (None, Some(&app)), &user, body).await
+}
+
+/// `DELETE /apps/A/access/U`
+pub(crate) async fn delete_on_app(
+    controller: Controller,
+    caller: Caller,
+    Path((app, user)): Path<(String, String)>,
+) -> Result<Json<Value>> {
+    delete(&controller, &caller, (None, Some(&app)), &user).await
+}
+
+/// `PUT /teams/T/members/U`
+pub(crate) async fn put_on_team(
+    controller: Controller,
+    caller: Caller,
+    Path((team, user)): Path<(String, String)>,
+    Json(body): Json<Value>,
+) -> Result<Json<Grant>> {
+    put(&controller, &caller, (Some(&team), None), &user, body).await
+}
+
+/// `DELETE /teams/T/members/U`
+pub(crate) async fn delete_on_team(
+    controller: Controller,
+    caller: Caller,
+    Path((team, user)): Path<(String, String)>,
+) -> Result<Json<Value>> {
+    delete(&controller, &caller, (Some(&team), None), &user).await
+}
+
+/// `GET /cluster-admins`
+pub(crate) async fn list_of_cluster(controller: Controller) -> Result<Json<Vec<Grant>>> {
+    store::grants::of_scope(&controller.client().await?, &Scope::Cluster).await.map(Json)
+}
+
+/// `PUT /cluster-admins/U`
+pub(crate) async fn put_on_cluster(
+    controller: Controller,
+    caller: Caller,
+    Path(user): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Json<Grant>> {
+    put(&controller, &caller, (None, None), &user, body).await
+}
+
+/// `DELETE /cluster-admins/U`
+pub(crate) async fn delete_on_cluster(
+    controller: Controller,
+    caller: Caller,
+    Path(user): Path<String>,
+) -> Result<Json<Value>> {
+    delete(&controller, &caller, (None, None), &user).await
+}
+
+async fn put(
+    controller: &Controller,
+    caller: &Caller,
+    target: Target<'_>,
+    user: &str,
+    body: Value,
+) -> Result<Json<Grant>> {
+    let mut client = controller.client().await?;
+    let change = begin(&mut client, Some(caller)).await?;
+    let scope = scope::resolve(change.tx(), caller, target, Role::Admin).await?;
+    require_unlimited(caller, "grant roles")?;
+    let GrantUpdate { role, confirm } = input::parse(body)?;
+    scope::check_role(scope == Scope::Cluster, role)?;
+    let account = users::find(change.tx(), caller, user).await?;
+    audit::note("user", &account.email);
+    audit::note("role", role);
+    match store::grants::role(change.tx(), &account.id, &scope).await? {
+        None if !confirm => require_known(caller, &account)?,
+        // An invitation that the user still holds would restore the higher role.
+        Some(old) if old > role => {
+            store::invitations::delete_for_scope(&change, &account.email, &scope).await?;
+        }
+        None | Some(_) => {}
+    }
+    let grant = store::grants::set(&change, &account.id, &scope, role).await?;
+    change.commit().await?;
+    Ok(Json(grant))
+}
+
+/// Fails unless the caller has a reason to believe that the account belongs to the owner of its address.
+fn require_known(caller: &Caller, account: &Account) -> Result<()> {
+    let Account { id, email, origin, .. } = account;
+    let is_own = |id: &String| own_user(caller) == Some(id);
+    if origin.is_verified || is_own(id) || origin.inviter_id.as_ref().is_some_and(is_own) {
+        return Ok(());
+    }
+    let text = format!(
+        "the address {email} is not verified: {} issued the link that created this account, and could have \
+         used it. Check that the person has access to the account and confirm, or send them an invitation",
+        origin.invited_by
+    );
+    Err(ApiError::conflict(text).with_reason(REASON_UNVERIFIED_USER).into())
+}
+
+async fn delete(
+    controller: &Controller,
+    caller: &Caller,
+    target: Target<'_>,
+    user: &str,
+) -> Result<Json<Value>> {
+    let mut client = controller.client().await?;
+    let change = begin(&mut client, Some(caller)).await?;
+    let scope = scope::resolve(change.tx(), caller, target, Role::Admin).await?;
+    let account = users::find(change.tx(), caller, user).await?;
+    audit::note("user", &account.email);
+    let Some(role) = store::grants::role(change.tx(), &account.id, &scope).await? else {
+        let what = match &scope {
+            Scope::Cluster => "is not a cluster admin",
+            Scope::Team(_) => "is not a member of this team",
+            Scope::App(_) => "has no role on the app itself, but may have one through its team",
+        };
+        let error = ApiError::object_not_found(format!("{} {what}", account.email));
+        return Err(error.with_missing_kind("grant").into());
+    };
+    audit::note("role", role);
+    if scope == Scope::Cluster {
+        require_other_cluster_admin(controller, &change, &account).await?;
+    }
+    store::invitations::delete_for_scope(&change, &account.email, &scope).await?;
+    store::grants::delete(&change, &account.id, &scope).await?;
+    change.commit().await?;
+    Ok(done())
+}
+
+/// Fails if nobody could administer the cluster without this cluster admin.
+pub(super) async fn require_other_cluster_admin(
+    controller: &Controller,
+    change: &Change<'_>,
+    admin: &Account,
+) -> Result<()> {
+    if store::grants::count_cluster_admins(change.tx()).await? > 1
+        || !cluster_key::is_off(controller, change.tx()).await?
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "{} is the last cluster admin, and the cluster key is disabled: add another cluster admin first",
+        admin.email
+    );
+    Err(ApiError::conflict(text).into())
+}

@@ -1,0 +1,9 @@
+//! Who a caller is, what the caller may do, and the audit log of what the caller did.
+
+pub(crate) mod accounts;
+pub(crate) mod audit;
+pub(crate) mod auth;
+pub(crate) mod authorize;
+pub(crate) mod cluster_key;
+pub(crate) mod plain_http;
+pub(crate) mod ssh_keys;

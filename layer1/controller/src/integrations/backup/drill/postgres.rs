@@ -1,0 +1,206 @@
+//! Loads the PostgreSQL dumps with the loader of a restore, into a server that runs in a job of its own.
+//!
+//! That job has no credentials, so neither the loader nor the apps' code in the dumps can change the live server.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use controller_api::{NewJob, Release};
+use host_api::frame::{ClientFrame, ServerFrame, Stream};
+use host_api::{FrameReader, FrameWriter};
+use kit_backup::{Backup, ROLES, database_entry, describe_database};
+use kit_ids::JobId;
+use serde::Deserialize;
+
+use super::{DrillError, Report, Result, chunks};
+use crate::apps::jobs::attached::Attached;
+use crate::apps::jobs::host_call::NotStarted;
+use crate::apps::jobs::run::JobSpec;
+use crate::integrations::backup::archive::DATABASE;
+use crate::integrations::backup::{job, schedule};
+use crate::state::Controller;
+use crate::store;
+
+const SCRIPT: &str = include_str!("postgres.sh");
+/// How many bytes of the job's output are kept for one dump.
+const MAX_OUTPUT: usize = 64 << 10;
+const MAX_STDERR: usize = 1000;
+
+/// The part of `flynn.json` that names the platform's databases.
+#[derive(Deserialize)]
+struct PlatformApps {
+    controller: PlatformApp,
+    blobstore: PlatformApp,
+}
+
+#[derive(Deserialize)]
+struct PlatformApp {
+    release: Release,
+}
+
+/// A line of the loader's output.
+#[derive(Deserialize)]
+struct Problems {
+    warnings: Vec<String>,
+    errors: Vec<String>,
+}
+
+/// An error means that the scratch server is unavailable.
+pub(super) async fn load(
+    controller: &Controller,
+    backup: &Backup,
+    report: &mut Report<'_>,
+) -> Result<()> {
+    let apps: PlatformApps = serde_json::from_slice(&backup.read("flynn.json")?)
+        .map_err(DrillError::about("invalid flynn.json"))?;
+    let [records, blobs] = [apps.controller, apps.blobstore]
+        .map(|mut app| app.release.env.remove("PGDATABASE").unwrap_or_default());
+    let dump = |name| backup.stream(&database_entry(name));
+    let platform = backup.stream(ROLES)?.chain(dump(&records)?).chain(dump(&blobs)?);
+    let mut server = Server::start(controller).await?;
+    let loaded = server.load(&format!("platform {records} {blobs}"), platform).await?;
+    report.add("the platform's databases", loaded);
+    let loaded = server.load(&format!("blobs {blobs}"), backup.stream("blobs.pgcopy")?).await?;
+    report.add("code and images", loaded);
+    if let Ok(in_bucket) = backup.stream("bucket-blobs.pgcopy") {
+        let loaded = server.load(&format!("bucket {blobs}"), in_bucket).await?;
+        report.add("code and images from the bucket", loaded);
+    }
+    for database in backup.databases()? {
+        let what = format!("{} (postgres)", describe_database(&database.name, &database.apps));
+        match &database.error {
+            Some(error) => report.skip(what, error),
+            None => {
+                report.add(what, server.load("database", backup.stream(&database.entry)?).await?)
+            }
+        }
+    }
+    // Without this the job exits too, but later.
+    drop(server.input.send(&ClientFrame::Stdin(Bytes::new())).await);
+    Ok(())
+}
+
+/// The job that runs `postgres.sh`.
+struct Server {
+    output: FrameReader,
+    input: FrameWriter,
+}
+
+impl Server {
+    async fn start(controller: &Controller) -> Result<Self> {
+        let db = controller.client().await?;
+        let app = store::apps::find(&db, DATABASE).await?;
+        let id = app.release.as_ref().map_or("", |id| id.as_str());
+        let release = store::releases::find(&db, id).await?;
+        let artifacts = store::artifacts::of_release(&db, id).await?;
+        let request = NewJob {
+            args: ["bash", "-c", SCRIPT, "backup-drill"].map(str::to_owned).into(),
+            user: "nobody".to_owned(),
+            disable_log: true,
+            time_limit: Some(schedule::TIME_LIMIT),
+            ..NewJob::default()
+        };
+        let (spec, mut hosts) =
+            (JobSpec { app, release, artifacts, request }, controller.hosts().candidates().await?);
+        job::keep_hosts_with_space(&mut hosts).await;
+        let mut refusal = String::new();
+        for (host, _) in hosts.values() {
+            let mut job = spec.build(JobId::random(&host.id), true)?;
+            job::size_scratch(host, &mut job).await;
+            match Attached::start(&host.client, &job, &spec.request).await {
+                Ok(attached) => {
+                    let (output, input) = attached.into_attachment().split();
+                    return Ok(Self { output, input });
+                }
+                Err(NotStarted::Refused(error) | NotStarted::Failed(error)) => {
+                    error.message().clone_into(&mut refusal);
+                }
+            }
+        }
+        Err(DrillError(format!("cannot start a scratch server: {refusal}")))
+    }
+
+    /// The outer error is about the job; the inner result is that of this dump.
+    async fn load(&mut self, command: &str, dump: impl Read) -> Result<Result<Vec<String>>> {
+        let send = async {
+            for chunk in chunks(dump) {
+                let chunk = chunk.map_err(DrillError::about("cannot read the backup"))?;
+                let data = [format!("data {}\n", chunk.len()).as_bytes(), &chunk].concat();
+                // A failed send means that the job exited, which the reader reports.
+                if self.input.send(&ClientFrame::Stdin(data.into())).await.is_err() {
+                    return std::future::pending().await;
+                }
+            }
+            drop(self.input.send(&ClientFrame::Stdin(format!("{command}\n").into())).await);
+            std::future::pending().await
+        };
+        tokio::select! {
+            unreadable = send => unreadable,
+            result = read_result(&mut self.output) => result,
+        }
+    }
+}
+
+async fn read_result(output: &mut FrameReader) -> Result<Result<Vec<String>>> {
+    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let append = |kept: &mut Vec<u8>, bytes: &[u8], limit| {
+        kept.extend_from_slice(bytes);
+        kept.drain(..kept.len().saturating_sub(limit));
+    };
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    let exit = loop {
+        match output.next_frame().await.map_err(DrillError::about("lost the scratch server"))? {
+            Some(ServerFrame::Data(Stream::Stdout, bytes)) => {
+                append(&mut stdout, &bytes, MAX_OUTPUT)
+            }
+            Some(ServerFrame::Data(Stream::Stderr | Stream::Init, bytes)) => {
+                append(&mut stderr, &bytes, MAX_STDERR);
+            }
+            Some(ServerFrame::Exit(status)) => break format!("exited with status {status}"),
+            Some(ServerFrame::Error(error)) => break format!("failed ({error})"),
+            None => break "disconnected".to_owned(),
+        }
+        if let Some(result) = parse_result(&String::from_utf8_lossy(&stdout)) {
+            return Ok(result);
+        }
+    };
+    Err(DrillError(format!("the job of the scratch server {exit}: {}", text(&stderr))))
+}
+
+/// `None` until the output ends with its status.
+fn parse_result(output: &str) -> Option<Result<Vec<String>>> {
+    let output = output.strip_suffix('\n')?;
+    let (output, last) = output.rsplit_once('\n').unwrap_or(("", output));
+    let status = last.strip_prefix("status ")?;
+    let (mut warnings, mut errors) = (Vec::new(), Vec::new());
+    for line in output.lines().filter(|line| !line.is_empty()) {
+        match serde_json::from_str::<Problems>(line) {
+            Ok(problems) => {
+                warnings.extend(problems.warnings);
+                errors.extend(problems.errors);
+            }
+            Err(_) if status == "0" => warnings.push(line.to_owned()),
+            Err(_) => errors.push(line.to_owned()),
+        }
+    }
+    errors.extend((status != "0").then(|| format!("the loader exited with status {status}")));
+    Some(if errors.is_empty() { Ok(warnings) } else { Err(DrillError(errors.join("; "))) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_rows_and_a_failed_loader_are_errors() {
+        let parse = |output| parse_result(output).map(|it| it.map_err(|error| error.0));
+        assert_eq!(parse("status 0"), None);
+        assert_eq!(parse("status 0\n"), Some(Ok(Vec::new())));
+        let index = "{\"warnings\":[\"no index\"],\"errors\":[]}\nstatus 0\n";
+        assert_eq!(parse(index), Some(Ok(vec!["no index".to_owned()])));
+        let rows = "{\"warnings\":[],\"errors\":[\"no rows\"]}\nstatus 0\n";
+        assert_eq!(parse(rows), Some(Err("no rows".to_owned())));
+        let failed = "disk full; the loader exited with status 1".to_owned();
+        assert_eq!(parse("disk full\n\nstatus 1\n"), Some(Err(failed)));
+    }
+}

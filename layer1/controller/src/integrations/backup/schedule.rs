@@ -1,0 +1,234 @@
+//! The endpoints of the cluster's backup schedule.
+//!
+//! It is a schedule of the app `controller`, so the worker starts, follows and retries its runs like any others. Drills
+//! are runs of the same schedule with another command, so a drill and a backup never overlap.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use controller_api::{
+    BackupSchedule, BackupScheduleUpdate, BackupSettings, NewSchedule, Run, short_id,
+};
+use kit_backup::age::{Identity, Recipient};
+use kit_diagnostics::with_causes;
+use kit_http::{ApiError, Json};
+use kit_pg::GenericClient;
+use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Bucket, StorageError};
+
+use crate::apps::hold;
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::integrations::schedules::settings;
+use crate::state::Controller;
+use crate::store;
+use crate::store::backup_schedule::{self, Stored};
+use crate::store::change::Change;
+use crate::store::runs::{self, Order};
+use crate::store::schedules::{self, StoredSchedule};
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// In seconds. A run on a lost host is given up after this time, and so before the next night's run.
+pub(super) const TIME_LIMIT: u32 = 12 * 3600;
+/// Half a day less than a week and than a day, so that the time that a nightly backup takes does not matter.
+const DRILL_INTERVAL: Duration = HOUR.saturating_mul(7 * 24 - 12);
+const DRILL_RETRY: Duration = HOUR.saturating_mul(24 - 12);
+/// Shorter than the timeout of clients.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
+const CHECK_ATTEMPTS: u32 = 2;
+const MAX_RECIPIENTS: usize = 20;
+/// The most bytes in the location and in each variable.
+const MAX_TEXT: usize = 8192;
+
+/// `GET /backup/schedule`
+pub(crate) async fn get(controller: Controller) -> Result<Json<BackupSchedule>> {
+    status(&controller.client().await?).await.map(Json)
+}
+
+/// `PUT /backup/schedule`
+pub(crate) async fn set(
+    controller: Controller,
+    Json(update): Json<BackupScheduleUpdate>,
+) -> Result<Json<BackupSchedule>> {
+    validate(&update)?;
+    let mut given = NewSchedule {
+        schedule: update.settings.schedule.clone(),
+        timezone: Some(update.settings.timezone.clone()),
+        command: BackupSchedule::BACKUP.to_owned(),
+        time_limit: Some(TIME_LIMIT),
+        retries: 1,
+        ..NewSchedule::default()
+    };
+    let client = controller.client().await?;
+    hold::refuse(&client, "set the backup schedule").await?;
+    let app = store::apps::find_id(&client, BackupSchedule::APP).await?;
+    (given, _) =
+        settings::complete(given, schedules::now(&client).await?).map_err(Error::invalid)?;
+    // The storage may be slow, and connections are few.
+    drop(client);
+    check_bucket(&update).await?;
+
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    store::apps::lock(&change, &app).await?;
+    let now = schedules::now(change.tx()).await?;
+    let next_at = settings::timetable(&given, now).map_err(Error::invalid)?.next_after(now);
+    let (schedule, key) = match backup_schedule::find(change.tx()).await? {
+        Some(Stored { schedule, drill_key, settings, .. }) => {
+            let old = schedules::lock(&change, &app, &schedule).await?;
+            let new = StoredSchedule { settings: given, is_paused: false, next_at, ..old };
+            schedules::update(&change, &new).await?;
+            // A former recipient can read the key from an old backup, and would decrypt new ones with it.
+            let keeps_all =
+                settings.encrypt_to.iter().all(|key| update.settings.encrypt_to.contains(key));
+            (schedule, drill_key.filter(|_| keeps_all))
+        }
+        None => (schedules::insert(&change, &app, &given, false, next_at).await?.id, None),
+    };
+    let BackupScheduleUpdate { settings, variables } = update;
+    let new_key = Identity::generate().map_err(|error| Error::internal(&error))?.expose();
+    let needs_key = settings.drill && !settings.encrypt_to.is_empty();
+    let drill_key = needs_key.then(|| key.unwrap_or(new_key));
+    backup_schedule::save(&change, &Stored { schedule, settings, variables, drill_key }).await?;
+    let status = status(change.tx()).await?;
+    audit::note("location", &status.settings.location);
+    audit::note("expression", &status.settings.schedule);
+    change.commit().await?;
+    Ok(Json(status))
+}
+
+/// `DELETE /backup/schedule`: also deletes the credentials. The stored backups stay.
+pub(crate) async fn delete(controller: Controller) -> Result<Json<BackupSchedule>> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let (schedule, status) = (lock(&change).await?, status(change.tx()).await?);
+    schedules::delete(&change, &schedule).await?;
+    audit::note("location", &status.settings.location);
+    change.commit().await?;
+    Ok(Json(status))
+}
+
+/// `POST /backup/schedule/runs`
+pub(crate) async fn run_backup(controller: Controller) -> Result<Json<Run>> {
+    queue(&mut controller.client().await?, BackupSchedule::BACKUP).await.map(Json)
+}
+
+/// `POST /backup/schedule/drills`
+pub(crate) async fn run_drill(controller: Controller) -> Result<Json<Run>> {
+    queue(&mut controller.client().await?, BackupSchedule::DRILL).await.map(Json)
+}
+
+/// Queues a drill if one is due. The worker calls this when a run of a due time has succeeded, so that a drill always
+/// has a fresh backup.
+pub(crate) async fn queue_due_drill(client: &mut kit_pg::Client, succeeded: &Run) -> Result<()> {
+    let Some(Stored { schedule, settings, .. }) = backup_schedule::find(client).await? else {
+        return Ok(());
+    };
+    if settings.drill
+        && succeeded.schedule.as_ref() == Some(&schedule)
+        && !backup_schedule::has_recent_drill(client, &schedule, DRILL_RETRY, DRILL_INTERVAL)
+            .await?
+    {
+        queue(client, BackupSchedule::DRILL).await?;
+    }
+    Ok(())
+}
+
+async fn queue(client: &mut kit_pg::Client, command: &str) -> Result<Run> {
+    let change = Change::begin(client).await?;
+    let schedule = lock(&change).await?;
+    hold::refuse(change.tx(), "use the bucket of the backups").await?;
+    if let Some(active) = status(change.tx()).await?.active {
+        let (id, command) = (short_id(&active.id), active.command);
+        let text = format!(
+            "run {id} ({command}) has not finished: wait for it, or use `flynn -a controller cron cancel {id}`"
+        );
+        return Err(ApiError::conflict(text).into());
+    }
+    let order = settings::order(&schedule, schedules::now(change.tx()).await?);
+    let order = Order { command: command.to_owned(), retries: 0, ..order };
+    let run = runs::insert(&change, &order).await?.ok_or(Error::NotFound)?;
+    runs::trim(&change, &order.app, order.schedule.as_deref()).await?;
+    audit::note("run", &run.id);
+    change.commit().await?;
+    Ok(run)
+}
+
+async fn status(db: &impl GenericClient) -> Result<BackupSchedule> {
+    backup_schedule::status(db).await?.ok_or_else(missing)
+}
+
+async fn lock(change: &Change<'_>) -> Result<StoredSchedule> {
+    let stored = backup_schedule::find(change.tx()).await?.ok_or_else(missing)?;
+    let app = store::apps::find_id(change.tx(), BackupSchedule::APP).await?;
+    schedules::lock(change, &app, &stored.schedule).await
+}
+
+fn missing() -> Error {
+    ApiError::object_not_found("the cluster has no backup schedule").into()
+}
+
+/// No error quotes a key or a variable's value.
+fn validate(BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate) -> Result<()> {
+    let BackupSettings { location, keep, encrypt_to, .. } = settings;
+    let is_text = |text: &str| text.len() <= MAX_TEXT && !text.contains(char::is_control);
+    let place = location.strip_prefix(BUCKET_SCHEME).filter(|place| is_text(place));
+    let bucket = place.and_then(|place| place.split('/').next()).unwrap_or_default();
+    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if bucket.is_empty() || !bucket.bytes().all(is_name) {
+        return Err(Error::invalid(
+            "invalid location: expected s3://BUCKET/PREFIX, because a directory would be lost with its host",
+        ));
+    }
+    if *keep == 0 {
+        return Err(Error::field("keep", "must be at least 1"));
+    }
+    if encrypt_to.len() > MAX_RECIPIENTS {
+        return Err(Error::field("encrypt_to", format!("can have at most {MAX_RECIPIENTS} keys")));
+    }
+    for key in encrypt_to {
+        key.parse::<Recipient>().map_err(|error| Error::invalid(error.to_string()))?;
+    }
+    if !variables.iter().all(|(name, value)| BUCKET_VARIABLES.contains(&&**name) && is_text(value))
+    {
+        let names = BUCKET_VARIABLES.join(", ");
+        return Err(Error::field("variables", format!("can only be {names}, each one line")));
+    }
+    if variables.get("AWS_SESSION_TOKEN").is_some_and(|token| !token.is_empty()) {
+        return Err(Error::invalid(
+            "a schedule cannot use temporary credentials, because they expire: use a permanent access key, and unset \
+             AWS_SESSION_TOKEN",
+        ));
+    }
+    Ok(())
+}
+
+/// Tries everything that backups, retention and drills need: to write, read, list and delete.
+async fn check_bucket(
+    BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate,
+) -> Result<()> {
+    // The job has the controller's other variables too, such as those of a proxy.
+    let variable = |name: &str| match BUCKET_VARIABLES.contains(&name) {
+        true => variables.get(name).cloned().filter(|value| !value.is_empty()),
+        false => std::env::var(name).ok(),
+    };
+    let location = &settings.location;
+    let bucket = Bucket::new(location.trim_start_matches(BUCKET_SCHEME), variable);
+    let bucket = bucket.map_err(|error| Error::invalid(with_causes(&error)))?;
+    let bucket = bucket.with_attempts(CHECK_ATTEMPTS);
+    let name = format!("flynn-write-check-{}", hex::encode(rand::random::<[u8; 8]>()));
+    let failed = |action: &'static str| {
+        move |error: StorageError| format!("cannot {action} {location}: {}", with_causes(&error))
+    };
+    let check = async {
+        let content = Bytes::from(name.clone());
+        bucket.put(&name, content.clone()).await.map_err(failed("write to"))?;
+        let (read, listed) = (bucket.get(&name, content.len()).await, bucket.list().await);
+        bucket.delete(&name).await.map_err(failed("delete from"))?;
+        listed.map_err(failed("list"))?;
+        let is_same = read.map_err(failed("read from"))? == Some(content);
+        is_same.then_some(()).ok_or_else(|| format!("{location} did not return a file it stored"))
+    };
+    let checked = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+    let timed_out = |_| Err(format!("cannot write to {location}: the request timed out"));
+    checked.unwrap_or_else(timed_out).map_err(Error::invalid)
+}

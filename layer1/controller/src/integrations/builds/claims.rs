@@ -1,0 +1,172 @@
+//! The endpoints through which gitreceive takes builds and reports on them.
+//!
+//! A claim is a token with the requester's role on the app. Revoking it both ends the claim and fences its holder,
+//! which needs the token to create a release and to deploy.
+
+use std::time::Duration;
+
+use axum::extract::Path;
+use controller_api::{
+    BuildClaim, BuildInput, BuildOutcome, BuildReport, BuildState, FetchedCommit, Role,
+};
+use kit_http::{ApiError, Json};
+use kit_ids::AppId;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::{deploy_key, input, output, recovery};
+use crate::apps::releases::description::single_line;
+use crate::error::{Error, Result, optional};
+use crate::identity::auth;
+use crate::integrations::forges;
+use crate::request::check;
+use crate::state::Controller;
+use crate::store;
+use crate::store::builds::Unfinished;
+use crate::store::change::Change;
+
+/// How long a claim lasts without a report.
+const LEASE: Duration = Duration::from_secs(60);
+/// How long a request waits for a build, and how often it checks the queue.
+const WAIT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Together with `WAIT`, it is shorter than the client's timeout.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Longer than a build may run, so that the time limit is what a user hears of.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(recovery::TIME_LIMIT.as_secs() + 600);
+/// Characters that are kept of a commit's message or author, and of an error.
+const MAX_TEXT: usize = 200;
+const MAX_ERROR: usize = 2000;
+/// Bytes of an app's known hosts.
+const MAX_KNOWN_HOSTS: i32 = 16 << 10;
+/// The variable with an app's pinned `known_hosts` lines.
+const PINNED_HOSTS: &str = "BUILD_SSH_HOSTS";
+
+/// `POST /build-claims`
+pub(crate) async fn create(controller: Controller) -> Result<Json<Option<BuildClaim>>> {
+    let deadline = Instant::now() + WAIT;
+    while Instant::now() < deadline && !controller.tasks().is_stopping() {
+        let mut client = controller.client().await?;
+        if store::builds::has_startable(&client).await? {
+            let change = Change::begin(&mut client).await?;
+            let claim = claim_next(&change).await?;
+            change.commit().await?;
+            if let Some(mut claim) = claim {
+                drop(client);
+                // The stored token may still work, and otherwise the build reports that it was refused.
+                let renewal = forges::renew_credential(&controller, &mut claim);
+                let renewed = tokio::time::timeout(RENEWAL_TIMEOUT, renewal).await;
+                if !matches!(renewed, Ok(Ok(()))) {
+                    tracing::warn!(app = %claim.app, ?renewed, "cannot renew the token of a build");
+                }
+                return Ok(Json(Some(claim)));
+            }
+        }
+        drop(client);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(Json(None))
+}
+
+async fn claim_next(change: &Change<'_>) -> Result<Option<BuildClaim>> {
+    store::builds::lock(change).await?;
+    let Some(id) = store::builds::next(change.tx()).await? else { return Ok(None) };
+    let Some(next) = store::builds::unfinished(change, &id).await? else { return Ok(None) };
+    let Some(token) = delegate(change, &next).await? else {
+        let name = &next.requester.name;
+        let reason = format!("{name} may no longer deploy this app, or the app was deleted");
+        store::builds::finish(change, &id, BuildState::Failed, &reason).await?;
+        return Ok(None);
+    };
+    let input = store::builds::start(change, &id, &auth::digest(&token)).await?;
+    store::builds::renew(change, &id, LEASE).await?;
+    let (mut private_key, mut known_hosts) = Default::default();
+    if matches!(&input, BuildInput::Git { git, .. } if input::is_ssh(&git.url)) {
+        let key = deploy_key::stored(change.tx(), &next.key_app).await?;
+        (private_key, known_hosts) = (key.private_key, key.known_hosts);
+        if next.key_app != next.build.app {
+            known_hosts = pinned_hosts(change, &next.key_app).await?.unwrap_or(known_hosts);
+        }
+    }
+    let (app, position) = (next.build.app, next.output_length);
+    Ok(Some(BuildClaim { id, app, input, token, position, private_key, known_hosts }))
+}
+
+/// The host keys that an app has pinned. gitreceive reads only those of the app that it builds.
+async fn pinned_hosts(change: &Change<'_>, app: &AppId) -> Result<Option<String>> {
+    let app = optional(store::apps::find(change.tx(), app.as_str()).await)?;
+    let Some(id) = app.and_then(|app| app.release) else { return Ok(None) };
+    let release = optional(store::releases::find(change.tx(), id.as_str()).await)?;
+    let hosts = release.and_then(|mut release| release.env.remove(PINNED_HOSTS));
+    Ok(hosts.filter(|hosts| !hosts.trim().is_empty()).map(|hosts| format!("{}\n", hosts.trim())))
+}
+
+/// None if the requester may not deploy the app.
+async fn delegate(change: &Change<'_>, next: &Unfinished) -> Result<Option<String>> {
+    let Unfinished { build, requester, .. } = next;
+    let app = optional(store::apps::find(change.tx(), build.app.as_str()).await)?;
+    let caller = requester.caller(change.tx()).await?;
+    if !app.zip(caller).is_some_and(|(app, caller)| caller.can(&app, Role::Deployer)) {
+        return Ok(None);
+    }
+    requester.delegate(change, &build.app, &format!("build {}", build.number), TOKEN_LIFETIME).await
+}
+
+/// `PUT /build-claims/B`
+pub(crate) async fn report(
+    controller: Controller,
+    Path(id): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Json<Value>> {
+    let report: BuildReport = check::read(check::object(body)?)?;
+    let lost =
+        || Error::from(ApiError::conflict("the build has finished, or its claim has expired"));
+    let id = store::rows::uuid_form(&id).ok_or_else(lost)?;
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    if report.outcome.is_some() {
+        store::builds::lock(&change).await?;
+    }
+    let running = store::builds::unfinished(&change, &id).await?;
+    let running = running.filter(|running| running.claim == Some(auth::digest(&report.token)));
+    let running = running.ok_or_else(lost)?;
+    store::builds::renew(&change, &id, LEASE).await?;
+    // Any other position is that of a report whose response was lost.
+    if report.position == running.output_length {
+        output::append(&change, &id, &report.output).await?;
+    }
+    if let Some(fetched) = &report.fetched {
+        record_fetch(&change, &running, fetched).await?;
+    }
+    match report.outcome {
+        None => {}
+        Some(BuildOutcome::Succeeded) => {
+            store::builds::finish(&change, &id, BuildState::Succeeded, "").await?;
+        }
+        Some(BuildOutcome::Failed) => {
+            let error = single_line(&report.error, MAX_ERROR);
+            store::builds::finish(&change, &id, BuildState::Failed, &error).await?;
+        }
+        Some(BuildOutcome::Interrupted) => recovery::settle(&change, &running).await?,
+    }
+    change.commit().await?;
+    Ok(Json(serde_json::json!({})))
+}
+
+async fn record_fetch(
+    change: &Change<'_>,
+    running: &Unfinished,
+    fetched: &FetchedCommit,
+) -> Result<()> {
+    let [commit, message, author] = [&fetched.commit, &fetched.message, &fetched.author]
+        .map(|text| single_line(text, MAX_TEXT));
+    let commit = FetchedCommit { commit, message, author, new_host: String::new() };
+    store::builds::set_commit(change, &running.build.id, &commit).await?;
+    let (app, line) = (&running.key_app, single_line(&fetched.new_host, MAX_ERROR));
+    if !line.is_empty()
+        && !store::ssh_keys::add_known_host(change, app, &line, MAX_KNOWN_HOSTS).await?
+    {
+        tracing::warn!(%app, "cannot remember a host key: the app's list is full");
+    }
+    Ok(())
+}

@@ -1,0 +1,155 @@
+//! Checks the source of a build. An error never repeats a URL, which may contain a password.
+
+use controller_api::{BuildInput, GitCredential, GitSource, NewBuild};
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use crate::error::{Error, Result};
+use crate::request::check;
+
+const MAX_URL: usize = 2000;
+const MAX_NAME: usize = 255;
+/// Where a tar header has the name of its format.
+const TAR_MAGIC: std::ops::Range<usize> = 257..262;
+
+pub(super) fn read(body: Value) -> Result<BuildInput> {
+    match check::read(check::object(body)?)? {
+        NewBuild { git: Some(git), image: None, port: None } => {
+            Ok(BuildInput::Git { git, commit: None, credential: None })
+        }
+        NewBuild { git: None, image: Some(image), port } => Ok(BuildInput::Image { image, port }),
+        NewBuild { git: Some(_), image: None, port: Some(_) } => {
+            Err(Error::field("port", "applies only to an image"))
+        }
+        NewBuild { .. } => Err(Error::invalid("a build needs either git or image")),
+    }
+}
+
+pub(super) fn archive(bytes: &[u8]) -> Result<BuildInput> {
+    if bytes.get(TAR_MAGIC) != Some(b"ustar") {
+        return Err(Error::invalid("the body is not an uncompressed tar archive with files"));
+    }
+    Ok(BuildInput::Archive { hex: hex::encode(bytes) })
+}
+
+/// Moves a URL's user name and password into the credential.
+pub(super) fn checked(input: BuildInput) -> Result<BuildInput> {
+    match input {
+        BuildInput::Git { git, commit, credential } => {
+            let (url, in_url) = split_url(&git.url).ok_or_else(|| {
+                let forms = "https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH";
+                Error::field("url", format!("must be a git URL such as {forms}"))
+            })?;
+            if is_web_page(&url) {
+                let what = "is a page of a repository: use its clone URL, such as https://HOST/OWNER/NAME.git, and name the branch separately";
+                return Err(Error::field("url", what));
+            }
+            if !git.reference.is_empty() && !is_reference(&git.reference) {
+                return Err(Error::field("reference", "must be a branch, a tag or a commit ID"));
+            }
+            let is_id = |id: &String| id.len() == 40 && id.bytes().all(|b| b.is_ascii_hexdigit());
+            if !commit.as_ref().is_none_or(is_id) {
+                return Err(Error::field("commit", "must have 40 hexadecimal digits"));
+            }
+            let commit = commit.map(|id| id.to_ascii_lowercase());
+            let git = GitSource { url, reference: git.reference };
+            Ok(BuildInput::Git { git, commit, credential: credential.or(in_url) })
+        }
+        BuildInput::Image { image, .. } if !is_image(&image) => Err(Error::field(
+            "image",
+            "must be an image in a registry, such as nginx:1.27 or ghcr.io/OWNER/NAME:TAG",
+        )),
+        BuildInput::Image { port: Some(0), .. } => {
+            Err(Error::field("port", "must be from 1 to 65535"))
+        }
+        BuildInput::Image { .. } | BuildInput::Archive { .. } => Ok(input),
+    }
+}
+
+/// Whether git uses SSH for a checked URL.
+pub(super) fn is_ssh(url: &str) -> bool {
+    url.split_once("://").is_none_or(|(scheme, _)| scheme == "ssh")
+}
+
+/// Whether a URL shows a branch or a file in GitHub, GitLab or Gitea. git would report a missing repository.
+fn is_web_page(url: &str) -> bool {
+    let parts: Vec<&str> = url.trim_end_matches('/').split('/').collect();
+    let ["https:" | "http:", "", _host, _owner, _name, page @ ..] = parts.as_slice() else {
+        return false;
+    };
+    let is_page = matches!(page, ["tree" | "blob", _, ..] | ["src", "branch" | "tag", _, ..])
+        || page.contains(&"-");
+    is_page && page.last().is_some_and(|last| last.strip_suffix(".git").is_none())
+}
+
+/// None for anything that git could take for an option, a local path or a remote helper.
+fn split_url(url: &str) -> Option<(String, Option<GitCredential>)> {
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"#?\\".contains(&byte);
+    if url.len() > MAX_URL || !url.bytes().all(is_plain) {
+        return None;
+    }
+    let is_name = |text: &str, symbols: &str| {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || symbols.contains(c);
+        !text.is_empty() && !text.starts_with('-') && text.chars().all(is_allowed)
+    };
+    let Some((scheme, rest)) = url.split_once("://") else {
+        let (login, path) = url.split_once(':')?;
+        let (user, host) = login.split_once('@')?;
+        let is_path = !path.is_empty() && !path.starts_with([':', '-']);
+        let is_valid = is_name(user, "._-") && is_name(host, "._-") && is_path;
+        return is_valid.then(|| (url.to_owned(), None));
+    };
+    let (authority, path) = rest.split_once('/')?;
+    let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
+    if !is_name(host, "._-:[]") || path.is_empty() {
+        return None;
+    }
+    match (scheme, user) {
+        ("https" | "http" | "ssh" | "git", None) => Some((url.to_owned(), None)),
+        ("ssh", Some(user)) if is_name(user, "._-") => Some((url.to_owned(), None)),
+        ("https" | "http", Some(user)) => {
+            let (username, password) = user.split_once(':').unwrap_or((user, ""));
+            let decoded = |text| {
+                let text = percent_decode_str(text).decode_utf8().ok()?;
+                (!text.contains(char::is_control)).then(|| text.into_owned())
+            };
+            let credential =
+                GitCredential { username: decoded(username)?, password: decoded(password)? };
+            Some((format!("{scheme}://{host}/{path}"), Some(credential)))
+        }
+        _ => None,
+    }
+}
+
+/// Excludes options and the syntax of refspecs and revisions. git itself rejects other invalid names.
+fn is_reference(name: &str) -> bool {
+    let is_special = |c: char| c.is_control() || " ~^:?*[\\".contains(c);
+    name.len() <= MAX_NAME
+        && !name.starts_with(['-', '+', '/'])
+        && !name.contains(is_special)
+        && !name.contains("..")
+        && !name.contains("@{")
+}
+
+fn is_image(name: &str) -> bool {
+    name.len() <= MAX_NAME
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/@".contains(c))
+        && !name.contains(":/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn web_pages_differ_from_clone_urls() {
+        for path in ["a/b/tree/main", "a/b/blob/v1/x.md", "a/b/c/-/tree/x/", "a/b/src/branch/x"] {
+            assert!(is_web_page(&format!("https://h/{path}")), "{path}");
+        }
+        for path in ["a/b", "a/tree", "git/a/tree/", "a/b/tree/c.git", "a/b/src/c", "a/b/_git/c"] {
+            assert!(!is_web_page(&format!("https://h/{path}")), "{path}");
+        }
+        assert!(!is_web_page("ssh://h/a/b/tree/main"));
+    }
+}

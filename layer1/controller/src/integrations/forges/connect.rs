@@ -1,0 +1,346 @@
+//! Creates and changes the link from an app to a repository.
+
+use axum::extract::Path;
+use chrono::Utc;
+use controller_api::{
+    App, ConnectedForge, ForgeAccess, ForgeLink, ForgeLinkUpdate, ForgeSetup, ForgeType,
+    NewForgeLink, Role, Timestamp,
+};
+use kit_http::{ApiError, Json};
+use serde_json::Value;
+
+use super::api::{Failure, RepositoryApi};
+use super::repository::Repository;
+use super::{Link, Progress, Settings, connected, dashboard_url, github_apps, parse_body, shown};
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::{self, Caller, Principal};
+use crate::integrations::builds::deploy_key;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+
+const DEFAULT_BRANCH: &str = "main";
+const DEFAULT_PREVIEWS: u16 = 3;
+const MAX_PREVIEWS: u16 = 50;
+const MAX_BRANCH: usize = 200;
+const MAX_TOKEN: usize = 2000;
+
+/// `POST /apps/A/forge`
+pub(crate) async fn create(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Json<ConnectedForge>> {
+    let new: NewForgeLink = parse_body(body)?;
+    let client = controller.client().await?;
+    let app = store::apps::find(&client, &app).await?;
+    if app.is_system() || app.is_preview() {
+        return Err(Error::invalid("system apps and previews cannot be connected to a repository"));
+    }
+    if let Some(link) = store::forges::of_app(&client, &store::apps::id(&app)?).await? {
+        let (name, url) = (&app.name, link.settings.repository.web_url());
+        let text = format!(
+            "{name} is already connected to {url}: use `flynn forge update`, or `flynn forge disconnect` before you connect another URL"
+        );
+        return Err(ApiError::object_exists(text).into());
+    }
+    let dashboard = dashboard_url(&client).await?;
+    let github_app = match &new.github_app {
+        Some(id) => {
+            require_team_admin(&caller, &app, "using a GitHub App")?;
+            Some(github_apps::find(&client, &caller, app.team_name(), id).await?)
+        }
+        None => None,
+    };
+    drop(client);
+    let is_branch_given = new.branch.is_some();
+    let mut warnings = Vec::new();
+    let link = Link {
+        id: kit_ids::AppId::random().to_string(),
+        app: store::apps::id(&app)?,
+        settings: settings(
+            new,
+            github_app.as_ref().map(|it| it.server.as_str()),
+            &caller,
+            &app,
+            &mut warnings,
+        )?,
+        github_app: github_app.map(|it| it.id),
+        requester: Principal::new(&caller),
+        is_connected: true,
+        progress: Progress::default(),
+        created_at: Timestamp(Utc::now()),
+    };
+    let draft = Draft {
+        webhook_url: format!("{dashboard}/hooks/{}", link.id),
+        link,
+        app,
+        is_branch_given,
+        warnings,
+    };
+    controller.finish("connect a forge", draft.connect(controller.clone())).await.map(Json)
+}
+
+/// Checks everything that needs no network.
+fn settings(
+    new: NewForgeLink,
+    github_server: Option<&str>,
+    caller: &Caller,
+    app: &App,
+    warnings: &mut Vec<String>,
+) -> Result<Settings> {
+    let NewForgeLink { url, branch, kind, server, token, ca, preview_limit, github_app: _ } = new;
+    let (repository, access) = match github_server {
+        Some(_)
+            if token.is_some()
+                || server.is_some()
+                || ca.is_some()
+                || kind.is_some_and(|it| it != ForgeType::GitHub) =>
+        {
+            return Err(Error::field(
+                "github_app",
+                "cannot be combined with a token, a server, a CA or another type",
+            ));
+        }
+        // Its tokens must be sent to no other server.
+        Some(server) => {
+            let repository = Repository::parse(&url, Some(ForgeType::GitHub), Some(server))?;
+            let fetch_url = format!("{}.git", repository.web_url());
+            (Repository { fetch_url, ..repository }, ForgeAccess::GitHubApp)
+        }
+        None => {
+            let access = if token.is_some() { ForgeAccess::Token } else { ForgeAccess::Manual };
+            (Repository::parse(&url, kind, server.as_deref())?, access)
+        }
+    };
+    if ca.is_some() {
+        kit_egress::Tls::new(ca.as_deref())
+            .map_err(|error| crate::apps::egress::refusal("ca", &error))?;
+    }
+    if token.is_some() && repository.server.starts_with("http://") {
+        warnings.push(format!("the token is sent to {} without encryption", repository.server));
+    }
+    let preview_limit = match (preview_limit, check_previews(caller, app, DEFAULT_PREVIEWS)) {
+        (Some(limit), _) => check_previews(caller, app, limit)?,
+        (None, Ok(limit)) => limit,
+        (None, Err(_)) => {
+            warnings.push(
+                "previews are off: they are apps, which only an admin of the team can create"
+                    .to_owned(),
+            );
+            0
+        }
+    };
+    Ok(Settings {
+        repository,
+        repository_id: None,
+        branch: check_branch(branch.unwrap_or_else(|| DEFAULT_BRANCH.to_owned()))?,
+        preview_limit,
+        access,
+        token: token.as_deref().map(check_token).transpose()?,
+        ca,
+        secret: if github_server.is_some() { String::new() } else { auth::new_secret("") },
+        webhook_id: None,
+        deploy_key_id: None,
+    })
+}
+
+/// A link that is not stored yet.
+struct Draft {
+    link: Link,
+    app: App,
+    webhook_url: String,
+    is_branch_given: bool,
+    warnings: Vec<String>,
+}
+
+impl Draft {
+    /// The link is stored before its webhook is registered, because GitHub tests a webhook at once.
+    async fn connect(mut self, controller: Controller) -> Result<ConnectedForge> {
+        let api = self.link.api(&controller).await?;
+        if let Some(api) = &api {
+            self.inspect(api).await?;
+        }
+        let key = deploy_key::ensure(&controller.client().await?, &self.link.app).await?.public_key;
+        let mut client = controller.client().await?;
+        let change = Change::begin(&mut client).await?;
+        if store::apps::lock(&change, &self.link.app).await?.team != self.app.team {
+            return Err(ApiError::conflict("the app has moved to another team: try again").into());
+        }
+        store::forges::insert(&change, &self.link).await?;
+        note(&self.link.settings);
+        change.commit().await?;
+        drop(client);
+        if let Some(api) = api.filter(|_| self.link.settings.access == ForgeAccess::Token)
+            && let Err(error) = self.register(&controller, &api, &key).await
+        {
+            self.link.unregister(&controller).await;
+            store::forges::delete(&controller.client().await?, &self.link.id).await?;
+            return Err(error);
+        }
+        let settings = &self.link.settings;
+        let setup = (settings.access == ForgeAccess::Manual).then(|| ForgeSetup {
+            webhook_url: self.webhook_url,
+            secret: settings.secret.clone(),
+            deploy_key: settings.repository.is_fetched_by_ssh().then_some(key),
+        });
+        let link = shown(&controller.client().await?, self.link, true).await?;
+        Ok(ConnectedForge { link, setup, warnings: self.warnings })
+    }
+
+    async fn inspect(&mut self, api: &RepositoryApi) -> Result<()> {
+        let (info, settings) = (api.info().await?, &mut self.link.settings);
+        settings.repository_id = Some(info.id);
+        let needs_key = info.is_private() && settings.access == ForgeAccess::Token;
+        if needs_key && !settings.repository.is_fetched_by_ssh() {
+            let url = info.ssh_url.filter(|url| !url.is_empty() && !url.contains(char::is_control));
+            let text = "the repository is private and has no SSH URL, so a deploy key cannot fetch it: enable SSH on the forge";
+            settings.repository.fetch_url = url.ok_or_else(|| ApiError::conflict(text))?;
+        }
+        if let Some(branch) = info.default_branch.filter(|_| !self.is_branch_given) {
+            settings.branch = check_branch(branch)?;
+        }
+        Ok(api.head(&settings.branch).await.map(drop)?)
+    }
+
+    async fn register(
+        &mut self,
+        controller: &Controller,
+        api: &RepositoryApi,
+        key: &str,
+    ) -> Result<()> {
+        let settings = &mut self.link.settings;
+        let (id, secret) = api.add_webhook(&self.webhook_url, &settings.secret).await?;
+        (settings.webhook_id, settings.secret) = (Some(id), secret);
+        // It fails if somebody has added the key before, which is no obstacle.
+        match api.add_deploy_key(&format!("Flynn: {}", self.app.name), key).await {
+            Ok(id) => settings.deploy_key_id = id,
+            Err(failure) => self.warnings.push(format!(
+                "{}. Unless it is there already, a private repository needs the key that `flynn -a {} build key` prints",
+                failure.message, self.app.name
+            )),
+        }
+        let mut client = controller.client().await?;
+        let change = Change::begin(&mut client).await?;
+        store::forges::lock(&change, &self.link.id).await?;
+        store::forges::update(&change, &self.link).await?;
+        Ok(change.commit().await?)
+    }
+}
+
+/// `PUT /apps/A/forge`
+pub(crate) async fn update(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Json<ForgeLink>> {
+    let update: ForgeLinkUpdate = parse_body(body)?;
+    let (app, mut link) = connected(&controller.client().await?, &app).await?;
+    apply(&update, &mut link, &caller, &app)?;
+    if (update.branch.is_some() || update.token.is_some())
+        && let Some(api) = link.api(&controller).await?
+    {
+        let checked = async {
+            api.head(&link.settings.branch).await?;
+            if update.token.is_some() { api.check_statuses().await } else { Ok(()) }
+        };
+        let refusal =
+            |it: Failure| ApiError::conflict(format!("{}. Nothing was changed", it.message));
+        checked.await.map_err(refusal)?;
+    }
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let mut link = store::forges::lock(&change, &link.id).await?;
+    if update.branch.as_ref().is_some_and(|branch| *branch != link.settings.branch) {
+        crate::integrations::previews::close_all(&change, &link).await?;
+    }
+    apply(&update, &mut link, &caller, &app)?;
+    store::forges::update(&change, &link).await?;
+    store::forges::wake(&change, &link.id).await?;
+    note(&link.settings);
+    audit::note("new_token", update.token.map(|_| true));
+    let link = store::forges::lock(&change, &link.id).await?;
+    let link = shown(change.tx(), link, true).await?;
+    change.commit().await?;
+    Ok(Json(link))
+}
+
+fn apply(update: &ForgeLinkUpdate, link: &mut Link, caller: &Caller, app: &App) -> Result<()> {
+    let settings = &mut link.settings;
+    let limit = update.preview_limit.unwrap_or(settings.preview_limit);
+    if limit > 0 && limit == settings.preview_limit {
+        let what = "previews are on, and would run with your rights. Changing the connection";
+        require_team_admin(caller, app, what)?;
+    }
+    settings.preview_limit = check_previews(caller, app, limit)?;
+    if let Some(branch) = &update.branch {
+        settings.branch = check_branch(branch.clone())?;
+    }
+    if let Some(token) = &update.token {
+        if settings.access != ForgeAccess::Token {
+            return Err(Error::field(
+                "token",
+                "cannot be added to a connection that has none: disconnect, and connect again with the token",
+            ));
+        }
+        settings.token = Some(check_token(token)?);
+    }
+    link.requester = Principal::new(caller);
+    Ok(())
+}
+
+fn check_previews(caller: &Caller, app: &App, limit: u16) -> Result<u16> {
+    if limit > MAX_PREVIEWS {
+        return Err(Error::field("preview_limit", format!("must be from 0 to {MAX_PREVIEWS}")));
+    }
+    if limit > 0 {
+        require_team_admin(caller, app, "a preview limit above 0")?;
+    }
+    Ok(limit)
+}
+
+fn require_team_admin(caller: &Caller, app: &App, what: &str) -> Result<()> {
+    let team = app.team_name();
+    if caller.rights.role_on_team(team) >= Some(Role::Admin) {
+        return Ok(());
+    }
+    Err(ApiError::forbidden(format!("{what} requires the role admin on team {team:?}")).into())
+}
+
+/// The rules of `git check-ref-format --branch`.
+fn check_branch(name: String) -> Result<String> {
+    let is_part =
+        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
+    let is_valid = name.len() <= MAX_BRANCH
+        && name.split('/').all(is_part)
+        && !name.contains(|c: char| c.is_control() || " ~^:?*[\\".contains(c))
+        && !["..", "@{"].iter().any(|text| name.contains(text))
+        && !name.starts_with('-')
+        && !name.ends_with('.');
+    if is_valid {
+        Ok(name)
+    } else {
+        Err(Error::field("branch", "must be the name of a branch, such as main"))
+    }
+}
+
+fn check_token(token: &str) -> Result<String> {
+    let token = token.trim();
+    if (1..=MAX_TOKEN).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(token.to_owned());
+    }
+    Err(Error::field(
+        "token",
+        format!("must have 1 to {MAX_TOKEN} ASCII characters, without spaces"),
+    ))
+}
+
+fn note(settings: &Settings) {
+    audit::note("repository", settings.repository.web_url());
+    audit::note("branch", &settings.branch);
+    audit::note("access", settings.access);
+    audit::note("preview_limit", settings.preview_limit);
+}

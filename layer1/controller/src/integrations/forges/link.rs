@@ -1,0 +1,172 @@
+//! An app's connection to a repository, and what can be done with its credentials.
+
+use std::time::Duration;
+
+use controller_api::{App, BuildInput, ForgeAccess, GitCredential, GitSource, Role, Timestamp};
+use kit_http::ApiError;
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::api::{Api, Registered, RepositoryApi};
+use super::github::AppApi;
+use super::repository::Repository;
+use crate::error::{Error, Result};
+use crate::identity::auth::{Caller, Principal};
+use crate::state::Controller;
+use crate::store;
+
+/// A stored format. Its `Debug` output has no secrets.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    pub(crate) repository: Repository,
+    /// Known only with access to the API. Unlike the path, it survives a rename.
+    pub(super) repository_id: Option<u64>,
+    pub(crate) branch: String,
+    pub(crate) preview_limit: u16,
+    pub(super) access: ForgeAccess,
+    pub(super) token: Option<String>,
+    pub(super) ca: Option<String>,
+    /// Empty with a GitHub App, which has one webhook for all its repositories.
+    pub(super) secret: String,
+    pub(super) webhook_id: Option<u64>,
+    pub(super) deploy_key_id: Option<u64>,
+}
+
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings").field("repository", &self.repository).finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Link {
+    pub(crate) id: String,
+    pub(crate) app: AppId,
+    pub(crate) github_app: Option<String>,
+    pub(crate) settings: Settings,
+    pub(crate) requester: Principal,
+    pub(crate) is_connected: bool,
+    pub(crate) progress: Progress,
+    pub(crate) created_at: Timestamp,
+}
+
+/// How far the pushes to the branch have been handled.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(crate) pushes: i64,
+    pub(crate) handled_pushes: i64,
+    pub(crate) pushed_commit: String,
+    pub(crate) since_push: Duration,
+    pub(crate) built_commit: Option<String>,
+    pub(crate) last_error: Option<String>,
+}
+
+impl Link {
+    /// The requester, who must still be allowed to deploy the connected app.
+    pub(crate) async fn caller(&self, db: &impl GenericClient, app: &App) -> Result<Caller> {
+        let caller = self.requester.caller(db).await?;
+        caller.filter(|caller| caller.can(app, Role::Deployer)).ok_or_else(|| {
+            let text = format!(
+                "{} connected the repository, and can no longer deploy: an admin must run `flynn -a {} forge update`",
+                self.requester.name, app.name
+            );
+            ApiError::conflict(text).into()
+        })
+    }
+
+    /// `None` for a connection without a credential.
+    pub(super) async fn api(&self, controller: &Controller) -> Result<Option<RepositoryApi>> {
+        let repository = &self.settings.repository;
+        let token = match (self.settings.access, &self.settings.token) {
+            (ForgeAccess::GitHubApp, _) => {
+                let permissions = json!({"contents": "read", "statuses": "write"});
+                self.app_api(controller)
+                    .await?
+                    .repository_token(&repository.path, permissions)
+                    .await?
+            }
+            (_, Some(token)) => token.clone(),
+            (_, None) => return Ok(None),
+        };
+        Ok(Some(RepositoryApi::new(
+            self.anonymous_api(controller).await?.with_token(token),
+            repository,
+        )))
+    }
+
+    /// What a build fetches. An access token can change the repository, so no build gets it.
+    pub(crate) async fn build_input(
+        &self,
+        controller: &Controller,
+        reference: String,
+        commit: Option<String>,
+    ) -> Result<BuildInput> {
+        let git = GitSource { url: self.settings.repository.fetch_url.clone(), reference };
+        Ok(BuildInput::Git { git, commit, credential: self.credential(controller).await? })
+    }
+
+    /// A GitHub App's token that reads the repository for an hour.
+    pub(super) async fn credential(
+        &self,
+        controller: &Controller,
+    ) -> Result<Option<GitCredential>> {
+        if self.settings.access != ForgeAccess::GitHubApp {
+            return Ok(None);
+        }
+        let (api, path) = (self.app_api(controller).await?, &self.settings.repository.path);
+        let password = api.repository_token(path, json!({"contents": "read"})).await?;
+        Ok(Some(GitCredential { username: "x-access-token".to_owned(), password }))
+    }
+
+    /// Removes the webhook and the deploy key from the repository. Returns what is left to do.
+    pub(super) async fn unregister(&self, controller: &Controller) -> Vec<String> {
+        let Settings { access, webhook_id, deploy_key_id, repository, .. } = &self.settings;
+        let by_hand = format!(
+            "remove the webhook and any deploy key in the settings of {}",
+            repository.web_url()
+        );
+        let removed = async {
+            let Some(api) = self.api(controller).await? else { return Ok(()) };
+            let key = deploy_key_id.map(Registered::DeployKey);
+            for registered in key.into_iter().chain(webhook_id.map(Registered::Webhook)) {
+                api.remove(registered).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        match access {
+            ForgeAccess::GitHubApp => Vec::new(),
+            ForgeAccess::Manual => vec![by_hand],
+            ForgeAccess::Token => match removed.await {
+                Ok(()) => Vec::new(),
+                Err(error) => vec![error.message().to_owned(), by_hand],
+            },
+        }
+    }
+
+    async fn anonymous_api(&self, controller: &Controller) -> Result<Api> {
+        let Settings { repository, ca, .. } = &self.settings;
+        Ok(Api::new(
+            super::egress(controller).await?,
+            repository.kind,
+            &repository.server,
+            ca.clone(),
+        ))
+    }
+
+    async fn app_api(&self, controller: &Controller) -> Result<AppApi> {
+        let client = controller.client().await?;
+        let app = store::apps::find(&client, self.app.as_str()).await?;
+        let stored = match &self.github_app {
+            Some(id) => store::github_apps::find(&client, id).await?,
+            None => None,
+        };
+        drop(client);
+        // An older controller can move a connected app to another team.
+        let Some(stored) = stored.filter(|stored| stored.team == app.team_name()) else {
+            let text = "the app's team does not have the GitHub App any more: disconnect, and connect again";
+            return Err(ApiError::conflict(text).into());
+        };
+        Ok(AppApi::new(&self.anonymous_api(controller).await?, &stored.registration)?)
+    }
+}

@@ -1,0 +1,148 @@
+//! Does what webhooks and requests have asked for. Each controller claims links that are due, and works on one link's
+//! builds, previews and statuses in turn. Every step can be repeated, and its transaction locks the link and checks
+//! that the step is still needed, so a claim only avoids duplicate calls.
+
+use std::time::Duration;
+
+use controller_api::App;
+use tokio::time::{sleep, timeout};
+
+use super::{Link, statuses};
+use crate::error::{Result, optional};
+use crate::identity::auth::Principal;
+use crate::integrations::builds::Order;
+use crate::integrations::previews;
+use crate::state::Controller;
+use crate::state::team_slots::TeamSlots;
+use crate::store;
+use crate::store::change::Change;
+
+const MAX_CONCURRENT: usize = 12;
+const MAX_PER_TEAM: usize = 3;
+const POLL: Duration = Duration::from_secs(1);
+const LEASE: Duration = Duration::from_secs(90);
+/// Shorter than the lease.
+const TIMEOUT: Duration = Duration::from_secs(80);
+/// The time between visits to a link with nothing to do, for previews that expire.
+pub(crate) const IDLE: Duration = Duration::from_secs(600);
+/// The time until a step that has failed is repeated.
+pub(crate) const RETRY: Duration = Duration::from_secs(30);
+/// How long a forge's API may lag behind its webhooks.
+const API_LAG: Duration = Duration::from_secs(10);
+
+pub(crate) async fn keep_syncing(controller: Controller) {
+    let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
+    loop {
+        let vacancy = slots.vacancy().await;
+        let claim = async {
+            store::forges::claim(&controller.client().await?, LEASE, &vacancy.busy_teams).await
+        };
+        match claim.await {
+            Ok(Some((link, team))) => {
+                let slot = vacancy.fill(&team);
+                let visit = visit(controller.clone(), link);
+                controller.tasks().spawn_until_stop("forge", async move {
+                    visit.await;
+                    drop(slot);
+                });
+                continue;
+            }
+            Ok(None) => {}
+            Err(error) => tracing::debug!(?error, "cannot claim a forge link, retrying"),
+        }
+        tokio::select! {
+            () = slots.freed(), if !vacancy.busy_teams.is_empty() => {}
+            () = sleep(POLL) => {}
+        }
+    }
+}
+
+async fn visit(controller: Controller, link: Link) {
+    let next = match timeout(TIMEOUT, sync(&controller, &link)).await {
+        Ok(Ok(next)) => next,
+        Ok(Err(error)) => {
+            tracing::warn!(app = %link.app, ?error, "cannot sync with a forge, retrying");
+            RETRY
+        }
+        Err(_) => RETRY,
+    };
+    let release =
+        async { store::forges::release(&controller.client().await?, &link.id, next).await };
+    if let Err(error) = release.await {
+        tracing::warn!(app = %link.app, ?error, "cannot release a forge link");
+    }
+}
+
+/// Returns the time until the next visit.
+async fn sync(controller: &Controller, link: &Link) -> Result<Duration> {
+    let app = optional(store::apps::find(&controller.client().await?, link.app.as_str()).await)?;
+    let Some(app) = app.filter(|_| link.is_connected) else {
+        if link.is_connected {
+            super::close(controller, link).await?;
+        }
+        previews::sync::delete_all(controller, link).await?;
+        store::forges::delete(&controller.client().await?, &link.id).await?;
+        return Ok(IDLE);
+    };
+    let branch = match sync_branch(controller, link, &app).await {
+        Ok(next) => next,
+        Err(error) => {
+            let text = format!("cannot deploy {}: {}", link.settings.branch, error.message());
+            store::forges::set_build_error(&controller.client().await?, &link.id, &text).await?;
+            RETRY
+        }
+    };
+    let previews = previews::sync::sync(controller, link, &app).await?;
+    Ok(branch.min(previews).min(statuses::report(controller, link, &app).await?))
+}
+
+async fn sync_branch(controller: &Controller, link: &Link, app: &App) -> Result<Duration> {
+    let progress = &link.progress;
+    if progress.handled_pushes >= progress.pushes {
+        return Ok(IDLE);
+    }
+    link.caller(&controller.client().await?, app).await?;
+    let head = head(controller, link).await;
+    let is_unconfirmed = head.as_ref().is_some_and(|head| *head != progress.pushed_commit);
+    if is_unconfirmed && progress.since_push < API_LAG {
+        return Ok(POLL);
+    }
+    let mut order = None;
+    if head.is_none() || head != progress.built_commit {
+        order = Some(branch_order(controller, link, head.clone(), link.requester.clone()).await?);
+    }
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let now = store::forges::lock(&change, &link.id).await?;
+    if now.progress.handled_pushes >= progress.pushes || now.settings.branch != link.settings.branch
+    {
+        return Ok(POLL);
+    }
+    if let Some(order) = order {
+        super::queue(&change, link, app, order, head.as_ref().unwrap_or(&progress.pushed_commit))
+            .await?;
+    }
+    store::forges::record_build(&change, &link.id, progress.pushes, head.as_deref()).await?;
+    change.commit().await?;
+    Ok(IDLE)
+}
+
+/// The branch's head according to the forge's API. Without it, the build finds the head: an expired token stops
+/// statuses, but not deployments.
+pub(super) async fn head(controller: &Controller, link: &Link) -> Option<String> {
+    link.api(controller).await.ok()??.head(&link.settings.branch).await.ok()
+}
+
+pub(super) async fn branch_order(
+    controller: &Controller,
+    link: &Link,
+    head: Option<String>,
+    requester: Principal,
+) -> Result<Order> {
+    let reference = format!("refs/heads/{}", link.settings.branch);
+    Ok(Order {
+        input: link.build_input(controller, reference, head).await?,
+        requester,
+        key_of: None,
+    })
+}

@@ -1,0 +1,7 @@
+//! What acts on apps without a user's request: builds, Git hosting services, previews, schedules and backups.
+
+pub(crate) mod backup;
+pub(crate) mod builds;
+pub(crate) mod forges;
+pub(crate) mod previews;
+pub(crate) mod schedules;

@@ -1,0 +1,151 @@
+//! Makes the apps of a link's previews match their requests.
+
+use std::time::Duration;
+
+use chrono::Utc;
+use controller_api::{App, PreviewState};
+use kit_http::ApiError;
+
+use crate::error::{Result, optional};
+use crate::integrations::builds::Order;
+use crate::integrations::forges::sync::{IDLE, RETRY};
+use crate::integrations::forges::{self, Link};
+use crate::state::Controller;
+use crate::store::change::Change;
+use crate::store::previews::{self, PreviewApp, Stored};
+use crate::{apps, store};
+
+/// Returns the time until the next check.
+pub(crate) async fn sync(controller: &Controller, link: &Link, parent: &App) -> Result<Duration> {
+    let mut all = previews::list(&controller.client().await?, &link.id).await?;
+    if all.iter().any(|preview| is_over(link, preview) || is_renamed(preview)) {
+        all = expire(controller, link).await?;
+    }
+    let mut errors = Vec::new();
+    // Deletions come first, because they free places within the limit.
+    for preview in &mut all {
+        let (request, number) = (&preview.request, preview.number);
+        let is_obsolete = |app: &mut PreviewApp| {
+            request.wanted.is_none() || app.is_deleted || app.is_fork != request.is_fork()
+        };
+        if let Some(app) = preview.app.take_if(is_obsolete) {
+            preview.built_commit = None;
+            errors.extend(delete(controller, &app).await.err().map(|error| (number, error)));
+        }
+    }
+    for preview in &all {
+        let is_due =
+            preview.request.wanted.is_some() && preview.request.wanted != preview.built_commit;
+        if is_due && errors.iter().all(|(number, _)| *number != preview.number) {
+            let built = build(controller, link, parent, preview).await;
+            errors.extend(built.err().map(|error| (preview.number, error)));
+        }
+    }
+    for (number, error) in &errors {
+        previews::set_error(&controller.client().await?, &link.id, *number, error.message())
+            .await?;
+    }
+    Ok(if errors.is_empty() { IDLE } else { RETRY })
+}
+
+pub(crate) async fn delete_all(controller: &Controller, link: &Link) -> Result<()> {
+    let all = previews::list(&controller.client().await?, &link.id).await?;
+    for app in all.iter().filter_map(|preview| preview.app.as_ref()) {
+        delete(controller, app).await?;
+    }
+    Ok(())
+}
+
+/// Whether the preview has expired, previews were turned off, or somebody has deleted its app.
+fn is_over(link: &Link, preview: &Stored) -> bool {
+    preview.request.is_active()
+        && (preview.request.expires_at() <= Utc::now()
+            || link.settings.preview_limit == 0
+            || preview.state() == Some(PreviewState::Removed))
+}
+
+fn is_renamed(preview: &Stored) -> bool {
+    preview.app.as_ref().is_some_and(|app| app.is_renamed)
+}
+
+async fn expire(controller: &Controller, link: &Link) -> Result<Vec<Stored>> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let link = store::forges::lock(&change, &link.id).await?;
+    let mut all = previews::list(change.tx(), &link.id).await?;
+    for preview in all.iter_mut().filter(|preview| is_over(&link, preview) || is_renamed(preview)) {
+        preview.request.remove();
+        previews::put(&change, &link.id, preview.number, &preview.request).await?;
+    }
+    change.commit().await?;
+    Ok(all)
+}
+
+/// Deletes the app, or detaches it if it was renamed.
+async fn delete(controller: &Controller, preview: &PreviewApp) -> Result<()> {
+    let app = optional(store::apps::find(&controller.client().await?, preview.id.as_str()).await)?;
+    match app {
+        Some(app) if app.former_names.is_empty() => {
+            apps::deletion::delete_all(controller, &app, &preview.id).await?;
+        }
+        // Earlier versions renamed a preview without this.
+        Some(_) => previews::unmark(&controller.client().await?, &preview.id).await?,
+        None => {}
+    }
+    previews::clear_app(&controller.client().await?, &preview.id).await
+}
+
+/// Queues the build of the wanted commit, and creates the app if necessary.
+async fn build(controller: &Controller, link: &Link, parent: &App, preview: &Stored) -> Result<()> {
+    let (number, request) = (preview.number, &preview.request);
+    let client = controller.client().await?;
+    let caller = link.caller(&client, parent).await?;
+    if preview.app.is_none() {
+        check_limit(link, &previews::list(&client, &link.id).await?)?;
+    }
+    drop(client);
+    // A branch's present head is right whatever the order of webhooks. A fork's must be the approved one.
+    let (reference, commit) = match &request.own_branch {
+        Some(branch) => (format!("refs/heads/{branch}"), None),
+        None => (link.settings.repository.request_ref(number), request.wanted.clone()),
+    };
+    let input = link.build_input(controller, reference, commit).await?;
+
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let link = store::forges::lock(&change, &link.id).await?;
+    let all = previews::list(change.tx(), &link.id).await?;
+    // Whoever has changed the request meanwhile has made the link due again.
+    let is_same =
+        |now: &&Stored| now.number == number && now.request == *request && !is_renamed(now);
+    let Some(now) = all.iter().find(is_same).filter(|now| now.built_commit != request.wanted)
+    else {
+        return Ok(());
+    };
+    let app = match &now.app {
+        Some(app) => store::apps::find(change.tx(), app.id.as_str()).await?,
+        None => {
+            check_limit(&link, &all)?;
+            super::app::create(controller, &mut change, caller, parent, number, request.is_fork())
+                .await?
+        }
+    };
+    super::restrictions::inherit(controller, &mut change, &link.app, &store::apps::id(&app)?)
+        .await?;
+    let order = Order { input, requester: link.requester.clone(), key_of: Some(link.app.clone()) };
+    let wanted = request.wanted.as_deref();
+    forges::queue(&change, &link, &app, order, wanted.unwrap_or_default()).await?;
+    previews::set_app(change.tx(), &link.id, number, app.id.as_ref(), wanted).await?;
+    Ok(change.commit().await?)
+}
+
+fn check_limit(link: &Link, all: &[Stored]) -> Result<()> {
+    let limit = link.settings.preview_limit;
+    if all.iter().filter(|preview| preview.app.is_some()).count() < limit.into() {
+        return Ok(());
+    }
+    let text = format!(
+        "the limit of {limit} previews is reached: remove one, or run `flynn forge update --previews N`"
+    );
+    Err(ApiError::conflict(text).into())
+}

@@ -1,0 +1,198 @@
+//! The state of all databases, from their providers, their servers and their backups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use appliance_api::provider::ProviderClient;
+use controller_api::{
+    DatabaseBackups, DatabaseCluster, DatabaseServer, Provider, Resource, ResourceUsage, Timestamp,
+};
+use discoverd_api::Client as Discoverd;
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+use tokio::time::timeout;
+
+use crate::error::Result;
+use crate::store;
+
+/// The time limit of each request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time limit for all databases of one provider, and for the servers of all databases.
+const POLL_TIMEOUT: Duration = Duration::from_secs(45);
+const REQUESTS_PER_PROVIDER: usize = 2;
+const CONCURRENT_SERVICES: usize = 16;
+
+/// A resource, with what is known about it.
+#[derive(Clone, Debug)]
+pub(crate) struct Database {
+    /// The ID of the resource.
+    pub(crate) id: String,
+    /// The name of the provider.
+    pub(crate) provider: String,
+    pub(crate) apps: Vec<AppId>,
+    pub(crate) created_at: Option<Timestamp>,
+    /// The start of the last cluster backup that contains it.
+    pub(crate) backed_up_at: Option<Timestamp>,
+    /// `None` if the provider did not report it.
+    pub(crate) usage: Option<ResourceUsage>,
+    pub(crate) cluster: Option<Arc<DatabaseCluster>>,
+    /// The state of its engine's continuous backup.
+    pub(crate) backups: Option<Arc<DatabaseBackups>>,
+}
+
+impl Database {
+    pub(crate) fn primary(&self) -> Option<&DatabaseServer> {
+        self.cluster.as_ref()?.servers.iter().find(|server| server.role == "primary")
+    }
+
+    /// The latest time to which it can be restored, from a cluster backup or a continuous one.
+    pub(crate) fn last_backup(&self) -> Option<Timestamp> {
+        let restorable = self.backups.as_ref().filter(|backups| !backups.bases.is_empty());
+        let archived = restorable.and_then(|backups| backups.archived_until);
+        self.backed_up_at.max(archived.filter(|_| archived >= self.created_at))
+    }
+}
+
+/// The controller's records of resources. Polling them needs no connection to its database.
+#[derive(Debug)]
+pub(crate) struct Inventory {
+    providers: Vec<Provider>,
+    resources: Vec<Resource>,
+    backup_times: BTreeMap<String, Timestamp>,
+}
+
+type ServiceState = (Option<Arc<DatabaseCluster>>, Option<Arc<DatabaseBackups>>);
+
+impl Inventory {
+    pub(crate) async fn load(db: &impl GenericClient) -> Result<Self> {
+        let resources = store::resources::list_owned(db, None, None).await?;
+        let mut providers = store::providers::list(db).await?;
+        if store::hold::is_held(db).await? {
+            providers.retain(|provider| !crate::apps::hold::is_outside(provider));
+        }
+        Ok(Self {
+            providers,
+            resources: resources.into_iter().map(|owned| owned.resource).collect(),
+            backup_times: store::metrics::backup_times(db).await?,
+        })
+    }
+
+    /// Like [`Self::poll_servers`], with each database's usage. Leaves out the resources of providers that do not
+    /// report usage.
+    pub(crate) async fn poll(
+        &self,
+        http: &kit_http::Client,
+        discoverd: Option<&Discoverd>,
+    ) -> Vec<Database> {
+        let usage = join_all(self.providers.iter().map(|provider| self.usage(http, provider)));
+        let (mut databases, usage) = tokio::join!(self.poll_servers(http, discoverd), usage);
+        let mut usage: BTreeMap<_, _> = usage.into_iter().flatten().collect();
+        databases.retain(|database| usage.contains_key(&database.id));
+        for database in &mut databases {
+            database.usage = usage.remove(&database.id).flatten();
+        }
+        databases
+    }
+
+    /// All resources, with the state of their servers and backups as far as those respond.
+    pub(crate) async fn poll_servers(
+        &self,
+        http: &kit_http::Client,
+        discoverd: Option<&Discoverd>,
+    ) -> Vec<Database> {
+        let mut states = BTreeMap::new();
+        if let Some(discoverd) = discoverd {
+            let services: BTreeSet<_> =
+                self.resources.iter().filter_map(Resource::database_service).collect();
+            let mut polls = Vec::new();
+            for service in services {
+                polls.push(poll_service(http, discoverd, service));
+            }
+            states = run_limited(polls, CONCURRENT_SERVICES).await.into_iter().collect();
+        }
+        let databases = self.resources.iter().filter_map(|resource| {
+            let provider = self.providers.iter().find(|it| it.id == resource.provider)?;
+            let (id, service) = (resource_id(resource), resource.database_service());
+            let state = service.and_then(|service| states.get(service));
+            let (cluster, backups) = state.cloned().unwrap_or_default();
+            Some(Database {
+                provider: provider.name.clone(),
+                apps: resource.apps.clone(),
+                created_at: resource.created_at,
+                backed_up_at: self.backup_times.get(&id).copied(),
+                usage: None,
+                cluster,
+                backups,
+                id,
+            })
+        });
+        databases.collect()
+    }
+
+    /// The usage of a provider's resources by ID. Empty if the provider knows only the original's protocol.
+    async fn usage(
+        &self,
+        http: &kit_http::Client,
+        provider: &Provider,
+    ) -> BTreeMap<String, Option<ResourceUsage>> {
+        let resources: Vec<_> =
+            self.resources.iter().filter(|resource| resource.provider == provider.id).collect();
+        let mut usage: BTreeMap<_, _> =
+            resources.iter().map(|resource| (resource_id(resource), None)).collect();
+        if resources.is_empty() {
+            return usage;
+        }
+        let client = ProviderClient::new(http.clone(), &provider.url);
+        match timeout(REQUEST_TIMEOUT, client.describe()).await {
+            Ok(Ok(Some(_))) => {}
+            Ok(Ok(None)) => return BTreeMap::new(),
+            Ok(Err(_)) | Err(_) => return usage,
+        }
+        let mut polls = Vec::new();
+        for resource in resources {
+            polls.push(poll_usage(&client, resource));
+        }
+        usage.extend(run_limited(polls, REQUESTS_PER_PROVIDER).await);
+        usage
+    }
+}
+
+fn resource_id(resource: &Resource) -> String {
+    resource.id.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// The results that arrive within the time limit.
+async fn run_limited<F: Future>(polls: Vec<F>, concurrency: usize) -> Vec<F::Output> {
+    let results = stream::iter(polls).buffer_unordered(concurrency);
+    results.take_until(tokio::time::sleep(POLL_TIMEOUT)).collect().await
+}
+
+async fn poll_usage(
+    client: &ProviderClient,
+    resource: &Resource,
+) -> (String, Option<ResourceUsage>) {
+    let usage = timeout(REQUEST_TIMEOUT, client.usage(&resource.provisioned())).await;
+    (resource_id(resource), usage.ok().and_then(Result::ok))
+}
+
+async fn poll_service(
+    http: &kit_http::Client,
+    discoverd: &Discoverd,
+    service: &str,
+) -> (String, ServiceState) {
+    let (cluster, backups) = tokio::join!(
+        timeout(REQUEST_TIMEOUT, crate::apps::databases::describe(discoverd, service)),
+        timeout(REQUEST_TIMEOUT, poll_backups(http, service)),
+    );
+    let state = (cluster.ok().flatten().map(Arc::new), backups.ok().flatten().map(Arc::new));
+    (service.to_owned(), state)
+}
+
+async fn poll_backups(http: &kit_http::Client, service: &str) -> Option<DatabaseBackups> {
+    // Any app can register under a name that is not reserved.
+    let name = Some(format!("{service}-backup")).filter(|it| host_api::is_platform_service(it))?;
+    http.get_json(&format!("http://{name}.discoverd/backups")).await.ok()
+}
