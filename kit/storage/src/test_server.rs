@@ -33,6 +33,8 @@ pub struct S3Server {
     process: Child,
     pub address: SocketAddr,
     directory: tempfile::TempDir,
+    /// The server creates these in `/tmp`, whatever its options and `TMPDIR` say.
+    sockets: Vec<String>,
 }
 
 impl S3Server {
@@ -59,7 +61,9 @@ impl S3Server {
         let free = || TcpListener::bind("127.0.0.1:0").unwrap();
         let ports = ["master", "volume", "filer", "s3"].map(|name| (name, free(), free()));
         let port = |listener: &TcpListener| listener.local_addr().unwrap().port();
+        let mut sockets = Vec::new();
         for (name, http, grpc) in &ports {
+            sockets.push(format!("/tmp/seaweedfs-{name}-grpc-{}.sock", port(grpc)));
             weed.arg(format!("-{name}.port={}", port(http)));
             weed.arg(format!("-{name}.port.grpc={}", port(grpc)));
         }
@@ -67,7 +71,7 @@ impl S3Server {
         drop(ports);
         let log = std::fs::File::create(directory.path().join("log")).unwrap();
         let process = weed.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        let server = Self { process, address, directory };
+        let server = Self { process, address, directory, sockets };
         server.create(bucket).await;
         server
     }
@@ -114,5 +118,6 @@ impl Drop for S3Server {
     fn drop(&mut self) {
         drop(self.process.kill());
         drop(self.process.wait());
+        self.sockets.iter().for_each(|socket| drop(std::fs::remove_file(socket)));
     }
 }

@@ -1,5 +1,6 @@
 //! Removes what finished or killed test runs left behind. Everything else on the machine is left alone.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -28,10 +29,15 @@ pub fn run_of(state: &Path, cgroup_prefix: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Removes what is left of runs whose process has ended.
+/// Removes what is left of runs whose process has ended. Sandboxes that start together take turns.
 pub fn abandoned() -> anyhow::Result<()> {
-    let Ok(entries) = std::fs::read_dir(state_root()) else { return Ok(()) };
-    for entry in entries.flatten() {
+    // The processes of other runs are not visible inside a sandbox.
+    if std::env::var_os(sandbox::STATE_ENV).is_some() {
+        return Ok(());
+    }
+    let Ok(root) = File::open(state_root()) else { return Ok(()) };
+    root.lock().context("cannot lock the directory of test runs")?;
+    for entry in std::fs::read_dir(state_root()).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if !is_alive(&name) {
             run_of(&entry.path(), &format!("{CGROUP_PREFIX}{name}"))?;
@@ -163,7 +169,11 @@ fn remove_cgroup(dir: &Path) {
 
 fn detach_loops_below(dir: &Path) -> anyhow::Result<()> {
     for node in loops_below(dir)? {
-        command::run(&["losetup", "-d", &node.to_string_lossy()])?;
+        // The kernel detaches an unused device by itself, and another run may get it. An open device stays attached.
+        let Ok(_held) = File::open(&node) else { continue };
+        if loops_below(dir)?.contains(&node) {
+            command::run(&["losetup", "-d", &node.to_string_lossy()])?;
+        }
     }
     Ok(())
 }
