@@ -293,6 +293,7 @@ fn controller_app() -> AppSpec {
             ("DEFAULT_ROUTE_DOMAIN", Value::Domain),
             ("NAME_SEED", made("name-seed", "Data")),
             ("CA_CERT", made("controller-cert", "CACert")),
+            ("MIN_UPTIME", Value::Env("MIN_UPTIME")),
             ("ACME_DIRECTORY", Value::Env("ACME_DIRECTORY")),
             ("ACME_CONTACT", Value::Env("ACME_CONTACT")),
             ("ACME_EAB_KID", Value::Env("ACME_EAB_KID")),

@@ -17,6 +17,8 @@ const DEFAULT_PORT: u16 = 3000;
 const DEFAULT_HISTORY_DAYS: u32 = 30;
 /// The largest `HISTORY_DAYS`: ten years.
 const MAX_HISTORY_DAYS: u32 = 3650;
+/// The largest `MIN_UPTIME`, in seconds.
+pub(crate) const MAX_MIN_UPTIME: u64 = 30;
 /// The lock timeout of `pg_dump` covers only table locks, so a dump needs this limit too.
 const DUMP_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -61,6 +63,8 @@ pub enum ConfigError {
     Port(String),
     #[error("invalid HISTORY_DAYS {0:?}: expected a number from 1 to {MAX_HISTORY_DAYS}")]
     History(String),
+    #[error("invalid MIN_UPTIME {0:?}: expected a number of seconds from 1 to {MAX_MIN_UPTIME}")]
+    MinUptime(String),
     #[error("invalid {name} {value:?}: expected an IP address")]
     Address { name: &'static str, value: String },
     #[error(transparent)]

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use cluster_tests::{Platform, on_platform};
+use cluster_tests::{Platform, on_default_platform};
 use tokio::time::sleep;
 
 use crate::apps::{self, Apps};
@@ -22,7 +22,7 @@ const QUARANTINE: Duration = Duration::from_secs(65);
 const POSTGRES: &str = "postgres";
 
 pub(crate) fn measure() {
-    on_platform("bench", async |platform| {
+    on_default_platform("bench", async |platform| {
         let apps = Apps::connect(&platform).await?;
         sleep(SETTLE).await;
         let idle = by_process(&platform);

@@ -1,12 +1,12 @@
 //! The 99th percentile latency of a quiet app: on an idle host, and beside misbehaving apps and clients.
 
 use cluster_tests::neighbours::{self, JOBS, start_apps, start_jobs, stop_jobs, visitors};
-use cluster_tests::on_platform;
+use cluster_tests::on_default_platform;
 
 use crate::figures::Series;
 
 pub(crate) fn measure(rounds: usize, each: bool) {
-    on_platform("bench", async |platform| {
+    on_default_platform("bench", async |platform| {
         start_apps(&platform).await?;
         report("idle", rounds)?;
         for kind in JOBS.into_iter().filter(|_| each) {

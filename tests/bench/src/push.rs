@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Platform, binaries, on_platform};
+use cluster_tests::{DOMAIN, Platform, binaries, on_default_platform};
 
 use crate::figures::Series;
 
@@ -37,7 +37,7 @@ const STEPS: [(&str, &str); 8] = [
 ];
 
 pub(crate) fn measure(rounds: usize) {
-    on_platform("bench", async |platform| {
+    on_default_platform("bench", async |platform| {
         let line =
             platform.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
         let words: Vec<_> = line.context("no cluster add")?.split(' ').skip(3).collect();

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Node, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Node, Platform, on_default_platform, until};
 use discoverd_api::{Client, Servers};
 use serde_json::json;
 
@@ -27,7 +27,7 @@ struct Measured {
 }
 
 pub(crate) fn measure(rounds: usize, seconds: u64) {
-    on_platform("bench", async |platform| {
+    on_default_platform("bench", async |platform| {
         let backend = backend(&platform).await?;
         let dir = tempfile::Builder::new().prefix("flynn-t-proxies-").tempdir()?;
         let (node, dir) = (&platform.node, dir.path());

@@ -21,6 +21,9 @@ pub use load::{Load, LoadReport};
 pub use node::{
     Node, TIMEOUT, binaries, on_bare_host, on_host, on_host_with_disk, on_small_host, until,
 };
-pub use platform::{DOMAIN, Platform, on_installed_platform, on_platform, on_platform_with_disk};
+pub use platform::{
+    DOMAIN, Platform, on_default_platform, on_installed_platform, on_platform,
+    on_platform_with_disk,
+};
 pub use released::on_released_platform;
-pub use shared::{alone_on_shared_platform, on_shared_platform};
+pub use shared::{alone_on_shared_platform, on_locked_platform, on_shared_platform};

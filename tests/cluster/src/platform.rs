@@ -20,6 +20,17 @@ pub struct Platform {
     pub(crate) home: PathBuf,
 }
 
+/// [`on_platform`] with the default minimum uptime, for measurements and for faults during a deployment.
+pub fn on_default_platform(
+    id: &str,
+    test: impl AsyncFnOnce(Platform) -> anyhow::Result<()> + Send,
+) {
+    on_bare_host(id, async |node| {
+        node.import_platform()?;
+        test(Platform::bootstrap_with(node, &[]).await?).await
+    });
+}
+
 /// Runs `test` on a platform of its own.
 pub fn on_platform<F, T>(id: &str, test: F)
 where
@@ -69,16 +80,21 @@ pub fn on_installed_platform(
 }
 
 impl Platform {
-    /// Imports the system images and bootstraps a bare host.
+    /// Imports the system images and bootstraps a bare host, with a minimum uptime of 1 s.
     pub async fn bootstrap(node: Node) -> anyhow::Result<Self> {
         node.import_platform()?;
-        Self::bootstrap_with(node, &[]).await
+        Self::run_bootstrap(node, &[], "1").await
     }
 
-    /// [`bootstrap`](Self::bootstrap) with imported images and more options.
+    /// Bootstraps a host that has the system images, with more options and the default minimum uptime.
     pub async fn bootstrap_with(node: Node, options: &[&str]) -> anyhow::Result<Self> {
+        Self::run_bootstrap(node, options, "").await
+    }
+
+    async fn run_bootstrap(node: Node, options: &[&str], min_uptime: &str) -> anyhow::Result<Self> {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).args(options).env("CLUSTER_DOMAIN", DOMAIN);
+        command.env("MIN_UPTIME", min_uptime);
         let done = tokio::task::spawn_blocking(move || command.output()).await??;
         let bootstrap_output = String::from_utf8_lossy(&done.stdout).into_owned();
         if !done.status.success() {
@@ -93,7 +109,7 @@ impl Platform {
     }
 
     /// The printed `flynn cluster add` line, without touching git's settings.
-    fn add_cluster(&self) -> anyhow::Result<()> {
+    pub(crate) fn add_cluster(&self) -> anyhow::Result<()> {
         let line = self.bootstrap_output.lines().find(|line| line.starts_with("flynn cluster add"));
         let line = line.with_context(|| format!("no cluster add in {}", self.bootstrap_output))?;
         let mut words: Vec<_> = line.split(' ').skip(1).collect();

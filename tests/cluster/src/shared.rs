@@ -1,10 +1,10 @@
 //! One platform shared by all non-destructive tests, which saves a bootstrap for each.
 //!
 //! The first test starts it in a long-lived thread, because a host's init process dies with the thread that started it.
-//! Tests run one at a time, in any order, each with its own apps. After a failure the platform is discarded and the
-//! next test starts a new one.
+//! Tests run concurrently and in any order, each with its own apps and home directory. After a failure the platform is
+//! discarded: the tests that are using it finish, and the next test starts a new one.
 
-use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -16,25 +16,31 @@ use crate::node::{Node, in_network, propagate_failure};
 use crate::platform::Platform;
 use crate::slots::{Demand, Slot};
 
-static SHARED: Mutex<Option<Shared>> = Mutex::new(None);
+static SHARED: Mutex<Option<Arc<Shared>>> = Mutex::new(None);
 
-/// Runs `test` on a platform that other tests used before and will use after it.
-pub fn on_shared_platform<F, T>(test: F)
-where
-    F: FnOnce(Platform) -> T + Send,
-    T: Future<Output = anyhow::Result<()>>,
-{
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    let _slot = Slot::acquire(Demand::Shared);
-    run(&mut shared, test);
+/// Runs `test` on a platform that other tests use at the same time. It must change only its own apps.
+pub fn on_shared_platform(test: impl AsyncFnOnce(Platform) -> anyhow::Result<()> + Send) {
+    run(Demand::Shared, test);
 }
 
-fn run<F, T>(shared: &mut Option<Shared>, test: F)
-where
-    F: FnOnce(Platform) -> T + Send,
-    T: Future<Output = anyhow::Result<()>>,
-{
-    let handle = shared.get_or_insert_with(|| Shared::start().expect("a platform")).handle.clone();
+/// [`on_shared_platform`] while no other test uses that platform, for tests that change or inspect system apps, teams
+/// or the host.
+pub fn on_locked_platform(test: impl AsyncFnOnce(Platform) -> anyhow::Result<()> + Send) {
+    run(Demand::Locked, test);
+}
+
+/// [`on_shared_platform`] while no other test runs, for tests that measure latency or saturate the CPUs.
+pub fn alone_on_shared_platform(test: impl AsyncFnOnce(Platform) -> anyhow::Result<()> + Send) {
+    crate::slots::wait_until_idle();
+    run(Demand::Exclusive, test);
+}
+
+fn run(demand: Demand, test: impl AsyncFnOnce(Platform) -> anyhow::Result<()> + Send) {
+    let _slot = Slot::acquire(demand);
+    let current = || SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let start = || Arc::new(Shared::start().expect("a platform"));
+    let shared = current().get_or_insert_with(start).clone();
+    let handle = shared.handle.clone();
     let run = || {
         let id = handle.host.id.clone();
         in_network(&id, async { test(handle.platform()?).await })
@@ -42,22 +48,10 @@ where
     let outcome = std::thread::scope(|scope| scope.spawn(run).join());
     if !matches!(outcome, Ok(Ok(()))) {
         // A failed test may have left the platform in any state.
-        shared.take().into_iter().for_each(Shared::end);
+        current().take_if(|current| Arc::ptr_eq(current, &shared));
     }
+    Arc::into_inner(shared).into_iter().for_each(Shared::end);
     propagate_failure(outcome);
-}
-
-/// [`on_shared_platform`] while no other test runs, for tests that measure latency or saturate the CPUs.
-pub fn alone_on_shared_platform<F, T>(test: F)
-where
-    F: FnOnce(Platform) -> T + Send,
-    T: Future<Output = anyhow::Result<()>>,
-{
-    // Before the platform's lock, so that the other tests of the shared platform run first.
-    crate::slots::wait_until_idle();
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    let _slot = Slot::acquire(Demand::Exclusive);
-    run(&mut shared, test);
 }
 
 /// A platform and the thread that owns it.
@@ -73,7 +67,6 @@ struct Shared {
 struct Handle {
     host: Arc<Host>,
     bootstrap_output: String,
-    home: PathBuf,
 }
 
 impl Shared {
@@ -111,12 +104,8 @@ fn run_platform(ready: &SyncSender<Handle>, stopped: &Receiver<()>) -> anyhow::R
         let mut node = Node::on(Arc::new(host))?;
         node.boot().await?;
         let platform = Platform::bootstrap(node).await?;
-        let Platform { node, bootstrap_output, home } = &platform;
-        let handle = Handle {
-            host: node.host.clone(),
-            bootstrap_output: bootstrap_output.clone(),
-            home: home.clone(),
-        };
+        let Platform { node, bootstrap_output, .. } = &platform;
+        let handle = Handle { host: node.host.clone(), bootstrap_output: bootstrap_output.clone() };
         ready.send(handle).context("the test is gone")?;
         while stopped.recv().is_ok() {}
         Ok(())
@@ -125,10 +114,12 @@ fn run_platform(ready: &SyncSender<Handle>, stopped: &Receiver<()>) -> anyhow::R
 
 impl Handle {
     fn platform(self) -> anyhow::Result<Platform> {
-        Ok(Platform {
-            node: Node::on(self.host)?,
-            bootstrap_output: self.bootstrap_output,
-            home: self.home,
-        })
+        static HOMES: AtomicUsize = AtomicUsize::new(0);
+        let home = self.host.dir.join(format!("home{}", HOMES.fetch_add(1, Ordering::Relaxed)));
+        std::fs::create_dir(&home)?;
+        let node = Node::on(self.host)?;
+        let platform = Platform { node, bootstrap_output: self.bootstrap_output, home };
+        platform.add_cluster()?;
+        Ok(platform)
     }
 }

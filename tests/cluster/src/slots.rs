@@ -25,10 +25,13 @@ static CHANGED: Condvar = Condvar::new();
 /// What a test needs, in the order in which waiting tests start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Demand {
-    /// The shared platform, for which other tests are waiting.
-    Shared,
+    /// Clusters run one at a time, so they determine the length of a run.
     Cluster,
+    /// The shared platform, without other tests on it.
+    Locked,
     Host,
+    /// The shared platform, beside other tests. These tests are short, and fill the end of a run.
+    Shared,
     /// The whole machine: the test measures latency or keeps all CPUs busy.
     Exclusive,
 }
@@ -46,7 +49,9 @@ impl Queue {
         let fits = |demand| match demand {
             Demand::Exclusive => self.running.is_empty(),
             Demand::Cluster => count(Demand::Cluster) < MAX_CLUSTERS,
-            Demand::Shared | Demand::Host => true,
+            Demand::Locked => count(Demand::Locked) + count(Demand::Shared) == 0,
+            Demand::Shared => count(Demand::Locked) == 0,
+            Demand::Host => true,
         };
         let is_full = self.running.len() >= slots || count(Demand::Exclusive) > 0;
         let candidates = self.waiting.iter().filter(|test| !is_full && fits(test.0));

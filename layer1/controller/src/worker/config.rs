@@ -7,11 +7,11 @@ use discoverd_api::Client as Discoverd;
 use kit_pg::Settings;
 
 use crate::apps::certificate_orders::CertificateSettings;
-use crate::config::ConfigError;
+use crate::config::{ConfigError, MAX_MIN_UPTIME};
 
 /// How long a claim lasts without being renewed, and so how long the tasks of a killed worker wait.
 const LEASE: Duration = Duration::from_secs(10);
-/// How long jobs of a new release have to stay up before old ones are stopped.
+/// The default of the setting `MIN_UPTIME`.
 const MIN_UPTIME: Duration = Duration::from_secs(5);
 /// How long to wait for a process that listens on the wrong address.
 const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(25);
@@ -53,6 +53,7 @@ pub struct Config {
 impl Config {
     /// From the environment of the controller's app, which the worker is a process of.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+        let min_uptime = min_uptime(get("MIN_UPTIME"))?;
         let config = crate::Config::from_env(get)?;
         Ok(Self {
             listen: config.listen,
@@ -60,7 +61,7 @@ impl Config {
             database: config.database,
             discoverd: config.discoverd,
             lease: LEASE,
-            min_uptime: MIN_UPTIME,
+            min_uptime,
             program_error_timeout: PROGRAM_ERROR_TIMEOUT,
             unreleased: UNRELEASED,
             collection: COLLECTION,
@@ -68,5 +69,26 @@ impl Config {
             certificates: config.certificates,
             version: config.version,
         })
+    }
+}
+
+fn min_uptime(setting: Option<String>) -> Result<Duration, ConfigError> {
+    let Some(text) = setting.filter(|text| !text.is_empty()) else { return Ok(MIN_UPTIME) };
+    let seconds = text.parse().ok().filter(|seconds| (1..=MAX_MIN_UPTIME).contains(seconds));
+    seconds.map(Duration::from_secs).ok_or(ConfigError::MinUptime(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_minimum_uptime_is_a_bounded_number_of_seconds() {
+        let read = |text: &str| min_uptime(Some(text.to_owned())).map(|time| time.as_secs());
+        assert_eq!(min_uptime(None).unwrap(), MIN_UPTIME);
+        assert_eq!([read(""), read("1"), read("30")].map(Result::unwrap), [5, 1, 30]);
+        for text in ["0", "31", "-1", "5s"] {
+            assert!(matches!(read(text), Err(ConfigError::MinUptime(given)) if given == text));
+        }
     }
 }

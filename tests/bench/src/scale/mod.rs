@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Platform, on_platform};
+use cluster_tests::{Platform, on_default_platform};
 use controller_api::{Formation, JobState, Route};
 use kit_http::Request;
 use kit_tasks::Tasks;
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const APP: &str = "app0";
 
 pub(crate) fn measure() {
-    on_platform("bench", async |platform| {
+    on_default_platform("bench", async |platform| {
         let (apps, tasks) = (Apps::connect(&platform).await?, Tasks::root("hosts"));
         for number in 0..HOSTS {
             host::start(format!("fake{number}"), platform.node.host.ip, &apps.discoverd, &tasks)

@@ -4,7 +4,7 @@ use std::fs::{File, write};
 use std::process::Child;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, binaries, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, binaries, on_locked_platform, until};
 
 use crate::images::{Docker, archive};
 use crate::second_developer::Developer;
@@ -19,7 +19,7 @@ const SSH_ROUTE_PORT: u16 = 3492;
 
 #[test]
 fn ssh_pushes_and_unattended_builds_deploy() {
-    on_shared_platform(async |platform| {
+    on_locked_platform(async |platform| {
         admin(&platform, &format!("team create {TEAM}"))?;
         for app in [APP, SOURCE] {
             platform.flynn(&["create", "--remote", "", "--team", TEAM, app])?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use acme::test_server::TestAuthority;
 use anyhow::ensure;
-use cluster_tests::{Platform, on_shared_platform, until};
+use cluster_tests::{Platform, on_locked_platform, until};
 use kit_http::{Client, Request, Resolve, Resolved};
 use kit_tasks::Tasks;
 use serde_json::json;
@@ -16,7 +16,7 @@ const SITE: &str = "shop.test";
 
 #[test]
 fn route_add_issues_a_certificate() {
-    on_shared_platform(async |platform| {
+    on_locked_platform(async |platform| {
         let tasks = Tasks::root("authority");
         let ip = platform.node.host.ip;
         let authority = TestAuthority::start_at(&tasks, SocketAddr::new(ip.into(), 0)).await;

@@ -5,7 +5,7 @@ mod data;
 mod traffic;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_default_platform, until};
 use serde_json::json;
 
 use traffic::Traffic;
@@ -30,7 +30,7 @@ const FAILURES: [(&str, &str); 3] = [
 
 #[test]
 fn deploys_drop_nothing_and_report_failures() {
-    on_platform("deploys", async |platform| {
+    on_default_platform("deploys", async |platform| {
         start_app(&platform).await?;
         deploys_have_no_downtime(&platform).await?;
         roll_back_and_delete_release(&platform).await?;

@@ -3,7 +3,7 @@
 mod gitea;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_locked_platform, until};
 use serde_json::{Value, json};
 
 use self::gitea::{Gitea, output};
@@ -19,7 +19,7 @@ fn gitea_deploys_pushes_and_previews_pull_requests() {
             "skipped: FLYNN_TEST_GITEA is not set; script/test-gitea prints its value"
         );
     };
-    on_shared_platform(async |platform| {
+    on_locked_platform(async |platform| {
         let gitea = Gitea::start(&program, platform.node.host.ip).await?;
         let network = gitea.host.ip.to_string();
         platform.flynn(&["cluster", "egress", "allow", &network])?;

@@ -9,7 +9,7 @@ use cluster_tests::{Counts, Node, on_host, until};
 use host_api::Job;
 use kit_ids::{AppId, JobId};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// The number of jobs; `JOBS` overrides it. Each has its own app, so it reserves one of the 253 addresses for a minute
 /// after it exits.

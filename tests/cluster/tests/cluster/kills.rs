@@ -2,7 +2,7 @@
 //! where neither router nor app was touched no request fails.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Load, LoadReport, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Load, LoadReport, Platform, on_default_platform, until};
 use discoverd_api::{Client, Servers};
 use serde_json::json;
 
@@ -56,7 +56,7 @@ const SERVICES: [(&str, Option<u16>); 8] = [
 
 #[test]
 fn killed_processes_recover_without_downtime() {
-    on_platform("kills", async |mut platform| {
+    on_default_platform("kills", async |mut platform| {
         let port = json!({"port": 8080, "proto": "tcp", "service": {
             "name": "hello-web", "create": true, "check": {"type": "tcp"}}});
         let web = json!({"args": ["/bin/test-apps", "hello"], "ports": [port]});

@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Load, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Load, Platform, on_locked_platform, on_shared_platform, until};
 use kit_http::{Client, Request};
 use serde_json::{Value, json};
 
@@ -93,7 +93,7 @@ async fn controller(platform: &Platform) -> anyhow::Result<Client> {
 
 #[test]
 fn destructive_requests_for_system_apps_are_refused() {
-    on_shared_platform(async |platform| {
+    on_locked_platform(async |platform| {
         let api = controller(&platform).await?;
         until("the database's volume is recorded", async || {
             api.get_json::<Vec<Value>>("/apps/postgres/volumes")

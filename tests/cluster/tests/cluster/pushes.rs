@@ -124,6 +124,21 @@ fn git_push_deploys() {
         let url = format!("https://git.{DOMAIN}/pushed.git");
         let stranger = ["-c", "credential.helper=", "ls-remote", &url];
         ensure!(developer.git(&platform, &stranger).is_err(), "no key was needed");
-        Ok(())
+        keeps_and_rebuilds(&platform).await
     });
+}
+
+/// A first push whose release command lacks a variable starts when that is set, and can be built again.
+async fn keeps_and_rebuilds(platform: &Platform) -> anyhow::Result<()> {
+    let developer = Developer::new(platform, "kept")?;
+    let settings = r#"{"scripts": {"release": "test -n \"$NEEDED\""}}"#;
+    std::fs::write(developer.dir.join("app.json"), settings)?;
+    developer.commit(platform, "kept page")?;
+    let failed = format!("{:?}", developer.git(platform, &["push", "flynn", "master"]));
+    ensure!(failed.contains("the build is kept"), "{failed}");
+    developer.flynn(platform, &["env", "set", "NEEDED=1"])?;
+    until_page(platform, &format!("http://kept.{DOMAIN}/"), "kept page").await?;
+    let output = platform.flynn(&["-a", "pushed", "redeploy", "--rebuild"])?;
+    ensure!(output.contains("=====> Application deployed"), "{output}");
+    until_page(platform, &format!("http://pushed.{DOMAIN}/"), "second").await
 }

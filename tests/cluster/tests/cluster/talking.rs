@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{Platform, on_platform_with_disk, on_shared_platform, until};
+use cluster_tests::{Platform, on_locked_platform, on_platform_with_disk, until};
 use serde_json::json;
 
 const APP: &str = "demo";
@@ -37,7 +37,7 @@ fn logs_run_and_psql_survive_restarts() {
 
 #[test]
 fn log_follows_and_run_attaches_a_tty() {
-    on_shared_platform(async |platform| {
+    on_locked_platform(async |platform| {
         platform.app(APP, &json!({"printer": {"args": [PROGRAM, "printer"]}})).await?;
         lines_are_followed(&platform).await?;
         a_followed_log_outlives_its_aggregator(&platform).await?;

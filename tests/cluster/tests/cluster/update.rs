@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Load, Node, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Load, Node, Platform, on_default_platform, until};
 use kit_ids::JobId;
 use serde_json::json;
 
@@ -18,7 +18,7 @@ const NEXT_MIGRATION: &str = "ALTER TABLE apps ADD COLUMN next_version text NOT 
 
 #[test]
 fn an_update_drops_no_request_and_a_broken_one_is_rolled_back() {
-    on_platform("update", async |platform| {
+    on_default_platform("update", async |platform| {
         let port = json!({"port": 8080, "proto": "tcp", "service": {
             "name": "hello-web", "create": true, "check": {"type": "tcp"}}});
         let web = json!({"args": ["/bin/test-apps", "hello"], "ports": [port]});

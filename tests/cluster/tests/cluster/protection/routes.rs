@@ -49,6 +49,13 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
         Destructive(|app| vec![(app.path("/builds"), json!({"image": "nginx"}))]),
     ),
     ("POST", "/apps/{app}/builds/archive", NO_BUILDS),
+    (
+        "POST",
+        "/apps/{app}/deploy-build",
+        Safe("it deploys code, with the checks of any deployment"),
+    ),
+    ("POST", "/apps/{app}/redeploy", NO_BUILDS),
+    ("POST", "/apps/{app}/rebuild", NO_BUILDS),
     ("DELETE", "/apps/{app}/builds/{id}", NO_BUILDS),
     ("POST", "/apps/{app}/deploy-key", NO_BUILDS),
     ("POST", "/build-claims", NO_BUILDS),

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use cluster_tests::{DOMAIN, Platform, on_platform_with_disk, until};
 use controller_api::{Client, JobState, META_APP_NAME, META_TYPE, Release};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Developer, until_page};
 
