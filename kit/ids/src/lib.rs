@@ -59,13 +59,28 @@ macro_rules! uuid_ids {
             }
         }
 
-        text_form!($name);
+        text_form!($name, "uuid");
     )*};
 }
 
-/// Implements `Display` and, with the feature `serde`, encoding and decoding.
+/// Implements `Display` and, with the feature `serde`, encoding, decoding and a JSON Schema.
 macro_rules! text_form {
-    ($name:ident) => {
+    ($name:ident $(, $format:literal)?) => {
+        #[cfg(feature = "serde")]
+        impl schemars::JsonSchema for $name {
+            fn inline_schema() -> bool {
+                true
+            }
+
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({"type": "string" $(, "format": $format)?})
+            }
+        }
+
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(&self.0)
@@ -94,6 +109,8 @@ uuid_ids! {
     /// Id of an artifact: an image or a slug.
     ArtifactId,
     DeploymentId,
+    /// Id of an operation of several steps, such as the rotation of a password.
+    OperationId,
     /// Id of a provider of resources, such as the PostgreSQL appliance.
     ProviderId,
     ReleaseId,

@@ -225,7 +225,7 @@ impl Upload {
     }
 
     fn content_digest(&self) -> String {
-        format!("{:x}", self.name_hash.clone().finalize())
+        hex::encode(self.name_hash.clone().finalize())
     }
 
     /// Removes what was written. If that fails, the sweep does it.

@@ -3,7 +3,7 @@
 use std::io::{self, Read as _, SeekFrom};
 use std::path::PathBuf;
 
-use sha2::{Digest as _, Sha256};
+use kit_oci::{Algorithm, Hasher};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::InspectReader;
 
@@ -50,9 +50,9 @@ impl Package {
             return Err(Error::msg(format!("{} is not a Debian package", path.display()))
                 .hint("script/package builds flynn_VERSION_amd64.deb"));
         }
-        let mut hasher = Sha256::new();
+        let mut hasher = Hasher::new(Algorithm::Sha256);
         let size = io::copy(&mut MAGIC.chain(file), &mut hasher).map_err(unreadable())?;
-        Ok(Self { path, is_build: false, size, checksum: hex::encode(hasher.finalize()) })
+        Ok(Self { path, is_build: false, size, checksum: hasher.finish().hex().to_owned() })
     }
 
     pub(super) async fn install(&self, host: &Ssh, context: &mut Context<'_>) -> Result<()> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kit_http::ErrorCode;
 use kit_tasks::Tasks;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::watch;
 
 use crate::{Client, DiscoverdError, Instance, InstanceId, ServiceConfig};

@@ -7,7 +7,7 @@ use discoverd::{Deps, Disk, RaftTiming};
 use discoverd_api::{Client, Instance, Servers, ServiceConfig, ServiceMeta};
 use kit_tasks::Tasks;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::simulated_disk::SimulatedDisk;
 use crate::support::{ManualClock, Server, TIMEOUT, ask, config, until};

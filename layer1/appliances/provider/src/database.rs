@@ -1,6 +1,6 @@
 //! The names and credentials of resources.
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::{ApiError, Provisioned, Result};

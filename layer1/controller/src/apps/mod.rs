@@ -37,7 +37,7 @@ use kit_pg::GenericClient;
 use serde_json::Value;
 
 use crate::apps::releases::{namespace, services};
-use crate::apps::{protection, routes};
+
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;

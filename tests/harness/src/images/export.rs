@@ -5,7 +5,7 @@
 //! because the package compresses them better as a whole.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -117,9 +117,7 @@ fn list_files(root: &Path, dir: &Path) -> io::Result<Vec<Entry>> {
 }
 
 fn hash(file: &Path) -> io::Result<String> {
-    let mut hasher = Sha256::new();
-    io::copy(&mut File::open(file)?, &mut hasher)?;
-    Ok(hex::encode(hasher.finalize()))
+    Ok(hex::encode(Sha256::digest(fs::read(file)?)))
 }
 
 /// Replaces a directory with a layer in `out` that is named by its content.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use openraft::{CommittedLeaderId, EntryPayload};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::super::command::{LogCommand, Proposal};
 use super::super::simulated_disk::{Images, SimulatedDisk, SimulatedFile};

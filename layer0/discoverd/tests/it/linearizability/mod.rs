@@ -12,7 +12,7 @@ use std::time::Duration;
 use discoverd_api::{ServiceConfig, ServiceMeta};
 use kit_tasks::Tasks;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::checker::{Call, MAX_OPERATIONS, Operation, is_linearizable};
 use crate::support::{TIMEOUT, try_ask, until};

@@ -238,7 +238,7 @@ impl Outlet {
 
     /// Bytes so far, and their SHA-512 in hex.
     pub(super) fn written(&self) -> (i64, String) {
-        (self.size, format!("{:x}", self.sum.clone().finalize()))
+        (self.size, hex::encode(self.sum.clone().finalize()))
     }
 
     /// Aborts the response, so that no client mistakes it for a complete one.
