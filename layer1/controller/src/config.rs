@@ -1,14 +1,18 @@
 //! The controller's settings, read from the environment.
 
+mod certificates;
+pub(crate) mod former_domains;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use controller_api::{ClusterHost, Diagnosis};
 use discoverd_api::Client as Discoverd;
+use futures_util::future::BoxFuture;
 use kit_auth::Keys;
 use kit_pg::Settings;
 
-use crate::apps::certificate_orders::{CertificateSettings, CertificateSettingsError};
-use crate::apps::domain::variables;
+pub use self::certificates::{CertificateSettings, CertificateSettingsError, Routers};
 
 /// The port without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
@@ -49,9 +53,18 @@ pub struct Config {
     /// How long a backup's dump job may write nothing before it is killed.
     pub dump_idle_timeout: Duration,
     /// Without it, `GET /hosts` and `GET /doctor` fail.
-    pub doctor: Option<crate::Doctor>,
+    pub doctor: Option<Doctor>,
     /// What `/.well-known/status` shows.
     pub version: String,
+}
+
+pub(crate) type Check<T> = fn() -> BoxFuture<'static, T>;
+
+/// The checks of `flynn-host doctor`. The executable supplies them, because they depend on all components.
+#[derive(Clone, Copy, Debug)]
+pub struct Doctor {
+    pub hosts: Check<Vec<ClusterHost>>,
+    pub diagnose: Check<Diagnosis>,
 }
 
 /// Why the environment is not a valid configuration.
@@ -76,7 +89,7 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// The key for requests to the controller itself and to the blob store.
+    /// The key for the worker's requests to the controller, and for requests to the blob store.
     pub(crate) fn own_key(&self) -> &str {
         self.component_keys.first().or(self.keys.first()).unwrap_or_default()
     }
@@ -121,8 +134,8 @@ impl Config {
             database: Settings::from_env(&get)?,
             default_route_domain,
             certificates,
-            former_domains: variables::former(given, "DOMAIN"),
-            ca_cert: variables::ca_bundle(given),
+            former_domains: former_domains::former(given, "DOMAIN"),
+            ca_cert: former_domains::ca_bundle(given),
             discoverd,
             advertise: external.filter(|_| registers_itself).map(|ip| SocketAddr::new(ip, port)),
             history: Duration::from_secs(u64::from(days) * 24 * 3600),

@@ -1,11 +1,8 @@
-//! Apps, releases, formations and their events on PostgreSQL.
+//! The platform's API and its worker, on PostgreSQL.
 //!
-//! [`start`] serves the HTTP API. All state is in the database: every request reads it there, every change is
-//! one transaction that also writes its events. A module per kind of object (`apps`, `releases`, `formations`,
-//! `jobs`, `resources`, `routes`, …) holds its handlers. They use `store` (all SQL, transactions and the task
-//! queue), `state` (connections and settings), `error`, `check` (request bodies), `hosts` and `hub` (live events).
-//! `server` routes requests to them. [`worker`] is a separate process that runs deployments. The scheduler, not
-//! this crate, places the jobs of formations.
+//! [`start`] serves the HTTP API. [`worker`] is a separate process that runs deployments and other queued tasks. All
+//! state is in the database, and every change is one transaction with its events and its audit entry. The top-level
+//! modules are layers, and none imports a higher one.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
@@ -21,9 +18,10 @@ mod state;
 mod store;
 pub mod worker;
 
-pub use apps::certificate_orders::{CertificateSettings, CertificateSettingsError, Routers};
-pub use config::{Config, ConfigError};
+pub use config::{
+    CertificateSettings, CertificateSettingsError, Config, ConfigError, Doctor, Routers,
+};
 pub use integrations::backup::drill::{DrillError, run as run_backup_drill};
-pub use observability::doctor::Doctor;
 pub use server::start;
 pub use state::StartError;
+pub use store::MIGRATIONS;

@@ -5,13 +5,14 @@
 //! change them there, and the worker follows (`formations::scaling`).
 
 use axum::extract::Path;
-use controller_api::{App, Deployment, DeploymentStatus, ProcessCounts, Release};
+use controller_api::{App, Deployment, DeploymentStatus, NewJob, ProcessCounts, Release};
 use kit_http::{ApiError, Json};
+use kit_ids::AppId;
 use kit_ids::DeploymentId;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::apps::{formations, protection, releases};
+use crate::apps::{fields, formations, protection, releases, sizes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::request::check;
@@ -46,7 +47,7 @@ pub(crate) async fn create(
     let app = store::apps::find_id(change.tx(), &app).await?;
     let app = store::apps::lock(&change, &app).await?;
     let release = releases::named_in(&change, &caller, &app, body).await?;
-    check::fields::strategy(&caller, app.strategy)?;
+    fields::strategy(&caller, app.strategy)?;
     store::deployments::refuse_concurrent(&change, &app).await?;
     let base = match &request.base {
         Some(base) => {
@@ -69,23 +70,40 @@ pub(crate) async fn start(
     release: &Release,
     requested: ProcessCounts,
 ) -> Result<Deployment> {
+    start_after(change, app, release, requested, None).await
+}
+
+/// Like [`start`]. The deployment first runs `command`, and fails if that does.
+pub(crate) async fn start_after(
+    change: &mut Change<'_>,
+    app: &App,
+    release: &Release,
+    requested: ProcessCounts,
+    command: Option<NewJob>,
+) -> Result<Deployment> {
     protection::scaling::check_release(change.tx(), app, release).await?;
     let memory = crate::apps::quotas::memory_of(change, &store::apps::id(app)?).await?;
     let (mut wanted, runs) = desired::of_app(change.tx(), app).await?;
     if !runs {
         formations::check_types(release, &requested)?;
-        wanted.processes.extend(requested);
+        wanted.processes.extend(requested.clone());
     }
-    let deployment = if runs || wanted.has_jobs_of(release) {
+    let deployment = if runs || wanted.has_jobs_of(release) || command.is_some() {
         crate::apps::hold::refuse_for(change.tx(), app, "deploy").await?;
         formations::deployable(release)?;
         let current = app.release.as_ref().map(|id| id.as_str());
-        check::sizes::active_formations(change.tx(), &store::apps::id(app)?, current).await?;
+        sizes::active_formations(change.tx(), &store::apps::id(app)?, current).await?;
         if !runs {
             releases::rules::startable(release)?;
+            releases::kept::keep_first(change, app, release, &requested).await?;
         }
         let status = DeploymentStatus::Pending;
-        let deployment = insert(change, app, release, status, Some(&wanted), !runs).await?;
+        let mut deployment = insert(change, app, release, status, Some(&wanted), !runs).await?;
+        if let Some(job) = command {
+            let run = queue_run(change, &store::apps::id(app)?, "release", job).await?;
+            deployment.command_run = Some(run);
+            store::deployments::set_links(change, &deployment).await?;
+        }
         announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
         let id = deployment.id.clone().ok_or(Error::NotFound)?;
         queue::add(change, &Task::Deployment { id }).await?;
@@ -93,7 +111,7 @@ pub(crate) async fn start(
     } else {
         // There are no jobs to start or stop.
         let (status, id) = (DeploymentStatus::Complete, store::apps::id(app)?);
-        store::releases::make_current(change, app, release).await?;
+        releases::make_current(change, app, release).await?;
         desired::store(change, &id, &wanted).await?;
         let deployment = insert(change, app, release, status, None, false).await?;
         announce(change, &deployment, status, Op::Create, &EventDetail::default())?;
@@ -104,6 +122,29 @@ pub(crate) async fn start(
     };
     crate::apps::quotas::check_memory(change, &store::apps::id(app)?, memory).await?;
     Ok(deployment)
+}
+
+/// Has the worker run a job once, and returns the run's ID. Lists of runs show `name` as its command.
+pub(crate) async fn queue_run(
+    change: &Change<'_>,
+    app: &AppId,
+    name: &str,
+    job: NewJob,
+) -> Result<String> {
+    let order = store::runs::Order {
+        app: app.clone(),
+        schedule: None,
+        due_at: None,
+        command: name.to_owned(),
+        request: NewJob { time_limit: Some(timetable::DEFAULT_TIME_LIMIT), ..job },
+        policy: controller_api::Concurrency::Allow,
+        retries: 0,
+        start_by: super::cron::settings::start_by(store::schedules::now(change.tx()).await?),
+        missed: None,
+    };
+    let run = store::runs::insert(change, &order).await?.ok_or(Error::NotFound)?;
+    store::runs::trim(change, app, None).await?;
+    Ok(run.id)
 }
 
 /// `GET /apps/A/deployments`
@@ -131,7 +172,7 @@ pub(crate) async fn get(
 }
 
 /// A release based on another than the current one would undo the changes in between.
-fn refuse_outdated_base(app: &App, base: Option<&str>) -> Result<()> {
+pub(crate) fn refuse_outdated_base(app: &App, base: Option<&str>) -> Result<()> {
     let current = rows::text_of(app.release.as_ref()).unwrap_or_default();
     match base {
         Some(base) if !base.eq_ignore_ascii_case(&current) => {

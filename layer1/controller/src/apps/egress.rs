@@ -12,8 +12,10 @@ use kit_http::{ApiError, Json, Query};
 use kit_pg::GenericClient;
 
 use crate::apps::domain::variables;
+use crate::config::former_domains;
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::state::hosts::Hosts;
 use crate::store;
@@ -33,8 +35,8 @@ pub(crate) async fn policy(db: &impl GenericClient, hosts: &Hosts) -> Result<Pol
         allowed: store::egress::networks(db).await?,
         router_ports: http_ports(&store::egress::system_env(db, "router").await?),
         domain: get(variables::DOMAIN).unwrap_or_default().to_ascii_lowercase(),
-        former_domains: variables::former(get, "DOMAIN"),
-        ca: variables::ca_bundle(get),
+        former_domains: former_domains::former(get, "DOMAIN"),
+        ca: former_domains::ca_bundle(get),
         ..Policy::default()
     };
     let tcp_ports = store::egress::tcp_route_ports(db).await?;
@@ -99,7 +101,7 @@ pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<EgressNetwor
 /// `POST /egress/networks`
 pub(crate) async fn allow(
     controller: Controller,
-    Json(body): Json<EgressNetwork>,
+    JsonBody(body): JsonBody<EgressNetwork>,
 ) -> Result<Json<EgressNetwork>> {
     let network = parse(&body)?;
     if !network.is_private() {
@@ -115,7 +117,7 @@ pub(crate) async fn allow(
     }
     audit::note("network", network);
     change.commit().await?;
-    controller.drains().changed();
+    controller.host_settings_changed().notify_one();
     Ok(Json(shown(network)))
 }
 
@@ -133,7 +135,7 @@ pub(crate) async fn remove(
     }
     audit::note("network", network);
     change.commit().await?;
-    controller.drains().changed();
+    controller.host_settings_changed().notify_one();
     Ok(())
 }
 

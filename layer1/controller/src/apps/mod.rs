@@ -1,14 +1,17 @@
 //! Apps: creation, listing and changes; `deletion` deletes them.
 
 pub(crate) mod artifacts;
+pub(crate) mod authorize;
 pub(crate) mod blob_storage;
 pub(crate) mod certificate_orders;
+pub(crate) mod cron;
 pub(crate) mod databases;
 pub(crate) mod deletion;
 pub(crate) mod deployments;
 pub(crate) mod domain;
 pub(crate) mod egress;
 pub(crate) mod events;
+pub(crate) mod fields;
 pub(crate) mod formations;
 pub(crate) mod hold;
 pub(crate) mod info;
@@ -23,6 +26,7 @@ pub(crate) mod releases;
 pub(crate) mod rename;
 pub(crate) mod resources;
 pub(crate) mod routes;
+pub(crate) mod sizes;
 pub(crate) mod status;
 mod team;
 pub(crate) mod transfer;
@@ -65,11 +69,11 @@ pub(crate) async fn create(
     check::deploy_timeout(&body, 0)?;
     let mut app: App = check::read(body)?;
     check::meta(&app.meta, &BTreeMap::new())?;
-    check::sizes::app_meta(&caller, &app.meta, &BTreeMap::new())?;
+    sizes::app_meta(&caller, &app.meta, &BTreeMap::new())?;
     let mut client = controller.client().await?;
     audit::note("name", Some(&app.name).filter(|name| !name.is_empty()));
     app.team = team::choose(&client, &caller, &app.team).await?;
-    check::fields::new_app(&caller, &app)?;
+    fields::new_app(&caller, &app)?;
     // This field is neither checked nor stored, but the response and the event repeat it.
     app.release.take_if(|_| !caller.is_cluster_admin());
     fill_in(&mut app, &client).await?;
@@ -205,8 +209,8 @@ async fn apply(
     let before = store::apps::lock(&change, &id).await?;
     let meta = changes.meta.as_ref().unwrap_or(&before.meta);
     check::meta(meta, &before.meta)?;
-    check::sizes::app_meta(caller, meta, &before.meta)?;
-    check::fields::app_update(caller, &before, changes.meta.as_ref(), changes.strategy)?;
+    sizes::app_meta(caller, meta, &before.meta)?;
+    fields::app_update(caller, &before, changes.meta.as_ref(), changes.strategy)?;
     protection::check_app_update(&before, changes.meta.as_ref(), changes.strategy)?;
     store::apps::update(&change, &id, &changes).await?;
     let after = store::apps::find(change.tx(), id.as_str()).await?;

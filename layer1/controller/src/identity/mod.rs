@@ -3,7 +3,6 @@
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod auth;
-pub(crate) mod authorize;
 pub(crate) mod cluster_key;
 pub(crate) mod plain_http;
 pub(crate) mod ssh_keys;

@@ -41,7 +41,7 @@ pub(crate) async fn refuse(request: Request, next: Next) -> Response {
 
 /// When this controller last recorded each credential, by token ID. `None` is the cluster key.
 #[derive(Debug, Default)]
-pub(crate) struct LastWrites(Mutex<HashMap<Option<String>, Instant>>);
+struct LastWrites(Mutex<HashMap<Option<String>, Instant>>);
 
 impl LastWrites {
     /// Whether a write is due. If so, it counts as done.
@@ -65,7 +65,7 @@ pub(crate) fn record(controller: &Controller, caller: &Caller, headers: &HeaderM
         return;
     }
     let token = caller.token().map(|token| token.id.clone());
-    if !controller.plain_http_writes().claim(&token, Instant::now()) {
+    if !controller.shared::<LastWrites>().claim(&token, Instant::now()) {
         return;
     }
     let address = crate::identity::accounts::forwarded_for(headers);

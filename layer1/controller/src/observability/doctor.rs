@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use axum::Extension;
 use controller_api::{ClusterHost, Diagnosis};
-use futures_util::future::BoxFuture;
 use kit_http::{ApiError, Json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::config::Check;
 use crate::error::Result;
 use crate::state::Controller;
 
@@ -17,15 +17,6 @@ use crate::state::Controller;
 const MAX_AGE: Duration = Duration::from_secs(10);
 /// Shorter than the timeout of clients.
 const TIMEOUT: Duration = Duration::from_secs(25);
-
-type Check<T> = fn() -> BoxFuture<'static, T>;
-
-/// The checks of `flynn-host doctor`. The executable supplies them, because they depend on all components.
-#[derive(Clone, Copy, Debug)]
-pub struct Doctor {
-    pub hosts: Check<Vec<ClusterHost>>,
-    pub diagnose: Check<Diagnosis>,
-}
 
 /// The last result of a check. It is locked while the check runs.
 #[derive(Clone)]

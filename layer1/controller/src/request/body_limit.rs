@@ -21,8 +21,6 @@ use kit_tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::request::check::sizes::size_text;
-
 const MAX_VALUES: usize = 30_000;
 const MAX_WEBHOOK_VALUES: usize = 250_000;
 /// Estimates of the memory that a handler needs for each byte and each JSON value, with its copies.
@@ -244,6 +242,14 @@ impl Meter {
             self.reserved += more;
         }
         Ok(())
+    }
+}
+
+/// A whole number of KiB or MiB, for messages.
+pub(crate) fn size_text(bytes: usize) -> String {
+    match bytes.is_multiple_of(1 << 20) {
+        true => format!("{} MiB", bytes >> 20),
+        false => format!("{} KiB", bytes >> 10),
     }
 }
 

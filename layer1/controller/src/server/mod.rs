@@ -7,6 +7,7 @@ mod not_found;
 mod openapi;
 mod request_limit;
 mod retention;
+mod schemas;
 mod table;
 
 use axum::Router;
@@ -27,13 +28,11 @@ const SERVICE: &str = "controller";
 
 /// Starts the controller below `tasks`. It listens when this returns; requests that need the database are
 /// refused with `service_unavailable` until it is ready.
-pub async fn start(mut config: Config, tasks: &Tasks) -> Result<Running, StartError> {
+pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError> {
     let tasks = tasks.child("controller");
     let addr = config.listen;
     let listener = TcpListener::bind(addr).await;
     let listener = listener.map_err(|source| StartError::Listen { addr, source })?;
-    // Backups call this server, so they need the port that was chosen for port 0.
-    config.listen = listener.local_addr().unwrap_or(addr);
     let (ready, is_ready) = watch::channel(false);
     let controller = Controller::new(config, &tasks, is_ready)?;
     tasks.spawn_until_stop("prepare", prepare(controller.clone(), ready));
@@ -49,9 +48,9 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     store::migrate(database).await;
     let listener = kit_pg::listen(controller.tasks(), database, EVENTS);
     controller.hub().start(controller.tasks(), controller.pool(), listener).await;
-    let listener = kit_pg::listen(controller.tasks(), database, crate::identity::auth::ACCESS);
-    let follower = controller.clone();
-    let follow = async move { follower.access_changes().follow(listener).await };
+    let listener = kit_pg::listen(controller.tasks(), database, store::access::ACCESS);
+    let changes = controller.shared::<crate::identity::auth::AccessChanges>();
+    let follow = async move { changes.follow(listener).await };
     controller.tasks().spawn_until_stop("access", follow);
     crate::identity::cluster_key::start(&controller).await;
     ready.send_replace(true);

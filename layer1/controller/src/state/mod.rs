@@ -1,5 +1,5 @@
-//! The state that all requests share: settings, database connections, hosts, live events. Handlers use this
-//! module; it uses none of them.
+//! The state that all requests share: settings, database connections, hosts and live events. Higher layers keep their
+//! own caches and queues in [`Controller::shared`].
 
 pub(crate) mod hosts;
 pub(crate) mod hub;
@@ -13,19 +13,15 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use kit_http::{ApiError, ClientError};
 use kit_pg::{Client, PgError, Pool};
-use kit_shares::Shares;
 use kit_tasks::Tasks;
-use tokio::sync::{oneshot, watch};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::identity::auth::{AccessChanges, Lookups};
-use crate::identity::cluster_key::KeyCache;
-use crate::identity::plain_http::LastWrites;
-use crate::observability::drains::Distribution;
-use crate::observability::metrics::Sources;
 use crate::state::hosts::{Hosts, http_client};
 use crate::state::hub::Hub;
+use crate::store::audit_draft;
 
 /// The notification channel for new events.
 pub(crate) const EVENTS: &str = "events";
@@ -51,13 +47,8 @@ struct Inner {
     pool: Pool,
     hosts: Hosts,
     hub: Hub,
-    access_changes: AccessChanges,
-    token_lookups: Lookups,
-    password_queue: Shares,
-    key_cache: KeyCache,
-    drains: Distribution,
-    metrics: Sources,
-    plain_http_writes: LastWrites,
+    host_settings_changed: Notify,
+    shared: Mutex<http::Extensions>,
     http: kit_http::Client,
     tasks: Tasks,
     is_ready: watch::Receiver<bool>,
@@ -81,20 +72,14 @@ impl Controller {
         let pool = Pool::new(&config.database, kit_pg::DEFAULT_SIZE).map_err(StartError::Pool)?;
         let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
         let (hosts, hub) = (Hosts::new(config.discoverd.clone()), Hub::new());
-        let access_changes = AccessChanges::default();
         let tasks = tasks.clone();
         Ok(Self(Arc::new(Inner {
             config,
             pool,
             hosts,
             hub,
-            access_changes,
-            token_lookups: Lookups::default(),
-            password_queue: Shares::of_addresses(64, 8),
-            key_cache: KeyCache::default(),
-            drains: Distribution::default(),
-            metrics: Sources::default(),
-            plain_http_writes: LastWrites::default(),
+            host_settings_changed: Notify::new(),
+            shared: Mutex::default(),
             http,
             tasks,
             is_ready,
@@ -121,33 +106,15 @@ impl Controller {
         &self.0.hub
     }
 
-    pub(crate) fn key_cache(&self) -> &KeyCache {
-        &self.0.key_cache
+    /// Notified after a change of what all hosts are sent: the drains and the egress policy.
+    pub(crate) fn host_settings_changed(&self) -> &Notify {
+        &self.0.host_settings_changed
     }
 
-    pub(crate) fn drains(&self) -> &Distribution {
-        &self.0.drains
-    }
-
-    pub(crate) fn metrics(&self) -> &Sources {
-        &self.0.metrics
-    }
-
-    pub(crate) fn plain_http_writes(&self) -> &LastWrites {
-        &self.0.plain_http_writes
-    }
-
-    pub(crate) fn access_changes(&self) -> &AccessChanges {
-        &self.0.access_changes
-    }
-
-    pub(crate) fn token_lookups(&self) -> &Lookups {
-        &self.0.token_lookups
-    }
-
-    /// The requests that wait for their turn to hash a password, by client address.
-    pub(crate) fn password_queue(&self) -> &Shares {
-        &self.0.password_queue
+    /// This controller's only `T`, which is created on first use. Tests run several controllers in one process, so a
+    /// static would not do.
+    pub(crate) fn shared<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        self.0.shared.lock().get_or_insert_default::<Arc<T>>().clone()
     }
 
     /// The client for calls to providers and for fetching manifests.
@@ -155,28 +122,18 @@ impl Controller {
         &self.0.http
     }
 
-    /// A client of this server's own API, for work that consists of several of its requests.
-    pub(crate) fn own_api(&self) -> Result<controller_api::Client> {
-        let listen = self.config().listen;
-        let ip = Some(listen.ip()).filter(|ip| !ip.is_unspecified());
-        let ip = ip.unwrap_or(std::net::Ipv4Addr::LOCALHOST.into());
-        let url = format!("http://{}", std::net::SocketAddr::new(ip, listen.port()));
-        controller_api::Client::new(&url, self.config().own_key())
-            .map_err(|error| Error::internal(&error))
-    }
-
     pub(crate) fn tasks(&self) -> &Tasks {
         &self.0.tasks
     }
 
-    /// Runs `work` to completion even if the client disconnects.
+    /// Runs `work` to completion even if the client disconnects. Its changes are audited as the request's.
     pub(crate) async fn finish<T: Send + 'static>(
         &self,
         name: &str,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let (reply, response) = oneshot::channel();
-        let work = crate::identity::audit::in_request(work);
+        let work = audit_draft::in_request(work);
         // The client may have disconnected.
         self.tasks().spawn(name, async move { drop(reply.send(work.await)) });
         response.await.map_err(|_| shutting_down())?
@@ -185,6 +142,31 @@ impl Controller {
     /// Whether the schema is migrated.
     pub(crate) fn is_ready(&self) -> bool {
         *self.0.is_ready.borrow()
+    }
+}
+
+/// What calls to providers need. The server has it, and so has the worker.
+pub(crate) trait Backends: Sync {
+    fn pool(&self) -> &Pool;
+    fn http(&self) -> &kit_http::Client;
+    fn hosts(&self) -> &Hosts;
+
+    fn client(&self) -> impl Future<Output = Result<Client, PgError>> + Send {
+        self.pool().client()
+    }
+}
+
+impl Backends for Controller {
+    fn pool(&self) -> &Pool {
+        &self.0.pool
+    }
+
+    fn http(&self) -> &kit_http::Client {
+        &self.0.http
+    }
+
+    fn hosts(&self) -> &Hosts {
+        &self.0.hosts
     }
 }
 

@@ -1,15 +1,38 @@
 //! The queries of authentication and authorization.
 
 use access::{AppRef, Grant, Rights, Scope};
+use chrono::{DateTime, Utc};
 use kit_ids::AppId;
 use kit_pg::Row;
 
+use super::delegation::Principal;
 use super::{Db, all, execute, first, rows};
 use crate::error::Result;
-use crate::identity::auth::{Token, User};
+
+/// The notification channel for changes of rights.
+pub(crate) const ACCESS: &str = "access";
 
 const APP_COLUMNS: &str = "id::text AS id, coalesce(team, '') AS team, \
      coalesce(meta ->> 'flynn-system-app' = 'true', false) AS is_system";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Token {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// Whether a login created it.
+    pub(crate) is_session: bool,
+    /// None for a token that was created with a key.
+    pub(crate) user: Option<User>,
+    pub(crate) expires_at: Option<DateTime<Utc>>,
+    /// On whose behalf a component uses it, if it was delegated.
+    pub(crate) principal: Option<Principal>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct User {
+    pub(crate) id: String,
+    pub(crate) email: String,
+}
 
 /// The columns of an app that decide access to it.
 #[derive(Debug)]

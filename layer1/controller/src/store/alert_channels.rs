@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use controller_api::{Alert, AlertChannel, AlertStatus, Timestamp};
+use controller_api::{Alert, AlertChannel, AlertChannelType, AlertStatus, Timestamp};
+use kit_egress::Url;
 use kit_pg::{Json as Jsonb, Row};
+use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::{Db, all, execute, first, rows, scalar};
 use crate::error::Result;
-use crate::observability::alerts::Destination;
 
 /// A channel's queue keeps its newest messages, for a limited time.
 const MAX_QUEUED: i64 = 200;
@@ -18,6 +19,17 @@ const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 const SELECT: &str = "SELECT id::text AS id, app_id::text AS app, destination, dropped, last_error, last_sent_at, \
      created_at, (SELECT count(*) FROM alert_deliveries WHERE channel_id = alert_channels.id) AS queued \
      FROM alert_channels";
+
+/// Where a channel's messages go. This is a stored format. Its `Debug` output has no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Destination {
+    #[serde(rename = "type")]
+    pub(crate) kind: AlertChannelType,
+    pub(crate) url: Url,
+    pub(crate) from: String,
+    pub(crate) to: Vec<String>,
+    pub(crate) ca: Option<String>,
+}
 
 /// A channel with its secrets.
 #[derive(Debug)]

@@ -52,6 +52,23 @@ pub(crate) async fn update(change: &Change<'_>, id: &AppId, changes: &Changes) -
     execute(change.tx(), query, values).await
 }
 
+tokio::task_local! {
+    static PINNED: Option<(String, AppId)>;
+}
+
+/// During `work`, [`find`] resolves this name to this app, even if it is renamed.
+///
+/// The guard pins the `{app}` of a request's path to the app on which it has checked the caller's role. A client can
+/// delay its request body until another team has taken the name, so the name must not be resolved again. A task-local
+/// value covers every handler, but not the tasks that a handler spawns: give those the app's ID.
+pub(crate) fn with_pinned_name<F: Future>(
+    pin: Option<(String, AppId)>,
+    work: F,
+) -> impl Future<Output = F::Output> {
+    PINNED.scope(pin, work)
+}
+
+/// An app by its ID, its name, or the name that [`with_pinned_name`] has pinned to it.
 pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
     let query = format!(
         "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL \
@@ -60,8 +77,9 @@ pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<App> {
     if id_or_name.contains('\0') {
         return Err(Error::NotFound);
     }
-    let authorized = crate::identity::auth::authorized_app(id_or_name);
-    let id_or_name = authorized.as_ref().map_or(id_or_name, |id| id.as_str());
+    let pinned =
+        PINNED.try_with(Clone::clone).ok().flatten().filter(|(name, _)| name == id_or_name);
+    let id_or_name = pinned.as_ref().map_or(id_or_name, |(_, id)| id.as_str());
     one(db, &query, &[&id_or_name, &rows::uuid_form(id_or_name)], from_row).await
 }
 
@@ -158,6 +176,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &AppId) -> Result<()> {
     for query in [
         "UPDATE apps SET release_id = NULL, deleted_at = now() WHERE id = $1::text::uuid",
         "DELETE FROM app_resources WHERE app_id = $1::text::uuid",
+        "DELETE FROM kept_builds WHERE app_id = $1::text::uuid",
         "DELETE FROM drains WHERE app_id = $1::text::uuid",
         "DELETE FROM schedules WHERE app_id = $1::text::uuid",
         "DELETE FROM runs WHERE app_id = $1::text::uuid",

@@ -1,13 +1,16 @@
 //! Queries of the audit log.
 
+use std::fmt;
+use std::str::FromStr;
+
 use chrono::{DateTime, Utc};
 use controller_api::{AuditEntry, Timestamp};
 use kit_ids::AppId;
 use kit_pg::{PgError, Row, Transaction};
+use sha2::{Digest as _, Sha256};
 
 use super::{Db, all, rows};
 use crate::error::{Error, Result};
-use crate::identity::audit::chain::{self, Link};
 
 const COLUMNS: &str = "id, created_at, actor, address, action, request, app_id::text AS app_id, app, \
      outcome, detail, hash";
@@ -56,6 +59,52 @@ pub(crate) struct Selection {
     pub(crate) count: i64,
 }
 
+/// A position in the chain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) id: i64,
+    pub(crate) hash: String,
+}
+
+impl fmt::Display for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.id, self.hash)
+    }
+}
+
+impl FromStr for Link {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (id, hash) = text.split_once(':').ok_or(())?;
+        Ok(Self { id: id.parse().map_err(drop)?, hash: hash.to_owned() })
+    }
+}
+
+/// The hash of an entry. Its input is a stored format: each field is preceded by its length in bytes and a colon.
+pub(crate) fn hash(previous: &str, stored: &Stored) -> String {
+    let (id, time) = (stored.id.to_string(), stored.created_at.timestamp_micros().to_string());
+    let entry = &stored.entry;
+    let fields: [&str; 11] = [
+        previous,
+        &id,
+        &time,
+        &entry.actor,
+        &entry.address,
+        &entry.action,
+        &entry.request,
+        entry.app_id.as_ref().map_or("", |id| id.as_str()),
+        &entry.app,
+        &entry.outcome,
+        &entry.detail,
+    ];
+    let mut hasher = Sha256::new();
+    for field in fields {
+        hasher.update(format!("{}:{field}", field.len()));
+    }
+    hex::encode(hasher.finalize())
+}
+
 /// Adds an entry. This locks the chain until the commit, so it must be the transaction's last step.
 pub(crate) async fn append(tx: &Transaction<'_>, mut entry: NewEntry) -> Result<(), PgError> {
     if matches!(entry.outcome.as_str(), "refused" | "failed") {
@@ -74,7 +123,7 @@ pub(crate) async fn append(tx: &Transaction<'_>, mut entry: NewEntry) -> Result<
     }
     let stored =
         Stored { id: head.try_get(0)?, created_at: head.try_get(2)?, entry, hash: String::new() };
-    let hash = chain::hash(head.try_get(1)?, &stored);
+    let hash = hash(head.try_get(1)?, &stored);
     let insert = "WITH head AS (UPDATE audit_chain SET head_id = $1, head_hash = $11) \
          INSERT INTO audit_entries (id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash) \
          VALUES ($1, $2, $3, $4, $5, $6, $7::text::uuid, $8, $9, $10, $11)";

@@ -9,9 +9,9 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::{Json, Row};
 
 use super::change::Change;
+use super::delegation::Principal;
 use super::{Db, all, execute, exists, first, one, rows, scalar};
 use crate::error::{Error, Result};
-use crate::identity::auth::Principal;
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, number, state, kind, source, commit_id, message, \
      author, requester ->> 'name' AS requested_by, release_id::text AS release_id, error, created_at, started_at, \

@@ -8,8 +8,8 @@ use kit_ids::AppId;
 use kit_pg::{Client, Json, PgError, Transaction};
 use serde::Serialize;
 
+use super::audit_draft;
 use crate::error::{Error, Result};
-use crate::identity::audit;
 
 /// Serializes the writers of events.
 const EVENT_LOCK: i64 = 0x6576_656e_7473;
@@ -29,6 +29,11 @@ struct NewEvent {
     unique_id: Option<String>,
 }
 
+/// A point of a change to return to.
+pub(crate) struct Savepoint {
+    events: usize,
+}
+
 /// Whether an event is the first about its object, for streams of creations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
@@ -44,6 +49,18 @@ impl<'a> Change<'a> {
 
     pub(crate) fn tx(&self) -> &Transaction<'a> {
         &self.tx
+    }
+
+    /// Savepoints do not nest.
+    pub(crate) async fn savepoint(&self) -> Result<Savepoint, PgError> {
+        self.tx.batch_execute("SAVEPOINT change").await?;
+        Ok(Savepoint { events: self.events.len() })
+    }
+
+    /// Undoes the statements and events since the savepoint.
+    pub(crate) async fn roll_back_to(&mut self, savepoint: Savepoint) -> Result<(), PgError> {
+        self.events.truncate(savepoint.events);
+        Ok(self.tx.batch_execute("ROLLBACK TO SAVEPOINT change").await?)
     }
 
     /// Adds an event that is written with the commit.
@@ -87,10 +104,12 @@ impl<'a> Change<'a> {
             super::query_rows(&self.tx, insert, values).await?;
         }
         let app = self.events.iter().find_map(|event| event.app.as_ref()?.parse().ok());
-        let Some(entry) = audit::pending_entry(app) else { return Ok(self.tx.commit().await?) };
+        let pending =
+            audit_draft::current().and_then(|draft| Some((draft.pending_entry(app)?, draft)));
+        let Some((entry, draft)) = pending else { return Ok(self.tx.commit().await?) };
         super::audit::append(&self.tx, entry).await?;
         self.tx.commit().await?;
-        audit::committed();
+        draft.mark_recorded();
         Ok(())
     }
 }

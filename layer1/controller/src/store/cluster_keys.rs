@@ -55,7 +55,7 @@ pub(crate) async fn replace(change: &Change<'_>, keys: &StoredKeys) -> Result<()
     let insert = "INSERT INTO cluster_keys SELECT decode(key, 'hex'), (value ->> 'created_at')::timestamptz, \
          (value ->> 'expires_at')::timestamptz FROM jsonb_each($1)";
     execute(change.tx(), insert, params![Json(keys)]).await?;
-    execute(change.tx(), "SELECT pg_notify($1, '')", params![crate::identity::auth::ACCESS]).await
+    execute(change.tx(), "SELECT pg_notify($1, '')", params![super::access::ACCESS]).await
 }
 
 /// The values of `AUTH_KEY` in all releases of the controller.

@@ -4,11 +4,36 @@ use access::{Grant, Rights, Role};
 use chrono::{DateTime, Utc};
 use kit_ids::AppId;
 use kit_pg::Json;
+use serde::{Deserialize, Serialize};
 
+use super::access::{Token, User};
 use super::change::Change;
 use super::{Db, execute, rows};
 use crate::error::Result;
-use crate::identity::auth::{Principal, Token, User};
+
+/// On whose behalf work runs. It stores no rights: they are read again at each use. This is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Principal {
+    /// As in the audit log.
+    pub(crate) name: String,
+    #[serde(flatten)]
+    pub(crate) holder: Holder,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "lowercase")]
+pub(crate) enum Holder {
+    /// The cluster key or a component.
+    Key,
+    /// A user who has logged in or used an SSH key. It outlives the session.
+    User {
+        id: String,
+    },
+    Token {
+        id: String,
+    },
+    Nobody,
+}
 
 pub(crate) struct NewToken<'a> {
     pub(crate) name: &'a str,

@@ -2,17 +2,76 @@
 
 use std::time::Duration;
 
+use controller_api::{ForgeAccess, ForgeType, Timestamp};
 use kit_ids::AppId;
 use kit_pg::{Json, Row};
+use serde::{Deserialize, Serialize};
 
 use super::change::Change;
+use super::delegation::Principal;
 use super::{Db, all, execute, first, one, rows};
 use crate::error::Result;
-use crate::integrations::forges::{Link, Progress, Settings};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, github_app::text AS github_app, settings, requester, \
      is_connected, pushes, handled_pushes, pushed_commit, extract(epoch FROM now() - pushed_at)::float8 AS since_push, \
      built_commit, coalesce(build_error, status_error) AS last_error, created_at";
+
+/// A repository on a forge. This is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Repository {
+    pub(crate) kind: ForgeType,
+    /// The forge's web URL, without a trailing slash.
+    pub(crate) server: String,
+    /// Such as `acme/shop`.
+    pub(crate) path: String,
+    /// The URL that builds fetch.
+    pub(crate) fetch_url: String,
+}
+
+/// A stored format. Its `Debug` output has no secrets.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    pub(crate) repository: Repository,
+    /// Known only with access to the API. Unlike the path, it survives a rename.
+    pub(crate) repository_id: Option<u64>,
+    pub(crate) branch: String,
+    pub(crate) preview_limit: u16,
+    pub(crate) access: ForgeAccess,
+    pub(crate) token: Option<String>,
+    pub(crate) ca: Option<String>,
+    /// Empty with a GitHub App, which has one webhook for all its repositories.
+    pub(crate) secret: String,
+    pub(crate) webhook_id: Option<u64>,
+    pub(crate) deploy_key_id: Option<u64>,
+}
+
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings").field("repository", &self.repository).finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Link {
+    pub(crate) id: String,
+    pub(crate) app: AppId,
+    pub(crate) github_app: Option<String>,
+    pub(crate) settings: Settings,
+    pub(crate) requester: Principal,
+    pub(crate) is_connected: bool,
+    pub(crate) progress: Progress,
+    pub(crate) created_at: Timestamp,
+}
+
+/// How far the pushes to the branch have been handled.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(crate) pushes: i64,
+    pub(crate) handled_pushes: i64,
+    pub(crate) pushed_commit: String,
+    pub(crate) since_push: Duration,
+    pub(crate) built_commit: Option<String>,
+    pub(crate) last_error: Option<String>,
+}
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Option<Link>> {
     let query =

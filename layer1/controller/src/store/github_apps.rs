@@ -2,15 +2,30 @@
 
 use controller_api::Timestamp;
 use kit_pg::{Json, Row};
+use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::{Db, all, execute, first, one, rows};
 use crate::error::Result;
-use crate::integrations::forges::Registration;
 
 const COLUMNS: &str = "id::text AS id, team, server, registration, created_at";
 /// Registrations that one team can have started.
 const MAX_PENDING: i64 = 10;
+
+/// GitHub's response to the conversion of a manifest, and a stored format.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Registration {
+    pub(crate) id: u64,
+    pub(crate) slug: String,
+    pub(crate) pem: String,
+    pub(crate) webhook_secret: String,
+}
+
+impl std::fmt::Debug for Registration {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Registration").field("slug", &self.slug).finish_non_exhaustive()
+    }
+}
 
 pub(crate) struct Stored {
     pub(crate) id: String,

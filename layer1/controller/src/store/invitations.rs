@@ -5,11 +5,11 @@ use chrono::{DateTime, Utc};
 use controller_api::Invitation;
 use kit_pg::Row;
 
+use super::access::Token;
 use super::change::Change;
 use super::grants::{self, Filter, columns};
 use super::{Db, all, execute, first, one, rows, scalar};
 use crate::error::Result;
-use crate::identity::auth::Token;
 
 const SELECT: &str = "SELECT invitations.id::text AS id, email, invitations.team, apps.name AS app, \
      app_id::text AS app_id, role, inviter_id::text AS inviter_id, invited_by, invitations.created_at, \

@@ -23,6 +23,7 @@ pub(crate) mod app_status;
 pub(crate) mod apps;
 pub(crate) mod artifacts;
 pub(crate) mod audit;
+pub(crate) mod audit_draft;
 pub(crate) mod backup_schedule;
 pub(crate) mod builds;
 pub(crate) mod certificate_orders;
@@ -47,11 +48,13 @@ pub(crate) mod hold;
 pub(crate) mod invitations;
 mod job_names;
 pub(crate) mod jobs;
+pub(crate) mod kept_builds;
 pub(crate) mod login_attempts;
 pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod metrics_push;
+pub(crate) mod operations;
 pub(crate) mod plain_http;
 pub(crate) mod previews;
 pub(crate) mod providers;
@@ -86,7 +89,7 @@ use tokio_postgres::types::FromSqlOwned;
 use crate::error::{Error, Result};
 
 /// The schema's migrations. The controller and the worker apply them, whichever starts first.
-pub(crate) const MIGRATIONS: Migrations = &[
+pub const MIGRATIONS: Migrations = &[
     ("V1__objects", include_str!("../../migrations/V1__objects.sql")),
     ("V2__worker", include_str!("../../migrations/V2__worker.sql")),
     ("V3__scheduler_turn", include_str!("../../migrations/V3__scheduler_turn.sql")),
@@ -127,6 +130,8 @@ pub(crate) const MIGRATIONS: Migrations = &[
         include_str!("../../migrations/V33__revocation_and_recovery.sql"),
     ),
     ("V34__route_rate_limit", include_str!("../../migrations/V34__route_rate_limit.sql")),
+    ("V35__operations", include_str!("../../migrations/V35__operations.sql")),
+    ("V36__kept_builds", include_str!("../../migrations/V36__kept_builds.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.
@@ -153,7 +158,7 @@ pub(crate) type AppFilter<'a> = Option<&'a [String]>;
 /// The condition for an [`AppFilter`] in `$1`.
 const OF_APPS: &str = "($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))";
 
-/// The IDs and stored sizes of a list's objects, from which [`crate::request::pages`] reads them.
+/// The IDs and stored sizes of a list's objects, from which `request::pages` reads them.
 pub(crate) type Keys = Vec<(String, i64)>;
 /// A table for joins: the IDs in `$1` as `key`, and their `position`.
 const PAGE: &str = "unnest($1::text[]::uuid[]) WITH ORDINALITY AS page (key, position)";

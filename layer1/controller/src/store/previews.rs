@@ -2,17 +2,37 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{BuildState, META_PREVIEW_FORK, META_PREVIEW_OF, PreviewState};
+use chrono::{DateTime, Utc};
+use controller_api::{BuildState, META_PREVIEW_FORK, META_PREVIEW_OF};
 use kit_ids::AppId;
 use kit_pg::{Json, Row};
+use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::{Db, all, execute, first, rows};
 use crate::error::{Error, Result};
-use crate::integrations::previews::Request;
 
 /// Requests that are kept besides those that have or want an app. Strangers can open them.
 const MAX_INACTIVE: i64 = 200;
+
+/// What is known of one pull request. This is a stored format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) title: String,
+    pub(crate) author: String,
+    pub(crate) commit: String,
+    /// `None` for a fork.
+    pub(crate) own_branch: Option<String>,
+    /// Whether it is open, and targets the connected branch.
+    pub(crate) is_open: bool,
+    /// The commit that the app should run, or `None` for no app. For a fork, only an approval sets it.
+    pub(crate) wanted: Option<String>,
+    pub(crate) is_removed: bool,
+    pub(crate) replaced: Vec<String>,
+    /// By the forge's clock.
+    pub(crate) updated_at: DateTime<Utc>,
+    pub(crate) active_at: DateTime<Utc>,
+}
 
 pub(crate) struct Stored {
     pub(crate) number: u32,
@@ -35,16 +55,6 @@ pub(crate) struct PreviewApp {
     pub(crate) is_deleted: bool,
     /// Somebody keeps it: it is detached, and neither built nor deleted.
     pub(crate) is_renamed: bool,
-}
-
-impl Stored {
-    /// `None` for a closed request.
-    pub(crate) fn state(&self) -> Option<PreviewState> {
-        let is_queued = self.built_commit.is_some() && self.built_commit == self.request.wanted;
-        let is_deleted = self.app.as_ref().is_some_and(|app| app.is_deleted);
-        let build = self.build.as_ref().map(|(_, state, _)| *state).filter(|_| is_queued);
-        self.request.state(build, is_deleted && is_queued)
-    }
 }
 
 pub(crate) async fn list(db: &impl Db, link: &str) -> Result<Vec<Stored>> {

@@ -55,6 +55,19 @@ pub(crate) async fn team_has_same(
     exists(db, query, params! { app.as_str(), field, env, meta, Jsonb(&release.processes) }).await
 }
 
+/// Those of the `names` that are variables of one of the app's releases, or of their process types.
+pub(crate) async fn known_variables(
+    db: &impl Db,
+    app: &AppId,
+    names: &[&String],
+) -> Result<Vec<String>> {
+    let query = "SELECT DISTINCT name FROM releases, \
+           jsonb_array_elements(jsonb_build_array(env) || jsonb_path_query_array(processes, '$.*.env')) AS variables, \
+           jsonb_object_keys(nullif(variables, 'null')) AS name \
+         WHERE app_id = $1::text::uuid AND name = ANY($2)";
+    all(db, query, &[&app.as_str(), &names], |row| rows::text(row, "name")).await
+}
+
 /// The releases of an app, the newest first.
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
     let query = format!(
@@ -120,8 +133,8 @@ pub(crate) async fn lock_shared(change: &Change<'_>, id: &str) -> Result<Release
     find(change.tx(), id).await
 }
 
-/// Makes a release the one an app runs.
-pub(crate) async fn make_current(
+/// Stores which release an app runs. Call `apps::releases::make_current`, which also applies its schedules.
+pub(crate) async fn update_current(
     change: &mut Change<'_>,
     app: &App,
     release: &Release,
@@ -130,7 +143,6 @@ pub(crate) async fn make_current(
     let query =
         "UPDATE apps SET release_id = $2::text::uuid, updated_at = now() WHERE id = $1::text::uuid";
     execute(change.tx(), query, &[&app_id.as_str(), &id.as_str()]).await?;
-    crate::integrations::schedules::app_json::apply(change, app, release).await?;
     let prev_release = match &app.release {
         Some(previous) => find(change.tx(), previous.as_str()).await.ok(),
         None => None,

@@ -4,10 +4,10 @@ use controller_api::{SshKey, Timestamp};
 use kit_ids::AppId;
 use kit_pg::Row;
 
+use super::access::User;
 use super::change::Change;
 use super::{Db, all, execute, first, rows};
 use crate::error::Result;
-use crate::identity::auth::User;
 
 const SELECT: &str = "SELECT k.id::text AS id, email, key, fingerprint, comment, k.created_at, last_used_at \
      FROM ssh_keys k JOIN users ON users.id = user_id";

@@ -6,8 +6,7 @@ use std::time::Duration;
 use discoverd_api::Client as Discoverd;
 use kit_pg::Settings;
 
-use crate::apps::certificate_orders::CertificateSettings;
-use crate::config::{ConfigError, MAX_MIN_UPTIME};
+use crate::config::{CertificateSettings, ConfigError, MAX_MIN_UPTIME};
 
 /// How long a claim lasts without being renewed, and so how long the tasks of a killed worker wait.
 const LEASE: Duration = Duration::from_secs(10);
@@ -54,7 +53,7 @@ impl Config {
     /// From the environment of the controller's app, which the worker is a process of.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let min_uptime = min_uptime(get("MIN_UPTIME"))?;
-        let config = crate::Config::from_env(get)?;
+        let config = crate::config::Config::from_env(get)?;
         Ok(Self {
             listen: config.listen,
             key: config.own_key().to_owned(),

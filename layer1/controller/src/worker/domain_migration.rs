@@ -10,9 +10,9 @@ use kit_http::ErrorCode;
 use kit_ids::AppId;
 
 use super::Worker;
-use crate::apps::certificate_orders::CertificateSettings;
 use crate::apps::domain::{self, variables};
 use crate::apps::{deployments, releases, routes};
+use crate::config::CertificateSettings;
 use crate::error::{Error, Result, optional};
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -99,6 +99,7 @@ async fn update(change: &mut Change<'_>, migration: &DomainMigration, name: &str
         return Ok(true);
     }
     let mut release = Release { id: None, env, author: AUTHOR.to_owned(), ..current.clone() };
+    releases::resolve_references(&mut release)?;
     release.description = releases::description::describe(&current, &release);
     let release = store::releases::insert(change, release, &id).await?;
     let release_id = release.id.as_ref().ok_or(Error::NotFound)?;

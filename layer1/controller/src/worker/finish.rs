@@ -6,6 +6,7 @@ use kit_pg::Client;
 
 use super::deployment::StepOutcome;
 use super::view::DeploymentView;
+use crate::apps::releases;
 use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::desired::{self, DesiredCounts};
@@ -25,7 +26,7 @@ pub(super) async fn complete(
     let app = store::apps::lock(&change, &view.app).await?;
     let Some(reached) = reached(&change, view).await? else { return Ok(StepOutcome::Changed) };
     if view.deployment.restart.is_none() {
-        store::releases::make_current(&mut change, &app, &view.new).await?;
+        releases::make_current(&mut change, &app, &view.new).await?;
     }
     store::formations::record_served(&change, &view.app, &id_of(&view.new)).await?;
     desired::store(&change, &view.app, &reached).await?;

@@ -1,9 +1,17 @@
 //! Promotion of a build from one app to another.
 
+use axum::Router;
+use axum::routing::{post, put};
 use controller_api::{Promotion, PromotionEvent};
+use host_api::frame::{ClientFrame, Greeting, ServerFrame};
+use kit_http::{Upgraded, accept_upgrade};
+use kit_tasks::Tasks;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::mpsc;
 
-use crate::support::Server;
+use crate::hosts::discoverd_with;
+use crate::support::{DEADLINE, Server};
 
 /// Creates an app whose current release has these members.
 async fn app_with(server: &Server, name: &str, mut release: Value) {
@@ -134,6 +142,106 @@ async fn nothing_is_deployed_if_the_release_command_cannot_run() {
     assert!(error.unwrap().contains("v1 was not deployed: the release command failed"));
     assert_eq!(server.get("/apps/prod/deployments").await.body, "[]");
     server.stop().await;
+}
+
+/// A controller with the apps `staging` and `prod`, and the connections of the jobs that it attaches to.
+async fn with_release_command(tasks: &Tasks) -> (Server, mpsc::Receiver<Upgraded>) {
+    let ((attached, connections), owner) = (mpsc::channel(1), tasks.clone());
+    let attach = move |mut request: axum::extract::Request| async move {
+        let (response, upgrading) = accept_upgrade(&mut request, host_api::UPGRADE_PROTOCOL);
+        axum::body::to_bytes(request.into_body(), 1 << 20).await.unwrap();
+        owner.spawn_until_stop("job", async move {
+            let mut connection = upgrading.connection().await.unwrap();
+            connection.write_all(&[Greeting::Attached.byte()]).await.unwrap();
+            assert!(attached.send(connection).await.is_ok());
+        });
+        response
+    };
+    let add = async |_: axum::body::Bytes| "{}";
+    let host = Router::new().route("/attach", post(attach)).route("/host/jobs/{id}", put(add));
+    let servers = discoverd_api::Servers::parse(&discoverd_with(tasks, host).await);
+    let discoverd = discoverd_api::Client::new(&servers).unwrap();
+    let server = Server::start_with(|config| config.discoverd = Some(discoverd)).await;
+    staging(&server, "release").await;
+    server.post("/apps", r#"{"name":"prod"}"#).await;
+    (server, connections)
+}
+
+async fn expect_frame(job: &mut Upgraded, frame: ClientFrame) {
+    let mut received = vec![0; frame.encode().len()];
+    tokio::time::timeout(DEADLINE, job.read_exact(&mut received)).await.unwrap().unwrap();
+    assert_eq!(received, frame.encode());
+}
+
+/// The connection of the release command, after its stdin was closed.
+async fn started(jobs: &mut mpsc::Receiver<Upgraded>) -> Upgraded {
+    let mut job = tokio::time::timeout(DEADLINE, jobs.recv()).await.unwrap().unwrap();
+    expect_frame(&mut job, ClientFrame::Stdin(Vec::new().into())).await;
+    job
+}
+
+#[tokio::test]
+async fn the_release_command_and_the_deployment_have_their_own_audit_entries() {
+    let tasks = Tasks::root("cluster");
+    let (server, mut jobs) = with_release_command(&tasks).await;
+    let command = async {
+        let mut job = started(&mut jobs).await;
+        job.write_all(&ServerFrame::Exit(0).encode()).await.unwrap();
+        job
+    };
+    let ((events, error), _job) = tokio::join!(promote(&server, "prod"), command);
+    assert!(matches!(events.last(), Some(PromotionEvent::Deployment(_))), "{events:?} {error:?}");
+    // The entry of a step without a transaction may be written after its successor's.
+    let entry = async |action: &str| loop {
+        let entries = server.get("/audit?app=prod").await.json();
+        if let Some(found) = entries.as_array().unwrap().iter().find(|it| it["action"] == action) {
+            assert_eq!(
+                (&found["actor"], &found["outcome"]),
+                (&json!("platform"), &json!("succeeded"))
+            );
+            break found["detail"].clone();
+        }
+    };
+    let job = tokio::time::timeout(DEADLINE, entry("Run a one-off job")).await.unwrap();
+    assert!(job["job"].is_string() && job["command"] == "start", "{job}");
+    let deployment = tokio::time::timeout(DEADLINE, entry("Deploy a release")).await.unwrap();
+    assert_eq!(deployment["release"], "v1");
+    server.stop().await;
+    tasks.shutdown(DEADLINE).await;
+}
+
+#[tokio::test]
+async fn a_change_during_the_release_command_is_not_undone() {
+    let tasks = Tasks::root("cluster");
+    let (server, mut jobs) = with_release_command(&tasks).await;
+    let command = async {
+        let mut job = started(&mut jobs).await;
+        let release =
+            json!({ "app_id": server.get("/apps/prod").await.field("id"), "env": { "A": "1" } });
+        let id = server.post("/releases", &release.to_string()).await.field("id");
+        server.put("/apps/prod/release", &json!({ "id": id }).to_string()).await;
+        job.write_all(&ServerFrame::Exit(0).encode()).await.unwrap();
+        job
+    };
+    let ((_, error), _job) = tokio::join!(promote(&server, "prod"), command);
+    assert!(error.unwrap().contains("the app changed during the promotion"));
+    assert_eq!(server.get("/apps/prod/deployments").await.body, "[]");
+    server.stop().await;
+    tasks.shutdown(DEADLINE).await;
+}
+
+#[tokio::test]
+async fn a_disconnect_stops_the_release_command() {
+    let tasks = Tasks::root("cluster");
+    let (server, mut jobs) = with_release_command(&tasks).await;
+    let promotion = Promotion { from: "staging".to_owned(), release: String::new() };
+    let stream = server.api().promote("prod", &promotion).await.unwrap();
+    let mut job = started(&mut jobs).await;
+    drop(stream);
+    expect_frame(&mut job, ClientFrame::Signal(15)).await;
+    assert_eq!(server.get("/apps/prod/deployments").await.body, "[]");
+    server.stop().await;
+    tasks.shutdown(DEADLINE).await;
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use kit_ids::{AppId, ArtifactId};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::apps::redact;
+use crate::apps::{redact, sizes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -69,7 +69,7 @@ pub(crate) async fn create(
         };
         artifact.manifest = Some(manifest::fetch(&http, &artifact).await?);
     }
-    check::sizes::artifact(&caller, &artifact)?;
+    sizes::artifact(&caller, &artifact)?;
     if let Some(given) = &artifact.manifest {
         manifest::check(given)?;
     }

@@ -6,7 +6,5 @@
 
 mod dns_hook;
 mod perform;
-mod settings;
 
 pub(crate) use perform::{Orders, keep_ordering};
-pub use settings::{CertificateSettings, CertificateSettingsError, Routers};

@@ -13,7 +13,7 @@ use kit_tls::Leaf;
 use tokio::sync::Mutex;
 
 use super::dns_hook::DnsHook;
-use super::{CertificateSettings, Routers};
+use crate::config::{CertificateSettings, Routers};
 use crate::error::{Error, Result};
 use crate::state::team_slots::TeamSlots;
 use crate::store::certificate_orders::{self as stored, Claim};

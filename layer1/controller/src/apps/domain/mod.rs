@@ -10,14 +10,13 @@ use std::net::Ipv4Addr;
 
 use controller_api::{DomainMigration, DomainMigrationEvent, DomainName, DomainStatus, EventType};
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
 use self::variables::Env;
 use crate::apps::routes;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::{JsonBody, check};
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -52,9 +51,8 @@ pub(crate) async fn get(controller: Controller, caller: Caller) -> Result<Json<D
 /// `PUT /domain`
 pub(crate) async fn migrate(
     controller: Controller,
-    Json(body): Json<Value>,
+    JsonBody(request): JsonBody<DomainMigration>,
 ) -> Result<Json<DomainMigration>> {
-    let request: DomainMigration = crate::integrations::forges::parse_body(body)?;
     let domain = parse(&request.domain)?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;

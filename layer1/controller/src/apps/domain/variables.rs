@@ -1,12 +1,11 @@
 //! The variables of the platform's apps that depend on the cluster's domain. Pure.
-//!
-//! Each former domain has a number N. `FORMER_DOMAIN_N` is its name, and `FORMER_X_N` the value that `X` had with it.
 
 use std::collections::BTreeMap;
 
 use controller_api::{DASHBOARD_APP, DASHBOARD_URL_VARIABLE, DomainMigration, MAX_FORMER_DOMAINS};
 
 use crate::apps::routes::migration::moved;
+use crate::config::former_domains::former_name;
 use crate::error::{Error, Result};
 
 pub(crate) type Env = BTreeMap<String, String>;
@@ -14,18 +13,6 @@ pub(crate) type Env = BTreeMap<String, String>;
 pub(crate) const DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
 /// In the order of their deployments: the routers have the new certificate before any name needs it.
 pub(crate) const APPS: [&str; 3] = ["router", "controller", DASHBOARD_APP];
-
-/// The values that a variable had with each of the former domains.
-pub(crate) fn former(get: impl Fn(&str) -> Option<String>, name: &str) -> Vec<String> {
-    let used = (1..=MAX_FORMER_DOMAINS).filter(|n| get(&former_name("DOMAIN", *n)).is_some());
-    used.filter_map(|n| get(&former_name(name, n))).collect()
-}
-
-/// The certificates of the cluster's CA and of the former ones.
-pub(crate) fn ca_bundle(get: impl Fn(&str) -> Option<String>) -> String {
-    let all = get("CA_CERT").into_iter().chain(former(&get, "CA_CERT"));
-    all.reduce(|bundle, next| format!("{}\n{next}", bundle.trim_end())).unwrap_or_default()
-}
 
 /// An app's variables after the migration. Applying it again changes nothing.
 pub(crate) fn after(migration: &DomainMigration, app: &str, mut env: Env) -> Result<Env> {
@@ -80,13 +67,10 @@ pub(crate) fn after(migration: &DomainMigration, app: &str, mut env: Env) -> Res
     Ok(env)
 }
 
-fn former_name(name: &str, number: usize) -> String {
-    format!("FORMER_{name}_{number}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::former_domains::former;
 
     fn migrate(app: &str, env: Env, old: &str, new: &str) -> Result<Env> {
         let (old_domain, domain) = (old.to_owned(), new.to_owned());

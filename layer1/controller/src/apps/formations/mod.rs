@@ -29,7 +29,7 @@ pub(crate) async fn put(
 ) -> Result<Json<Formation>> {
     let body = check::object(body)?;
     check::counts(&body, "processes")?;
-    // Without `..`, so that a new field must be classified (`check::fields`).
+    // Without `..`, so that a new field must be classified (`apps::fields`).
     let Formation { processes, tags, app: _, release: _, created_at: _, updated_at: _ } =
         check::read(body)?;
     let mut client = controller.client().await?;

@@ -15,7 +15,7 @@ use kit_pg::Client;
 use serde_json::Value;
 
 use crate::apps::protection::scaling as protection;
-use crate::apps::{formations, releases};
+use crate::apps::{fields, formations, releases, sizes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -45,7 +45,7 @@ pub(crate) async fn put(
     check::always_one_of(&body, "state", &check::names(ScaleState::ALL, ScaleState::as_str))?;
     check::counts(&body, "new_processes")?;
     let request: ScaleRequest = check::read(body)?;
-    check::fields::scale_request(&caller, &request)?;
+    fields::scale_request(&caller, &request)?;
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let release = releases::find_for(&client, &caller, &app, &release).await?;
@@ -94,7 +94,7 @@ pub(crate) async fn submit(
         protection::check_scale(change.tx(), hosts, &locked, &before, &request).await?;
     }
     if starts && deployment.is_none() {
-        check::sizes::active_formations(change.tx(), app, Some(id.as_str())).await?;
+        sizes::active_formations(change.tx(), app, Some(id.as_str())).await?;
     }
     if let Some(added) = request.wanted_tags() {
         let before = match &deployment {
@@ -103,7 +103,7 @@ pub(crate) async fn submit(
                 .await?
                 .and_then(|formation| formation.tags),
         };
-        check::sizes::tags(&before.unwrap_or_default(), added)?;
+        sizes::tags(&before.unwrap_or_default(), added)?;
     }
     let memory = crate::apps::quotas::memory_of(&change, app).await?;
     audit::note("release", release.label());

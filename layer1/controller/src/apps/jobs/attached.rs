@@ -12,9 +12,11 @@ use host_api::{
     AttachError, AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, HostClient, Job,
     Offsets,
 };
-use kit_http::{ApiError, Upgraded, Upgrading};
+use kit_http::{ApiError, Upgrading};
 use kit_ids::JobId;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf,
+};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::apps::jobs::host_call::{NotStarted, add, from_host};
@@ -29,6 +31,8 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a host may be unreachable before the job's client gets an error.
 const REATTACH_FOR: Duration = Duration::from_secs(60);
 const REATTACH_PAUSE: Duration = Duration::from_millis(200);
+/// Bytes of output that wait for a [`LocalClient`].
+const LOCAL_BUFFER: usize = 256 << 10;
 /// The error for a terminal's client when the host's daemon exited: its job is being stopped.
 const TERMINAL_LOST: &str = "the terminal connection was lost and the job is being stopped";
 
@@ -100,7 +104,14 @@ impl Attached {
         });
     }
 
-    async fn pass(self, client: Upgraded) {
+    /// Makes the controller itself the job's client.
+    pub(super) fn into_local(self, controller: &Controller) -> LocalClient {
+        let (stream, relayed) = tokio::io::duplex(LOCAL_BUFFER);
+        controller.tasks().spawn_until_stop("attached-job", self.pass(relayed));
+        LocalClient { stream, buffer: BytesMut::new() }
+    }
+
+    async fn pass(self, client: impl AsyncRead + AsyncWrite) {
         let Self { host, job: _, request, tty, attachment } = self;
         let (reader, writer) = tokio::io::split(client);
         let mut input = Input { reader, buffer: BytesMut::new(), pending: None };
@@ -130,6 +141,39 @@ impl Attached {
             break;
         }
         drop(output.writer.shutdown().await);
+    }
+}
+
+/// The controller's own end of an attached job. Like any client, it is not affected by a restart of the host's daemon.
+pub(crate) struct LocalClient {
+    stream: DuplexStream,
+    buffer: BytesMut,
+}
+
+impl LocalClient {
+    /// The next frame, or `None` at the end of the connection. It is cancel-safe.
+    pub(crate) async fn next_frame(&mut self) -> Result<Option<ServerFrame>, AttachError> {
+        loop {
+            if let Some(frame) = ServerFrame::decode(&mut self.buffer)? {
+                return Ok(Some(frame));
+            }
+            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// If the job has exited already, this does nothing, and its frames say how.
+    pub(crate) async fn send(&mut self, frame: &ClientFrame) {
+        drop(self.stream.write_all(&frame.encode()).await);
+    }
+
+    /// Sends a signal and detaches. Output is discarded until the relay has forwarded the signal: it would stop earlier
+    /// if its client were gone.
+    pub(crate) async fn signal_and_detach(&mut self, signal: u32) {
+        self.send(&ClientFrame::Signal(signal)).await;
+        drop(self.stream.shutdown().await);
+        drop(tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await);
     }
 }
 
@@ -205,13 +249,13 @@ enum End {
 }
 
 /// The direction from the job to the client.
-struct Output {
-    writer: WriteHalf<Upgraded>,
+struct Output<C> {
+    writer: WriteHalf<C>,
     /// Bytes of each stream that the client got.
     offsets: Offsets,
 }
 
-impl Output {
+impl<C: AsyncWrite> Output<C> {
     async fn follow(&mut self, from: &mut FrameReader) -> End {
         let mut is_ending = false;
         loop {
@@ -246,14 +290,14 @@ impl Output {
 }
 
 /// The direction from the client to the job.
-struct Input {
-    reader: ReadHalf<Upgraded>,
+struct Input<C> {
+    reader: ReadHalf<C>,
     buffer: BytesMut,
     /// A frame that may not have reached the host.
     pending: Option<ClientFrame>,
 }
 
-impl Input {
+impl<C: AsyncRead> Input<C> {
     /// Returns when the client leaves. Can be dropped and called again with another connection.
     async fn follow(&mut self, to: &mut FrameWriter) {
         loop {

@@ -14,9 +14,9 @@ use kit_pg::GenericClient;
 use kit_units::{Bytes, Millicpu};
 use serde_json::Value;
 
-use crate::apps::jobs::attached::Attached;
+use crate::apps::jobs::attached::{Attached, LocalClient};
 use crate::apps::jobs::host_call::{NotStarted, add, from_host};
-use crate::apps::{quotas, releases};
+use crate::apps::{fields, quotas, releases, sizes};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -41,13 +41,27 @@ pub(crate) async fn run(
     let new_job = read(body)?;
     let spec = JobSpec::find(&controller, &caller, &app, new_job).await?;
     let (job, attached) = place(&controller, &spec, switching.is_some()).await?;
-    audit::note("job", &job.id);
-    super::note_command(&job.config.args);
     let Some(((response, upgrading), attached)) = switching.zip(attached) else {
         return detached(&job, &spec);
     };
     attached.relay(&controller, &caller, upgrading);
     Ok(response)
+}
+
+/// Starts a job whose output the controller itself reads. The job has the rights and the audit entry of a component's.
+pub(crate) async fn attach_as_platform(
+    controller: &Controller,
+    app: &App,
+    request: NewJob,
+) -> Result<LocalClient> {
+    let id = store::apps::id(app)?;
+    let start = async {
+        let spec = JobSpec::find(controller, &Caller::platform(), id.as_str(), request).await?;
+        let (_, attached) = place(controller, &spec, true).await?;
+        Ok(attached.ok_or_else(ApiError::unknown)?.into_local(controller))
+    };
+    let request = format!("POST /apps/{}/jobs", app.name);
+    audit::as_platform(controller, &request, "Run a one-off job", app, start).await
 }
 
 /// Starts the job on the best host, and on the next one while hosts refuse it.
@@ -75,7 +89,11 @@ async fn place(
             quotas::reserve_job(controller.pool(), &spec.app, &spec.release, &spec.request, &job)
                 .await?;
         match start(host, job, spec, attach).await {
-            Ok(started) => return Ok(started),
+            Ok((job, attached)) => {
+                audit::note("job", &job.id);
+                super::note_command(&job.config.args);
+                return Ok((job, attached));
+            }
             Err(NotStarted::Failed(error)) => return Err(error),
             Err(NotStarted::Refused(error)) => {
                 tracing::info!(app = %spec.app.name, host = %id, ?error, "host refused a job");
@@ -128,7 +146,7 @@ impl JobSpec {
         app: &str,
         request: NewJob,
     ) -> Result<Self> {
-        check::sizes::job(caller, &request)?;
+        sizes::job(caller, &request)?;
         let client = controller.client().await?;
         let app = store::apps::find(&client, app).await?;
         let release = request.release.as_ref().map_or("", |id| id.as_str());
@@ -137,7 +155,7 @@ impl JobSpec {
             super::original_client::adapt(&client, app, release, request).await?
         } else {
             let release = Self::usable_part(&client, &app, release).await?;
-            check::fields::job(caller, &request, &release)?;
+            fields::job(caller, &request, &release)?;
             let id = store::apps::id(&app)?;
             for artifact in &request.artifacts {
                 if !store::artifacts::is_usable_by(&client, &id, artifact).await? {

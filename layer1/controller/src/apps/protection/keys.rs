@@ -1,42 +1,11 @@
 //! Keeps the components able to call each other, and retired cluster keys out of their releases.
 
-use std::collections::BTreeMap;
-
 use controller_api::{App, Release};
-use kit_auth::Keys;
-use kit_http::ApiError;
 use kit_pg::GenericClient;
 
-use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::identity::cluster_key::digest;
-use crate::store::cluster_keys::{self, StoredKeys};
-
-type Env = BTreeMap<String, String>;
-
-/// The variables with the keys that components send and accept.
-const VARIABLES: [&str; 3] = ["CONTROLLER_KEY", "COMPONENT_KEY", "BUILD_KEY"];
-
-/// Refuses to retire keys, which are in `stored`, while a component still sends or accepts one of them.
-pub(crate) async fn check_retirement(
-    db: &impl GenericClient,
-    config: &Config,
-    stored: &StoredKeys,
-) -> Result<()> {
-    let releases = cluster_keys::component_releases(db).await?;
-    let depends = |(name, env): &(String, Env)| {
-        has_any(env, stored) || name == "controller" && keys(env, "COMPONENT_KEY").is_empty()
-    };
-    let name = match releases.iter().find(|release| depends(release)) {
-        _ if config.component_keys.is_empty() => "controller",
-        Some((name, _)) => name.as_str(),
-        None => return Ok(()),
-    };
-    let message = format!(
-        "cannot retire the cluster key: the component {name} still uses it. Run `flynn-host update` on a host first"
-    );
-    Err(ApiError::conflict(message).into())
-}
+use crate::identity::cluster_key::components::{Env, VARIABLES, has_any, keys};
+use crate::store::cluster_keys;
 
 /// Refuses a release of a platform app whose keys would cut components off or make a retired key work. A rollback to
 /// a release from before the keys were replaced is such a release.
@@ -79,14 +48,4 @@ pub(super) async fn check_release(
         }
     }
     Ok(())
-}
-
-/// Whether a component with these variables sends or accepts one of the stored keys.
-fn has_any(env: &Env, stored: &StoredKeys) -> bool {
-    let has = |name: &&str| keys(env, name).iter().any(|key| stored.contains_key(&digest(key)));
-    VARIABLES.iter().any(has)
-}
-
-fn keys(env: &Env, name: &str) -> Keys {
-    Keys::parse(env.get(name).map_or("", String::as_str))
 }

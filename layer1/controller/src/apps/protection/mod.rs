@@ -3,7 +3,7 @@
 //! scale a release to zero.
 
 pub(crate) mod data;
-pub(crate) mod keys;
+mod keys;
 pub(crate) mod routes;
 pub(crate) mod scaling;
 

@@ -7,8 +7,9 @@ use controller_api::{AUTHOR_HEADER, Release};
 use http::request::Parts;
 use percent_encoding::percent_decode;
 
-use super::description::{new_commit, single_line};
+use super::description::new_commit;
 use crate::identity::auth::Caller;
+use crate::request::check::single_line;
 
 /// Counted in characters, not bytes.
 const MAX_LENGTH: usize = 100;
@@ -30,7 +31,12 @@ impl<S: Sync> FromRequestParts<S> for Author {
 }
 
 impl Author {
-    pub(super) fn name(&self) -> String {
+    /// For work that runs after its request.
+    pub(crate) fn new(name: String) -> Self {
+        Self(name)
+    }
+
+    pub(crate) fn name(&self) -> String {
         single_line(&self.0, MAX_LENGTH)
     }
 

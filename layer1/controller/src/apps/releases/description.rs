@@ -7,6 +7,8 @@ use controller_api::{ProcessType, Release};
 use registry_api::{META_DIGEST, META_IMAGE};
 use serde_json::Value;
 
+use crate::request::check::single_line;
+
 /// Counted in characters, not bytes.
 pub(super) const MAX_LENGTH: usize = 200;
 /// How many names a list shows.
@@ -36,11 +38,6 @@ pub(crate) fn describe(old: &Release, new: &Release) -> String {
 /// The commit, if `new` runs another build of another commit than `old`.
 pub(super) fn new_commit<'a>(old: &Release, new: &'a Release) -> Option<&'a str> {
     changed_meta(old, new, META_COMMIT).filter(|_| old.artifacts != new.artifacts)
-}
-
-/// Replaces control characters, which terminals would interpret, and truncates to `max` characters.
-pub(crate) fn single_line(text: &str, max: usize) -> String {
-    text.chars().take(max).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 /// The commit or image of `new`. Metadata that equals that of `old` was inherited, and says nothing about the build.

@@ -1,16 +1,24 @@
 //! Releases, which never change, and the current release of each app.
 
 mod author;
+pub(crate) mod changes;
 pub(crate) mod deletion;
 pub(crate) mod description;
+pub(crate) mod edit;
+pub(crate) mod from_build;
+pub(crate) mod kept;
 pub(crate) mod namespace;
 pub(crate) mod promotion;
+pub(crate) mod redeploy;
 pub(crate) mod rules;
 pub(crate) mod services;
+mod variable_names;
 
 use axum::extract::Path;
 use axum::response::Response;
-use controller_api::{App, EventType, ProcessType, Release, Role, VolumeReq, with_defaults};
+use controller_api::{
+    App, EventType, ProcessType, Release, Role, VolumeReq, references, with_defaults,
+};
 use futures_util::TryStreamExt as _;
 use kit_http::{Json, Query};
 use kit_ids::AppId;
@@ -19,7 +27,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 pub(crate) use self::author::Author;
-use crate::apps::{protection, redact, volumes};
+use crate::apps::{cron, protection, redact, volumes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -58,7 +66,10 @@ pub(crate) async fn create(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     // The app is locked before its services and its release number, as in every change that creates a release.
-    store::apps::lock(&change, &app).await.map_err(|error| error.if_not_found(no_app()))?;
+    let locked = store::apps::lock(&change, &app).await;
+    let locked = locked.map_err(|error| error.if_not_found(no_app()))?;
+    let current = current_or_empty(change.tx(), &locked).await?;
+    references::forget_overwritten(&mut release, &current);
     let release = create_in(&mut change, &caller, &app, release, &author).await?;
     change.commit().await?;
     Ok(Json(release))
@@ -74,22 +85,32 @@ pub(crate) async fn create_in(
 ) -> Result<Release> {
     complete(change, app, &mut release).await?;
     let app = store::apps::find(change.tx(), app.as_str()).await?;
-    let current = match &app.release {
-        Some(id) => store::releases::find_any(change.tx(), id.as_str()).await?,
-        None => Release::default(),
-    };
+    let current = current_or_empty(change.tx(), &app).await?;
     release.author = author.name_for(&current, &release);
     release.description = description::describe(&current, &release);
     store_checked(change, caller, &app, release, &current).await
 }
 
-/// Adds what a new release has implicitly: default limits, and the volumes of returning process types.
+/// The app's current release, or an empty one.
+pub(crate) async fn current_or_empty(db: &impl GenericClient, app: &App) -> Result<Release> {
+    match &app.release {
+        Some(id) => store::releases::find_any(db, id.as_str()).await,
+        None => Ok(Release::default()),
+    }
+}
+
+/// Adds what a new release has implicitly: the values of references, default limits, and the volumes of returning process types.
 async fn complete(change: &Change<'_>, app: &AppId, release: &mut Release) -> Result<()> {
+    resolve_references(release)?;
     for (name, process) in &mut release.processes {
         convert(name, process);
     }
     services::keep_names(change.tx(), app, release).await?;
     volumes::request_returning(change, app, release).await
+}
+
+pub(crate) fn resolve_references(release: &mut Release) -> Result<()> {
+    references::resolve(release).map_err(|error| Error::invalid(error.to_string()))
 }
 
 /// `current` is empty if the app has no release.
@@ -101,15 +122,26 @@ async fn store_checked(
     current: &Release,
 ) -> Result<Release> {
     rules::check(change, caller, app, &release, current).await?;
-    let app = &store::apps::id(app)?;
+    let release = record(change, &store::apps::id(app)?, release, current).await?;
+    if let Some(token) = caller.token().filter(|token| token.principal.is_some()) {
+        let id = release.id.as_ref().ok_or(Error::NotFound)?;
+        store::builds::set_release(change, &token.id, id).await?;
+    }
+    Ok(release)
+}
+
+/// Stores a release without checking it, with its event and its notes in the audit log.
+async fn record(
+    change: &mut Change<'_>,
+    app: &AppId,
+    release: Release,
+    current: &Release,
+) -> Result<Release> {
     let release = store::releases::insert(change, release, app).await?;
     audit::note("release", release.label());
     audit::note("description", &release.description);
     description::note_names("variables", &current.env, &release.env);
     let id = release.id.clone().ok_or(Error::NotFound)?;
-    if let Some(token) = caller.token().filter(|token| token.principal.is_some()) {
-        store::builds::set_release(change, &token.id, &id).await?;
-    }
     change.announce(Some(app), EventType::Release, &id, Op::Create, &release)?;
     Ok(release)
 }
@@ -258,9 +290,20 @@ pub(crate) async fn set_current(
     // The formation of the release before holds counts of types that the new one may lack.
     let (wanted, _) = desired::of_app(change.tx(), &app).await?;
     desired::store(&change, &store::apps::id(&app)?, &wanted).await?;
-    store::releases::make_current(&mut change, &app, &release).await?;
+    make_current(&mut change, &app, &release).await?;
     change.commit().await?;
     Ok(Json(release))
+}
+
+/// Makes a release the one that a locked app runs, with the schedules of its `app.json`.
+pub(crate) async fn make_current(
+    change: &mut Change<'_>,
+    app: &App,
+    release: &Release,
+) -> Result<()> {
+    kept::settle(change, app, release).await?;
+    store::releases::update_current(change, app, release).await?;
+    cron::app_json::apply(change, app, release).await
 }
 
 /// The release that a body of the form `{"id": …}` names, locked against deletion until the transaction ends.
@@ -270,12 +313,7 @@ pub(crate) async fn named_in(
     app: &App,
     body: Value,
 ) -> Result<Release> {
-    // The token was valid when the request arrived, but its build may have been canceled since.
-    if let Some(token) = caller.token().filter(|token| token.principal.is_some())
-        && !store::builds::hold_token(change, &token.id).await?
-    {
-        return Err(kit_http::ApiError::unauthorized("the token was revoked").into());
-    }
+    hold_build_token(change, caller).await?;
     let body = check::object(body)?;
     let id = match body.get("id") {
         None | Some(Value::Null) => "",
@@ -291,6 +329,16 @@ pub(crate) async fn named_in(
     audit::note("release", found.label());
     let resolved = found.id.as_ref().map_or("", |id| id.as_str());
     store::releases::lock_shared(change, resolved).await.map_err(missing)
+}
+
+/// A build's token was valid when the request arrived, but the build may have been canceled since.
+async fn hold_build_token(change: &Change<'_>, caller: &Caller) -> Result<()> {
+    if let Some(token) = caller.token().filter(|token| token.principal.is_some())
+        && !store::builds::hold_token(change, &token.id).await?
+    {
+        return Err(kit_http::ApiError::unauthorized("the token was revoked").into());
+    }
+    Ok(())
 }
 
 /// Replaces a release number in the member `release` of a body with the release's ID.

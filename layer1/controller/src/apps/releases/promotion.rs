@@ -8,23 +8,24 @@ mod build;
 mod command;
 
 pub(crate) use self::build::is_slug;
+pub(super) use self::command::job as release_command;
 
 use axum::extract::Path;
 use axum::response::Response;
 use controller_api::{
-    App, ClientError, DeployRefusal as _, NewJob, ProcessCounts, Promotion, PromotionEvent,
-    Release, Role, free_service_name, missing_volumes_warning, service_name,
+    App, Deployment, NewJob, ProcessCounts, Promotion, PromotionEvent, Release, Role,
+    free_service_name, missing_volumes_warning, service_name,
 };
-use kit_http::{Json, sse};
-use kit_ids::{AppId, ReleaseId};
-use serde_json::Value;
+use kit_http::sse;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Author, description};
+use crate::apps::{deployments, fields};
 use crate::error::{Error, Result};
+use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::{JsonBody, check};
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -44,9 +45,9 @@ impl Progress {
 
 /// A stored release, and how to deploy it.
 struct Plan {
-    app: AppId,
+    /// As it was when the release was created.
+    app: App,
     release: Release,
-    base: Option<ReleaseId>,
     warnings: Vec<String>,
     command: Option<NewJob>,
     /// Empty unless the app was never scaled.
@@ -59,21 +60,18 @@ pub(crate) async fn promote(
     caller: Caller,
     Path(app): Path<String>,
     author: Author,
-    Json(body): Json<Value>,
+    JsonBody(promotion): JsonBody<Promotion>,
 ) -> Result<Response> {
-    // `check::read` would drop a `release` that is not an ID.
-    let promotion: Promotion = serde_json::from_value(Value::Object(check::object(body)?))
-        .map_err(|_| kit_http::ApiError::syntax())?;
-    let api = controller.own_api()?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let plan = plan(&mut change, &caller, &app, &promotion, &author).await?;
     change.commit().await?;
     let (events, stream) = mpsc::channel(QUEUE);
-    controller.tasks().spawn_until_stop("promotion", async move {
+    let tasks = controller.tasks().clone();
+    tasks.spawn_until_stop("promotion", async move {
         let progress = Progress(events);
-        if let Err(reason) = perform(&api, &plan, &progress).await {
-            let (app, label) = (&plan.app, plan.release.label());
+        if let Err(reason) = perform(&controller, &plan, &progress).await {
+            let (app, label) = (&plan.app.name, plan.release.label());
             tracing::info!(%app, release = %label, %reason, "promotion failed");
             let error = sse::Event::error(format!("{label} was not deployed: {reason}"));
             drop(progress.0.send(error).await);
@@ -92,7 +90,7 @@ async fn plan(
     let id = store::apps::find_id(change.tx(), app).await?;
     let app = store::apps::lock(change, &id).await?;
     let (from, source) = find_source(change, caller, &app, promotion).await?;
-    check::fields::strategy(caller, app.strategy)?;
+    fields::strategy(caller, app.strategy)?;
     store::deployments::refuse_concurrent(change, &app).await?;
     let source_id = source.id.as_ref().map_or("", |id| id.as_str());
     let Some(artifact) = store::artifacts::of_release(change.tx(), source_id).await?.pop() else {
@@ -113,7 +111,7 @@ async fn plan(
     super::complete(change, &id, &mut release).await?;
     let name = description::build_name(&Release::default(), &source);
     let text = format!("Promote {} {}: {name}", from.name, source.label());
-    release.description = description::single_line(&text, description::MAX_LENGTH);
+    release.description = check::single_line(&text, description::MAX_LENGTH);
     release.author = author.name();
     for artifact in &release.artifacts {
         store::artifacts::add_owner(change, artifact, &id).await?;
@@ -137,7 +135,7 @@ async fn plan(
             ));
         }
     }
-    Ok(Plan { app: id, release, base: app.release, warnings, command, first_counts })
+    Ok(Plan { app, release, warnings, command, first_counts })
 }
 
 /// The app and the release that have the build. The release cannot be deleted until the transaction ends.
@@ -175,8 +173,8 @@ async fn find_source(
     Ok((from, release))
 }
 
-/// Gives a process type the service `APP--TYPE` if another app owns `APP-TYPE`, as a push does.
-async fn avoid_taken_services(
+/// Gives a process type the service `APP--TYPE` if another app owns `APP-TYPE`.
+pub(super) async fn avoid_taken_services(
     change: &Change<'_>,
     caller: &Caller,
     app: &App,
@@ -201,11 +199,7 @@ async fn avoid_taken_services(
 }
 
 /// Runs the release command and starts the deployment. The error is a message for the client.
-async fn perform(
-    api: &controller_api::Client,
-    plan: &Plan,
-    progress: &Progress,
-) -> Result<(), String> {
+async fn perform(controller: &Controller, plan: &Plan, progress: &Progress) -> Result<(), String> {
     progress.report(PromotionEvent::Release(Box::new(plan.release.clone()))).await;
     for warning in &plan.warnings {
         progress.report(PromotionEvent::Warning(warning.clone())).await;
@@ -215,20 +209,34 @@ async fn perform(
         if let Some(warning) = missing_volumes_warning(&plan.release, "the release command") {
             progress.report(PromotionEvent::Warning(warning)).await;
         }
-        let result = command::run(api, &plan.app, job, progress).await;
+        let result = command::run(controller, &plan.app, job, progress).await;
         result.map_err(|reason| format!("the release command failed: {reason}"))?;
     }
-    let id = plan.release.id.as_ref().ok_or("it has no ID")?;
-    match api.deploy_from(plan.app.as_str(), id, plan.base.as_ref(), &plan.first_counts).await {
-        Ok(deployment) => progress.report(PromotionEvent::Deployment(Box::new(deployment))).await,
-        Err(error) if error.is_conflict() || error.is_deploy_in_progress() => {
-            return Err("the app changed during the promotion: promote again".to_owned());
-        }
-        Err(error) => return Err(message(&error)),
-    }
+    let (request, deploy) =
+        (format!("POST /apps/{}/deploy", plan.app.name), deploy(controller, plan));
+    let started =
+        audit::as_platform(controller, &request, "Deploy a release", &plan.app, deploy).await;
+    let deployment = started.map_err(|error| error.message().to_owned())?;
+    progress.report(PromotionEvent::Deployment(Box::new(deployment))).await;
     Ok(())
 }
 
-fn message(error: &ClientError) -> String {
-    error.api().map_or_else(|| kit_diagnostics::with_causes(error), |error| error.message.clone())
+/// Starts the deployment, unless that would undo a change from while the release command ran.
+async fn deploy(controller: &Controller, plan: &Plan) -> Result<Deployment> {
+    let changed = || Error::invalid("the app changed during the promotion: promote again");
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let app = store::apps::lock(&change, &store::apps::id(&plan.app)?).await;
+    let app = app.map_err(|error| error.if_not_found(Error::invalid("the app was deleted")))?;
+    if app.release != plan.app.release || store::deployments::is_running(&change, &app).await? {
+        return Err(changed());
+    }
+    let id = plan.release.id.as_ref().map_or("", |id| id.as_str());
+    let release = store::releases::lock_shared(&change, id).await;
+    let release = release.map_err(|error| error.if_not_found(changed()))?;
+    audit::note("release", release.label());
+    let deployment =
+        deployments::start(&mut change, &app, &release, plan.first_counts.clone()).await?;
+    change.commit().await?;
+    Ok(Deployment { deploy_batch_size: None, ..deployment })
 }

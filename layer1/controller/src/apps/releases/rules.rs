@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use controller_api::{App, ProcessType, Release, limits_too_low};
 
 use crate::apps::releases::{namespace, services};
+use crate::apps::{cron, fields, sizes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::request::check;
@@ -21,8 +22,8 @@ pub(crate) async fn check(
     release: &Release,
     current: &Release,
 ) -> Result<()> {
-    check::fields::release(caller, release, current)?;
-    check::sizes::release(change.tx(), caller, app, release, current).await?;
+    fields::release(caller, release, current)?;
+    sizes::release(change.tx(), caller, app, release, current).await?;
     check::names::release(release, current)?;
     if !caller.is_cluster_admin() {
         let id = store::apps::id(app)?;
@@ -36,7 +37,7 @@ pub(crate) async fn check(
         limits(process_type, process, app.release.as_ref().map(|_| &current.processes))?;
     }
     namespace::check_release(change, caller, app, release, current).await?;
-    crate::integrations::schedules::app_json::check(change, release, current).await?;
+    cron::app_json::check(change, release, current).await?;
     services::claim(change, caller, app, release).await
 }
 

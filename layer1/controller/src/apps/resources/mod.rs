@@ -3,8 +3,10 @@
 pub(crate) mod dumps;
 pub(crate) mod engines;
 pub(crate) mod info;
+pub(crate) mod operations;
 pub(crate) mod providers;
 pub(crate) mod provisioning;
+pub(crate) mod redis;
 pub(crate) mod requests;
 pub(crate) mod rights;
 pub(crate) mod tunnel;
@@ -121,7 +123,7 @@ pub(crate) async fn provision(
     let request = ProvisionRequest::record(&controller.client().await?, provider, config).await?;
     let (reply, response) = oneshot::channel();
     let work = request.run(controller.clone(), apps, reply);
-    controller.tasks().spawn("provision", crate::identity::audit::in_request(work));
+    controller.tasks().spawn("provision", store::audit_draft::in_request(work));
     response.await.map_err(|_| state::shutting_down())?.map(Json)
 }
 
@@ -164,13 +166,14 @@ pub(crate) async fn usage(
     if let Some(service) = resource.database_service() {
         usage.hosts = databases::hosts(&controller, service).await;
     }
-    usage.backed_up_at =
-        store::events::last_backup_of(&controller.client().await?, &[parse(&id)?.as_str()]).await?;
+    let (db, id) = (controller.client().await?, parse(&id)?);
+    usage.backed_up_at = store::events::last_backup_of(&db, &[id.as_str()]).await?;
+    usage.problem = usage.problem.or(operations::problem(&db, id.as_str()).await?);
     Ok(Json(usage))
 }
 
 /// Whether a provider responded that it has no such route.
-fn is_unsupported(error: &ClientError) -> bool {
+pub(crate) fn is_unsupported(error: &ClientError) -> bool {
     error.is_not_found() || matches!(error, ClientError::Status { .. } | ClientError::Decode { .. })
 }
 
@@ -182,21 +185,38 @@ pub(crate) async fn rotate(
 ) -> Result<Json<Resource>> {
     let (provider, Owned { resource, owner }) =
         find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
-    for app in &resource.apps {
-        let client = controller.client().await?;
-        let app = store::apps::find(&client, app.as_str()).await?;
-        // The app could not be deployed with the new password.
-        crate::apps::hold::refuse_for(&client, &app, "rotate the credentials of").await?;
-        if app.is_system() {
-            let why = "cannot rotate the credentials of a system app's resource: the platform needs them to deploy the new ones";
-            return Err(Error::invalid(why));
-        }
-    }
+    check_rotation(&controller.client().await?, &resource).await?;
+    refuse_busy(&controller.client().await?, &resource).await?;
     let visible = caller.visible(&controller.client().await?).await?;
     // The old password stops working, so the new one must be stored even if the client disconnects.
     let work = replace_credentials(controller.clone(), provider, id, resource);
     let resource = controller.finish("rotate credentials", work).await?;
     Ok(Json(rights::shown(&visible, Owned { resource, owner })))
+}
+
+async fn check_rotation(db: &impl GenericClient, resource: &Resource) -> Result<()> {
+    for app in &resource.apps {
+        let Some(app) = optional(store::apps::find(db, app.as_str()).await)? else { continue };
+        // The app could not be deployed with the new password.
+        crate::apps::hold::refuse_for(db, &app, "rotate the credentials of").await?;
+        if app.is_system() {
+            let why = "cannot rotate the credentials of a system app's resource: the platform needs them to deploy the new ones";
+            return Err(Error::invalid(why));
+        }
+    }
+    Ok(())
+}
+
+/// Keeps the single steps of older clients from interfering with an operation.
+async fn refuse_busy(db: &impl GenericClient, resource: &Resource) -> Result<()> {
+    operations::refuse_busy(db, &Vec::from_iter(store::rows::text_of(resource.id.as_ref()))).await
+}
+
+pub(crate) fn rotation_unsupported(provider: &Provider) -> String {
+    format!(
+        "provider {} did not rotate the credentials: it does not support that, or does not know the resource",
+        provider.name
+    )
 }
 
 async fn replace_credentials(
@@ -217,12 +237,7 @@ async fn replace_credentials(
             }
             return Err(error.into());
         }
-        Ok(_) | Err(_) => {
-            return Err(Error::invalid(format!(
-                "provider {} did not rotate the credentials: it does not support that, or does not know the resource",
-                provider.name
-            )));
-        }
+        Ok(_) | Err(_) => return Err(Error::invalid(rotation_unsupported(&provider))),
     };
     let resource = Resource { env, ..resource };
     let mut client = controller.client().await?;
@@ -332,6 +347,7 @@ pub(crate) async fn delete(
         check_attached(&client, &caller, &resource, app).await?;
     }
     protection::data::check_resource_removal(&client, &resource).await?;
+    refuse_busy(&client, &resource).await?;
     let visible = caller.visible(&client).await?;
     drop(client);
     let data = if removal.now.as_deref() == Some("true") { Data::Destroy } else { Data::Keep };
@@ -408,13 +424,22 @@ pub(crate) async fn add_app(
     let app = caller.app(change.tx(), &app, Role::Admin).await?;
     rights::check_link(change.tx(), &caller, &owned, &app).await?;
     audit::note("attached", &app.name);
-    let app = store::apps::id(&app)?;
-    store::resources::link(&change, &owned.resource, std::slice::from_ref(&app)).await?;
-    owned.resource.apps.push(app.clone());
-    change.announce(Some(&app), EventType::Resource, id, Op::Update, &owned.resource)?;
+    link(&mut change, &mut owned.resource, &store::apps::id(&app)?).await?;
     let visible = caller.visible(change.tx()).await?;
     change.commit().await?;
     Ok(Json(rights::shown(&visible, owned)))
+}
+
+/// Attaches a resource to an app, without changing the app's variables.
+pub(crate) async fn link(
+    change: &mut Change<'_>,
+    resource: &mut Resource,
+    app: &AppId,
+) -> Result<()> {
+    store::resources::link(change, resource, std::slice::from_ref(app)).await?;
+    resource.apps.push(app.clone());
+    let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
+    change.announce(Some(app), EventType::Resource, id, Op::Update, resource)
 }
 
 /// `DELETE /providers/P/resources/:id/apps/:app`
@@ -429,6 +454,7 @@ pub(crate) async fn remove_app(
     let Owned { mut resource, owner } =
         find(change.tx(), &caller, &id, Need::User(Role::Viewer)).await?;
     let app = store::apps::id(&caller.app(change.tx(), &app, Role::Admin).await?)?;
+    refuse_busy(change.tx(), &resource).await?;
     store::resources::unlink(&change, &id, &app).await?;
     protection::data::check_resource_unlink(change.tx(), &resource, &app).await?;
     resource.apps.retain(|other| *other != app);

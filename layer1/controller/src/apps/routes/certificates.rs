@@ -9,7 +9,7 @@ use kit_clock::Wall;
 use kit_tls::Leaf;
 
 use super::managed;
-use crate::apps::certificate_orders::CertificateSettings;
+use crate::config::CertificateSettings;
 use crate::error::Result;
 use crate::store;
 use crate::store::change::Change;

@@ -3,7 +3,7 @@
 use controller_api::{Route, RouteKind};
 use kit_ids::AppId;
 
-use crate::apps::certificate_orders::CertificateSettings;
+use crate::config::CertificateSettings;
 use crate::error::Result;
 use crate::store;
 use crate::store::change::Change;

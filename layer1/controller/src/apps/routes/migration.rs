@@ -9,7 +9,7 @@ use kit_tls::Leaf;
 
 use super::domains::{ClusterDomain, RESERVED, is_within};
 use super::{is_whole_domain, label, managed};
-use crate::apps::certificate_orders::CertificateSettings;
+use crate::config::CertificateSettings;
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::change::{Change, Op};

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::apps::artifacts::layers::{self, BLOBSTORE, DELETION_DELAY};
+use crate::apps::sizes;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::request::check;
@@ -54,7 +55,7 @@ pub(crate) async fn create(
         Error::invalid(format!("the first line must be an artifact as JSON: {error}"))
     })?;
     let given: Artifact = check::read(check::object(given)?)?;
-    check::sizes::artifact(&caller, &given)?;
+    sizes::artifact(&caller, &given)?;
     let manifest = checked_manifest(&given)?;
     let (text, id) = manifest.canonical().map_err(|error| Error::internal(&error))?;
     let manifest_path = format!("/slugs/images/{id}.json");

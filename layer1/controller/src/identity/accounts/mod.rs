@@ -7,7 +7,6 @@
 //! All changes take one lock, `store::grants::lock`. They are rare, and it makes every check hold until the commit.
 
 pub(crate) mod acceptance;
-pub(crate) mod app_move;
 mod attempts;
 pub(crate) mod credentials;
 pub(crate) mod grants;
@@ -16,7 +15,7 @@ pub(crate) mod invitations;
 pub(crate) mod other_credentials;
 mod password;
 mod recovery_codes;
-mod scope;
+pub(crate) mod scope;
 pub(crate) mod sessions;
 pub(crate) mod setup;
 pub(crate) mod teams;
@@ -31,12 +30,16 @@ use serde_json::Value;
 
 pub(crate) use self::attempts::forwarded_for;
 use crate::error::{Error, Result};
-use crate::identity::auth::{Caller, User};
+use crate::identity::auth::Caller;
 use crate::store;
+use crate::store::access::User;
 use crate::store::change::Change;
 
 /// Begins a change of accounts. It fails if the caller's token was revoked while it waited for the lock.
-async fn begin<'a>(client: &'a mut Client, caller: Option<&Caller>) -> Result<Change<'a>> {
+pub(crate) async fn begin<'a>(
+    client: &'a mut Client,
+    caller: Option<&Caller>,
+) -> Result<Change<'a>> {
     let change = Change::begin(client).await?;
     store::grants::lock(&change).await?;
     if let Some(token) = caller.and_then(Caller::token)

@@ -3,6 +3,7 @@
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier};
 use kit_http::ApiError;
+use kit_shares::Shares;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::attempts::ClientAddress;
@@ -12,12 +13,21 @@ use crate::state::Controller;
 /// Hashes that are computed at a time. This bounds their CPU and memory use.
 static RUNNING: Semaphore = Semaphore::const_new(2);
 
+/// The requests that wait for their turn to hash a password, by client address.
+struct Queue(Shares);
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self(Shares::of_addresses(64, 8))
+    }
+}
+
 /// The permission to compute one hash. Do not wait for it while holding a database connection.
 pub(super) struct Hasher(SemaphorePermit<'static>);
 
 impl Hasher {
     pub(super) async fn acquire(controller: &Controller, address: &ClientAddress) -> Result<Self> {
-        let _waiting = controller.password_queue().try_take(&address.0).map_err(|full| {
+        let _waiting = controller.shared::<Queue>().0.try_take(&address.0).map_err(|full| {
             ApiError::rate_limited(format!("too many concurrent logins ({full}): try again"))
         })?;
         RUNNING.acquire().await.map(Self).map_err(|error| Error::internal(&error))

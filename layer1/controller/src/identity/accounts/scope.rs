@@ -12,7 +12,7 @@ use crate::store;
 use crate::store::grants::Filter;
 
 /// The scope of a team on which the caller has the role.
-pub(super) async fn team(
+pub(crate) async fn team(
     db: &impl GenericClient,
     caller: &Caller,
     name: &str,
@@ -27,7 +27,7 @@ pub(super) async fn team(
 }
 
 /// An app on which the caller has the role, and which can have grants of its own.
-pub(super) async fn app(
+pub(crate) async fn app(
     db: &impl GenericClient,
     caller: &Caller,
     name: &str,

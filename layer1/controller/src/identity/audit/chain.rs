@@ -1,65 +1,15 @@
-//! The hash chain of the audit log. It reveals changed and missing entries. Somebody who can write to the database can
-//! compute a new chain, which only a checkpoint stored elsewhere reveals.
-
-use std::fmt;
-use std::str::FromStr;
+//! Verifies the hash chain of the audit log, which reveals changed and missing entries. Somebody who can write to the
+//! database can compute a new chain, which only a checkpoint stored elsewhere reveals.
 
 use controller_api::AuditVerification;
 use kit_pg::GenericClient;
-use sha2::{Digest as _, Sha256};
 
 use crate::error::Result;
 use crate::store;
-use crate::store::audit::Stored;
+use crate::store::audit::{Link, hash};
 
 /// Entries that one query reads.
 const BATCH: i64 = 2000;
-
-/// A position in the chain.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Link {
-    pub(crate) id: i64,
-    pub(crate) hash: String,
-}
-
-impl fmt::Display for Link {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.id, self.hash)
-    }
-}
-
-impl FromStr for Link {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (id, hash) = text.split_once(':').ok_or(())?;
-        Ok(Self { id: id.parse().map_err(drop)?, hash: hash.to_owned() })
-    }
-}
-
-/// The hash of an entry. Its input is a stored format: each field is preceded by its length in bytes and a colon.
-pub(crate) fn hash(previous: &str, stored: &Stored) -> String {
-    let (id, time) = (stored.id.to_string(), stored.created_at.timestamp_micros().to_string());
-    let entry = &stored.entry;
-    let fields: [&str; 11] = [
-        previous,
-        &id,
-        &time,
-        &entry.actor,
-        &entry.address,
-        &entry.action,
-        &entry.request,
-        entry.app_id.as_ref().map_or("", |id| id.as_str()),
-        &entry.app,
-        &entry.outcome,
-        &entry.detail,
-    ];
-    let mut hasher = Sha256::new();
-    for field in fields {
-        hasher.update(format!("{}:{field}", field.len()));
-    }
-    hex::encode(hasher.finalize())
-}
 
 /// Verifies all entries. `db` must be a snapshot.
 pub(super) async fn verify(

@@ -1,6 +1,6 @@
-//! The audit log: `recorder` writes the entries of a request, and `chain` links and verifies them.
+//! The audit log: `recorder` writes the entries of a request, and `chain` verifies them.
 
-pub(crate) mod chain;
+mod chain;
 mod recorder;
 
 use access::Role;
@@ -9,8 +9,8 @@ use kit_http::{Json, Query};
 use serde::Deserialize;
 
 pub(crate) use self::recorder::{
-    Recorder, committed, in_request, note, pending_entry, record_read, set_action, set_actor,
-    set_app, set_app_id, set_failed,
+    Recorder, as_platform, note, record_read, set_action, set_actor, set_app, set_app_id,
+    set_failed,
 };
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;

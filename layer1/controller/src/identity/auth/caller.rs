@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use access::{AppRef, Denied, Rights, Role};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
-use chrono::{DateTime, Utc};
 use controller_api::App;
 use http::request::Parts;
 use kit_auth::BuildScope;
@@ -16,6 +15,7 @@ use kit_pg::GenericClient;
 use super::revocation::Watch;
 use crate::error::{Error, Result};
 use crate::store;
+use crate::store::access::{Token, User};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
@@ -32,25 +32,6 @@ pub(crate) enum Identity {
     Component(String),
     Build(BuildScope),
     Token(Token),
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Token {
-    pub(crate) id: String,
-    pub(crate) name: String,
-    /// Whether a login created it.
-    pub(crate) is_session: bool,
-    /// None for a token that was created with a key.
-    pub(crate) user: Option<User>,
-    pub(crate) expires_at: Option<DateTime<Utc>>,
-    /// On whose behalf a component uses it, if it was delegated.
-    pub(crate) principal: Option<super::Principal>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct User {
-    pub(crate) id: String,
-    pub(crate) email: String,
 }
 
 /// The caller's roles on the apps that exist. None for a cluster admin.
@@ -76,6 +57,14 @@ impl Caller {
             Identity::Anonymous | Identity::Build(_) | Identity::Token(_) => Rights::none(),
         };
         Self::new(identity, rights, watch)
+    }
+
+    /// The controller itself, for steps that it takes after it has authorized the operation.
+    pub(crate) fn platform() -> Self {
+        Self::without_token(
+            Identity::Component(super::keys::COMPONENT.to_owned()),
+            Watch::detached(),
+        )
     }
 
     /// The name in the audit log and in releases.

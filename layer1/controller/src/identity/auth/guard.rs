@@ -32,18 +32,6 @@ pub(crate) enum Rule {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Guarded;
 
-tokio::task_local! {
-    /// The `{app}` of the path, and the app that the rule was checked for.
-    static AUTHORIZED: Option<(String, AppId)>;
-}
-
-/// The ID of the app that `name` stood for when the current request was authorized. A client can delay its request
-/// body until another team has taken the name, so the handler must not resolve the name again.
-pub(crate) fn authorized_app(name: &str) -> Option<AppId> {
-    let authorized = AUTHORIZED.try_with(Clone::clone).ok()??;
-    (authorized.0 == name).then_some(authorized.1)
-}
-
 /// Wraps the handler of one endpoint. `summary` is the action in the audit log.
 pub(crate) fn guard(
     handler: MethodRouter<Controller>,
@@ -75,10 +63,10 @@ async fn enforce(
             Err(error) => return error.into_response(),
         };
         let request = Request::from_parts(parts, caller.until_revoked(&controller, body));
-        let response = AUTHORIZED.scope(authorized, next.run(request)).await;
+        let response = store::apps::with_pinned_name(authorized, next.run(request)).await;
         response.map(|body| caller.stream_until_revoked(&controller, body))
     };
-    let mut response = recorder.record(handle).await;
+    let mut response = recorder.record(handle, Response::status).await;
     response.extensions_mut().insert(Guarded);
     response
 }

@@ -10,7 +10,7 @@ use crate::identity::cluster_key;
 use crate::state::Controller;
 
 /// All components and the commands of `flynn-host` share one key.
-const COMPONENT: &str = "platform";
+pub(super) const COMPONENT: &str = "platform";
 /// The router always sets it, and so does a component that passes a client's credential on.
 const FROM_OUTSIDE: &str = "x-forwarded-for";
 

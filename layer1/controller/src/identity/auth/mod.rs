@@ -16,11 +16,10 @@ use kit_auth::Credentials;
 use kit_http::ApiError;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::caller::{Caller, Identity, Token, User, Visible};
-pub(crate) use self::guard::{Guarded, Rule, authorized_app, guard};
+pub(crate) use self::caller::{Caller, Identity, Visible};
+pub(crate) use self::guard::{Guarded, Rule, guard};
 pub(crate) use self::lookups::Lookups;
-pub(crate) use self::principal::Principal;
-pub(crate) use self::revocation::{ACCESS, AccessChanges};
+pub(crate) use self::revocation::AccessChanges;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store;
@@ -68,8 +67,8 @@ pub(crate) async fn authenticate(controller: &Controller, headers: &HeaderMap) -
     if !controller.is_ready() {
         return Err(not_ready().into());
     }
-    let _permit =
-        controller.token_lookups().acquire(crate::identity::accounts::forwarded_for(headers)).await;
+    let lookups = controller.shared::<Lookups>();
+    let _permit = lookups.acquire(crate::identity::accounts::forwarded_for(headers)).await;
     let found = store::access::token(&controller.client().await?, &digest(secret)).await?;
     let (token, rights) = found.ok_or_else(|| {
         ApiError::unauthorized(

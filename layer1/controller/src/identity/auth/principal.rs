@@ -1,4 +1,4 @@
-//! The stored form of a caller, for work that runs after the request: builds, webhooks and schedules.
+//! Turns a caller into its stored form and back, for work that runs after the request: builds, webhooks and schedules.
 
 use std::time::Duration;
 
@@ -6,40 +6,17 @@ use access::{Rights, Role};
 use chrono::Utc;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
-use serde::{Deserialize, Serialize};
 
 use super::revocation::Watch;
-use super::{Caller, Identity, TOKEN_PREFIX, Token, User, digest, new_secret};
+use super::{Caller, Identity, TOKEN_PREFIX, digest, new_secret};
 use crate::error::Result;
 use crate::store;
+use crate::store::access::{Token, User};
 use crate::store::change::Change;
+use crate::store::delegation::{Holder, Principal};
 
 /// The token ID of a caller that stands for a user without being one of the user's tokens.
 const NO_TOKEN: &str = "00000000-0000-0000-0000-000000000000";
-
-/// On whose behalf work runs. It stores no rights: they are read again at each use.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Principal {
-    /// As in the audit log.
-    pub(crate) name: String,
-    #[serde(flatten)]
-    holder: Holder,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "lowercase")]
-enum Holder {
-    /// The cluster key or a component.
-    Key,
-    /// A user who has logged in or used an SSH key. It outlives the session.
-    User {
-        id: String,
-    },
-    Token {
-        id: String,
-    },
-    Nobody,
-}
 
 impl Principal {
     pub(crate) fn new(caller: &Caller) -> Self {

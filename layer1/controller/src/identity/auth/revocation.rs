@@ -20,9 +20,6 @@ use super::{Caller, Identity};
 use crate::error::{Error, Result};
 use crate::state::Controller;
 
-/// The notification channel for changes of rights.
-pub(crate) const ACCESS: &str = "access";
-
 /// The time between checks without a notification, for keys whose grace period ends.
 const RECHECK: Duration = Duration::from_secs(30);
 /// The time until the next check while the database is unavailable.
@@ -69,7 +66,8 @@ impl Watch {
                 headers.insert(name, value);
             }
         }
-        Self { headers, changes: controller.access_changes().0.subscribe(), apps: Arc::default() }
+        let changes = controller.shared::<AccessChanges>().subscribe();
+        Self { headers, changes, apps: Arc::default() }
     }
 
     /// For a caller without a request, which nothing checks again.

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::rules;
 use crate::error::{Error, Result};
+use crate::identity::auth::AccessChanges;
 use crate::state::Controller;
 use crate::store::cluster_keys::{self, StoredKeys};
 
@@ -24,7 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(crate) struct KeyCache {
+struct KeyCache {
     stored: Mutex<StoredKeys>,
     /// Held while the table is read, so that an older result cannot replace a newer one.
     reading: tokio::sync::Mutex<()>,
@@ -40,12 +41,12 @@ pub(super) async fn stored(controller: &Controller) -> Result<StoredKeys> {
     if !controller.is_ready() {
         read_copy(controller).await?;
     }
-    Ok(controller.key_cache().stored.lock().clone())
+    Ok(controller.shared::<KeyCache>().stored.lock().clone())
 }
 
 /// Reads the table again.
 pub(super) async fn reload(controller: &Controller) -> Result<StoredKeys> {
-    let cache = controller.key_cache();
+    let cache = controller.shared::<KeyCache>();
     let read = async {
         // Requests that wait for the lock hold no connection.
         let _reading = cache.reading.lock().await;
@@ -81,9 +82,10 @@ pub(crate) async fn start(controller: &Controller) {
 
 /// Follows changes, and makes open requests authenticate again when a key has stopped working.
 async fn keep_current(controller: Controller) {
-    let mut changes = controller.access_changes().subscribe();
+    let mut changes = controller.shared::<AccessChanges>().subscribe();
+    let cache = controller.shared::<KeyCache>();
     let accepted = || {
-        let stored = controller.key_cache().stored.lock();
+        let stored = cache.stored.lock();
         rules::accepted(&stored, &controller.config().keys, Utc::now())
     };
     let mut known = accepted();
@@ -91,7 +93,7 @@ async fn keep_current(controller: Controller) {
         synchronize(&controller).await;
         let before = std::mem::replace(&mut known, accepted());
         if before.keys().any(|name| !known.contains_key(name)) {
-            controller.access_changes().notify();
+            controller.shared::<AccessChanges>().notify();
         }
         let expiry = known.values().filter_map(|key| key.expires_at).min();
         let left = expiry.map(|at| (at - Utc::now()).to_std().unwrap_or_default());
@@ -105,7 +107,7 @@ async fn read_copy(controller: &Controller) -> Result<()> {
     // Without metadata, no key was ever retired.
     if let Some(meta) = meta.map_err(failed)? {
         let Meta { cluster_keys } = meta.parse().map_err(failed)?;
-        rules::merge(&mut controller.key_cache().stored.lock(), cluster_keys);
+        rules::merge(&mut controller.shared::<KeyCache>().stored.lock(), cluster_keys);
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! no key is accepted.
 
 mod cache;
+pub(crate) mod components;
 mod rules;
 
 use std::collections::BTreeSet;
@@ -14,11 +15,11 @@ use kit_auth::Keys;
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
 
-pub(crate) use self::cache::{KeyCache, start};
-pub(crate) use self::rules::digest;
-use crate::apps::protection;
+pub(crate) use self::cache::start;
+use self::rules::digest;
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store::change::Change;
 use crate::store::cluster_keys::{self, StoredKey, StoredKeys};
@@ -73,7 +74,7 @@ pub(crate) async fn get(controller: Controller) -> Result<Json<ClusterKeyStatus>
 /// `POST /cluster-key/rotate`
 pub(crate) async fn rotate(
     controller: Controller,
-    Json(rotation): Json<ClusterKeyRotation>,
+    JsonBody(rotation): JsonBody<ClusterKeyRotation>,
 ) -> Result<Json<IssuedClusterKey>> {
     let seconds = rotation.grace_seconds.unwrap_or(DEFAULT_GRACE);
     let grace = i64::try_from(seconds).ok().filter(|_| seconds <= MAX_GRACE).ok_or_else(|| {
@@ -151,7 +152,7 @@ async fn retire(
     let lists = cluster_keys::former_lists(change.tx()).await?;
     let former: BTreeSet<_> = Keys::parse(&lists.join(",")).iter().map(digest).collect();
     rules::retire(stored, &controller.config().keys, &former, (Utc::now(), grace));
-    protection::keys::check_retirement(change.tx(), controller.config(), stored).await
+    components::check_retirement(change.tx(), controller.config(), stored).await
 }
 
 /// Adds a new current key.

@@ -5,8 +5,8 @@ use russh::keys::ssh_key::LineEnding;
 use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::keys::{Algorithm, HashAlg, PrivateKey, PublicKey};
 
-use crate::apps::releases::description::single_line;
 use crate::error::{Error, Result};
+use crate::request::check::single_line;
 
 const MIN_RSA_BITS: u32 = 2048;
 const MAX_LINE: usize = 4096;

@@ -9,11 +9,12 @@ use serde_json::Value;
 
 use super::format;
 use crate::error::{Error, Result};
-use crate::identity::auth::{self, Principal};
-use crate::request::check;
+use crate::identity::auth;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
+use crate::store::delegation::Principal;
 
 /// Longer than gitreceive lets a push take.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(70 * 60);
@@ -48,18 +49,15 @@ async fn stored_key(db: &impl GenericClient) -> Result<String> {
 /// `POST /ssh/logins`. The token may be a viewer's: gitreceive authorizes the request with it, as it does over HTTPS.
 pub(crate) async fn login(
     controller: Controller,
-    Json(body): Json<Value>,
+    JsonBody(SshLogin { fingerprint, app }): JsonBody<SshLogin>,
 ) -> Result<Json<SshSecret>> {
-    let mut body = check::object(body)?;
-    // `check::read` drops a name in this field.
-    let app = body.remove("app");
-    let SshLogin { fingerprint, .. } = check::read(body)?;
     // Anybody who connects can cause this lookup.
-    let _permit = controller.token_lookups().acquire(None).await;
+    let lookups = controller.shared::<auth::Lookups>();
+    let _permit = lookups.acquire(None).await;
     let mut client = controller.client().await?;
     let found = store::ssh_keys::owner(&client, &fingerprint).await?;
     let (key, user) = found.ok_or_else(super::missing)?;
-    let Some(name) = app.as_ref().and_then(Value::as_str) else {
+    let Some(name) = app.as_deref() else {
         return Ok(Json(SshSecret::default()));
     };
     let missing = || {
@@ -78,8 +76,10 @@ pub(crate) async fn login(
 }
 
 /// `POST /ssh/logouts`
-pub(crate) async fn logout(controller: Controller, Json(body): Json<Value>) -> Result<Json<Value>> {
-    let SshSecret { secret } = check::read(check::object(body)?)?;
+pub(crate) async fn logout(
+    controller: Controller,
+    JsonBody(SshSecret { secret }): JsonBody<SshSecret>,
+) -> Result<Json<Value>> {
     store::delegation::revoke(&controller.client().await?, &auth::digest(&secret)).await?;
     Ok(Json(serde_json::json!({})))
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use controller_api::{App, Client, ClientError, ProcessCounts, Release};
+use controller_api::{App, META_SYSTEM_APP, ProcessCounts, Release};
 use host_api::AttachError;
 use kit_backup::{DATABASES, DatabaseEntry, ROLES, Writer, database_entry, describe_database};
 use kit_http::ApiError;
+use kit_pg::GenericClient;
 use serde::Serialize;
 use sha2::{Digest as _, Sha512};
 use tokio::sync::mpsc;
@@ -31,8 +31,8 @@ const LENGTH_DIGITS: usize = 20;
 pub(super) enum ArchiveError {
     #[error("the client disconnected")]
     ClientLeft,
-    #[error("cannot start the job that dumps {0}")]
-    Job(&'static str, #[source] ClientError),
+    #[error("cannot start the job that dumps {0}: {1}")]
+    Job(&'static str, String),
     #[error("lost the connection to the job that dumps {0}")]
     Attached(&'static str, #[source] AttachError),
     #[error("the job that dumps {what} exited with status {status}: {stderr}")]
@@ -67,38 +67,34 @@ struct PlatformApp {
 /// What a backup needs to know before it begins.
 #[derive(Debug)]
 pub(super) struct Archive {
-    /// A client of this controller.
-    client: Client,
+    controller: Controller,
     apps: BTreeMap<String, PlatformApp>,
     /// The names of the apps that use each database.
     database_apps: BTreeMap<String, Vec<String>>,
-    version: String,
-    idle_timeout: Duration,
 }
 
 impl Archive {
     pub(super) async fn begin(controller: &Controller) -> Result<Self> {
-        let config = controller.config();
-        let client = controller.own_api()?;
-        let apps = apps(&client).await.map_err(|error| Error::internal(&error))?;
-        let database_apps = store::resources::apps_by_database(&controller.client().await?).await?;
-        let (version, idle_timeout) = (config.version.clone(), config.dump_idle_timeout);
-        let archive = Self { client, apps, database_apps, version, idle_timeout };
+        let mut client = controller.client().await?;
+        let snapshot = kit_pg::snapshot(&mut client).await?;
+        let apps = platform_apps(&snapshot).await?;
+        let database_apps = store::resources::apps_by_database(&snapshot).await?;
+        let archive = Self { controller: controller.clone(), apps, database_apps };
         // A platform without these has nothing to save yet.
-        archive.release(DATABASE)?;
+        archive.app(DATABASE)?;
         archive.database("controller")?;
         archive.database("blobstore")?;
         Ok(archive)
     }
 
-    fn release(&self, app: &str) -> Result<&Release> {
-        let found = self.apps.get(app).map(|app| &app.release);
+    fn app(&self, app: &str) -> Result<&PlatformApp> {
+        let found = self.apps.get(app);
         found.ok_or_else(|| ApiError::not_found(format!("app {app} has no release")).into())
     }
 
     /// The name of the database that one of the platform's apps uses.
     fn database(&self, app: &str) -> Result<&str> {
-        let name = self.release(app)?.env.get("PGDATABASE").map(String::as_str);
+        let name = self.app(app)?.release.env.get("PGDATABASE").map(String::as_str);
         name.ok_or_else(|| Error::invalid(format!("the release of {app} does not set PGDATABASE")))
     }
 
@@ -106,14 +102,14 @@ impl Archive {
     /// entries that follow, even if apps are deployed and databases are created meanwhile.
     pub(super) async fn write(
         &self,
-        controller: &Controller,
         with_volumes: bool,
         name: &str,
         now: DateTime<Utc>,
         outlet: &mut Outlet,
     ) -> Result<Summary, ArchiveError> {
+        let controller = &self.controller;
         let time = u64::try_from(now.timestamp()).unwrap_or(0);
-        let mut writer = Writer::begin(Vec::new(), name, time, &self.version)?;
+        let mut writer = Writer::begin(Vec::new(), name, time, &controller.config().version)?;
         let mut apps = serde_json::to_vec_pretty(&self.apps).map_err(io::Error::from)?;
         apps.push(b'\n');
         writer.add("flynn.json", &apps)?;
@@ -139,8 +135,11 @@ impl Archive {
     }
 
     async fn start(&self, what: &'static str, args: &[&str]) -> Result<DumpJob, ArchiveError> {
-        let release = self.release(DATABASE).ok();
-        DumpJob::start(&self.client, release, what, args, self.idle_timeout).await
+        let start = async {
+            let PlatformApp { app, release, .. } = self.app(DATABASE)?;
+            DumpJob::start(&self.controller, app, release, what, args).await
+        };
+        start.await.map_err(|error| ArchiveError::Job(what, error.message().to_owned()))
     }
 
     /// Returns the IDs of the files whose contents are in a bucket.
@@ -205,15 +204,12 @@ async fn read_length(job: &mut DumpJob) -> Result<usize, ArchiveError> {
     Ok(String::from_utf8_lossy(&digits).parse().map_err(io::Error::other)?)
 }
 
-async fn apps(client: &Client) -> Result<BTreeMap<String, PlatformApp>, ClientError> {
+async fn platform_apps(db: &impl GenericClient) -> Result<BTreeMap<String, PlatformApp>> {
     let mut apps = BTreeMap::new();
-    for app in client.apps().await?.into_iter().filter(App::is_system) {
+    for app in store::apps::with_meta(db, META_SYSTEM_APP, "true").await? {
         let Some(id) = &app.release else { continue };
-        let release = client.release(id).await?;
-        let formation = match client.formation(&app.name, id).await {
-            Err(error) if error.is_not_found() => None,
-            found => Some(found?),
-        };
+        let release = store::releases::find(db, id.as_str()).await?;
+        let formation = store::formations::find(db, &store::apps::id(&app)?, id.as_str()).await?;
         let formation = formation.unwrap_or_default();
         let processes = formation.processes.unwrap_or_default();
         let tags = formation.tags.unwrap_or_default();

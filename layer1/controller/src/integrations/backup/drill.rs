@@ -19,9 +19,10 @@ use kit_tasks::Tasks;
 use tokio::sync::watch;
 
 use super::job::DRILL_KEY;
+use crate::config::Config;
 use crate::error::Error;
 use crate::state::Controller;
-use crate::{Config, store};
+use crate::store;
 
 /// How many failures the error of a drill names. The output has all of them.
 const MAX_NAMED: usize = 3;

@@ -4,12 +4,16 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use controller_api::{Client, NewJob, Partition, Release};
-use host_api::frame::{ClientFrame, ServerFrame, Stream};
-use host_api::{AttachError, Attachment, FrameReader, FrameWriter};
+use controller_api::{App, NewJob, Partition, Release};
+use host_api::AttachError;
+use host_api::frame::{ServerFrame, Stream};
 use kit_backup::{Splitter, Writer};
 
-use super::archive::{ArchiveError, DATABASE, Outlet};
+use super::archive::{ArchiveError, Outlet};
+use crate::apps::jobs::attached::LocalClient;
+use crate::apps::jobs::run;
+use crate::error::Result;
+use crate::state::Controller;
 
 const SCRIPT: &str = include_str!("dump.sh");
 /// How many bytes of a job's error output are kept.
@@ -18,8 +22,7 @@ const SIGKILL: u32 = 9;
 
 pub(super) struct DumpJob {
     what: &'static str,
-    output: FrameReader,
-    input: FrameWriter,
+    job: LocalClient,
     /// Output that was received and not read yet.
     pending: Bytes,
     stderr: Vec<u8>,
@@ -29,25 +32,24 @@ pub(super) struct DumpJob {
 impl DumpJob {
     /// Runs `dump.sh` with `args`. Error messages say that the job dumps `what`.
     pub(super) async fn start(
-        client: &Client,
-        release: Option<&Release>,
+        controller: &Controller,
+        app: &App,
+        release: &Release,
         what: &'static str,
         args: &[&str],
-        idle_timeout: Duration,
-    ) -> Result<Self, ArchiveError> {
+    ) -> Result<Self> {
         let command = ["bash", "-c", SCRIPT, "backup"];
         let job = NewJob {
-            release: release.and_then(|release| release.id.clone()),
+            release: release.id.clone(),
             release_env: true,
             disable_log: true,
             partition: Some(Partition::System),
             args: command.iter().chain(args).map(|word| (*word).to_owned()).collect(),
             ..NewJob::default()
         };
-        let job = client.run_job_attached(DATABASE, &job).await;
-        let job = job.map_err(|error| ArchiveError::Job(what, error))?;
-        let (output, input) = Attachment::over(job).split();
-        Ok(Self { what, output, input, pending: Bytes::new(), stderr: Vec::new(), idle_timeout })
+        let job = run::attach_as_platform(controller, app, job).await?;
+        let idle_timeout = controller.config().dump_idle_timeout;
+        Ok(Self { what, job, pending: Bytes::new(), stderr: Vec::new(), idle_timeout })
     }
 
     /// Reads `limit` bytes, or fewer if the job exits first.
@@ -74,7 +76,7 @@ impl DumpJob {
             writer.add(&name, &content)?;
             drop(content);
             if let Err(error) = outlet.send(std::mem::take(writer.output())).await {
-                self.kill().await;
+                self.job.signal_and_detach(SIGKILL).await;
                 return Err(error);
             }
         }
@@ -91,9 +93,9 @@ impl DumpJob {
             return Ok(None);
         }
         while self.pending.is_empty() {
-            let Ok(frame) = tokio::time::timeout(self.idle_timeout, self.output.next_frame()).await
+            let Ok(frame) = tokio::time::timeout(self.idle_timeout, self.job.next_frame()).await
             else {
-                self.kill().await;
+                self.job.signal_and_detach(SIGKILL).await;
                 return Err(ArchiveError::Stalled(what, self.idle_timeout.as_secs()));
             };
             match frame.map_err(|error| ArchiveError::Attached(what, error))? {
@@ -117,10 +119,5 @@ impl DumpJob {
             }
         }
         Ok(Some(self.pending.split_to(limit.min(self.pending.len()))))
-    }
-
-    /// If the signal cannot be sent, the job has exited already.
-    async fn kill(&mut self) {
-        drop(self.input.send(&ClientFrame::Signal(SIGKILL)).await);
     }
 }

@@ -75,7 +75,7 @@ pub(crate) async fn get(
     let tasks = controller.tasks().clone();
     tasks.spawn("backup", async move {
         let mut outlet = Outlet::new(pieces);
-        let done = archive.write(&controller, with_volumes, &name, now, &mut outlet).await;
+        let done = archive.write(with_volumes, &name, now, &mut outlet).await;
         let ended = ended(backup, done.as_ref().map_err(|error| with_causes(error)), &outlet);
         if let Err(error) = announce(&controller, &ended, Op::Update).await {
             tracing::warn!(?error, "cannot record the result of a backup");

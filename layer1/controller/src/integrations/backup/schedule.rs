@@ -15,10 +15,11 @@ use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Bucket, StorageError};
 
+use crate::apps::cron::settings;
 use crate::apps::hold;
 use crate::error::{Error, Result};
 use crate::identity::audit;
-use crate::integrations::schedules::settings;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::backup_schedule::{self, Stored};
@@ -47,7 +48,7 @@ pub(crate) async fn get(controller: Controller) -> Result<Json<BackupSchedule>> 
 /// `PUT /backup/schedule`
 pub(crate) async fn set(
     controller: Controller,
-    Json(update): Json<BackupScheduleUpdate>,
+    JsonBody(update): JsonBody<BackupScheduleUpdate>,
 ) -> Result<Json<BackupSchedule>> {
     validate(&update)?;
     let mut given = NewSchedule {

@@ -15,11 +15,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{deploy_key, input, output, recovery};
-use crate::apps::releases::description::single_line;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth;
 use crate::integrations::forges;
-use crate::request::check;
+use crate::request::JsonBody;
+use crate::request::check::single_line;
 use crate::state::Controller;
 use crate::store;
 use crate::store::builds::Unfinished;
@@ -116,9 +116,8 @@ async fn delegate(change: &Change<'_>, next: &Unfinished) -> Result<Option<Strin
 pub(crate) async fn report(
     controller: Controller,
     Path(id): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(report): JsonBody<BuildReport>,
 ) -> Result<Json<Value>> {
-    let report: BuildReport = check::read(check::object(body)?)?;
     let lost =
         || Error::from(ApiError::conflict("the build has finished, or its claim has expired"));
     let id = store::rows::uuid_form(&id).ok_or_else(lost)?;

@@ -6,23 +6,24 @@ pub(crate) mod claims;
 pub(crate) mod deploy_key;
 mod input;
 pub(crate) mod output;
+pub(crate) mod rebuild;
 pub(crate) mod recovery;
 
 use axum::body::Body;
 use axum::extract::Path;
-use controller_api::{App, Build, BuildInput, BuildKind, BuildState, MAX_BUILD_ARCHIVE};
+use controller_api::{App, Build, BuildInput, BuildKind, BuildState, MAX_BUILD_ARCHIVE, NewBuild};
 use kit_http::{ApiError, Json};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
-use serde_json::Value;
 
 use crate::error::{Error, Result};
 use crate::identity::audit;
-use crate::identity::auth::{Caller, Principal};
+use crate::identity::auth::Caller;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
-use crate::store::builds::NewBuild;
 use crate::store::change::Change;
+use crate::store::delegation::Principal;
 
 /// How many of an app's builds are kept.
 const KEPT: i64 = 50;
@@ -48,9 +49,9 @@ pub(crate) async fn queue(change: &Change<'_>, app: &App, order: Order) -> Resul
     crate::apps::hold::refuse_for(change.tx(), app, "build").await?;
     let (id, input) = (store::apps::id(app)?, input::checked(order.input)?);
     let (kind, source, commit) = match &input {
-        BuildInput::Git { git, commit, .. } => {
-            let separator = if git.reference.is_empty() { "" } else { "#" };
-            (BuildKind::Git, format!("{}{separator}{}", git.url, git.reference), commit.as_deref())
+        BuildInput::Git { git, commit, .. } => (BuildKind::Git, git.location(), commit.as_deref()),
+        BuildInput::Push { commit } => {
+            (BuildKind::Git, Build::PUSHED.to_owned(), Some(&commit[..]))
         }
         BuildInput::Image { image, .. } => (BuildKind::Image, image.clone(), None),
         BuildInput::Archive { .. } => (BuildKind::Archive, "archive".to_owned(), None),
@@ -59,7 +60,7 @@ pub(crate) async fn queue(change: &Change<'_>, app: &App, order: Order) -> Resul
     if let Some(queued) = store::builds::queued(change.tx(), &id).await? {
         supersede(change, &queued).await?;
     }
-    let new = NewBuild {
+    let new = store::builds::NewBuild {
         app: &id,
         key_app: order.key_of.as_ref().unwrap_or(&id),
         kind,
@@ -81,9 +82,9 @@ pub(crate) async fn create(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(new): JsonBody<NewBuild>,
 ) -> Result<Json<Build>> {
-    add(&controller, &caller, &app, input::read(body)?).await
+    add(&controller, &caller, &app, input::read(new)?).await
 }
 
 /// `POST /apps/A/builds/archive`

@@ -11,9 +11,10 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
-use super::repository::{GITHUB, Repository};
+use super::repository::GITHUB;
 use super::webhook::{SIGNING_PREFIX, is_commit};
 use crate::error::Error;
+use crate::store::forges::Repository;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A page of 100 repositories has about 600 KB.

@@ -7,18 +7,19 @@ use controller_api::{
     NewForgeLink, Role, Timestamp,
 };
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
 use super::api::{Failure, RepositoryApi};
-use super::repository::Repository;
-use super::{Link, Progress, Settings, connected, dashboard_url, github_apps, parse_body, shown};
+use super::{connected, dashboard_url, github_apps, shown};
 use crate::error::{Error, Result};
 use crate::identity::audit;
-use crate::identity::auth::{self, Caller, Principal};
+use crate::identity::auth::{self, Caller};
 use crate::integrations::builds::deploy_key;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
+use crate::store::delegation::Principal;
+use crate::store::forges::{Link, Progress, Repository, Settings};
 
 const DEFAULT_BRANCH: &str = "main";
 const DEFAULT_PREVIEWS: u16 = 3;
@@ -31,9 +32,8 @@ pub(crate) async fn create(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(new): JsonBody<NewForgeLink>,
 ) -> Result<Json<ConnectedForge>> {
-    let new: NewForgeLink = parse_body(body)?;
     let client = controller.client().await?;
     let app = store::apps::find(&client, &app).await?;
     if app.is_system() || app.is_preview() {
@@ -235,9 +235,8 @@ pub(crate) async fn update(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(update): JsonBody<ForgeLinkUpdate>,
 ) -> Result<Json<ForgeLink>> {
-    let update: ForgeLinkUpdate = parse_body(body)?;
     let (app, mut link) = connected(&controller.client().await?, &app).await?;
     apply(&update, &mut link, &caller, &app)?;
     if (update.branch.is_some() || update.token.is_some())

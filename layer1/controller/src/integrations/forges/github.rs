@@ -6,30 +6,16 @@ use chrono::Utc;
 use controller_api::GitHubRepository;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use http::Method;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{Api, Failure};
 use super::webhook::printable;
+use crate::store::github_apps::Registration;
 
 const PAGE: usize = 100;
 /// The most pages of repositories in a list.
 const MAX_PAGES: usize = 10;
-
-/// GitHub's response to the conversion of a manifest, and a stored format.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Registration {
-    id: u64,
-    pub(super) slug: String,
-    pem: String,
-    pub(super) webhook_secret: String,
-}
-
-impl std::fmt::Debug for Registration {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Registration").field("slug", &self.slug).finish_non_exhaustive()
-    }
-}
 
 /// The API with the credential of an App.
 pub(super) struct AppApi(Api);

@@ -13,16 +13,17 @@ use kit_pg::GenericClient;
 use serde_json::{Value, json};
 
 use super::api::Api;
-use super::github::{AppApi, Registration};
+use super::github::AppApi;
 use super::repository::{GITHUB, is_name, parse_server};
-use super::{dashboard_url, egress, parse_body};
+use super::{dashboard_url, egress};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::{self, Caller};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
-use crate::store::github_apps::{self, Stored};
+use crate::store::github_apps::{self, Registration, Stored};
 
 /// The most GitHub Apps that one team can have.
 const MAX_APPS: usize = 5;
@@ -42,11 +43,10 @@ pub(crate) async fn start(
     controller: Controller,
     caller: Caller,
     Path(team): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(new): JsonBody<NewGitHubApp>,
 ) -> Result<Json<GitHubAppManifest>> {
     let mut client = controller.client().await?;
     check_limit(&of_team(&client, &caller, &team).await?)?;
-    let new: NewGitHubApp = parse_body(body)?;
     let server = parse_server(new.server.as_deref().unwrap_or(GITHUB))?;
     let owner = match &new.organization {
         Some(name) if is_name(name) => format!("/organizations/{name}"),
@@ -78,11 +78,10 @@ pub(crate) async fn finish(
     controller: Controller,
     caller: Caller,
     Path(team): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(GitHubAppCode { code, state }): JsonBody<GitHubAppCode>,
 ) -> Result<Json<GitHubApp>> {
     let client = controller.client().await?;
     check_limit(&of_team(&client, &caller, &team).await?)?;
-    let GitHubAppCode { code, state } = parse_body(body)?;
     let pending = github_apps::pending(&client, &team, &digest(&caller, &state)).await?;
     drop(client);
     let (id, server) = pending.ok_or_else(|| {

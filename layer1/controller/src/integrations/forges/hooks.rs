@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
-use super::Link;
 use super::webhook::{self, Event, Push, Rejection, Webhook};
 use crate::error::{Error, Result, optional};
 use crate::integrations::previews;
@@ -19,6 +18,7 @@ use crate::request::body_limit;
 use crate::state::Controller;
 use crate::store::change::Change;
 use crate::store::forge_deliveries::{self, NewDelivery};
+use crate::store::forges::Link;
 use crate::store::{self, rows};
 
 /// Limits the memory for parsing. A turn begins when the body is complete, so slow senders cannot hold one.

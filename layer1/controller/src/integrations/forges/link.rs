@@ -1,66 +1,17 @@
-//! An app's connection to a repository, and what can be done with its credentials.
+//! What can be done with the credentials of an app's connection to a repository.
 
-use std::time::Duration;
-
-use controller_api::{App, BuildInput, ForgeAccess, GitCredential, GitSource, Role, Timestamp};
+use controller_api::{App, BuildInput, ForgeAccess, GitCredential, GitSource, Role};
 use kit_http::ApiError;
-use kit_ids::AppId;
 use kit_pg::GenericClient;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::api::{Api, Registered, RepositoryApi};
 use super::github::AppApi;
-use super::repository::Repository;
 use crate::error::{Error, Result};
-use crate::identity::auth::{Caller, Principal};
+use crate::identity::auth::Caller;
 use crate::state::Controller;
 use crate::store;
-
-/// A stored format. Its `Debug` output has no secrets.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Settings {
-    pub(crate) repository: Repository,
-    /// Known only with access to the API. Unlike the path, it survives a rename.
-    pub(super) repository_id: Option<u64>,
-    pub(crate) branch: String,
-    pub(crate) preview_limit: u16,
-    pub(super) access: ForgeAccess,
-    pub(super) token: Option<String>,
-    pub(super) ca: Option<String>,
-    /// Empty with a GitHub App, which has one webhook for all its repositories.
-    pub(super) secret: String,
-    pub(super) webhook_id: Option<u64>,
-    pub(super) deploy_key_id: Option<u64>,
-}
-
-impl std::fmt::Debug for Settings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Settings").field("repository", &self.repository).finish_non_exhaustive()
-    }
-}
-
-pub(crate) struct Link {
-    pub(crate) id: String,
-    pub(crate) app: AppId,
-    pub(crate) github_app: Option<String>,
-    pub(crate) settings: Settings,
-    pub(crate) requester: Principal,
-    pub(crate) is_connected: bool,
-    pub(crate) progress: Progress,
-    pub(crate) created_at: Timestamp,
-}
-
-/// How far the pushes to the branch have been handled.
-#[derive(Default)]
-pub(crate) struct Progress {
-    pub(crate) pushes: i64,
-    pub(crate) handled_pushes: i64,
-    pub(crate) pushed_commit: String,
-    pub(crate) since_push: Duration,
-    pub(crate) built_commit: Option<String>,
-    pub(crate) last_error: Option<String>,
-}
+use crate::store::forges::{Link, Settings};
 
 impl Link {
     /// The requester, who must still be allowed to deploy the connected app.

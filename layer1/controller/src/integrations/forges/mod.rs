@@ -23,18 +23,16 @@ use controller_api::{
 use kit_egress::Egress;
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
-pub(crate) use self::github::Registration;
-pub(crate) use self::link::{Link, Progress, Settings};
 pub(crate) use self::webhook::{PullRequest, is_commit};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::identity::audit;
-use crate::identity::auth::{Caller, Principal};
+use crate::identity::auth::Caller;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
+use crate::store::delegation::Principal;
+use crate::store::forges::{Link, Settings};
 
 /// A quarter of the lifetime of a GitHub App's token.
 const MAX_TOKEN_AGE: Duration = Duration::from_secs(15 * 60);
@@ -149,27 +147,6 @@ pub(crate) async fn connected(db: &impl GenericClient, app: &str) -> Result<(App
     Ok((app, link))
 }
 
-/// Refuses to move an app whose previews or GitHub App would stay in its old team.
-pub(crate) async fn check_move(db: &impl GenericClient, app: &App) -> Result<()> {
-    let name = &app.name;
-    if app.is_preview() {
-        let text = format!("cannot move {name}: a preview stays in the team of its app");
-        return Err(ApiError::conflict(text).into());
-    }
-    let Some(link) = store::forges::of_app(db, &store::apps::id(app)?).await? else {
-        return Ok(());
-    };
-    let previews = store::previews::list(db, &link.id).await?;
-    if link.github_app.is_none() && previews.iter().all(|preview| preview.request.wanted.is_none())
-    {
-        return Ok(());
-    }
-    let text = format!(
-        "cannot move {name} while it has previews or uses a GitHub App: run `flynn -a {name} forge disconnect` first"
-    );
-    Err(ApiError::conflict(text).into())
-}
-
 async fn shown(db: &impl GenericClient, link: Link, is_admin: bool) -> Result<ForgeLink> {
     let dashboard = store::dashboard::url(db).await?.filter(|_| is_admin);
     let Settings { repository, branch, preview_limit, access, webhook_id, .. } = link.settings;
@@ -199,13 +176,4 @@ async fn dashboard_url(db: &impl GenericClient) -> Result<String> {
 async fn egress(controller: &Controller) -> Result<Egress> {
     let client = controller.client().await?;
     Ok(Egress::new(crate::apps::egress::policy(&client, controller.hosts()).await?))
-}
-
-/// Reads a body. Unlike `check::read`, it logs nothing, because the body may contain a token.
-pub(crate) fn parse_body<T: DeserializeOwned>(body: Value) -> Result<T> {
-    if !body.is_object() {
-        return Err(ApiError::syntax().into());
-    }
-    serde_json::from_value(body)
-        .map_err(|error| Error::invalid(format!("invalid request: {error}")))
 }

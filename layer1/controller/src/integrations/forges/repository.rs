@@ -2,24 +2,12 @@
 
 use controller_api::ForgeType;
 use kit_egress::Url;
-use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::store::forges::Repository;
 
 pub(super) const GITHUB: &str = "https://github.com";
 const MAX_PATH: usize = 500;
-
-/// A repository on a forge. This is a stored format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Repository {
-    pub(crate) kind: ForgeType,
-    /// The forge's web URL, without a trailing slash.
-    pub(crate) server: String,
-    /// Such as `acme/shop`.
-    pub(crate) path: String,
-    /// The URL that builds fetch.
-    pub(crate) fetch_url: String,
-}
 
 impl Repository {
     pub(super) fn parse(text: &str, kind: Option<ForgeType>, server: Option<&str>) -> Result<Self> {

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use controller_api::{App, BuildState, ForgeAccess, PreviewState};
 
-use super::Link;
 use super::api::Status;
 use super::sync::{IDLE, RETRY};
 use crate::error::Result;
 use crate::state::Controller;
 use crate::store::forge_statuses::{self, Unreported};
+use crate::store::forges::Link;
 use crate::store::{self, previews};
 
 /// The time between checks of a build that has not finished.

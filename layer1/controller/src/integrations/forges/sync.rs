@@ -7,15 +7,16 @@ use std::time::Duration;
 use controller_api::App;
 use tokio::time::{sleep, timeout};
 
-use super::{Link, statuses};
+use super::statuses;
 use crate::error::{Result, optional};
-use crate::identity::auth::Principal;
 use crate::integrations::builds::Order;
 use crate::integrations::previews;
 use crate::state::Controller;
 use crate::state::team_slots::TeamSlots;
 use crate::store;
 use crate::store::change::Change;
+use crate::store::delegation::Principal;
+use crate::store::forges::Link;
 
 const MAX_CONCURRENT: usize = 12;
 const MAX_PER_TEAM: usize = 3;

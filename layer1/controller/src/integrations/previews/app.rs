@@ -58,7 +58,7 @@ pub(super) async fn create(
     }
     let release = Release { app_id: Some(id.clone()), env, ..Release::default() };
     let release = releases::create_in(change, &caller, &id, release, &Author::default()).await?;
-    store::releases::make_current(change, &app, &release).await?;
+    releases::make_current(change, &app, &release).await?;
     Ok(app)
 }
 

@@ -12,17 +12,17 @@ use axum::extract::Path;
 use chrono::Utc;
 use controller_api::{Preview, PreviewApproval, PreviewState, Timestamp};
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
-pub(crate) use self::request::Request;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::integrations::forges::hooks::Effect;
-use crate::integrations::forges::{self, Link, PullRequest};
+use crate::integrations::forges::{self, PullRequest};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
-use crate::store::previews::{self, Stored};
+use crate::store::forges::Link;
+use crate::store::previews::{self, Request, Stored};
 
 /// Bytes of all names and values of an app's preview variables.
 const MAX_ENV: usize = 128 << 10;
@@ -82,9 +82,8 @@ pub(crate) async fn list(
 pub(crate) async fn approve(
     controller: Controller,
     Path((app, number)): Path<(String, String)>,
-    Json(body): Json<Value>,
+    JsonBody(PreviewApproval { commit }): JsonBody<PreviewApproval>,
 ) -> Result<Json<Preview>> {
-    let PreviewApproval { commit } = forges::parse_body(body)?;
     // The author of a fork can create another commit with the same abbreviation.
     if !forges::is_commit(&commit) {
         return Err(Error::field(
@@ -163,7 +162,7 @@ pub(crate) async fn env(
 pub(crate) async fn update_env(
     controller: Controller,
     Path(app): Path<String>,
-    Json(changes): Json<BTreeMap<String, Option<String>>>,
+    JsonBody(changes): JsonBody<BTreeMap<String, Option<String>>>,
 ) -> Result<Json<BTreeMap<String, String>>> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;

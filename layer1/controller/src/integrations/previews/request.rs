@@ -2,33 +2,14 @@
 
 use chrono::{DateTime, TimeDelta, Utc};
 use controller_api::{BuildState, PreviewState};
-use serde::{Deserialize, Serialize};
 
 use crate::integrations::forges::PullRequest;
+use crate::store::previews::{Request, Stored};
 
 /// The time without a new commit or an approval after which a preview is removed.
 const IDLE: TimeDelta = TimeDelta::days(7);
 /// Earlier heads that are remembered, because a forge's times have whole seconds.
 const MAX_REPLACED: usize = 20;
-
-/// What is known of one pull request. This is a stored format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Request {
-    pub(super) title: String,
-    pub(super) author: String,
-    pub(crate) commit: String,
-    /// `None` for a fork.
-    pub(super) own_branch: Option<String>,
-    /// Whether it is open, and targets the connected branch.
-    pub(super) is_open: bool,
-    /// The commit that the app should run, or `None` for no app. For a fork, only an approval sets it.
-    pub(crate) wanted: Option<String>,
-    is_removed: bool,
-    replaced: Vec<String>,
-    /// By the forge's clock.
-    updated_at: DateTime<Utc>,
-    active_at: DateTime<Utc>,
-}
 
 impl Request {
     /// The request after an event, or why the event changes nothing.
@@ -137,6 +118,16 @@ impl Request {
                 PreviewState::Failed
             }
         })
+    }
+}
+
+impl Stored {
+    /// `None` for a closed request.
+    pub(crate) fn state(&self) -> Option<PreviewState> {
+        let is_queued = self.built_commit.is_some() && self.built_commit == self.request.wanted;
+        let is_deleted = self.app.as_ref().is_some_and(|app| app.is_deleted);
+        let build = self.build.as_ref().map(|(_, state, _)| *state).filter(|_| is_queued);
+        self.request.state(build, is_deleted && is_queued)
     }
 }
 

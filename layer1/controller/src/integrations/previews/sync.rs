@@ -8,10 +8,11 @@ use kit_http::ApiError;
 
 use crate::error::{Result, optional};
 use crate::integrations::builds::Order;
+use crate::integrations::forges;
 use crate::integrations::forges::sync::{IDLE, RETRY};
-use crate::integrations::forges::{self, Link};
 use crate::state::Controller;
 use crate::store::change::Change;
+use crate::store::forges::Link;
 use crate::store::previews::{self, PreviewApp, Stored};
 use crate::{apps, store};
 

@@ -1,23 +1,21 @@
-//! The endpoints of schedules. `runs` has those of runs, `app_json` applies a release's schedules, and `runner` is the
-//! worker's part.
+//! The endpoints of schedules. `runs` has those of runs, and `runner` is the worker's part. `apps::cron` validates
+//! settings and applies a release's schedules.
 
-pub(crate) mod app_json;
 mod job;
 mod output;
 pub(crate) mod runner;
 pub(crate) mod runs;
-pub(crate) mod settings;
 
 use axum::extract::Path;
 use controller_api::{App, NewSchedule, Role, Run, Schedule, short_id};
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 use timetable::MAX_SCHEDULES;
 
+use crate::apps::cron::settings;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -49,9 +47,8 @@ pub(crate) async fn list(
 pub(crate) async fn create(
     controller: Controller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(given): JsonBody<NewSchedule>,
 ) -> Result<Json<Schedule>> {
-    let given: NewSchedule = check::read(check::object(body)?)?;
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;

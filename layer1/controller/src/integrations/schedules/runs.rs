@@ -6,7 +6,8 @@ use kit_http::{ApiError, Json};
 use serde_json::Value;
 use timetable::{DEFAULT_TIME_LIMIT, MAX_ACTIVE};
 
-use super::{job, output, settings};
+use super::{job, output};
+use crate::apps::cron::settings;
 use crate::apps::jobs::run::{self as one_off, JobSpec};
 use crate::apps::releases;
 use crate::error::{Error, Result};

@@ -5,7 +5,7 @@ use controller_api::{
 };
 use serde::Deserialize as _;
 
-use crate::apps::releases::description::single_line;
+use crate::request::check::single_line;
 use crate::store::activity::Activity;
 
 /// Counted in characters, not bytes.

@@ -4,29 +4,15 @@ use std::time::Duration;
 
 use controller_api::{AlertChannelType, AlertMessage, NewAlertChannel};
 use kit_egress::{Egress, Headers, HttpClient, Tls, Url};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::{format, smtp};
 use crate::apps::egress;
 use crate::error::{Error, Result};
-use crate::request::check;
+use crate::store::alert_channels::Destination;
 
-const FIELDS: [&str; 5] = ["url", "type", "from", "to", "ca"];
 const MAX_RECIPIENTS: usize = 10;
 /// These statuses reject the message itself, so it would block the queue.
 const REJECTIONS: [u16; 3] = [400, 413, 422];
-
-/// A stored format. Its `Debug` output has no secrets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Destination {
-    #[serde(rename = "type")]
-    pub(crate) kind: AlertChannelType,
-    pub(crate) url: Url,
-    pub(crate) from: String,
-    pub(crate) to: Vec<String>,
-    pub(crate) ca: Option<String>,
-}
 
 /// Why a message was not delivered. Users may see the text.
 #[derive(Debug)]
@@ -56,13 +42,8 @@ impl From<kit_egress::Error> for Failure {
 
 impl Destination {
     /// Checks everything that needs no network.
-    pub(super) fn from_request(body: Value) -> Result<Self> {
-        let body = check::object(body)?;
-        if let Some(field) = body.keys().find(|field| !FIELDS.contains(&field.as_str())) {
-            let text = format!("unknown field {field:?}: expected {}", FIELDS.join(", "));
-            return Err(Error::invalid(text));
-        }
-        let NewAlertChannel { url, kind, from, to, ca } = check::read(body)?;
+    pub(super) fn from_request(new: NewAlertChannel) -> Result<Self> {
+        let NewAlertChannel { url, kind, from, to, ca } = new;
         let url: Url = url.parse().map_err(|error| egress::refusal("url", &error))?;
         let implied = implied_type(&url)?;
         let kind = kind.unwrap_or(implied);
@@ -176,7 +157,6 @@ mod tests {
             (json!({"url": "https://h.test", "type": "email"}), "does not match"),
             (json!({"url": "https://h.test", "ca": "text"}), "cannot verify"),
             (json!({"url": "https://h.test", "ca": "BEGIN PRIVATE KEY"}), "a private key"),
-            (json!({"url": "https://h.test", "channel": "x"}), "unknown field"),
             (json!({"url": "smtp://h.test"}), "1 to 10 addresses"),
             (mail("https://h.test", "o@b.test"), "require an SMTP URL"),
             (mail("smtp+plain://u:secret@h.test:25", "o@b.test"), "no credentials"),
@@ -184,7 +164,8 @@ mod tests {
             (mail("smtp://h.test", "o@b.test\r\nBcc: x@y.test"), "plain email address"),
             (mail("smtp://h.test", "o@b.test> NOTIFY=NEVER"), "plain email address"),
         ] {
-            let got = match Destination::from_request(body.clone()) {
+            let got = match Destination::from_request(serde_json::from_value(body.clone()).unwrap())
+            {
                 Ok(destination) => destination.kind.to_string(),
                 Err(error) => error.message().to_owned(),
             };

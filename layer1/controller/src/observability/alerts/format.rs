@@ -4,7 +4,7 @@
 use controller_api::{AlertMessage, AlertStatus};
 use serde_json::{Value, json};
 
-use super::Destination;
+use crate::store::alert_channels::Destination;
 
 /// Discord takes 2,000 characters. They are counted in UTF-16 here, which is never fewer.
 const DISCORD_TEXT: usize = 1990;
@@ -104,7 +104,10 @@ mod tests {
         assert!(content.encode_utf16().count() <= 2000 && content.ends_with("\n```"));
 
         let body = json!({"url": "smtp://h.test", "from": "a@b.test", "to": ["o@b.test"]});
-        let mail = email(&Destination::from_request(body).unwrap(), &hostile);
+        let mail = email(
+            &Destination::from_request(serde_json::from_value(body).unwrap()).unwrap(),
+            &hostile,
+        );
         assert!(mail.is_ascii() && mail.ends_with("\r\n") && !mail.contains("=?"), "{mail}");
         assert!(!mail.contains("\nBcc"), "{mail}");
         assert!(!mail.contains("\n."), "{mail}");

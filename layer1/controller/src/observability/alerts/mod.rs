@@ -15,24 +15,23 @@ use std::time::Duration;
 
 use axum::extract::Path;
 use chrono::Utc;
-use controller_api::{Alert, AlertChannel, AlertMessage, AlertStatus, Timestamp};
+use controller_api::{Alert, AlertChannel, AlertMessage, AlertStatus, NewAlertChannel, Timestamp};
 use discoverd_api::Client as Discoverd;
 use kit_egress::Egress;
 use kit_http::{ApiError, Json, Query};
 use kit_pg::{GenericClient, Pool};
 use kit_tasks::Tasks;
 use serde::Deserialize;
-use serde_json::Value;
 use tokio::sync::Notify;
 
-pub(crate) use self::destination::Destination;
 use crate::apps::egress;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::observability::drains::Listing;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
-use crate::store::alert_channels::{self, Stored};
+use crate::store::alert_channels::{self, Destination, Stored};
 use crate::store::change::Change;
 
 /// For each app, and for the cluster.
@@ -107,9 +106,9 @@ pub(crate) async fn channels(
 pub(crate) async fn add(
     controller: Controller,
     Path(target): Path<Target>,
-    Json(body): Json<Value>,
+    JsonBody(new): JsonBody<NewAlertChannel>,
 ) -> Result<Json<AlertChannel>> {
-    let destination = Destination::from_request(body)?;
+    let destination = Destination::from_request(new)?;
     egress::check(&controller, "url", &destination.url).await?;
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;

@@ -8,7 +8,8 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
 };
 
-use super::destination::{Destination, Failure};
+use super::destination::Failure;
+use crate::store::alert_channels::Destination;
 
 /// The schemes of URLs.
 pub(super) const STARTTLS: &str = "smtp";

@@ -14,7 +14,6 @@ use kit_http::ClientError;
 use kit_ids::HostId;
 use parking_lot::Mutex;
 use serde::Deserialize as _;
-use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::apps::egress;
@@ -32,17 +31,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of one controller's distribution.
 #[derive(Debug, Default)]
-pub(crate) struct Distribution {
-    changed: Notify,
+struct Distribution {
     /// Why hosts did not accept the last set.
     failures: Mutex<BTreeMap<HostId, Failure>>,
-}
-
-impl Distribution {
-    /// Starts the next round at once. Call it after the change is committed.
-    pub(crate) fn changed(&self) {
-        self.changed.notify_one();
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,7 +61,7 @@ pub(crate) async fn keep_distributing(controller: Controller) {
             Err(error) => tracing::info!(?error, "cannot send the drains to the hosts, retrying"),
         }
         tokio::select! {
-            () = controller.drains().changed.notified() => {}
+            () = controller.host_settings_changed().notified() => {}
             () = sleep(INTERVAL) => {}
         }
     }
@@ -95,7 +86,10 @@ async fn distribute(controller: &Controller) -> Result<bool> {
         .filter_map(std::future::ready)
         .collect()
         .await;
-    let before = std::mem::replace(&mut *controller.drains().failures.lock(), failures.clone());
+    let before = std::mem::replace(
+        &mut *controller.shared::<Distribution>().failures.lock(),
+        failures.clone(),
+    );
     for (host, failure) in &failures {
         if before.get(host) != Some(failure) && !set.drains.is_empty() {
             tracing::warn!(%host, "the host {failure}");
@@ -156,7 +150,7 @@ pub(super) async fn add_status(controller: &Controller, drains: &mut [Drain]) {
         .buffer_unordered(CONCURRENT_REQUESTS)
         .collect()
         .await;
-    let failures = controller.drains().failures.lock().clone();
+    let failures = controller.shared::<Distribution>().failures.lock().clone();
     for (host, report) in &reports {
         // A host that responds now gets the set in the next round.
         let rejection = failures.get(host).filter(|it| matches!(it, Failure::Rejected(_)));

@@ -6,16 +6,16 @@ mod distribution;
 pub(crate) mod sinks;
 
 use axum::extract::Path;
-use controller_api::{Drain, EventType};
+use controller_api::{Drain, EventType, NewDrain};
 use kit_http::{ApiError, Json, Query};
 use kit_ids::AppId;
 use serde::Deserialize;
-use serde_json::Value;
 
-pub(crate) use self::distribution::{Distribution, keep_distributing};
+pub(crate) use self::distribution::keep_distributing;
 use crate::apps::egress;
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -59,18 +59,18 @@ pub(crate) async fn list_of_cluster(
 pub(crate) async fn create_for_app(
     controller: Controller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(new): JsonBody<NewDrain>,
 ) -> Result<Json<Drain>> {
     let app = store::apps::find_id(&controller.client().await?, &app).await?;
-    create(&controller, Some(&app), body).await.map(Json)
+    create(&controller, Some(&app), new).await.map(Json)
 }
 
 /// `POST /drains`
 pub(crate) async fn create_for_cluster(
     controller: Controller,
-    Json(body): Json<Value>,
+    JsonBody(new): JsonBody<NewDrain>,
 ) -> Result<Json<Drain>> {
-    create(&controller, None, body).await.map(Json)
+    create(&controller, None, new).await.map(Json)
 }
 
 /// `DELETE /apps/A/drains/D`
@@ -96,8 +96,8 @@ async fn with_status(controller: &Controller, stored: &[StoredDrain]) -> Vec<Dra
     drains
 }
 
-async fn create(controller: &Controller, app: Option<&AppId>, body: Value) -> Result<Drain> {
-    let to = destination::of_drain(body)?;
+async fn create(controller: &Controller, app: Option<&AppId>, new: NewDrain) -> Result<Drain> {
+    let to = destination::of_drain(new)?;
     egress::check(controller, "url", &to.url).await?;
     let mut drain = shown(&add(controller, None, app, &to).await?);
     distribution::add_status(controller, std::slice::from_mut(&mut drain)).await;
@@ -162,7 +162,7 @@ async fn commit(controller: &Controller, change: Change<'_>, drain: &StoredDrain
     audit::note("drain", &drain.id);
     audit::note("url", drain.to.url.to_string());
     change.commit().await?;
-    controller.drains().changed();
+    controller.host_settings_changed().notify_one();
     Ok(())
 }
 

@@ -29,7 +29,6 @@ use kit_ids::AppId;
 use logaggregator_api::Current;
 use serde::Deserialize;
 
-pub(crate) use self::sources::Sources;
 use crate::error::{Error, Result};
 use crate::identity::auth::{Caller, Visible};
 use crate::state::Controller;

@@ -22,7 +22,7 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The caches of one controller.
 #[derive(Debug)]
-pub(crate) struct Sources {
+struct Sources {
     records: Source<Records>,
     usage: Source<Current>,
     databases: Source<Vec<Database>>,
@@ -67,7 +67,7 @@ pub(super) struct Readings {
 }
 
 pub(super) async fn read_all(controller: &Controller, wait: Duration) -> Readings {
-    let sources = controller.metrics();
+    let sources = controller.shared::<Sources>();
     let (records, usage, databases, drains) = tokio::join!(
         sources.records.read(controller, wait, fetch_records(controller.clone())),
         read_usage(controller, wait),
@@ -78,7 +78,8 @@ pub(super) async fn read_all(controller: &Controller, wait: Duration) -> Reading
 }
 
 pub(super) async fn read_usage(controller: &Controller, wait: Duration) -> Reading<Current> {
-    controller.metrics().usage.read(controller, wait, fetch_usage(controller.clone())).await
+    let sources = controller.shared::<Sources>();
+    sources.usage.read(controller, wait, fetch_usage(controller.clone())).await
 }
 
 pub(super) fn aggregators(controller: &Controller) -> Result<logaggregator_api::Client> {

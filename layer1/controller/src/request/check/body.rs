@@ -103,7 +103,7 @@ fn is_unset_time(value: &Value) -> bool {
 }
 
 /// `3.0` is 3, at any depth.
-fn whole_numbers(value: &mut Value) {
+pub(crate) fn whole_numbers(value: &mut Value) {
     /// Up to this number every whole number has an exact float.
     const EXACT: f64 = 9_007_199_254_740_992.0;
     match value {

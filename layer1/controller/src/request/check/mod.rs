@@ -2,9 +2,7 @@
 //! the wrong JSON type are refused later, by `read`.
 
 mod body;
-pub(crate) mod fields;
 pub(crate) mod names;
-pub(crate) mod sizes;
 
 use std::collections::BTreeMap;
 
@@ -13,10 +11,15 @@ use serde_json::Value;
 
 use crate::error::{Error, Result};
 
-pub(crate) use body::{Body, object, read};
+pub(crate) use body::{Body, object, read, whole_numbers};
 
 /// The longest name of a new app. Its service is called `NAME-web`, and a name in DNS has 63 characters.
 pub(crate) const MAX_APP_NAME: usize = 63 - "-web".len();
+
+/// Replaces control characters, which terminals would interpret, and truncates to `max` characters.
+pub(crate) fn single_line(text: &str, max: usize) -> String {
+    text.chars().take(max).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
 
 /// The field, if present, has one of these values.
 pub(crate) fn one_of(body: &Body, field: &str, allowed: &[&str]) -> Result<()> {
@@ -64,22 +67,27 @@ pub(crate) fn uri(body: &Body, field: &str) -> Result<()> {
 
 /// The app's name, if present, is valid.
 pub(crate) fn app_name(body: &Body) -> Result<()> {
-    match text(body, "name") {
-        None | Some("") => Ok(()),
-        Some(name) if !is_app_name(name) => {
-            Err(Error::field("name", r#"String must match the pattern: "^[a-z\d]+(-[a-z\d]+)*$"."#))
-        }
-        Some(name) if name.len() > 100 => {
-            Err(Error::field("name", "String length must be shorter than 100 characters."))
-        }
-        Some(_) => Ok(()),
+    text(body, "name").filter(|name| !name.is_empty()).map_or(Ok(()), existing_app_name)
+}
+
+/// The name of a new app, if present, is valid.
+pub(crate) fn new_app_name(body: &Body) -> Result<()> {
+    text(body, "name").filter(|name| !name.is_empty()).map_or(Ok(()), name_for_app)
+}
+
+fn existing_app_name(name: &str) -> Result<()> {
+    if !is_app_name(name) {
+        Err(Error::field("name", r#"String must match the pattern: "^[a-z\d]+(-[a-z\d]+)*$"."#))
+    } else if name.len() > 100 {
+        Err(Error::field("name", "String length must be shorter than 100 characters."))
+    } else {
+        Ok(())
     }
 }
 
-/// The name of a new app, if present, is valid. Existing apps may have longer names.
-pub(crate) fn new_app_name(body: &Body) -> Result<()> {
-    app_name(body)?;
-    let name = text(body, "name").unwrap_or_default();
+/// An app can get this name. Existing apps may have longer names.
+pub(crate) fn name_for_app(name: &str) -> Result<()> {
+    existing_app_name(name)?;
     if name.len() <= MAX_APP_NAME {
         return Ok(());
     }

@@ -1,18 +1,18 @@
 //! Runs the release command of a promoted build.
 
-use controller_api::{Client, META_RELEASE_COMMAND, NewJob, Partition, Release};
-use host_api::Attachment;
+use controller_api::{App, META_RELEASE_COMMAND, NewJob, Partition, Release};
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
 use kit_diagnostics::with_causes;
-use kit_ids::AppId;
 
-use super::{Progress, PromotionEvent, build, message};
+use super::{Progress, PromotionEvent, build};
+use crate::apps::jobs::run::attach_as_platform;
+use crate::state::Controller;
 
 const RELEASE_TYPE: &str = "release";
 const SIGTERM: u32 = 15;
 
 /// The job of the process type `release`, else that of the command in `app.json`.
-pub(super) fn job(release: &Release) -> Option<NewJob> {
+pub(crate) fn job(release: &Release) -> Option<NewJob> {
     let process = release.processes.get(RELEASE_TYPE).cloned();
     let args = match &process {
         Some(process) => process.args.clone(),
@@ -38,24 +38,24 @@ pub(super) fn job(release: &Release) -> Option<NewJob> {
 
 /// Relays the job's output until it exits. If the client disconnects, the job gets SIGTERM.
 pub(super) async fn run(
-    api: &Client,
-    app: &AppId,
+    controller: &Controller,
+    app: &App,
     job: &NewJob,
     progress: &Progress,
 ) -> Result<(), String> {
-    let connection = api.run_job_attached(app.as_str(), job).await;
-    let (mut output, mut input) = Attachment::over(connection.map_err(|it| message(&it))?).split();
-    // Closes its stdin. If the job has exited already, the frames below say how.
-    drop(input.send(&ClientFrame::Stdin(bytes::Bytes::new())).await);
+    let job = attach_as_platform(controller, app, job.clone()).await;
+    let mut job = job.map_err(|error| error.message().to_owned())?;
+    // An empty frame closes its stdin.
+    job.send(&ClientFrame::Stdin(bytes::Bytes::new())).await;
     let (mut pending, mut reason) = (Vec::new(), String::new());
     loop {
         let frame = tokio::select! {
             biased;
             () = progress.0.closed() => {
-                drop(input.send(&ClientFrame::Signal(SIGTERM)).await);
+                job.signal_and_detach(SIGTERM).await;
                 return Err("the client disconnected".to_owned());
             }
-            frame = output.next_frame() => frame.map_err(|error| with_causes(&error))?,
+            frame = job.next_frame() => frame.map_err(|error| with_causes(&error))?,
         };
         match frame.ok_or("the connection to its job was lost")? {
             ServerFrame::Data(Stream::Stdout | Stream::Stderr, bytes) => {

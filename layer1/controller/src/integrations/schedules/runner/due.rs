@@ -4,8 +4,8 @@ use controller_api::Timestamp;
 use kit_clock::Wall;
 use timetable::Due;
 
+use crate::apps::cron::settings;
 use crate::error::Result;
-use crate::integrations::schedules::settings;
 use crate::store::change::Change;
 use crate::store::runs::{self, Order};
 use crate::store::schedules::{self, StoredSchedule};

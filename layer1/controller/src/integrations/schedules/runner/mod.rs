@@ -20,7 +20,7 @@ use kit_tasks::Tasks;
 use tokio::sync::Semaphore;
 use tracing::Instrument as _;
 
-use super::settings;
+use crate::apps::cron::settings;
 use crate::error::Result;
 use crate::state::hosts::Hosts;
 use crate::store::runs::{self, Claimed};

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::error::{Error, Result};
 use crate::identity::auth::{Caller, Identity};
+use crate::request::body_limit::size_text;
 use crate::store;
 
 const VARIABLES: Size = Size { entries: 2000, bytes: 256 << 10 };
@@ -55,14 +56,6 @@ impl Size {
             return Ok(());
         };
         Err(Error::field(field, format!("must have {problem}: remove or shorten some entries")))
-    }
-}
-
-/// A whole number of KiB or MiB, for messages.
-pub(crate) fn size_text(bytes: usize) -> String {
-    match bytes.is_multiple_of(1 << 20) {
-        true => format!("{} MiB", bytes >> 20),
-        false => format!("{} KiB", bytes >> 10),
     }
 }
 

@@ -2,29 +2,21 @@
 
 use controller_api::{Action, Authorization, AuthorizeRequest, Role};
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
 use crate::apps::hold;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
-
-pub(crate) const ACTIONS: [&str; 5] = ["login", "pull", "push", "add-resource", "legacy-push"];
 
 /// `POST /authorize`. The audit log has only the refusals, because allowed actions are checked again and again.
 pub(crate) async fn post(
     controller: Controller,
     caller: Caller,
-    Json(body): Json<Value>,
+    JsonBody(AuthorizeRequest { action, app }): JsonBody<AuthorizeRequest>,
 ) -> Result<Json<Authorization>> {
-    let mut body = check::object(body)?;
-    check::always_one_of(&body, "action", &ACTIONS)?;
-    // `check::read` drops a name in this field.
-    let app = body.remove("app").filter(|app| !app.is_null());
-    let AuthorizeRequest { action, .. } = check::read(body)?;
     let (role, summary) = match action {
         Action::Login => return Ok(Json(Authorization::default())),
         Action::LegacyPush => {
@@ -38,7 +30,7 @@ pub(crate) async fn post(
         Action::AddResource => (Role::Admin, "Add a database in a push"),
     };
     audit::set_action(summary);
-    let name = app.as_ref().and_then(Value::as_str);
+    let name = app.as_deref();
     let name = name.ok_or_else(|| Error::field("app", "must be the name or ID of an app"))?;
     // A 404 without a body would mean that this endpoint does not exist.
     let missing =

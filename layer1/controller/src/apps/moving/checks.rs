@@ -13,7 +13,7 @@ use crate::store;
 use crate::store::change::Change;
 
 /// `app` still has its current team. The caller holds the lock on routes.
-pub(crate) async fn check(
+pub(super) async fn check(
     controller: &Controller,
     change: &Change<'_>,
     caller: &Caller,
@@ -24,7 +24,7 @@ pub(crate) async fn check(
     if team == new_team {
         return Ok(());
     }
-    crate::integrations::forges::check_move(db, app).await?;
+    check_repository(db, app).await?;
     let cluster = ClusterDomain::load(controller.config(), db).await?;
     let remove_route = "remove one of the routes";
     for (kind, shared, remedy) in [
@@ -49,6 +49,27 @@ pub(crate) async fn check(
     let own = store::routes::of_app(db, &id).await?;
     let ports = own.iter().filter(|route| route.kind == RouteKind::Tcp).count();
     routes::check_tcp_limit(db, caller, new_team, i64::try_from(ports).unwrap_or_default()).await
+}
+
+/// Refuses to move an app whose previews or GitHub App would stay in its old team.
+async fn check_repository(db: &impl GenericClient, app: &App) -> Result<()> {
+    let name = &app.name;
+    if app.is_preview() {
+        let text = format!("cannot move {name}: a preview stays in the team of its app");
+        return Err(ApiError::conflict(text).into());
+    }
+    let Some(link) = store::forges::of_app(db, &store::apps::id(app)?).await? else {
+        return Ok(());
+    };
+    let previews = store::previews::list(db, &link.id).await?;
+    if link.github_app.is_none() && previews.iter().all(|preview| preview.request.wanted.is_none())
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "cannot move {name} while it has previews or uses a GitHub App: run `flynn -a {name} forge disconnect` first"
+    );
+    Err(ApiError::conflict(text).into())
 }
 
 /// One of the app's domains, and another app that has a path of it, a name below it or a wildcard above it.

@@ -1,17 +1,19 @@
 //! Moves an app to another team. Its own grants, tokens and invitations move with it.
 
+mod checks;
+
 use access::{Role, Scope};
 use axum::extract::Path;
 use controller_api::{App, AppMove, EventType, MovedApp};
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
-use serde_json::Value;
 
-use super::{begin, input, scope};
-use crate::apps::{moving, quotas};
+use crate::apps::quotas;
 use crate::error::Result;
+use crate::identity::accounts::{begin, scope};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Op;
@@ -21,9 +23,8 @@ pub(crate) async fn put(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(AppMove { team }): JsonBody<AppMove>,
 ) -> Result<Json<MovedApp>> {
-    let AppMove { team } = input::parse(body)?;
     let mut client = controller.client().await?;
     let mut change = begin(&mut client, Some(&caller)).await?;
     let id = store::apps::id(&scope::app(change.tx(), &caller, &app, Role::Admin).await?)?;
@@ -40,7 +41,7 @@ pub(crate) async fn put(
         return Ok(Json(MovedApp { app: old, old_team, warnings: Vec::new() }));
     }
     audit::note("old_team", &old_team);
-    moving::check(&controller, &change, &caller, &old, &team).await?;
+    checks::check(&controller, &change, &caller, &old, &team).await?;
     store::teams::move_app(&change, &id, &team).await?;
     quotas::check_moved_app(&change, &id).await?;
     let app = store::apps::find(change.tx(), id.as_str()).await?;

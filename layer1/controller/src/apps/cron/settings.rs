@@ -39,7 +39,7 @@ pub(super) fn has_same_times(one: &NewSchedule, other: &NewSchedule) -> bool {
     (&one.schedule, &one.timezone) == (&other.schedule, &other.timezone)
 }
 
-pub(super) fn is_same(one: &NewSchedule, other: &NewSchedule) -> bool {
+pub(crate) fn is_same(one: &NewSchedule, other: &NewSchedule) -> bool {
     one.command == other.command && has_same_times(one, other)
 }
 
@@ -61,6 +61,6 @@ pub(crate) fn order(schedule: &StoredSchedule, now: Wall) -> Order {
 }
 
 /// The end of the time in which an attempt may start.
-pub(super) fn start_by(not_before: Wall) -> Wall {
+pub(crate) fn start_by(not_before: Wall) -> Wall {
     Wall::from_epoch(not_before.since_epoch() + START_WINDOW)
 }
