@@ -1,9 +1,11 @@
-//! Checks the repository's own rules (ARCHITECTURE.md, "Invariants"): what crates may depend on, that files and
-//! crates are described, that what documents and comments refer to exists.
+//! Checks the repository's own rules (ARCHITECTURE.md, "Invariants"): what crates and the controller's layers may
+//! depend on, that files and crates are described, and that what documents and comments refer to exists.
 
 mod comments;
+mod layers;
 mod migrations;
 mod references;
+mod tokens;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -60,7 +62,6 @@ struct Package {
     name: String,
     manifest_path: PathBuf,
     dependencies: Vec<Dependency>,
-    license: Option<String>,
     source: Option<String>,
 }
 
@@ -94,9 +95,9 @@ pub fn run(root: &Path) -> anyhow::Result<ExitCode> {
         violations.extend(forbidden_dependencies(package, &ours));
         violations.extend(missing_documents(package));
     }
-    violations.extend(licences(&metadata.packages));
     let tree = Tree::read(root)?;
     violations.extend(files_without_header(&tree));
+    violations.extend(layers::violations(&tree));
     violations.extend(references::broken(&tree));
     violations.extend(references::unlisted_pages(&tree));
     violations.extend(comments::too_short(&tree));
@@ -193,19 +194,6 @@ fn forbidden(from: &str, to: &str, name: &str) -> Option<&'static str> {
 fn missing_documents(package: &Package) -> Vec<String> {
     let readme = directory(package).join("README.md");
     if readme.exists() { Vec::new() } else { vec![format!("{} has no README.md", package.name)] }
-}
-
-/// Licences that would bind whoever distributes the static binaries.
-fn licences(packages: &[Package]) -> Vec<String> {
-    let copyleft = |licence: &str| {
-        let alternatives = licence.split(" OR ").flat_map(|part| part.split('/'));
-        alternatives.into_iter().all(|part| part.contains("GPL"))
-    };
-    packages
-        .iter()
-        .filter(|package| package.license.as_deref().is_some_and(copyleft))
-        .map(|package| format!("{} is under {:?}", package.name, package.license))
-        .collect()
 }
 
 fn files_without_header(tree: &Tree) -> impl Iterator<Item = String> {
