@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kit_http::null_as_default;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::omit::empty;
@@ -81,8 +82,8 @@ pub struct ContainerConfig {
     pub stop_signal: String,
 }
 
-/// A host path or file system made visible in the job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A mount from the host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Mount {
     /// Path in the container.
@@ -134,8 +135,8 @@ pub struct Port {
     pub service: Option<Service>,
 }
 
-/// A service to register in discoverd.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The registration of a port in service discovery.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Service {
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
@@ -148,13 +149,14 @@ pub struct Service {
     pub check: Option<HealthCheck>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Decides when a job receives requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HealthCheck {
-    /// `tcp`, `http` or `https`; an extension: `command`.
+    /// `tcp`, `http`, `https` or `command`.
     #[serde(rename = "type", deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub kind: String,
-    /// Time from one check to the next.
+    /// Nanoseconds from one check to the next.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub interval: Nanoseconds,
     /// Consecutive results that change the status.
@@ -163,7 +165,7 @@ pub struct HealthCheck {
     /// Kill the job when it is down.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub kill_down: bool,
-    /// How long `kill_down` waits at first.
+    /// Nanoseconds that `kill_down` waits at first.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub start_timeout: Nanoseconds,
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
@@ -171,26 +173,37 @@ pub struct HealthCheck {
     /// Host header of the request.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub host: String,
-    /// Text that the answer must contain.
+    /// Text that the response must contain.
     #[serde(rename = "match", deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub expect_text: String,
     /// The status that counts as healthy.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub status: u16,
-    /// An extension, for `command`: program and arguments that run in the job once the port accepts connections.
-    /// Status 0 is healthy.
+    /// For the type `command`: it runs in the job once the port accepts connections. Status 0 is healthy.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub command: Vec<String>,
-    /// An extension, for `command`: how long one run may take; zero means 30 s.
+    /// For the type `command`: nanoseconds that one run may take; 0 means 30 seconds.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub timeout: Nanoseconds,
 }
 
 /// A duration in JSON: an integer of nanoseconds.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
+#[schemars(inline, description = "")]
 pub struct Nanoseconds(pub i64);
 
 impl Nanoseconds {
@@ -207,7 +220,7 @@ impl From<Duration> for Nanoseconds {
 }
 
 /// A device the job may use. A number of -1 stands for all.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Device {
     /// 99 (`c`) or 98 (`b`).

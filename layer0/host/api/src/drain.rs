@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use kit_ids::AppId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -75,8 +76,8 @@ impl fmt::Debug for Drain {
     }
 }
 
-/// What a drain sends. `Syslog` needs a `syslog://` or `syslog+tls://` URL, the others `http://` or `https://`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What a drain sends. `syslog` needs a `syslog://` or `syslog+tls://` URL, the others `http://` or `https://`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DrainFormat {
     #[default]
@@ -87,6 +88,7 @@ pub enum DrainFormat {
     Otlp,
     /// A format of a newer version: only this drain fails.
     #[serde(other)]
+    #[schemars(skip)]
     Unknown,
 }
 
@@ -119,10 +121,13 @@ pub enum SinkFraming {
     PrefixedNewline,
 }
 
-/// The state of a drain on one host. `GET /host/drains` omits drains that never had a line there.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of a drain on one host, or the sum over several hosts.
+///
+/// `GET /host/drains` omits drains that never had a line there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DrainStatus {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub sent_lines: u64,
     /// Lines that were rotated away before they were sent, or that the receiver rejected.

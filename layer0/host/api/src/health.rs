@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use kit_http::null_as_default;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -27,7 +28,7 @@ pub struct HostHealth {
 }
 
 /// Total and free bytes. A total of zero means unknown.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Space {
     pub total: u64,

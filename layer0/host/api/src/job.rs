@@ -5,6 +5,7 @@ use std::fmt;
 
 use kit_http::null_as_default;
 use kit_ids::JobId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ContainerConfig;
@@ -112,13 +113,15 @@ pub enum Profile {
 }
 
 /// Requests and limits by kind. Unknown kinds are preserved.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
+#[schemars(inline, description = "")]
 pub struct Resources(pub BTreeMap<String, Resource>);
 
-/// One kind of resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The reservation and the limit of a resource.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "Limit")]
 pub struct Resource {
     /// How much is reserved for the job.
     pub request: Option<i64>,

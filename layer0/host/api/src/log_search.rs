@@ -4,6 +4,7 @@
 use chrono::{DateTime, Utc};
 use kit_http::ClientError;
 use kit_ids::AppId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::HostClient;
@@ -59,15 +60,19 @@ pub struct LogPage {
     pub is_truncated: bool,
 }
 
-/// A line of an app's log, with the members that the log aggregator sends.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A line of an app's log.
+///
+/// It has the members that the log aggregator sends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LogLine {
     pub host_id: String,
     pub job_id: String,
     pub msg: String,
     pub process_type: String,
+    #[schemars(extend("enum" = ["app", "flynn"]))]
     pub source: String,
+    #[schemars(extend("enum" = ["stdout", "stderr", "init"]))]
     pub stream: String,
     pub timestamp: DateTime<Utc>,
 }

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use kit_http::null_as_default;
 use kit_ids::HostId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ResourceKind;
@@ -53,7 +54,8 @@ pub struct HostResources {
 }
 
 /// Capacity and reservations of one resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "HostCapacity")]
 pub struct Capacity {
     /// The capacity for jobs.
     pub total: u64,

@@ -6,9 +6,11 @@ use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat, TimeZone as _, Utc};
 use kit_clock::Wall;
+use schemars::JsonSchema;
 
 /// A point in time. The default is the zero time, for a time that is not set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
+#[schemars(inline, description = "")]
 pub struct Timestamp(pub DateTime<Utc>);
 
 impl Timestamp {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kit_http::null_as_default;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -29,8 +30,11 @@ pub struct VolumeInfo {
     pub created_at: Timestamp,
 }
 
-/// The body of `PUT /storage/volumes/ID/size`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The new size of a volume.
+///
+/// It is the body of `PUT /storage/volumes/ID/size`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "VolumeSize")]
 pub struct VolumeResize {
     /// The new size in bytes.
     pub size: u64,

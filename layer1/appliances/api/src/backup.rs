@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
 /// The state of a database's continuous backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatabaseBackups {
     /// The base backups, the oldest first.
@@ -26,7 +27,7 @@ pub struct DatabaseBackups {
 }
 
 /// A copy of all databases' files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BaseBackup {
     /// The earliest point in time that can be restored from it.
     pub finished_at: Timestamp,
@@ -34,7 +35,7 @@ pub struct BaseBackup {
 }
 
 /// A test restore of all databases.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestoreDrill {
     pub at: Timestamp,
     pub seconds: u64,
@@ -44,22 +45,24 @@ pub struct RestoreDrill {
 }
 
 /// A request for a point-in-time restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewRestore")]
 pub struct DatabaseRestoreRequest {
     /// The name of the database in the backup.
     pub database: String,
     pub at: Timestamp,
-    /// The variables of the empty resource to restore into. If there are none, the dump is stored as a file
-    /// beside the backups, and the restore's id is the file's name.
+    /// The variables of the empty resource to restore into.
+    ///
+    /// If there are none, the dump is stored as a file beside the backups, and the restore's id is the file's name.
     pub into: BTreeMap<String, String>,
-    /// The superuser runs no statement in the target, because its owner may have put code there. Extensions and
-    /// foreign servers that an operator set up are then not restored.
+    /// The superuser runs no statement in the target, because its owner may have put code there. Extensions and foreign
+    /// servers that an operator set up are then not restored. Always true below cluster-admin.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub untrusted: bool,
 }
 
 /// The status of a restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DatabaseRestore {
     /// The name of the target database.
     pub id: String,

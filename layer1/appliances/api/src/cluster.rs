@@ -1,11 +1,12 @@
 //! The status of a replicated database, collected from all its servers.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
 /// A replicated database and its servers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatabaseCluster {
     /// Incremented whenever the primary or the sync changes.
@@ -22,7 +23,7 @@ pub struct DatabaseCluster {
     /// The last failover, or the last new sync if there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<DatabaseChange>,
-    /// What [`DatabaseServer::behind`] counts; empty for bytes.
+    /// What `behind` counts; bytes if absent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub lag_unit: String,
     /// In replication order, followed by the servers outside the chain.
@@ -44,7 +45,7 @@ impl DatabaseCluster {
 }
 
 /// A change of primary or sync.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatabaseChange {
     pub at: Option<Timestamp>,
@@ -54,7 +55,7 @@ pub struct DatabaseChange {
 }
 
 /// One server of a replicated database.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatabaseServer {
     /// The id of its data volume, which is stable across restarts.

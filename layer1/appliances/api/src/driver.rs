@@ -1,6 +1,7 @@
 //! The cluster state that drivers store in discoverd, and the HTTP API of each driver.
 
 use discoverd_api::Instance;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{is_default, nullable};
@@ -139,8 +140,10 @@ pub struct DatabaseConfig {
     pub state: Option<ClusterState>,
 }
 
-/// The body of `POST /failover`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request for a new primary.
+///
+/// It is the body of `POST /failover`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailoverRequest {
     /// The persistent id of the next primary; the sync by default.
     pub to: Option<String>,

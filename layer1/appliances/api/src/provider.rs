@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::client::ProviderClient;
@@ -18,9 +19,12 @@ pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The header with the variables of the resource that a request is about, so that a provider need not store passwords.
 pub const RESOURCE_ENV: &str = "flynn-resource-env";
 
-/// The response to `GET URL/description`. Only providers of the extended protocol have one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What a provider supports.
+///
+/// It is the response to `GET URL/description`. Only providers of the extended protocol have one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "ProviderDescription")]
 pub struct Description {
     /// The server's name for users, such as `MariaDB`.
     pub engine: String,
@@ -41,7 +45,7 @@ pub struct Description {
 
 /// How a client connects to a resource through a port of 127.0.0.1. In both templates, `{port}` stands for that port
 /// and `{NAME}` for a variable of the resource.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TunnelClient {
     pub url: String,
@@ -115,7 +119,7 @@ impl Provisioned {
 }
 
 /// A removed resource whose data the provider still keeps.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RemovedResource {
     /// The provider's own id, which a restore request names.
@@ -131,7 +135,7 @@ pub struct RemovedResource {
 }
 
 /// The size and health of a resource.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceUsage {
     /// Its size on disk.
@@ -139,7 +143,7 @@ pub struct ResourceUsage {
     /// Why it is not working normally.
     #[serde(skip_serializing_if = "is_default")]
     pub problem: Option<String>,
-    /// As in [`Description`].
+    /// The server's name for users, such as `MariaDB`.
     #[serde(skip_serializing_if = "is_default")]
     pub engine: String,
     /// The version of the running server, such as `11.8.9`.
@@ -147,6 +151,9 @@ pub struct ResourceUsage {
     pub version: String,
     #[serde(skip_serializing_if = "is_default")]
     pub connections: Option<Connections>,
+    /// The memory that the data of a Redis database uses, in bytes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_used: Option<u64>,
     /// The hosts of its servers, the primary's first. The controller adds them.
     #[serde(skip_serializing_if = "is_default")]
     pub hosts: Vec<String>,
@@ -156,11 +163,11 @@ pub struct ResourceUsage {
 }
 
 /// The client connections of a resource.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Connections {
     pub open: u64,
-    /// `None` if there is no limit.
+    /// Null if there is no limit.
     pub limit: Option<u64>,
     /// Whether the limit applies to all resources of the engine together.
     pub is_limit_shared: bool,

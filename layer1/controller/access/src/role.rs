@@ -3,9 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A role includes all weaker ones.
+/// A role includes all weaker ones, which are listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Role {
     /// Reads state and logs, but no secrets.

@@ -3,6 +3,7 @@
 //! A scope is written as the members `team` and `app`, of which at most one is present. With neither, it is the
 //! cluster. Responses name an app by its name; requests accept its ID too.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Role, SshKey, Timestamp};
@@ -28,31 +29,35 @@ pub(crate) use opaque_debug;
 opaque_debug!(Login, PasswordChange, PasswordProof, TotpEnrollment, TotpCode, IssuedToken);
 opaque_debug!(IssuedInvitation, InvitationCode, InvitationAcceptance, RecoveryCodes);
 
-/// A user's role on a team, an app or the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A user's role on a team or an app. With neither, its scope is the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
     /// The user's email address.
     pub user: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
+    /// The name of the app.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
     pub role: Role,
     pub created_at: Timestamp,
 }
 
-/// The body of a request that gives a user a role, or changes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A role for a user whom the caller can see.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GrantUpdate {
     pub role: Role,
-    /// The caller has checked that an account that is not [`User::verified`] belongs to the intended person.
+    /// The caller has checked that an unverified account belongs to the intended person. It overrides a 409 with the
+    /// reason `unverified_user`.
     #[serde(default)]
     pub confirm: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The account of a person.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct User {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub email: String,
     /// Whether a cluster admin issued the link that set the password. Flynn sends no email, so the address of any
@@ -63,7 +68,7 @@ pub struct User {
     /// Whether logging in requires a one-time code. Only the user and cluster admins see it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totp: Option<bool>,
-    /// The number of unused recovery codes, if [`totp`](Self::totp) is true.
+    /// The number of unused ones, if `totp` is true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_codes: Option<u32>,
     /// The user's grants that the caller may see.
@@ -71,7 +76,8 @@ pub struct User {
     pub created_at: Timestamp,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A group of apps and users.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Team {
     pub name: String,
     /// The caller's role on the team.
@@ -82,22 +88,22 @@ pub struct Team {
     pub created_at: Timestamp,
 }
 
-/// The body of `POST /teams`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A request for a team.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTeam {
     pub name: String,
 }
 
-/// The body of `PUT /apps/APP/team`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// An app's new team.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AppMove {
     pub team: String,
 }
 
-/// The response of `PUT /apps/APP/team`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The result of moving an app.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MovedApp {
     pub app: crate::App,
     pub old_team: String,
@@ -106,7 +112,7 @@ pub struct MovedApp {
 }
 
 /// Who can reach an app, besides the holders of the cluster key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppAccess {
     /// The grants on the app, on its team and on the cluster.
     pub grants: Vec<Grant>,
@@ -114,8 +120,9 @@ pub struct AppAccess {
     pub tokens: Vec<Token>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(inline, description = "")]
 pub enum CallerKind {
     ClusterKey,
     Component,
@@ -124,8 +131,8 @@ pub enum CallerKind {
     Token,
 }
 
-/// The response of `GET /whoami`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Whoami {
     pub kind: CallerKind,
     /// The caller's name in the audit log.
@@ -137,12 +144,13 @@ pub struct Whoami {
     pub token: Option<Token>,
 }
 
-/// The body of `POST /login`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The credentials with which a user logs in.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Login {
     pub email: String,
     pub password: String,
+    /// A one-time code or a recovery code, if the account has TOTP enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totp: Option<String>,
     /// The session's name in the list of tokens, for example the client's host name.
@@ -150,18 +158,19 @@ pub struct Login {
     pub name: Option<String>,
 }
 
-/// The body of `PUT /account/password`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The current credentials and a new password.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordChange {
     pub password: String,
+    /// A one-time code or a recovery code, if the account has TOTP enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totp: Option<String>,
     pub new_password: String,
 }
 
 /// What gives access to an account or on its behalf, besides the password and the caller's own credential.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OtherCredentials {
     /// The tokens and sessions that have not expired.
@@ -177,17 +186,18 @@ impl OtherCredentials {
     }
 }
 
-/// The body of requests that change the second factor.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The current credentials, for requests that change the second factor.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PasswordProof {
     pub password: String,
+    /// A one-time code or a recovery code, if the account has TOTP enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totp: Option<String>,
 }
 
 /// A new TOTP secret. It takes effect when a code confirms it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TotpEnrollment {
     /// The secret in Base32.
     pub secret: String,
@@ -195,24 +205,25 @@ pub struct TotpEnrollment {
     pub url: String,
 }
 
-/// The body of `POST /account/totp/confirm`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A one-time code for the new secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TotpCode {
     pub totp: String,
 }
 
 /// New single-use replacements for one-time codes. No other response contains them.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RecoveryCodes {
-    /// Empty if an older controller has enabled TOTP.
+    /// They cannot be retrieved again.
     pub recovery_codes: Vec<String>,
 }
 
-/// A token or a login session, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A token or a login session, without its secret. Without `team` and `app`, its scope is the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Token {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub name: String,
     /// The owner's email address. A token that was created with the cluster key has no owner.
@@ -221,6 +232,7 @@ pub struct Token {
     pub session: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
+    /// The name of the app.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
     /// Its highest role. Without one, it has all rights of its owner.
@@ -233,13 +245,14 @@ pub struct Token {
     pub last_used_at: Option<Timestamp>,
 }
 
-/// The body of `POST /tokens`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request for a token of a team, an app or the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
     pub name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
+    /// An app's name or ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
     /// Required with a team or an app, and for a token without an owner.
@@ -251,19 +264,22 @@ pub struct NewToken {
 }
 
 /// A new token or session. No other response contains the secret.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IssuedToken {
     pub token: Token,
+    /// It cannot be retrieved again.
     pub secret: String,
 }
 
 /// A pending invitation or password reset, without its code.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Invitation {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub email: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
+    /// The name of the app.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
     /// The role that it grants. A password reset has none.
@@ -274,13 +290,14 @@ pub struct Invitation {
     pub expires_at: Timestamp,
 }
 
-/// The body of `POST /invitations`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A request for an invitation. Without `team` and `app`, the role must be `cluster-admin`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewInvitation {
     pub email: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
+    /// An app's name or ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
     pub role: Role,
@@ -290,36 +307,40 @@ pub struct NewInvitation {
 }
 
 /// A new invitation or password reset. No other response contains the code.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IssuedInvitation {
     pub invitation: Invitation,
+    /// It cannot be retrieved again.
     pub code: String,
     /// `DASHBOARD_URL/invite#CODE`. Without a dashboard, it is the controller's URL, if the cluster has a domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
 }
 
-/// The body of `POST /invite/inspect`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The secret of a link.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InvitationCode {
+    /// The fragment of the link, up to any `&`.
     pub code: String,
 }
 
-/// The response of `POST /invite/inspect`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What accepting a link does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InvitationDetails {
     pub invitation: Invitation,
     /// Whether accepting sets a new password. Otherwise it requires the existing account's password.
     pub sets_password: bool,
 }
 
-/// The body of `POST /invite/accept`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A link's secret, with a new password or an existing account's credentials.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InvitationAcceptance {
+    /// The fragment of the link, up to any `&`.
     pub code: String,
     pub password: String,
+    /// A one-time or recovery code, if the existing account has TOTP enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totp: Option<String>,
     /// The name of the new session.

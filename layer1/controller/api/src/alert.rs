@@ -1,6 +1,7 @@
 //! Alerts, and the channels that they are sent to.
 
 use kit_ids::AppId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -25,10 +26,14 @@ crate::names::text_enum! {
     }
 }
 
-/// The body that adds a channel. `Debug` hides it, because the URL is a secret.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+/// Where to send alerts.
+///
+/// `Debug` hides it, because the URL is a secret.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct NewAlertChannel {
+    /// A webhook or an SMTP server.
+    #[schemars(extend("x-required" = true))]
     pub url: String,
     /// By default it follows from the URL.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
@@ -51,10 +56,11 @@ impl std::fmt::Debug for NewAlertChannel {
 }
 
 /// A channel with the state of its deliveries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertChannel {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
-    /// `None` for a channel of the cluster.
+    /// Absent for a channel of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app: Option<AppId>,
     #[serde(rename = "type")]
@@ -66,18 +72,18 @@ pub struct AlertChannel {
     pub queued: u64,
     /// Messages that were rejected, expired or did not fit into the queue.
     pub dropped: u64,
-    /// Why the last attempt failed; `None` if it succeeded.
+    /// Why the last attempt failed; null if it succeeded.
     pub last_error: Option<String>,
     pub last_sent_at: Option<Timestamp>,
     pub created_at: Timestamp,
 }
 
 /// A problem that channels are told about.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Alert {
     /// Such as `crash-loop`. Later versions may add kinds.
     pub kind: String,
-    /// The app's name; `None` for an alert about the cluster.
+    /// The app's name; null for an alert about the cluster.
     pub app: Option<String>,
     /// A process type, domain, host, database or kind of backup. Empty for a whole app.
     pub subject: String,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kit_ids::{AppId, ReleaseId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -40,25 +41,25 @@ pub const META_PREVIEW_FORK: &str = "flynn-preview-fork";
 /// The team that every cluster has. It owns the apps that were created without a team.
 pub const DEFAULT_TEAM: &str = "default";
 
-/// A named thing that runs on the platform.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// An application that runs on the platform.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct App {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub id: Option<AppId>,
-    /// Unique among living apps.
+    /// Unique among the cluster's apps. Generated if a request omits it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub name: String,
-    /// Free texts, of which the `META_` constants have a meaning.
+    /// Metadata. Keys that begin with `flynn-` have a meaning to the platform.
     #[serde(deserialize_with = "texts")]
     pub meta: BTreeMap<String, String>,
     /// How a deployment of the app proceeds.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub strategy: Option<Strategy>,
-    /// The release that runs, if one was ever set.
+    /// The ID of its current release.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub release: Option<ReleaseId>,
-    /// Seconds one step of a deployment may take.
+    /// Seconds that one step of a deployment may take.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub deploy_timeout: i32,
     /// When it was created.
@@ -67,10 +68,10 @@ pub struct App {
     /// When it was last changed.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub updated_at: Option<Timestamp>,
-    /// The names that it had before it was renamed, oldest first. No other app can have them. Set by the controller.
+    /// Its names before renames, oldest first. They stay reserved. Set by the controller.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub former_names: Vec<String>,
-    /// The team that owns it. Empty for [`DEFAULT_TEAM`].
+    /// Absent for the team `default`.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub team: String,
 }
@@ -142,22 +143,24 @@ pub fn valid_app_name(text: &str) -> String {
     words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")
 }
 
-/// A partial change of an app: what is `None` stays.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Changes of an app. Omitted fields stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AppUpdate {
-    /// Replaces the whole map.
+    /// Replaces all of the app's metadata.
     #[serde(skip_serializing_if = "absent")]
     pub meta: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "absent")]
+    #[schemars(with = "Strategy")]
     pub strategy: Option<Strategy>,
-    /// The new time-out in seconds.
+    /// Seconds that one step of a deployment may take.
     #[serde(skip_serializing_if = "absent")]
+    #[schemars(with = "i32")]
     pub deploy_timeout: Option<i32>,
 }
 
 crate::names::text_enum! {
-    /// How a deployment proceeds.
+    /// How a deployment replaces jobs.
     Strategy {
         /// All new jobs first, then all old ones away.
         AllAtOnce = "all-at-once",

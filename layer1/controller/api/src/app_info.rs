@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use kit_ids::ResourceId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{App, Release, Route, RouteKind, Volume};
 
 /// An app with everything that belongs to it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AppInfo {
     pub app: App,
@@ -27,7 +28,7 @@ pub struct AppInfo {
 }
 
 /// The jobs of one process type.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessSummary {
     pub desired: u32,
@@ -35,7 +36,7 @@ pub struct ProcessSummary {
 }
 
 /// A resource without its credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceSummary {
     pub id: Option<ResourceId>,
@@ -48,7 +49,7 @@ pub struct ResourceSummary {
 }
 
 /// Where a route receives requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RouteSummary {
     #[serde(rename = "type")]
     pub kind: RouteKind,
@@ -86,15 +87,21 @@ impl std::fmt::Display for RouteSummary {
 }
 
 /// A route of another app.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DependentRoute {
     /// The name of its app.
     pub app: String,
     pub route: RouteSummary,
 }
 
+/// A request to rename an app.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NewName {
+    pub name: String,
+}
+
 /// What a rename changed, and what it kept.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AppRename {
     /// The app with its new name.

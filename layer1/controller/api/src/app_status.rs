@@ -1,5 +1,6 @@
 //! Whether apps are healthy, and what is wrong with them. Nothing here is a secret.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::names::text_enum;
@@ -52,17 +53,21 @@ text_enum! {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Something that is wrong with an app.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct AppProblem {
     pub kind: ProblemKind,
+    /// A process type, build, release, domain or alert.
     pub subject: String,
     pub cause: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// An app's state and problems.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AppStatus {
     pub app: App,
     pub state: AppState,
+    /// The most urgent first.
     pub problems: Vec<AppProblem>,
     /// The sum of all process types.
     pub jobs: ProcessSummary,
@@ -89,10 +94,11 @@ pub struct AppStatusFilter {
 }
 
 /// One page of apps: the troubled ones first, and otherwise by name.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AppStatusList {
     pub apps: Vec<AppStatus>,
-    /// This and the next count cover all pages.
+    /// The apps on all pages.
     pub total: usize,
+    /// The failed and degraded apps on all pages.
     pub troubled: usize,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kit_ids::ArtifactId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -13,8 +14,8 @@ pub const META_BLOBSTORE: &str = "blobstore";
 /// Metadata that marks an image of the platform, which is never collected: `"true"`.
 pub const META_SYSTEM_IMAGE: &str = "flynn.system-image";
 
-/// An image or a set of files a release runs.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// An image that releases run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Artifact {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
@@ -22,13 +23,15 @@ pub struct Artifact {
     /// What kind of image; only `flynn` can be run.
     #[serde(rename = "type", deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub kind: Option<ArtifactType>,
-    /// Where the manifest is; unique together with the type among living artifacts.
+    /// The location of the manifest. It is unique for each type.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub uri: String,
-    /// Free texts; `META_BLOBSTORE` and `META_SYSTEM_IMAGE` have a meaning.
+    /// Metadata.
+    ///
+    /// `META_BLOBSTORE` and `META_SYSTEM_IMAGE` have a meaning.
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub meta: BTreeMap<String, String>,
-    /// The image manifest as it was given.
+    /// The image manifest as it was given. It is fetched from `uri` if a request omits it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub manifest: Option<serde_json::Value>,
     /// Digests of the manifest by algorithm.
@@ -40,7 +43,7 @@ pub struct Artifact {
     /// Where the layers are: a URL with `{id}`.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub layer_url_template: String,
-    /// When it was made.
+    /// When it was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
 }

@@ -1,12 +1,13 @@
 //! Entries of the audit log, and the result of verifying its hash chain.
 
 use kit_ids::AppId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
 /// A request as the audit log recorded it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// Entries are numbered without gaps.
     pub id: i64,
@@ -24,6 +25,7 @@ pub struct AuditEntry {
     /// The app's name at that time.
     pub app: String,
     /// `succeeded`, `refused`, `failed`, or `interrupted` if the client disconnected before the result was known.
+    #[schemars(extend("enum" = ["succeeded", "refused", "failed", "interrupted"]))]
     pub outcome: String,
     /// Facts about the change, such as the names of changed variables. Never secret values.
     pub detail: serde_json::Map<String, serde_json::Value>,
@@ -45,13 +47,14 @@ pub struct AuditFilter {
     pub count: Option<i64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The result of verifying the hash chain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditVerification {
     /// The number of entries that were verified.
     pub entries: i64,
     /// The newest entry as `ID:HASH`. Stored elsewhere, it reveals a rewritten chain in a later verification.
     pub checkpoint: String,
-    /// The first inconsistency. None if the chain is intact.
+    /// The first inconsistency. Absent if the chain is intact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }

@@ -1,12 +1,13 @@
 //! What the controller says of a backup. The backup itself is a tar.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{absent, blank_as_none, lenient};
 use crate::{App, Timestamp};
 
-/// The newest backup, or an event about one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The record of a cluster backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterBackup {
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
@@ -49,8 +50,8 @@ pub struct ClusterBackup {
     pub completed_at: Option<Timestamp>,
 }
 
-/// The body of `POST /backup/outcomes`: what the client did with a backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Where a client stored a backup, or why it stored none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupOutcome {
     /// The ID of the backup that was stored.
@@ -81,7 +82,7 @@ impl App {
 }
 
 crate::names::text_enum! {
-    /// How far a backup is.
+    /// The state of a backup.
     BackupStatus {
         /// It is being written.
         Running = "running",

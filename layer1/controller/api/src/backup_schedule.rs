@@ -3,24 +3,27 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Run, Timestamp};
 
 /// What is backed up, when and where. It contains no credentials.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupSettings {
     /// `s3://BUCKET/PREFIX`.
+    #[schemars(extend("x-required" = true))]
     pub location: String,
-    /// How many complete backups are kept.
+    /// How many complete backups are kept; 14 by default.
     pub keep: u16,
-    /// When to back up, as a cron expression.
+    /// A cron expression; `0 3 * * *` by default.
     pub schedule: String,
-    /// The IANA name of the schedule's time zone.
+    /// An IANA name; UTC by default.
     pub timezone: String,
     /// The age public keys that backups are encrypted to.
     pub encrypt_to: Vec<String>,
+    /// False leaves out the files of volumes.
     pub volumes: bool,
     /// Whether a backup is test-restored every week. Encrypted backups are then encrypted to a key of the cluster too.
     pub drill: bool,
@@ -45,12 +48,12 @@ impl BackupSettings {
     pub const VARIABLE: &str = "BACKUP_SETTINGS";
 }
 
-/// The body of `PUT /backup/schedule`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request to create or replace the backup schedule.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupScheduleUpdate {
     pub settings: BackupSettings,
-    /// The bucket's `AWS_*` variables.
+    /// The standard `AWS_*` variables for the access key, the region and the endpoint.
     pub variables: BTreeMap<String, String>,
 }
 
@@ -62,18 +65,18 @@ impl fmt::Debug for BackupScheduleUpdate {
     }
 }
 
-/// The response of `GET /backup/schedule`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The backup schedule, without its credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupSchedule {
     pub settings: BackupSettings,
-    /// `None` while the schedule is paused.
+    /// Null while the schedule is paused.
     pub next_run_at: Option<Timestamp>,
     /// The backup or drill that is pending or running.
     pub active: Option<Run>,
     /// The last finished backup that was not canceled. It has an error unless it succeeded.
     pub last_backup: Option<Run>,
-    /// The same for drills.
+    /// The last finished one that was not canceled.
     pub last_drill: Option<Run>,
 }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The response of `GET /blob-storage`. It contains no credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Where the blob store keeps the contents of its files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BlobStorage {
     /// Where new files are stored: `postgres` or `s3://BUCKET/PREFIX`.
@@ -29,7 +30,7 @@ impl BlobStorage {
 }
 
 /// The files in the database, or in one directory of a bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BlobUsage {
     /// `postgres` or `s3://BUCKET/PREFIX/DIRECTORY`.
@@ -41,15 +42,16 @@ pub struct BlobUsage {
     pub bytes: u64,
 }
 
-/// The body of `PUT /blob-storage`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request to store files elsewhere, or with other credentials.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlobStorageUpdate {
     /// `postgres` or `s3://BUCKET/PREFIX`.
     pub location: String,
-    /// The bucket's `AWS_*` variables.
+    /// The standard `AWS_*` variables for the access key, the region and the endpoint.
     #[serde(default)]
     pub variables: BTreeMap<String, String>,
+    /// How long the bucket keeps deleted files; initially 8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_days: Option<u16>,
 }

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use kit_ids::{AppId, ReleaseId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -42,9 +43,11 @@ text_enum! {
 }
 
 /// A repository, and the branch, tag or commit to build.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct GitSource {
+    /// An HTTPS URL may contain a user name and password.
+    #[schemars(extend("x-required" = true))]
     pub url: String,
     /// Empty for the repository's default branch.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -57,6 +60,12 @@ impl GitSource {
         let (url, reference) = text.trim().split_once('#').unwrap_or((text.trim(), ""));
         Self { url: url.to_owned(), reference: reference.to_owned() }
     }
+
+    /// The opposite of [`Self::parse`].
+    pub fn location(&self) -> String {
+        let separator = if self.reference.is_empty() { "" } else { "#" };
+        format!("{}{separator}{}", self.url, self.reference)
+    }
 }
 
 /// Leaves out the URL, which may contain a password.
@@ -66,8 +75,8 @@ impl fmt::Debug for GitSource {
     }
 }
 
-/// The body of `POST /apps/A/builds`: either `git` or `image`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The source of a build: either `git` or `image`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewBuild {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,20 +89,24 @@ pub struct NewBuild {
     pub port: Option<u16>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A build and its deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Build {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub app: AppId,
     /// Counts the app's builds from 1. Paths accept it in place of the ID.
+    #[schemars(range(min = 0))]
     pub number: i64,
     pub state: BuildState,
     pub kind: BuildKind,
-    /// `URL[#REF]` without credentials, an image reference, or `archive`.
+    /// `URL[#REF]` without credentials, an image reference, `archive`, or `git push`.
     pub source: String,
-    /// This and the next two fields are empty until the repository has been fetched.
+    /// Empty, like `message` and `author`, until the repository has been fetched.
     pub commit: String,
     /// The first line of the commit message.
     pub message: String,
+    /// The author of the commit.
     pub author: String,
     pub requested_by: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -107,11 +120,21 @@ pub struct Build {
     pub finished_at: Option<Timestamp>,
 }
 
+impl Build {
+    /// The source of a build of a pushed commit. Its kind is `git`, because older clients know no other.
+    pub const PUSHED: &str = "git push";
+
+    pub fn is_of_push(&self) -> bool {
+        self.source == Self::PUSHED
+    }
+}
+
 /// One event of a build's output.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BuildOutput {
     /// The number of bytes up to the end of this text. It is the event's ID, after which a stream resumes.
+    #[schemars(range(min = 0))]
     pub position: i64,
     /// Whole lines, without escape sequences.
     pub text: String,
@@ -121,7 +144,7 @@ pub struct BuildOutput {
 }
 
 /// The key with which an app's builds fetch over SSH.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DeployKey {
     /// A line of an `authorized_keys` file.
@@ -159,21 +182,29 @@ pub enum BuildInput {
         image: String,
         port: Option<u16>,
     },
+    /// A commit of the app's own repository.
+    Push {
+        commit: String,
+    },
     Archive {
         /// A tar archive in hexadecimal.
         hex: String,
     },
 }
 
-/// A build that one gitreceive job runs. It keeps the claim by sending a [`BuildReport`] every few seconds.
-#[derive(Clone, Serialize, Deserialize)]
+/// A build that one gitreceive job runs. It keeps the claim by sending a `BuildReport` every few seconds.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BuildClaim {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub app: AppId,
+    /// The source, with its credential.
+    #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
     pub input: BuildInput,
     /// Has the requester's role on the app until the build finishes. It also identifies the claim.
     pub token: String,
     /// The length of the output so far.
+    #[schemars(range(min = 0))]
     pub position: i64,
     /// The private deploy key in OpenSSH's format. Empty unless the URL is an SSH URL.
     pub private_key: String,
@@ -187,16 +218,20 @@ impl fmt::Debug for BuildClaim {
 }
 
 /// The progress of a claimed build. Sending a report twice has the effect of sending it once.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BuildReport {
     /// The token of the claim.
+    #[schemars(extend("x-required" = true))]
     pub token: String,
     /// Where `output` begins.
+    #[schemars(range(min = 0))]
     pub position: i64,
     pub output: String,
+    /// `commit`, `message`, `author` and `new_host`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fetched: Option<FetchedCommit>,
+    /// Only in the last report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<BuildOutcome>,
     /// Why the build failed.
@@ -209,7 +244,8 @@ impl fmt::Debug for BuildReport {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The commit that a build has fetched.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct FetchedCommit {
     pub commit: String,

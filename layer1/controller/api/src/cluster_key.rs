@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
-/// The response of `GET /cluster-key`. It contains no key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The accepted cluster keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterKeyStatus {
     pub enabled: bool,
@@ -16,18 +17,18 @@ pub struct ClusterKeyStatus {
 }
 
 /// A key that is accepted as the cluster key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterKey {
     /// The first 12 hexadecimal digits of the key's SHA-256.
     pub fingerprint: String,
-    /// When the controller generated it; `None` for a key in `AUTH_KEY`.
+    /// When the controller generated it; null for a key in `AUTH_KEY`.
     pub created_at: Option<Timestamp>,
-    /// The end of its grace period; `None` for a current key.
+    /// The end of its grace period; null for a current key.
     pub expires_at: Option<Timestamp>,
 }
 
-/// The body of `POST /cluster-key/rotate`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request for a new cluster key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterKeyRotation {
     /// How long the former keys keep working. The default is one hour.
@@ -36,10 +37,10 @@ pub struct ClusterKeyRotation {
 }
 
 /// A new cluster key. The controller stores only its digest.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IssuedClusterKey {
     pub key: String,
-    /// When the last former key stops working; `None` if none works any longer.
+    /// When the last former key stops working; null if none works any longer.
     pub grace_ends_at: Option<Timestamp>,
 }
 

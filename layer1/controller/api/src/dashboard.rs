@@ -1,5 +1,6 @@
 //! Where the dashboard is, and the link with which its first visitor becomes a cluster admin.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -13,17 +14,18 @@ pub const REASON_ADMIN_EXISTS: &str = "admin_exists";
 
 crate::accounts::opaque_debug!(SetupLink, FirstAdmin);
 
-/// The response of `GET /dashboard`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The cluster's web interface.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Dashboard {
-    /// Its origin. `None` if the cluster has no dashboard.
+    /// Its origin. Absent if the cluster has no dashboard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
 }
 
 /// A link that creates the first cluster admin. No other response contains the code.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SetupLink {
+    /// It cannot be retrieved again.
     pub code: String,
     /// `DASHBOARD_URL/setup#CODE`, if the cluster has a dashboard.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,10 +33,11 @@ pub struct SetupLink {
     pub expires_at: Timestamp,
 }
 
-/// The body of `POST /setup/accept`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A setup link's secret, with the credentials of the new account.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FirstAdmin {
+    /// The fragment of the link, up to any `&`.
     pub code: String,
     pub email: String,
     pub password: String,

@@ -1,6 +1,7 @@
 //! Deployments: one change of an app from a release to another, and the events that tell of it.
 
 use kit_ids::{AppId, DeploymentId, ReleaseId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -12,8 +13,8 @@ use crate::wire::{absent, blank_as_none, lenient};
 /// The `reason` of the error for a deployment that is requested while another is in progress.
 pub const REASON_DEPLOY_IN_PROGRESS: &str = "deploy_in_progress";
 
-/// One change from a release to another.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The replacement of an app's jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Deployment {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
@@ -26,7 +27,7 @@ pub struct Deployment {
     /// The release that runs afterwards.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub new_release: Option<ReleaseId>,
-    /// How it proceeds; the app's at the time it was made.
+    /// The app's strategy when the deployment was created.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub strategy: Option<Strategy>,
     /// The status of its latest event.
@@ -44,22 +45,28 @@ pub struct Deployment {
     /// Jobs replaced at a time with the strategy `in-batches`.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub deploy_batch_size: Option<i32>,
-    /// Present if it is a restart, which replaces jobs of the current release (ours).
+    /// Present if it is a restart, which replaces jobs of the current release.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub restart: Option<crate::Restart>,
-    /// When it was made.
+    /// When it was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
-    /// When it ended, well or not.
+    /// When it completed or failed.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub finished_at: Option<Timestamp>,
-    /// Present once it has finished, if the requests could be counted exactly (ours).
+    /// Present once it has finished, if the requests could be counted exactly.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub requests: Option<DeploymentRequests>,
+    /// The ID of the run of the release command, if the controller runs one before it replaces jobs.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub command_run: Option<String>,
+    /// The deployment of the app's kept build, if this change of its configuration has started one.
+    #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
+    pub next_deployment: Option<DeploymentId>,
 }
 
 /// The HTTP requests that an app's routes received during a deployment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DeploymentRequests {
     pub total: u64,
@@ -119,7 +126,7 @@ pub struct DeploymentEvent {
 }
 
 crate::names::text_enum! {
-    /// How far a deployment is.
+    /// The state of a deployment.
     DeploymentStatus {
         /// Made, or under way.
         Pending = "pending",

@@ -5,12 +5,13 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use host_api::Capacity;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 
 /// A member of the cluster. A host that does not respond has only its address, its state and perhaps its ID.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterHost {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
@@ -38,9 +39,11 @@ impl ClusterHost {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline, description = "")]
 pub enum HostState {
+    /// It responds and accepts jobs.
     Ready,
     /// It accepts no jobs, on an operator's request.
     Draining,
@@ -48,6 +51,7 @@ pub enum HostState {
     Unregistered,
     /// The machine is up, but its daemon is not running.
     Stopped,
+    /// The machine does not respond.
     Unreachable,
 }
 
@@ -64,20 +68,21 @@ impl fmt::Display for HostState {
 }
 
 /// A key, token or session that was recently sent to the router without TLS.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlainHttpClient {
     /// Its name in the audit log.
     pub name: String,
     /// The token's ID. The cluster key has none.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "uuid"))]
     pub token: Option<String>,
     /// The client's address at `last_used_at`.
     pub address: String,
     pub last_used_at: Timestamp,
 }
 
-/// The response of `GET /doctor`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
     /// Whether all findings are notes.
     pub healthy: bool,
@@ -87,8 +92,10 @@ pub struct Diagnosis {
     pub checked_at: Timestamp,
 }
 
-/// One problem. It displays as a paragraph for a terminal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// One problem.
+///
+/// It displays as a paragraph for a terminal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// The kind of problem, which never changes.
     pub code: String,
@@ -104,8 +111,11 @@ pub struct Finding {
 }
 
 /// The severity of a finding; the worst one is the smallest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline, description = "")]
 pub enum Severity {
     /// Something is not working.
     Critical,
@@ -116,7 +126,7 @@ pub enum Severity {
 }
 
 /// A command that may fix a problem.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Remedy {
     /// The condition under which it applies, if any.
     #[serde(skip_serializing_if = "Option::is_none")]

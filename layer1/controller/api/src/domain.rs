@@ -1,13 +1,14 @@
 //! The cluster's domain, and its migration to another one.
 
 use router_api::PrivateKeyPem;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 use crate::wire::{absent, lenient};
 
-/// The body and the response of `PUT /domain`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A change of the cluster's domain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DomainMigration {
     #[serde(deserialize_with = "lenient")]
@@ -17,9 +18,12 @@ pub struct DomainMigration {
     /// Without one in the request, the controller provides it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_cert: Option<ClusterCertificate>,
+    /// The domain before the migration.
     #[serde(deserialize_with = "lenient")]
+    #[schemars(extend("x-required" = true))]
     pub old_domain: String,
     #[serde(deserialize_with = "lenient")]
+    #[schemars(extend("x-required" = true))]
     pub domain: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Timestamp>,
@@ -28,12 +32,15 @@ pub struct DomainMigration {
 }
 
 /// The certificate for the cluster's domain and the names below it, as PEM.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterCertificate {
+    /// The default is `cert`.
     pub ca_cert: String,
+    #[schemars(extend("x-required" = true))]
     pub cert: String,
     pub pin: String,
+    #[schemars(extend("x-required" = true))]
     pub key: PrivateKeyPem,
 }
 
@@ -46,8 +53,8 @@ pub struct DomainMigrationEvent {
     pub error: String,
 }
 
-/// The response of `GET /domain`. It contains no key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The cluster's domain, and the state of its migration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DomainStatus {
     pub domain: String,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use kit_ids::AppId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -11,14 +12,18 @@ use crate::Timestamp;
 /// The formats of drains. `syslog` needs a syslog URL, and the others an HTTP URL.
 pub const DRAIN_FORMATS: [&str; 5] = ["syslog", "logplex", "json", "loki", "otlp"];
 
-/// The body of `POST /apps/A/drains` and `POST /drains`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+/// A receiver of log lines.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct NewDrain {
+    /// With the scheme `https`, `http`, `syslog+tls` or `syslog`.
+    #[schemars(extend("x-required" = true))]
     pub url: String,
-    /// One of [`DRAIN_FORMATS`]. The default is `syslog`, `loki` or `logplex`, by the URL.
+    /// The default is `syslog`, `loki` or `logplex`, by the URL.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<host_api::DrainFormat>")]
     pub format: Option<String>,
+    /// Sent with each HTTP request.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
     /// The PEM certificate to verify the receiver with, instead of the public CAs.
@@ -34,17 +39,19 @@ impl fmt::Debug for NewDrain {
 }
 
 /// A drain without its secrets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Drain {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
-    /// `None` for a drain of all apps.
+    /// Absent for a drain of all apps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<AppId>,
     /// With `***` in place of the credentials, the path and the query.
     pub url: String,
+    #[schemars(with = "host_api::DrainFormat")]
     pub format: String,
-    /// Identifies the drain to its receiver.
+    /// Identifies the drain to its receiver. Empty for a sink.
     pub token: String,
     pub header_names: Vec<String>,
     pub has_ca: bool,
@@ -56,14 +63,16 @@ pub struct Drain {
 }
 
 /// A drain of all apps in the form of the original's API.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Sink {
     pub id: String,
     /// Always `syslog`.
+    #[schemars(extend("x-required" = true))]
     pub kind: String,
     /// Absent in events. In the stream of sinks, its absence means that the sink was deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "SinkConfig")]
     pub config: Option<serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Timestamp>,
@@ -71,10 +80,34 @@ pub struct Sink {
     pub updated_at: Option<Timestamp>,
 }
 
-/// The body of `POST /egress/networks`: a private network that users' addresses may be in.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Where and how a sink sends.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "it only describes `Sink::config`, which is stored as it was given")]
+struct SinkConfig {
+    /// With the scheme `syslog` or `syslog+tls`.
+    url: String,
+    /// A prefix for each line.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    template: String,
+    /// Send the IDs of apps instead of their names.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    use_ids: bool,
+    /// Accept any TLS certificate.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    insecure: bool,
+    /// Send a sequence number with each line.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    structured_data: bool,
+    /// `rfc6587` (default), `newline` or `prefixed_newline`.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    format: String,
+}
+
+/// A private network that drains, alerts and metrics may be sent to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EgressNetwork {
     /// Such as `10.1.0.0/16`.
+    #[schemars(extend("x-required" = true))]
     pub network: String,
 }

@@ -1,16 +1,17 @@
 //! Events: what the controller tells about every change, and how a stream of them is narrowed.
 
 use kit_ids::AppId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 use crate::wire::{absent, blank_as_none, lenient};
 
-/// One change, written in the transaction that made it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// A change of an object.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Event {
-    /// Grows with every event; what a stream is resumed from.
+    /// Increases with every event. A stream resumes after it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub id: i64,
     /// The app it is about, if it is about one.
@@ -21,9 +22,11 @@ pub struct Event {
     pub object_type: Option<EventType>,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub object_id: String,
-    /// The object after the change; see [`data_as`](Self::data_as).
+    /// The object after the change.
+    ///
+    /// Read it with [`data_as`](Self::data_as).
     pub data: serde_json::Value,
-    /// When the change was made.
+    /// When the change was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The body of `POST /apps/APP/jobs/JOB/exec`. Without `args` and `script`, the command is an interactive shell.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A command to run in a job. Without `args` and `script`, it is an interactive shell.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewExec {
-    /// The program and its arguments.
+    /// The command and its arguments.
     pub args: Vec<String>,
     /// A command line for the job's shell, in place of `args`.
     pub script: String,
@@ -19,18 +20,20 @@ pub struct NewExec {
     pub tty_lines: u16,
 }
 
-/// The body of `POST /apps/APP/jobs/JOB/copy`. The files travel as a tar archive, on stdout or stdin.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A request to copy files. They are sent as a tar archive, on stdout or stdin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewCopy {
     pub direction: CopyDirection,
     /// The source of a download or the destination of an upload, as the job sees it.
     pub path: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(inline, description = "")]
 pub enum CopyDirection {
     /// From the job to the client.
     Download,
+    /// From the client to the job.
     Upload,
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -10,6 +11,7 @@ use crate::Timestamp;
 pub const MAX_WEBHOOK_BYTES: usize = 5 << 20;
 
 crate::names::text_enum! {
+    /// The product that a forge runs.
     ForgeType {
         GitHub = "github",
         GitLab = "gitlab",
@@ -38,11 +40,14 @@ crate::names::text_enum! {
     }
 }
 
-/// The body that connects an app to a repository. `Debug` hides it, because of the token.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The repository to deploy an app from.
+///
+/// `Debug` hides it, because of the token.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewForgeLink {
     /// The repository's HTTP or SSH URL.
+    #[schemars(extend("x-required" = true))]
     pub url: String,
     /// By default the repository's default branch, or `main` without access to the API.
     pub branch: Option<String>,
@@ -51,16 +56,18 @@ pub struct NewForgeLink {
     pub kind: Option<ForgeType>,
     /// The forge's web URL, if it does not follow from `url`.
     pub server: Option<String>,
+    /// An access token. It is never returned.
     pub token: Option<String>,
     /// The ID of one of the team's GitHub Apps, in place of a token.
     pub github_app: Option<String>,
     /// PEM certificates to trust instead of the system's.
     pub ca: Option<String>,
+    /// 0 turns previews off.
     pub preview_limit: Option<u16>,
 }
 
-/// A change of a connection: what is `None` stays. Later builds run with the sender's rights.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A change of a connection. Omitted fields stay as they are. Later builds run with the sender's rights.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ForgeLinkUpdate {
     pub branch: Option<String>,
@@ -69,7 +76,7 @@ pub struct ForgeLinkUpdate {
 }
 
 /// A connection, without its secrets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForgeLink {
     #[serde(rename = "type")]
     pub kind: ForgeType,
@@ -93,6 +100,7 @@ pub struct ForgeLink {
 }
 
 crate::names::text_enum! {
+    /// What came of a webhook.
     DeliveryOutcome {
         Accepted = "accepted",
         /// It came from the forge, and changed nothing.
@@ -103,7 +111,7 @@ crate::names::text_enum! {
 }
 
 /// A webhook that was received.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForgeDelivery {
     /// Empty for a rejected delivery.
     pub event: String,
@@ -113,7 +121,7 @@ pub struct ForgeDelivery {
 }
 
 /// The response to a new connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectedForge {
     pub link: ForgeLink,
     /// Present if Flynn cannot register the webhook itself.
@@ -122,22 +130,24 @@ pub struct ConnectedForge {
 }
 
 /// What to enter in the repository's settings. The secret cannot be read again.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForgeSetup {
     pub webhook_url: String,
+    /// It cannot be read again.
     pub secret: String,
     /// Present if the repository is fetched over SSH.
     pub deploy_key: Option<String>,
 }
 
 /// The response to the removal of a connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DisconnectedForge {
     /// What is left to remove on the forge.
     pub warnings: Vec<String>,
 }
 
 crate::names::text_enum! {
+    /// The state of a preview.
     PreviewState {
         AwaitingApproval = "awaiting-approval",
         /// It has no build yet, for example because of the limit.
@@ -151,7 +161,7 @@ crate::names::text_enum! {
 }
 
 /// An open pull request and its app.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Preview {
     pub number: u32,
     pub title: String,
@@ -166,13 +176,14 @@ pub struct Preview {
     pub app: Option<String>,
     pub domain: Option<String>,
     /// The ID of the app's latest build.
+    #[schemars(extend("format" = "uuid"))]
     pub build: Option<String>,
     pub error: Option<String>,
     pub expires_at: Timestamp,
 }
 
-/// The body that lets a commit of a pull request be built.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Lets a commit of a pull request be built.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PreviewApproval {
     /// The full ID of the commit that was reviewed.
@@ -180,8 +191,9 @@ pub struct PreviewApproval {
 }
 
 /// A GitHub App that a team has registered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitHubApp {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     pub team: String,
     pub name: String,
@@ -190,8 +202,8 @@ pub struct GitHubApp {
     pub created_at: Timestamp,
 }
 
-/// The body that starts the registration of a GitHub App.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Where to register a GitHub App.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NewGitHubApp {
     /// The GitHub organization that will own it; by default the personal account.
@@ -201,7 +213,7 @@ pub struct NewGitHubApp {
 }
 
 /// The form that a browser must send to GitHub.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitHubAppManifest {
     pub action: String,
     /// The value of the field `manifest`.
@@ -209,14 +221,14 @@ pub struct GitHubAppManifest {
 }
 
 /// The parameters with which GitHub has sent the browser back.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitHubAppCode {
     pub code: String,
     pub state: String,
 }
 
 /// A repository on which a GitHub App is installed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GitHubRepository {
     pub name: String,
     pub url: String,

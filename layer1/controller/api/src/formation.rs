@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use kit_ids::{AppId, ReleaseId, ScaleRequestId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
-use crate::wire::{absent, blank_as_none, lenient, none_as_blank, present};
+use crate::wire::{OrBlank, absent, blank_as_none, lenient, none_as_blank, present};
 use crate::{App, Artifact, Release};
 
 /// Wanted jobs by process type.
@@ -18,8 +19,8 @@ pub type ProcessTags = BTreeMap<String, BTreeMap<String, String>>;
 /// The largest count of one process type that the controller accepts.
 pub const MAX_PROCESS_COUNT: u32 = 10_000;
 
-/// How many jobs of each type of a release an app wants.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// How many jobs of each process type of a release should run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Formation {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
@@ -32,7 +33,7 @@ pub struct Formation {
     /// Tags a host must have, by process type.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub tags: Option<ProcessTags>,
-    /// When it was first made.
+    /// When it was first created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
     /// When it was last changed.
@@ -41,7 +42,7 @@ pub struct Formation {
 }
 
 /// A formation with everything needed to start its jobs.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExpandedFormation {
     /// The app; absent only in the sentinel that ends a stream's first part.
@@ -63,10 +64,10 @@ pub struct ExpandedFormation {
     pub updated_at: Timestamp,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub deleted: bool,
-    /// The request that waits for its completion by the scheduler.
+    /// The request that the scheduler has yet to complete.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub pending_scale_request: Option<ScaleRequest>,
-    /// The jobs that a restart is replacing (ours).
+    /// The jobs that a restart is replacing.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub restart_step: Option<crate::RestartStep>,
 }
@@ -78,34 +79,40 @@ impl ExpandedFormation {
     }
 }
 
-/// A request to change a formation, and its fate.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A change of a formation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ScaleRequest {
-    /// Made by the server.
+    /// Set by the controller.
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "OrBlank<ScaleRequestId>")]
     pub id: Option<ScaleRequestId>,
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "OrBlank<AppId>")]
     pub app: Option<AppId>,
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "OrBlank<ReleaseId>")]
     pub release: Option<ReleaseId>,
-    /// What became of it.
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "ScaleState", extend("x-required" = true))]
     pub state: Option<ScaleState>,
     /// Counts before the request.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub old_processes: ProcessCounts,
-    /// Wanted counts. Absent and null both mean "unchanged"; see
-    /// [`wanted_processes`](Self::wanted_processes).
+    /// The new counts. Types that are not named keep their count.
+    ///
+    /// Absent and null both mean "unchanged"; see [`wanted_processes`](Self::wanted_processes).
     #[serde(deserialize_with = "present", skip_serializing_if = "absent")]
+    #[schemars(extend("x-nullable" = true))]
     pub new_processes: Option<Option<ProcessCounts>>,
     /// Tags before the request.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub old_tags: ProcessTags,
-    /// Wanted tags; as `new_processes`.
+    /// The new tags, like `new_processes`.
     #[serde(deserialize_with = "present", skip_serializing_if = "absent")]
+    #[schemars(extend("x-nullable" = true))]
     pub new_tags: Option<Option<ProcessTags>>,
-    /// When it was made.
+    /// When it was created.
     #[serde(deserialize_with = "lenient")]
     pub created_at: Option<Timestamp>,
     /// When its state last changed.
@@ -137,7 +144,7 @@ impl ScaleRequest {
 }
 
 crate::names::text_enum! {
-    /// What became of a scale request.
+    /// The state of a scale request.
     ScaleState {
         /// The scheduler works on it.
         Pending = "pending",

@@ -1,5 +1,6 @@
 //! The hold of a cluster that was restored with `--hold`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{App, Timestamp};
@@ -8,7 +9,7 @@ use crate::{App, Timestamp};
 pub const CONTINUOUS_BACKUP_APP: &str = "postgres-backup";
 
 /// Whether the cluster starts no apps and contacts nothing outside.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Hold {
     pub held: bool,

@@ -5,14 +5,16 @@ use std::fmt;
 use std::str::FromStr;
 
 use kit_ids::{AppId, ArtifactId, HostId, JobId, ParseIdError, ReleaseId, VolumeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{absent, blank_as_none, lenient, none_as_blank, texts};
 use crate::{Resources, Timestamp};
 
 /// The part of a job's id that stays the same before and after it was placed on a host.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
 #[serde(transparent)]
+#[schemars(inline, description = "")]
 pub struct JobUuid(String);
 
 impl JobUuid {
@@ -58,8 +60,8 @@ impl<'de> Deserialize<'de> for JobUuid {
     }
 }
 
-/// A job as the controller knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The record of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Job {
     /// The id on its host; absent while it is not placed.
@@ -67,6 +69,7 @@ pub struct Job {
     pub id: Option<JobId>,
     /// The id of the record.
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "JobUuid", extend("x-required" = true))]
     pub uuid: Option<JobUuid>,
     /// The host it was placed on.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
@@ -75,16 +78,15 @@ pub struct Job {
     pub app: Option<AppId>,
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub release: Option<ReleaseId>,
-    /// The process type; empty for one-off jobs.
+    /// The process type; absent for one-off jobs.
     #[serde(rename = "type", deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub process_type: String,
-    /// A name such as `web.1`, which its replacement takes over; empty for one-off jobs (ours).
+    /// Such as `web.1`; its replacement takes it over. Absent for one-off jobs.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub name: String,
-    /// How far it is.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub state: Option<JobState>,
-    /// The program and its arguments.
+    /// The command and its arguments.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub args: Vec<String>,
     /// Its volumes, in order.
@@ -92,7 +94,7 @@ pub struct Job {
     pub volumes: Vec<VolumeId>,
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub meta: BTreeMap<String, String>,
-    /// How its program ended.
+    /// The exit status of its process.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub exit_status: Option<i32>,
     /// Why it could not run, or why it waits.
@@ -101,10 +103,10 @@ pub struct Job {
     /// When it is to be started.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub run_at: Option<Timestamp>,
-    /// How many jobs ended before this one took their place.
+    /// The number of exited jobs that it succeeds.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub restarts: Option<i32>,
-    /// When the record was made.
+    /// When the record was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
     /// When the record was last changed.
@@ -121,7 +123,7 @@ impl Job {
 }
 
 crate::names::text_enum! {
-    /// How far a job is.
+    /// The state of a job.
     JobState {
         /// It waits for a host.
         Pending = "pending",
@@ -170,30 +172,31 @@ impl WaitReason {
 /// The header with a scheduler's fencing token, sent with each record of a job.
 pub const SCHEDULER_TURN: &str = "flynn-scheduler-turn";
 
-/// The answer of `POST /scheduler-turns`: a new fencing token. Records with an older token are refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A new fencing token. Records with an older token are refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SchedulerTurn {
     /// The token, greater than all before.
     pub turn: i64,
 }
 
-/// A request for a job outside any formation.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// A request for a one-off job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewJob {
-    /// The release to run.
+    /// The release's ID or number.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
+    #[schemars(with = "String", extend("x-required" = true))]
     pub release: Option<ReleaseId>,
-    /// Other artifacts than the release's.
+    /// Replaces the release's artifacts.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub artifacts: Vec<ArtifactId>,
-    /// Use the release's environment.
+    /// Pass the release's variables.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub release_env: bool,
-    /// The program and its arguments; empty means the image's entrypoint.
+    /// The command; the image's entry point if empty.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub args: Vec<String>,
-    /// Environment on top of all other.
+    /// Added to all other variables.
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub env: BTreeMap<String, String>,
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
@@ -210,10 +213,10 @@ pub struct NewJob {
     /// Keep its output out of the log.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub disable_log: bool,
-    /// Limits; what is missing is filled in.
+    /// Limits by name. Missing ones get defaults.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub resources: Resources,
-    /// A volume at `/data` that goes with the job.
+    /// Mount a temporary volume at `/data`.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub data: bool,
     /// `background`, `system` or `user`.
@@ -225,10 +228,10 @@ pub struct NewJob {
     /// The process type whose mounts the job gets.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub mounts_from: String,
-    /// `NAME[:GROUP]` or numbers, in place of the image's user (ours).
+    /// `NAME[:GROUP]`, in place of the image's user.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub user: String,
-    /// The seconds after which its host stops it (ours).
+    /// The seconds after which its host stops it.
     #[serde(skip_serializing_if = "absent")]
     pub time_limit: Option<u32>,
     /// Deprecated: the end of `args`.
@@ -240,7 +243,7 @@ pub struct NewJob {
 }
 
 crate::names::text_enum! {
-    /// The part of a host's resources a one-off job competes in.
+    /// The share of a host's resources that a job runs in.
     Partition {
         /// Work nobody waits for.
         Background = "background",

@@ -19,6 +19,7 @@ mod backup;
 mod backup_schedule;
 mod blob_storage;
 mod build;
+mod build_deployment;
 mod client;
 mod cluster_key;
 mod dashboard;
@@ -40,11 +41,15 @@ mod limit_text;
 mod limits;
 mod log;
 mod maintenance;
+pub mod managed_variables;
 mod metrics;
 mod names;
+mod operation;
 mod process_settings;
 mod quota;
+pub mod references;
 mod release;
+mod release_change;
 mod resource;
 pub mod resource_variables;
 mod restart;
@@ -54,6 +59,7 @@ mod ssh;
 mod transfer;
 pub mod tunnel;
 mod variable_name;
+mod variables;
 mod volume;
 mod volume_name;
 mod wire;
@@ -76,7 +82,7 @@ pub use app::{
     META_SYSTEM_UPDATING, Strategy, valid_app_name,
 };
 pub use app_info::{
-    AppInfo, AppRename, DependentRoute, ProcessSummary, ResourceSummary, RouteSummary,
+    AppInfo, AppRename, DependentRoute, NewName, ProcessSummary, ResourceSummary, RouteSummary,
 };
 pub use app_status::{
     AppProblem, AppState, AppStatus, AppStatusFilter, AppStatusList, ProblemKind,
@@ -90,6 +96,10 @@ pub use blob_storage::{BlobStorage, BlobStorageUpdate, BlobUsage};
 pub use build::{
     Build, BuildClaim, BuildInput, BuildKind, BuildOutcome, BuildOutput, BuildReport, BuildState,
     DeployKey, FetchedCommit, GitCredential, GitSource, MAX_BUILD_ARCHIVE, NewBuild,
+};
+pub use build_deployment::{
+    AppSource, BuildDeployment, BuildResult, BuildSettings, BuildStep, META_GIT_URL,
+    META_IMAGE_SOURCE, NewBuildDeployment, SourceKind,
 };
 pub use client::{
     BuildOutputStream, Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream,
@@ -140,15 +150,19 @@ pub use metrics::{
     AppMetrics, MAX_HISTORY_SECONDS, MetricsPush, MetricsPushSettings, RouteRequests, Temporality,
 };
 pub use names::UnknownName;
+pub use operation::{
+    Operation, OperationKind, OperationMessage, OperationRequest, OperationStatus,
+};
 pub use process_settings::{
-    DEFAULT_STOP_TIMEOUT, ProcessSettings, SettingError, StopTimeout, effective_stop_timeout,
-    missing_volumes_warning,
+    DEFAULT_STOP_TIMEOUT, NewHealthCheck, ProcessSettings, SettingError, StopTimeout,
+    effective_stop_timeout, missing_volumes_warning,
 };
 pub use quota::{QuotaLimits, QuotaUsage, REASON_QUOTA_EXCEEDED, TeamQuota};
 pub use release::{
     AUTHOR_HEADER, META_IMAGE, META_RELEASE_COMMAND, Port, ProcessType, Promotion, PromotionEvent,
     Release, ReleaseDeletion, ReleaseDeletionEvent, SLUG_INIT, VolumeReq, parse_release_number,
 };
+pub use release_change::{EnvChange, LimitsChange, ProcessEnvChange, ReleaseChange, VolumesChange};
 pub use resource::{CopyRequest, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq};
 pub use restart::{Restart, RestartRequest, RestartStep};
 pub use schedule::{
@@ -158,6 +172,7 @@ pub use service::{free_service_name, service_name, taken_service};
 pub use ssh::{NewSshKey, SSH_PORT, SSH_SERVICE, SshKey, SshLogin, SshSecret, SshServer};
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use variable_name::check_variable_name;
+pub use variables::Variable;
 pub use volume::{OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
 pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 
@@ -165,7 +180,8 @@ pub use access::Role;
 pub use appliance_api::provider::{
     Connections, Description as ProviderDescription, RemovedResource, ResourceUsage, TunnelClient,
 };
-pub use appliance_api::transfer::{Event as TransferEvent, Transfer};
+pub use appliance_api::redis::{RedisSettings, RedisSettingsChange};
+pub use appliance_api::transfer::{Event as TransferEvent, REASON_STATEMENT_FAILED, Transfer};
 pub use host_api::{
     Capacity, Device, HealthCheck, LogLine, Mount, Nanoseconds, Profile, ResourceKind, Resources,
     Service, Timestamp,

@@ -1,10 +1,11 @@
 //! Searches of an app's log, and its router lines.
 
 use host_api::LogLine;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An event of `GET /apps/A/log/search`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A matching line, a warning about missing lines, or the end of the search.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", content = "data", rename_all = "lowercase")]
 pub enum LogSearchEvent {
     Message(LogLine),
@@ -14,8 +15,8 @@ pub enum LogSearchEvent {
     Eof,
 }
 
-/// The body of `GET` and `PUT /apps/A/log/router`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Whether routers write a line for each request to an app's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RouterLog {
     /// Whether routers write a line for each request to the app's log.
     pub enabled: bool,

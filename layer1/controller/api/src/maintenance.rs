@@ -1,5 +1,6 @@
 //! Maintenance mode of an app, and whether routers have applied a change.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -8,8 +9,9 @@ use crate::Timestamp;
 pub const MAX_MAINTENANCE_PAGE: usize = 64 * 1024;
 
 /// While it is enabled, routers respond to all HTTP requests for the app with status 503.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "Maintenance")]
 pub struct AppMaintenance {
     pub enabled: bool,
     /// When it was enabled.
@@ -21,8 +23,8 @@ pub struct AppMaintenance {
     pub unconfirmed: Vec<String>,
 }
 
-/// The body of `PUT /apps/A/maintenance`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A change of maintenance mode.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MaintenanceUpdate {
     pub enabled: bool,
     /// A new page, or an empty text for the default one. Without this member the page is kept.
@@ -30,8 +32,8 @@ pub struct MaintenanceUpdate {
     pub page: Option<String>,
 }
 
-/// The response of `GET /apps/A/routers`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Whether routers serve an app's routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RouterConfirmation {
     /// Which routers have not confirmed that they serve the app's stored routes, and why.

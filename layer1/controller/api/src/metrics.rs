@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kit_ids::AppId;
 use logaggregator_api::{ProcessMetrics, RequestCounts};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -12,7 +13,7 @@ use crate::Timestamp;
 pub const MAX_HISTORY_SECONDS: u64 = 30 * 24 * 3600;
 
 /// The current values of one app.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AppMetrics {
     pub id: AppId,
     pub name: String,
@@ -23,8 +24,9 @@ pub struct AppMetrics {
 }
 
 /// The request counters of one HTTP route.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RouteRequests {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     /// The domain, and the path unless it is `/`.
     pub name: String,
@@ -32,8 +34,9 @@ pub struct RouteRequests {
 }
 
 /// What the values of counters and histograms mean in OTLP.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(inline, description = "")]
 pub enum Temporality {
     /// The increase since the previous push.
     #[default]
@@ -42,15 +45,19 @@ pub enum Temporality {
     Cumulative,
 }
 
-/// The body of `PUT /metrics/push`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+/// An OTLP/HTTP receiver for all metrics.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct MetricsPushSettings {
+    /// With its path, usually `/v1/metrics`.
+    #[schemars(extend("x-required" = true))]
     pub url: String,
     pub headers: BTreeMap<String, String>,
     /// The receiver's CA certificate as PEM, if the system does not trust it.
     pub ca: Option<String>,
+    /// By default `delta`.
     pub temporality: Temporality,
+    /// From 10 to 600; by default 60.
     pub interval_seconds: u32,
 }
 
@@ -74,7 +81,7 @@ impl std::fmt::Debug for MetricsPushSettings {
 }
 
 /// The settings of the push without their secrets, and its state.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MetricsPush {
     /// Without credentials, path and query.

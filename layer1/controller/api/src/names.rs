@@ -16,8 +16,10 @@ macro_rules! text_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$vdoc:meta])* $variant:ident = $text:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+        #[derive(schemars::JsonSchema)]
         pub enum $name {
-            $($(#[$vdoc])* #[serde(rename = $text)] $variant,)*
+            // Without a title, schemars would list the variants that have no doc comment first.
+            $($(#[$vdoc])* #[serde(rename = $text)] #[schemars(title = $text)] $variant,)*
         }
 
         impl $name {

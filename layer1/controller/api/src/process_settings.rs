@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use host_api::MAX_STOP_TIMEOUT;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{HealthCheck, Nanoseconds, ProcessType};
@@ -15,22 +16,51 @@ const MAX_CHECK_TEXT: usize = 1024;
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 const HTTP: &str = "http";
 
-/// An element of `GET /apps/APP/processes`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings of a process type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessSettings {
     #[serde(rename = "type")]
     pub process_type: String,
-    /// `None` if its jobs are up as soon as they run.
+    /// Null if its jobs are up as soon as they run.
     pub check: Option<HealthCheck>,
-    /// The stop timeout in effect.
+    /// The stop timeout in effect, in nanoseconds.
     pub stop_timeout: Nanoseconds,
 }
 
-/// The body of `PUT /apps/APP/processes/TYPE/stop-timeout`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings of a health check that a request can set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewHealthCheck {
+    /// `http`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub path: String,
+    /// The request's `Host` header.
+    pub host: String,
+    /// The expected HTTP status.
+    pub status: u16,
+    /// Text that the response must contain.
+    #[serde(rename = "match")]
+    pub expect_text: String,
+    /// Nanoseconds from one check to the next.
+    pub interval: Nanoseconds,
+    /// Consecutive results that change the status.
+    pub threshold: u32,
+}
+
+impl From<NewHealthCheck> for HealthCheck {
+    fn from(check: NewHealthCheck) -> Self {
+        let NewHealthCheck { kind, path, host, status, expect_text, interval, threshold } = check;
+        Self { kind, path, host, status, expect_text, interval, threshold, ..Self::default() }
+    }
+}
+
+/// The time from SIGTERM to SIGKILL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StopTimeout {
+    /// The timeout in nanoseconds.
     pub stop_timeout: Nanoseconds,
 }
 

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use kit_ids::{AppId, ArtifactId, ReleaseId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 use crate::wire::{absent, blank_as_none, lenient, texts};
 use crate::{Device, Mount, Nanoseconds, Resources, Service};
 
-/// What a release runs: images, environment, process types. Never changed after it was made.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// A build with its configuration. It never changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Release {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
@@ -21,26 +22,28 @@ pub struct Release {
     /// Images and file sets, the bottom one first.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub artifacts: Vec<ArtifactId>,
-    /// Environment of every process.
+    /// The variables of all processes. The values are empty for viewers.
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub env: BTreeMap<String, String>,
-    /// Free texts: `git`, `docker-receive`, `slugrunner.stack` have a meaning.
+    /// Metadata, such as the commit that it was built from.
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub meta: BTreeMap<String, String>,
     /// The process types by name.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub processes: BTreeMap<String, ProcessType>,
-    /// When it was made.
+    /// When it was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
-    /// The first of `artifacts`, for old clients; on create used only when `artifacts` is empty.
+    /// Deprecated: the first of `artifacts`.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub artifact: Option<ArtifactId>,
-    /// Counts the app's releases from 1 and is never reused; 0 from older controllers. The controller sets this and
-    /// the next two fields and ignores them in requests, so a copy of a release does not inherit them.
+    /// Counts the app's releases from 1 and is never reused.
+    ///
+    /// Older controllers send 0. The controller sets this and the next two fields and ignores them in requests, so a
+    /// copy of a release does not inherit them.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub number: i64,
-    /// The request's [`AUTHOR_HEADER`], else the author of a pushed commit. It is not authenticated.
+    /// The request's header `Flynn-Author`, or else the author of a pushed commit. It is not authenticated.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub author: String,
     /// How it differs from the release that was current when it was created, such as `Set DATABASE_URL`.
@@ -82,19 +85,20 @@ pub fn parse_release_number(text: &str) -> Option<i64> {
     digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The body of `POST /apps/APP/promote`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request to deploy another app's build.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Promotion {
     /// The name or ID of the app that has the build.
+    #[schemars(extend("x-required" = true))]
     pub from: String,
     /// The ID or number of one of its releases; empty for the current one.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub release: String,
 }
 
-/// An event in the response to a [`Promotion`]. The stream ends with `Deployment` or with an error.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// A step of a promotion. The stream ends with `deployment` or with an error.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", content = "data", rename_all = "snake_case")]
 pub enum PromotionEvent {
     /// The new release was created.
@@ -108,14 +112,14 @@ pub enum PromotionEvent {
     Deployment(Box<crate::Deployment>),
 }
 
-/// How the jobs of one process type run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// How to run a kind of job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessType {
-    /// The program and its arguments; empty means the image's entrypoint.
+    /// The command; the image's entry point if empty.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub args: Vec<String>,
-    /// Environment on top of the release's.
+    /// Added to the release's variables.
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub env: BTreeMap<String, String>,
     /// Ports the process listens on; number 0 lets the host choose.
@@ -133,13 +137,13 @@ pub struct ProcessType {
     /// Sees the host's processes.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub host_pid_namespace: bool,
-    /// The service in which a job counts as up once it is registered there.
+    /// A job is up once it is registered in this service.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub service: String,
-    /// The host restarts it, not the scheduler.
+    /// The host restarts the job after a reboot.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub resurrect: bool,
-    /// Limits; what is missing is filled in when the release is made.
+    /// Limits by name, such as `memory` and `cpu`. A new release gets defaults for missing ones.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub resources: Resources,
     /// Mounts from the host.
@@ -157,10 +161,10 @@ pub struct ProcessType {
     /// The process may write its cgroups.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub writeable_cgroups: bool,
-    /// The process registers services of its own app itself (ours: see the design, D5).
+    /// The process registers its services itself.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub register: bool,
-    /// How long a program has to end after SIGTERM before it is killed; 0 means the host's 30 s (ours).
+    /// Nanoseconds from SIGTERM to SIGKILL; 0 means 30 seconds.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub stop_timeout: Nanoseconds,
     /// Deprecated: the end of `args`.
@@ -175,16 +179,16 @@ pub struct ProcessType {
 }
 
 /// A port a process listens on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Port {
-    /// The number; 0 lets the host choose.
+    /// 0 lets the host choose.
     #[serde(deserialize_with = "lenient")]
     pub port: u16,
     /// `tcp` or `udp`.
     #[serde(deserialize_with = "lenient")]
     pub proto: String,
-    /// What is registered while the port answers.
+    /// Its registration in service discovery.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub service: Option<Service>,
 }
@@ -195,17 +199,18 @@ impl From<Port> for host_api::Port {
     }
 }
 
-/// Storage a process asks for.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A volume that each job gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "VolumeRequest")]
 pub struct VolumeReq {
     /// Where the job sees it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub path: String,
-    /// The most it may hold, in bytes; 0 where the host's disk is the limit.
+    /// Bytes; 0 for no limit.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub size: i64,
-    /// It goes when the job ends.
+    /// It is deleted when its job exits.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub delete_on_stop: bool,
 }

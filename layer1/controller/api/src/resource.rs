@@ -4,23 +4,24 @@ use std::collections::BTreeMap;
 
 use appliance_api::provider::Provisioned;
 use kit_ids::{AppId, ProviderId, ResourceId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::{absent, blank_as_none, lenient, texts};
 use crate::{DatabaseServer, ProviderDescription, ResourceUsage, Timestamp};
 
-/// A service that makes resources.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A service that creates resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Provider {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub id: Option<ProviderId>,
-    /// Where resources are made.
+    /// The URL at which it creates resources. Only cluster admins see it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub url: String,
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub name: String,
-    /// When it was made.
+    /// When it was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
     /// When it was last changed.
@@ -29,25 +30,26 @@ pub struct Provider {
 }
 
 /// What a provider offers, and whether it is running.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProviderStatus {
     /// False for an engine of the platform before its first use.
     pub started: bool,
-    /// Absent until it is started, and for providers that know only the original's protocol.
+    /// Null until it is started, and for providers that know only the original's protocol.
     pub description: Option<ProviderDescription>,
     /// How many servers a new database gets on this cluster.
     pub servers: u32,
 }
 
 /// A request to replace a resource's data with that of another resource of the same provider.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CopyRequest {
+    /// A resource of the same provider.
     pub from: ResourceId,
 }
 
 /// The state of an app's database. It contains no credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceInfo {
     pub id: Option<ResourceId>,
@@ -64,19 +66,20 @@ pub struct ResourceInfo {
 }
 
 /// A request for a resource.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "NewResource")]
 pub struct ResourceReq {
     /// Ids or names of apps that get it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub apps: Vec<String>,
-    /// What the provider is told.
+    /// Options for the provider. All keys but `restore` are for cluster admins.
     #[serde(deserialize_with = "lenient")]
     pub config: Option<serde_json::Value>,
 }
 
-/// Something a provider made, such as a database.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A database or another service of an app.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Resource {
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
@@ -86,13 +89,13 @@ pub struct Resource {
     /// The provider's own id of it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub external_id: String,
-    /// What an app needs to use it.
+    /// The variables with which an app uses it. The values are empty for viewers.
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub env: BTreeMap<String, String>,
     /// The apps that use it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub apps: Vec<AppId>,
-    /// When it was made.
+    /// When it was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
 }

@@ -1,11 +1,12 @@
 //! Restarts: deployments that replace jobs without changing the release.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::JobUuid;
 
-/// The body of `POST /apps/APP/restart`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request to restart jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestartRequest {
     /// A process type, a job's name or a job's ID; empty for all jobs of the app.
@@ -13,7 +14,7 @@ pub struct RestartRequest {
 }
 
 /// What a restart replaces.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Restart {
     /// The target of the request.
@@ -25,7 +26,7 @@ pub struct Restart {
 }
 
 /// A restart's current instructions for the scheduler. They apply until the next step, or until the restart finishes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RestartStep {
     /// Jobs that keep running but no longer count toward the formation, so that replacements start beside them.

@@ -1,6 +1,7 @@
 //! Schedules, and runs: the jobs that the worker starts, follows and retries.
 
 use kit_ids::{JobId, ReleaseId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::absent;
@@ -29,18 +30,20 @@ crate::names::text_enum! {
     }
 }
 
-/// The settings of a schedule, and the body of `POST /apps/A/schedules`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The settings of a schedule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewSchedule {
     /// A cron expression, such as `0 3 * * *`.
+    #[schemars(extend("x-required" = true))]
     pub schedule: String,
     /// A command line, or the name of a process type. Empty for viewers.
+    #[schemars(extend("x-required" = true))]
     pub command: String,
     /// An IANA name. The default is UTC.
     #[serde(skip_serializing_if = "absent")]
     pub timezone: Option<String>,
-    /// The default is [`Concurrency::Forbid`].
+    /// `forbid` by default.
     #[serde(skip_serializing_if = "absent")]
     pub concurrency_policy: Option<Concurrency>,
     /// In seconds, for each attempt. The default is a day.
@@ -54,23 +57,26 @@ pub struct NewSchedule {
 }
 
 /// A command that runs at recurring times.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Schedule {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     /// With the defaults filled in.
     #[serde(flatten)]
     pub settings: NewSchedule,
     /// Whether deployments manage it.
     pub from_app_json: bool,
-    /// `None` while it is paused.
+    /// Null while it is paused.
     pub next_run_at: Option<Timestamp>,
+    /// Null except in listings.
     pub last_run: Option<Run>,
     pub created_at: Timestamp,
 }
 
-/// The body of `POST /apps/A/runs`: a one-off job that is repeated if it fails.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// A one-off job that is repeated if it fails. It cannot have `tty`, `data` or `disable_log`. Its `time_limit` applies
+/// to each attempt, and is a day by default.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewRun {
     #[serde(flatten)]
@@ -101,19 +107,22 @@ impl RunState {
 }
 
 /// One due time of a schedule, or one request to run a command. Each attempt is a job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Run {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
-    /// `None` for a one-off job, and after the schedule was removed.
+    /// Null for a one-off job, and after the schedule was removed.
+    #[schemars(extend("format" = "uuid"))]
     pub schedule: Option<String>,
     /// The command line; empty for viewers.
     pub command: String,
     pub state: RunState,
-    /// `None` if somebody requested the run.
+    /// Null if somebody requested the run.
     pub due_at: Option<Timestamp>,
-    /// The current or last attempt, from 1. The next four fields describe the last one that was started.
+    /// The current or last attempt, from 1.
     pub attempt: u32,
+    /// The job of the last attempt that was started. `release`, `exit_status` and `started_at` describe it.
     pub job: Option<JobId>,
     pub release: Option<ReleaseId>,
     pub exit_status: Option<i32>,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
@@ -11,18 +12,20 @@ pub const SSH_PORT: u16 = 2222;
 /// The service of gitreceive's SSH server.
 pub const SSH_SERVICE: &str = "gitreceive-ssh";
 
-/// The body of `POST /keys`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A request to add a public key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewSshKey {
     /// The contents of a file such as `id_ed25519.pub`.
+    #[schemars(extend("x-required" = true))]
     pub key: String,
 }
 
 /// A user's public key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SshKey {
+    #[schemars(extend("format" = "uuid"))]
     pub id: String,
     /// The owner's email address.
     pub user: String,
@@ -37,7 +40,7 @@ pub struct SshKey {
 }
 
 /// What a client needs to connect and to verify the server.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SshServer {
     /// Such as `ssh://git@example.com:2222`. Absent if no route points to the server.
@@ -47,19 +50,24 @@ pub struct SshServer {
     pub fingerprint: String,
 }
 
-/// The body of `POST /ssh/logins`: a client has offered this key. With `app`, it has proved that it has the key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A key that a client has offered. With `app`, it has proved that it has the private key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SshLogin {
+    #[schemars(extend("x-required" = true))]
     pub fingerprint: String,
+    /// Without it, the key is only looked up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
 }
 
-/// A private key or a token for gitreceive. Debug output does not contain it.
-#[derive(Clone, Default, Serialize, Deserialize)]
+/// A private key or a token for gitreceive.
+///
+/// Debug output does not contain it.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SshSecret {
+    #[schemars(extend("x-required" = true))]
     pub secret: String,
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kit_ids::ArtifactId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Role;
@@ -11,15 +12,15 @@ use crate::Role;
 pub const ARTIFACT_UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The caller's role on an app.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppRole {
     pub role: Role,
 }
 
 /// The image on which this cluster runs the slugs of buildpack apps.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RunImage {
-    /// `None` on a cluster without builds.
+    /// Null on a cluster without builds.
     pub artifact: Option<ArtifactId>,
 }

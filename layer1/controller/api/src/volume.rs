@@ -3,48 +3,52 @@
 use std::collections::BTreeMap;
 
 use kit_ids::{AppId, HostId, ReleaseId, VolumeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
 use crate::job::JobUuid;
-use crate::wire::{absent, blank_as_none, lenient, none_as_blank, texts};
+use crate::wire::{OrBlank, absent, blank_as_none, lenient, none_as_blank, texts};
 
-/// Storage of an app on a host.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The record of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Volume {
-    /// Where a job sees it.
+    /// The path in the job.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub path: String,
-    /// It goes when its job ends.
+    /// It is deleted when its job exits.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub delete_on_stop: bool,
-    /// The most it may hold, in bytes; 0 where its host's disk is the limit.
+    /// The limit in bytes; absent for none.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub size: i64,
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "VolumeId", extend("x-required" = true))]
     pub id: Option<VolumeId>,
     /// The host that holds it.
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "HostId")]
     pub host_id: Option<HostId>,
     #[serde(rename = "type", deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "OrBlank<VolumeType>")]
     pub kind: Option<VolumeType>,
-    /// How far it is.
     #[serde(deserialize_with = "blank_as_none", serialize_with = "none_as_blank")]
+    #[schemars(with = "OrBlank<VolumeState>")]
     pub state: Option<VolumeState>,
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub app: Option<AppId>,
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub release: Option<ReleaseId>,
-    /// The job that holds it.
+    /// The job that mounts it.
     #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
     pub job: Option<JobUuid>,
-    /// The process type it was made for.
+    /// The process type that it was created for.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub job_type: String,
     #[serde(deserialize_with = "texts", skip_serializing_if = "absent")]
     pub meta: BTreeMap<String, String>,
-    /// When the record was made.
+    /// When the record was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
     /// When the record was last changed.
@@ -65,7 +69,7 @@ pub struct Volume {
 }
 
 /// A volume after a resize.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResizedVolume {
     pub volume: Volume,
@@ -73,8 +77,8 @@ pub struct ResizedVolume {
     pub needs_restart: bool,
 }
 
-/// A volume of a deleted app, which another app can get until [`Volume::kept_until`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A volume of a deleted app, which another app can get until its `kept_until`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OrphanedVolume {
     pub volume: Volume,
@@ -130,7 +134,7 @@ impl std::fmt::Display for SavedVolume {
 }
 
 crate::names::text_enum! {
-    /// What a volume is.
+    /// What a volume contains.
     VolumeType {
         /// Files of an app.
         Data = "data",
@@ -141,7 +145,7 @@ crate::names::text_enum! {
 }
 
 crate::names::text_enum! {
-    /// How far a volume is.
+    /// The state of a volume.
     VolumeState {
         /// Its host has not created it yet.
         Pending = "pending",

@@ -4,9 +4,11 @@
 //! a field has no value; both read as "nothing" here. Objects we write leave out what the
 //! specification marks as omitted when empty.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::StrDeserializer;
 use serde::de::{Deserialize, Deserializer, IntoDeserializer as _};
 use serde::ser::{Serialize, Serializer};
@@ -65,6 +67,23 @@ where
     match value {
         Some(value) => value.serialize(serializer),
         None => serializer.serialize_str(""),
+    }
+}
+
+/// The schema of a field that is written with [`none_as_blank`].
+pub(crate) struct OrBlank<T>(PhantomData<T>);
+
+impl<T: JsonSchema> JsonSchema for OrBlank<T> {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        format!("{}OrBlank", T::schema_name()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        json_schema!({"anyOf": [generator.subschema_for::<T>(), {"const": ""}]})
     }
 }
 

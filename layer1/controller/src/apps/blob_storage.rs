@@ -6,6 +6,7 @@ use kit_http::{ApiError, ClientError, Json};
 use crate::apps::artifacts::layers::client_for;
 use crate::error::Result;
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 
 /// `GET /blob-storage`
@@ -16,7 +17,7 @@ pub(crate) async fn get(controller: Controller) -> Result<Json<BlobStorage>> {
 /// `PUT /blob-storage`
 pub(crate) async fn set(
     controller: Controller,
-    Json(update): Json<BlobStorageUpdate>,
+    JsonBody(update): JsonBody<BlobStorageUpdate>,
 ) -> Result<Json<BlobStorage>> {
     crate::apps::hold::refuse(&controller.client().await?, "move the blobs").await?;
     let blobs = client_for(controller.config())?;

@@ -9,16 +9,15 @@
 //! A renamed preview becomes an ordinary app, and `previews::sync` then forgets it.
 
 use axum::extract::Path;
-use controller_api::{App, AppRename, EventType, Route, RouteSummary};
+use controller_api::{App, AppRename, EventType, NewName, Route, RouteSummary};
 use kit_http::Json;
-use serde_json::Value;
 
 use crate::apps::releases::{namespace, services};
 use crate::apps::routes;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::{JsonBody, check};
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -31,12 +30,12 @@ pub(crate) async fn rename(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(NewName { name }): JsonBody<NewName>,
 ) -> Result<Json<AppRename>> {
-    let body = check::object(body)?;
-    check::required(&body, "name")?;
-    check::new_app_name(&body)?;
-    let App { name, .. } = check::read(body)?;
+    if name.is_empty() {
+        return Err(Error::field("name", "is required"));
+    }
+    check::name_for_app(&name)?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;

@@ -8,10 +8,12 @@ use std::sync::OnceLock;
 use axum::response::{IntoResponse as _, Response};
 use controller_api::Role;
 use http::header::CONTENT_TYPE;
+use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
+use super::schemas::{Direction, Schemas};
 use super::table::row::{Content, EVENT_STREAM, JSON, Row};
-use super::table::{self, schema};
+use super::table::{self, bodies};
 use crate::identity::auth::Rule;
 use crate::state::Controller;
 
@@ -23,14 +25,14 @@ pub(super) async fn get(controller: Controller) -> Response {
 }
 
 fn document(version: &str) -> Value {
-    let (mut tags, mut paths, mut schemas) = (Vec::new(), json!({}), Map::new());
+    let (mut tags, mut paths, mut schemas) = (Vec::new(), json!({}), Schemas::new());
     for topic in table::topics() {
         tags.push(json!({"name": topic.name}));
         for row in &topic.rows {
-            paths[row.path][row.method] = operation(topic.name, row);
+            paths[row.path][row.method] = operation(topic.name, row, &mut schemas);
         }
-        schemas.extend(topic.schemas.into_iter().map(|it| (it.name.to_owned(), it.definition)));
     }
+    let error = schemas.add(Direction::Response, SchemaGenerator::subschema_for::<bodies::Error>);
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Flynn controller", "version": version},
@@ -38,8 +40,8 @@ fn document(version: &str) -> Value {
         "security": [{"bearer": []}, {"basic": []}],
         "paths": paths,
         "components": {
-            "schemas": schemas,
-            "responses": errors(),
+            "schemas": schemas.into_definitions(),
+            "responses": errors(&error),
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer", "description": "A token."},
                 "basic": {
@@ -52,7 +54,7 @@ fn document(version: &str) -> Value {
     })
 }
 
-fn operation(topic: &str, row: &Row) -> Value {
+fn operation(topic: &str, row: &Row, schemas: &mut Schemas) -> Value {
     let words = row.path.split(|symbol: char| !symbol.is_ascii_alphanumeric());
     let id: Vec<_> = [row.method].into_iter().chain(words).filter(|it| !it.is_empty()).collect();
     let (role, access) = access(row);
@@ -68,8 +70,8 @@ fn operation(topic: &str, row: &Row) -> Value {
         "x-role": role,
         "x-access": access,
         "x-body-limit": body_limit,
-        "parameters": parameters(row),
-        "responses": responses(row),
+        "parameters": parameters(row, schemas),
+        "responses": responses(row, schemas),
     });
     if !row.note.is_empty() {
         operation["description"] = row.note.into();
@@ -83,7 +85,7 @@ fn operation(topic: &str, row: &Row) -> Value {
         operation["security"] = json!([]);
     }
     if let Some(request) = &row.request {
-        let content = content(std::slice::from_ref(request));
+        let content = content(std::slice::from_ref(request), Direction::Request, schemas);
         operation["requestBody"] = json!({"required": true, "content": content});
     }
     operation
@@ -105,26 +107,25 @@ fn access(row: &Row) -> (&'static str, String) {
     (role.as_str(), text)
 }
 
-fn parameters(row: &Row) -> Vec<Value> {
+fn parameters(row: &Row, schemas: &mut Schemas) -> Vec<Value> {
     let names = row.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let in_path = names.map(|name| {
         let schema = json!({"type": "string", "minLength": 1});
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
     let others = row.parameters.iter().map(|parameter| {
-        let (name, is_required) = schema::split_required(parameter.name);
         json!({
-            "name": name,
+            "name": parameter.name,
             "in": parameter.location,
-            "required": is_required,
+            "required": parameter.is_required,
             "description": parameter.description,
-            "schema": schema::parse(parameter.kind),
+            "schema": schemas.add(Direction::Request, parameter.schema),
         })
     });
     in_path.chain(others).collect()
 }
 
-fn responses(row: &Row) -> Value {
+fn responses(row: &Row, schemas: &mut Schemas) -> Value {
     let mut responses = json!({});
     if row.upgrades {
         let protocol = host_api::UPGRADE_PROTOCOL;
@@ -132,7 +133,8 @@ fn responses(row: &Row) -> Value {
         responses["101"] = json!({"description": description});
     }
     if !row.responses.is_empty() {
-        responses["200"] = json!({"description": "Success.", "content": content(&row.responses)});
+        let content = content(&row.responses, Direction::Response, schemas);
+        responses["200"] = json!({"description": "Success.", "content": content});
     } else if !row.upgrades {
         responses["200"] = json!({"description": "Success. The body is empty."});
     }
@@ -142,14 +144,21 @@ fn responses(row: &Row) -> Value {
     responses
 }
 
-fn content(alternatives: &[Content]) -> Map<String, Value> {
-    let describe = |content: &Content| match content.kind.map(schema::parse) {
+fn content(alternatives: &[Content], direction: Direction, schemas: &mut Schemas) -> Value {
+    let mut content = json!({});
+    for same_type in alternatives.chunk_by(|a, b| a.media_type == b.media_type) {
+        let media_type = same_type[0].media_type;
+        let types = same_type.iter().filter_map(|it| it.schema);
+        let types: Vec<_> = types.map(|schema| schemas.add(direction, schema)).collect();
         // OpenAPI 3.1 has no keyword for the items of a stream.
-        Some(data) if content.media_type == EVENT_STREAM => json!({"x-event-data": data}),
-        Some(schema) => json!({"schema": schema}),
-        None => json!({}),
-    };
-    alternatives.iter().map(|content| (content.media_type.to_owned(), describe(content))).collect()
+        let keyword = if media_type == EVENT_STREAM { "x-event-data" } else { "schema" };
+        content[media_type] = match types.as_slice() {
+            [] => json!({}),
+            [only] => json!({keyword: only}),
+            several => json!({keyword: {"anyOf": several}}),
+        };
+    }
+    content
 }
 
 /// The errors that any operation can return: status, name and description.
@@ -172,12 +181,12 @@ const ERRORS: [(&str, &str, &str); 11] = [
     ("503", "Unavailable", "The database or another component is unavailable. Try again."),
 ];
 
-fn errors() -> Map<String, Value> {
+fn errors(schema: &Value) -> Map<String, Value> {
     let describe = |(status, name, description): (&str, &str, &str)| {
         let mut response = json!({"description": description});
         // A declared body would be a required one.
         if status != "404" {
-            response["content"] = json!({JSON: {"schema": schema::parse("Error")}});
+            response["content"] = json!({JSON: {"schema": schema}});
         }
         (name.to_owned(), response)
     };

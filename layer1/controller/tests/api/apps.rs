@@ -108,7 +108,7 @@ async fn a_refused_rename_changes_nothing() {
         ("shop", "taken", 409, "taken.d.test"),
         ("shop", "shop", 400, "already has this name"),
         ("shop", "My_App", 400, "must match"),
-        ("shop", "", 400, "Required"),
+        ("shop", "", 400, "name is required"),
         ("shop", &"a".repeat(60), 400, "at most 59"),
         ("router", "free", 400, "part of the platform"),
         ("missing", "free", 404, ""),

@@ -149,7 +149,7 @@ async fn drains_reach_every_host_and_report_their_status() {
         (json!({"url": "syslog://SECRET@198.51.100.7"}), "cannot have credentials"),
         (json!({"url": syslog, "format": "loki"}), "needs a URL with scheme https"),
         (json!({"url": web, "format": "syslog"}), "needs a URL with scheme syslog"),
-        (json!({"url": web, "format": "xml"}), "one of these values"),
+        (json!({"url": web, "format": "xml"}), "format must be one of syslog"),
         (json!({"url": web, "header": "SECRET"}), "unknown field"),
         (json!({"url": syslog, "headers": {"a": "SECRET"}}), "need a URL"),
         (json!({"url": web, "headers": {"Host": "SECRET"}}), "host cannot be set"),

@@ -236,7 +236,7 @@ async fn settings_are_validated_and_deployed() {
         ("web/check", r#"{"path":"/a b"}"#, "invalid path"),
         ("web/check", r#"{"path":"/","host":"a\r\nb"}"#, "invalid host"),
         ("web/check", r#"{"path":"/","interval":5}"#, "invalid interval"),
-        ("web/check", r#"{"path":"/","statsu":204}"#, "statsu is not supported"),
+        ("web/check", r#"{"path":"/","statsu":204}"#, "unknown field `statsu`"),
         ("web/stop-timeout", r#"{"stop_timeout":60}"#, "expected 1 to 900 seconds"),
         ("web/stop-timeout", r#"{"stop_timeout":901000000000}"#, "expected 1 to 900 seconds"),
     ] {

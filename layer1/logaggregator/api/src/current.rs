@@ -4,6 +4,7 @@
 use host_api::Space;
 use kit_ids::{AppId, JobId};
 use router_api::RequestCounts;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The whole cluster. Deleted routes and process types without jobs remain for up to two hours.
@@ -23,7 +24,7 @@ pub struct Current {
 }
 
 /// One process type of an app.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ProcessMetrics {
     pub app: AppId,
     /// `run` for one-off jobs.
@@ -53,7 +54,7 @@ impl ProcessMetrics {
 }
 
 /// The current usage of one running job.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobMetrics {
     pub id: JobId,
     /// The name, such as `web.1`; empty if it has none.
@@ -77,7 +78,7 @@ pub struct RouteMetrics {
 }
 
 /// The usage of a whole machine.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HostMetrics {
     pub id: String,

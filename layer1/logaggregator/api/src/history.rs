@@ -1,10 +1,12 @@
 //! The history of process types and hosts.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The series of one app, or of all hosts.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "MetricsHistory")]
 pub struct History {
     /// The interval of a point: 60 for up to 3 hours, 600 for up to 2 days, 3,600 for up to 30 days.
     pub step_seconds: u64,
@@ -12,8 +14,9 @@ pub struct History {
 }
 
 /// One process type or host.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "MetricsSeries")]
 pub struct Series {
     /// The process type, or the host's ID.
     pub name: String,
@@ -22,8 +25,9 @@ pub struct Series {
 }
 
 /// One interval. Hosts have only CPU, memory and jobs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "MetricsPoint")]
 pub struct Point {
     /// The start of the interval, in seconds since the Unix epoch.
     pub time: u64,

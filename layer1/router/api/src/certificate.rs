@@ -6,12 +6,13 @@ use std::str::FromStr;
 
 use chrono::{DateTime, Utc};
 use kit_ids::RouteId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::time::zero_time;
 
 /// A certificate with its key, in PEM. A route has at most one; several routes may share it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Certificate {
     /// The id, which the controller assigns to each certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -22,14 +23,16 @@ pub struct Certificate {
     /// The certificate chain, leaf first.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cert: String,
-    /// The private key of the first certificate.
+    /// The private key in PEM. Only cluster admins get it back.
     #[serde(default, skip_serializing_if = "PrivateKeyPem::is_empty")]
     pub key: PrivateKeyPem,
     /// Year 1 until stored.
     #[serde(with = "crate::time", default = "zero_time")]
+    #[schemars(with = "DateTime<Utc>")]
     pub created_at: DateTime<Utc>,
     /// Year 1 until stored.
     #[serde(with = "crate::time", default = "zero_time")]
+    #[schemars(with = "DateTime<Utc>")]
     pub updated_at: DateTime<Utc>,
 }
 
@@ -53,8 +56,9 @@ impl Certificate {
 }
 
 /// A private key in PEM. Its debug output does not contain it.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
+#[schemars(inline, description = "")]
 pub struct PrivateKeyPem(String);
 
 impl PrivateKeyPem {
@@ -81,8 +85,11 @@ impl fmt::Debug for PrivateKeyPem {
 }
 
 /// A certificate's id: a UUID.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(inline, description = "")]
 pub struct CertificateId(String);
 
 impl CertificateId {

@@ -1,5 +1,6 @@
 //! Request counters of a router: the response of its `GET /counters`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The upper bounds of the latency buckets, in microseconds. One more bucket holds all slower requests.
@@ -42,13 +43,15 @@ pub struct RouteCounters {
 }
 
 /// Requests, counted when the response headers are ready.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RequestCounts {
     /// By status class, 1xx to 5xx. The router's own responses are included.
     pub by_class: [u64; STATUS_CLASSES.len()],
-    /// By the time until the response headers; see [`LATENCY_BOUNDS_MICROS`]. Not cumulative: each request is
-    /// in one bucket.
+    /// By the time until the response headers, in the buckets of `flynn_http_request_duration_seconds`. Not cumulative:
+    /// each request is in one bucket.
+    ///
+    /// See [`LATENCY_BOUNDS_MICROS`].
     pub by_latency: [u64; LATENCY_BUCKETS],
     pub latency_sum_micros: u64,
 }

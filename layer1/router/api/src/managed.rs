@@ -1,30 +1,32 @@
 //! The state of a certificate that the controller orders for a route's domain (ACME, RFC 8555).
 
 use chrono::{DateTime, Utc};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The certificate that the controller orders and renews for a domain. Set by the controller, ignored in requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of an automatic certificate. Set by the controller, ignored in requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ManagedCertificate {
-    /// Whether the route's `certificate` is the ordered one.
+    /// Whether the route's `certificate` is the automatic one.
     #[serde(default)]
     pub issued: bool,
-    /// Why the last order failed; none after a success and before the first order.
+    /// Why the last request failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// When the next order begins: the first one, a repetition or the renewal.
+    /// When the certificate is next requested: initially, after a failure or for renewal.
     #[serde(with = "crate::time")]
+    #[schemars(with = "DateTime<Utc>")]
     pub next_order: DateTime<Utc>,
-    /// What routers answer to the certificate authority while an order is in progress.
+    /// What routers respond to the CA while a request is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub challenge: Option<AcmeChallenge>,
 }
 
-/// The proof that the cluster serves a domain. Routers answer it by HTTP (http-01) and by TLS (tls-alpn-01).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The proof that the cluster serves a domain. Routers present it by HTTP (http-01) and by TLS (tls-alpn-01).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AcmeChallenge {
-    /// The last part of the path that the authority requests.
+    /// The last part of the path that the CA requests.
     pub token: String,
-    /// The answer: the token and a digest of the account's public key. It is not secret.
+    /// The response: the token and a digest of the account's public key. It is not secret.
     pub key_authorization: String,
 }

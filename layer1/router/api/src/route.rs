@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use chrono::{DateTime, Utc};
 use kit_ids::RouteId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::refusal::{RouteBodyError, RouteRefusal};
@@ -26,9 +27,10 @@ const MAX_UPGRADES: usize = 16;
 /// A response header with warnings about a stored route, one on each line.
 pub const WARNING_HEADER: &str = "flynn-warning";
 
-/// Maps a domain (and path) or a TCP port to a discovery service. The fields are in the order of the JSON
-/// keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A domain and path, or a TCP port, that points to a service.
+///
+/// The fields are in the order of the JSON keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Route {
     /// `http` or `tcp`.
     #[serde(rename = "type")]
@@ -50,9 +52,11 @@ pub struct Route {
     pub leader: bool,
     /// Year 1 until stored.
     #[serde(with = "crate::time", default = "zero_time")]
+    #[schemars(with = "DateTime<Utc>")]
     pub created_at: DateTime<Utc>,
     /// Year 1 until stored.
     #[serde(with = "crate::time", default = "zero_time")]
+    #[schemars(with = "DateTime<Utc>")]
     pub updated_at: DateTime<Utc>,
     /// HTTP: a host name, `*.name` or `*`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -92,7 +96,9 @@ pub struct Route {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<HttpSettings>,
     /// HTTP: the domain that all requests are redirected to. An update without this member keeps the old value, and an
-    /// empty one removes it. It is not part of `settings`, because older clients would drop it from there.
+    /// empty one removes it.
+    ///
+    /// It is not part of `settings`, because older clients would drop it from there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirect_to: Option<String>,
     /// HTTP: whether `path` is removed from the path of requests. An update without this member keeps the old value.
@@ -105,7 +111,7 @@ pub struct Route {
     /// HTTP: present while the route's app is in maintenance mode. Set by the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
-    /// HTTP: the certificate that the controller orders for the domain, if it does. Set by the controller.
+    /// HTTP: the state of the domain's automatic certificate. Set by the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managed_certificate: Option<ManagedCertificate>,
     /// The domain was stored in another spelling before domains had a normal form, and another route has the
@@ -325,8 +331,11 @@ pub fn normal_path(path: &str) -> Result<String, RouteRefusal> {
 }
 
 /// The type of a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "RouteType")]
 pub enum RouteKind {
     /// HTTP requests for a domain and path.
     Http,

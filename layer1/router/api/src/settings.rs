@@ -1,5 +1,6 @@
 //! Settings of HTTP routes that apply before a request reaches its app: HTTPS, limits and access.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -15,10 +16,10 @@ const MAX_TIMEOUT: u32 = 600;
 const MAX_HSTS: u32 = 63_072_000;
 const MAX_NAME: usize = 64;
 
-/// What an operator decided about an HTTP route. The default changes nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Redirects, limits and access of an HTTP route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HttpSettings {
-    /// `false`: the controller orders no certificate for the domain.
+    /// `false`: the controller requests no certificate for the domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_certificate: Option<bool>,
     /// Whether requests by HTTP are redirected to HTTPS once the domain has a certificate of its own.
@@ -73,12 +74,13 @@ impl HttpSettings {
 }
 
 /// A user of a route. The password is stored as a salted digest.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BasicUser {
     pub name: String,
     /// Random hexadecimal digits, different for each password.
     pub salt: String,
-    /// SHA-256 of the salt, a colon and the password, in hexadecimal digits.
+    /// SHA-256 of `SALT:PASSWORD`, in hexadecimal. Empty except for cluster admins; an update with an empty one keeps
+    /// the password.
     pub digest: String,
 }
 

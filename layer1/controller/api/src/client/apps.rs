@@ -77,7 +77,7 @@ impl Client {
     /// Renames an app. Controllers of 0d0a3d3 return 404.
     pub async fn rename_app(&self, app: &str, name: &str) -> Result<crate::AppRename, ClientError> {
         self.http
-            .post_json(&path(&["apps", app, "rename"]), &BTreeMap::from([("name", name)]))
+            .post_json(&path(&["apps", app, "rename"]), &crate::NewName { name: name.to_owned() })
             .await
     }
 

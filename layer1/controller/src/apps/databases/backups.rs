@@ -9,12 +9,13 @@ use crate::apps::resources::rights::{self, Need};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::resources::Owned;
 
 /// The variable of a resource that names its database.
-const DATABASE: &str = "PGDATABASE";
+pub(crate) const DATABASE: &str = "PGDATABASE";
 /// Replaces messages that may name the backup's storage and other apps' databases.
 const WITHHELD: &str = "a cluster admin can see the cause with `flynn pg backups`";
 
@@ -51,7 +52,7 @@ pub(crate) async fn begin_restore(
     controller: Controller,
     caller: Caller,
     Path(service): Path<String>,
-    Json(mut request): Json<DatabaseRestoreRequest>,
+    JsonBody(mut request): JsonBody<DatabaseRestoreRequest>,
 ) -> Result<Json<DatabaseRestore>> {
     let url = url(&caller, &service, "restores")?;
     if !caller.is_cluster_admin() {
@@ -100,6 +101,23 @@ async fn check_restore(
     rights::note_in_audit(db, &source).await
 }
 
+/// Fails unless the caller may restore the database with this name from the service's backup.
+pub(crate) async fn check_source(
+    db: &impl GenericClient,
+    caller: &Caller,
+    service: &str,
+    name: &str,
+) -> Result<()> {
+    if !host_api::is_platform_service(&format!("{service}-backup")) {
+        return Err(Error::invalid(format!("{service} has no continuous backups")));
+    }
+    if caller.is_cluster_admin() {
+        return Ok(());
+    }
+    let unknown = Error::field("database", "does not name a database of your apps");
+    find_own(db, caller, service, name).await.map(drop).map_err(|error| error.if_not_found(unknown))
+}
+
 async fn find_own(
     db: &impl GenericClient,
     caller: &Caller,
@@ -114,7 +132,7 @@ async fn find_own(
     Ok(owned)
 }
 
-fn url(caller: &Caller, service: &str, path: &str) -> Result<String> {
+pub(crate) fn url(caller: &Caller, service: &str, path: &str) -> Result<String> {
     if !service.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         return Err(Error::NotFound);
     }
@@ -127,14 +145,16 @@ fn url(caller: &Caller, service: &str, path: &str) -> Result<String> {
 }
 
 fn forward<T>(caller: &Caller, response: Result<T, ClientError>) -> Result<Json<T>> {
-    response.map(Json).map_err(|error| {
-        let silent = || {
-            let cause = match caller.is_cluster_admin() {
-                true => kit_diagnostics::with_causes(&error),
-                false => "ask a cluster admin whether continuous backups are enabled".to_owned(),
-            };
-            format!("the backup service is unavailable: {cause}")
+    response.map(Json).map_err(|error| forwarded(caller, &error).into())
+}
+
+/// The backup service's error as the caller may see it.
+pub(crate) fn forwarded(caller: &Caller, error: &ClientError) -> ApiError {
+    error.api().cloned().unwrap_or_else(|| {
+        let cause = match caller.is_cluster_admin() {
+            true => kit_diagnostics::with_causes(error),
+            false => "ask a cluster admin whether continuous backups are enabled".to_owned(),
         };
-        error.api().cloned().unwrap_or_else(|| ApiError::service_unavailable(silent())).into()
+        ApiError::service_unavailable(format!("the backup service is unavailable: {cause}"))
     })
 }

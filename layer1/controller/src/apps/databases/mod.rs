@@ -10,11 +10,13 @@ use appliance_api::driver::{AloneRequest, FailoverRequest};
 use axum::extract::Path;
 use controller_api::{DatabaseCluster, DatabaseServer, Resource};
 use kit_http::{ApiError, ClientError, Json};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::servers::{Chain, Server};
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 
 pub(crate) use self::servers::{api_of, persistent_id};
@@ -34,7 +36,7 @@ pub(crate) async fn get(
 pub(crate) async fn fail_over(
     controller: Controller,
     Path(service): Path<String>,
-    Json(request): Json<FailoverRequest>,
+    JsonBody(request): JsonBody<FailoverRequest>,
 ) -> Result<()> {
     let chain = chain(&controller, &service).await?;
     forward(primary(&chain)?, "/failover", &request).await
@@ -53,7 +55,9 @@ fn primary(chain: &Chain) -> Result<&Server> {
     })
 }
 
-#[derive(Debug, Deserialize)]
+/// A request to continue without the other servers.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[schemars(rename = "AloneRequest")]
 pub(crate) struct Alone {
     /// The id of the server that continues; by default the first reachable one in the chain that has data.
     server: Option<String>,
@@ -66,7 +70,7 @@ pub(crate) struct Alone {
 pub(crate) async fn continue_alone(
     controller: Controller,
     Path(service): Path<String>,
-    Json(Alone { server, accept_loss }): Json<Alone>,
+    JsonBody(Alone { server, accept_loss }): JsonBody<Alone>,
 ) -> Result<()> {
     let chain = chain(&controller, &service).await?;
     let mut candidates = chain.reachable().await;

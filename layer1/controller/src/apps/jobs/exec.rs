@@ -10,7 +10,7 @@ use controller_api::{App, CopyDirection, Job, JobBuilder, META_APP, NewCopy, New
 use host_api::frame::{ServerFrame, Stream};
 use host_api::{ExecRequest, UPGRADE_PROTOCOL, VolumeBinding};
 use http::header::UPGRADE;
-use kit_http::{ApiError, Json, Upgraded, Upgrading, accept_upgrade};
+use kit_http::{ApiError, Upgraded, Upgrading, accept_upgrade};
 use kit_ids::JobId;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncWriteExt as _;
@@ -23,6 +23,7 @@ use crate::apps::volumes::files::find_host;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::state::hosts::Host;
 use crate::store;
@@ -133,7 +134,7 @@ async fn accept<T: DeserializeOwned>(mut request: Request) -> Result<(T, Respons
         )));
     }
     let (response, upgrading) = accept_upgrade(&mut request, UPGRADE_PROTOCOL);
-    let Json(body) = Json::<T>::from_request(request, &()).await?;
+    let JsonBody(body) = JsonBody::<T>::from_request(request, &()).await?;
     Ok((body, response, upgrading))
 }
 

@@ -8,10 +8,9 @@ use controller_api::{
     App, Deployment, DeploymentStatus, Job, JobState, Release, Restart, RestartRequest, Strategy,
 };
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
 use crate::error::{Error, Result, optional};
-use crate::request::check;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -22,9 +21,8 @@ use crate::store::queue::{self, Task};
 pub(crate) async fn post(
     controller: Controller,
     Path(app): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(RestartRequest { target }): JsonBody<RestartRequest>,
 ) -> Result<Json<Deployment>> {
-    let RestartRequest { target } = check::read(check::object(body)?)?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;

@@ -6,7 +6,7 @@ use axum::extract::Path;
 use controller_api::{QuotaLimits, Role, TeamQuota};
 use kit_http::Json;
 use kit_pg::GenericClient;
-use serde_json::Value;
+use serde::Deserialize;
 
 pub(crate) use self::checks::{
     cancel_job, check_memory, check_moved_app, check_new_app, check_new_database,
@@ -15,12 +15,19 @@ pub(crate) use self::checks::{
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
 
-const FIELDS: [&str; 3] = ["apps", "memory", "databases"];
+/// The body of `PUT /teams/T/quota`. An omitted limit is removed, so a misspelled one is an error.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NewLimits {
+    apps: Option<u64>,
+    memory: Option<u64>,
+    databases: Option<u64>,
+}
 
 /// `GET /teams/T/quota`
 pub(crate) async fn get(
@@ -36,9 +43,14 @@ pub(crate) async fn get(
 pub(crate) async fn put(
     controller: Controller,
     Path(team): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(NewLimits { apps, memory, databases }): JsonBody<NewLimits>,
 ) -> Result<Json<TeamQuota>> {
-    let limits = read(body)?;
+    for (field, limit) in [("apps", apps), ("memory", memory), ("databases", databases)] {
+        if limit.is_some_and(|limit| i64::try_from(limit).is_err()) {
+            return Err(Error::field(field, format!("must be at most {}", i64::MAX)));
+        }
+    }
+    let limits = QuotaLimits { apps, memory, databases };
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let quota = find(change.tx(), team).await?;
@@ -55,20 +67,4 @@ async fn find(db: &impl GenericClient, team: String) -> Result<TeamQuota> {
     }
     let limits = store::quotas::limits(db, &team).await?;
     Ok(TeamQuota { usage: store::quotas::usage(db, &team, None).await?, team, limits })
-}
-
-/// An omitted limit is removed, so a misspelled one is an error.
-fn read(body: Value) -> Result<QuotaLimits> {
-    let body = check::object(body)?;
-    for (field, value) in &body {
-        if !FIELDS.contains(&field.as_str()) {
-            let text = format!("unknown quota {field:?}: expected apps, memory or databases");
-            return Err(Error::invalid(text));
-        }
-        if !value.is_null() && value.as_i64().is_none_or(i64::is_negative) {
-            let text = format!("must be null or a whole number from 0 to {}", i64::MAX);
-            return Err(Error::field(field, text));
-        }
-    }
-    check::read(body)
 }

@@ -11,7 +11,7 @@ use controller_api::{CopyRequest, Provider, Role};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
-use kit_http::{ClientError, Json};
+use kit_http::{ClientError, Query};
 
 use super::provisioning::{self, forwarded};
 use super::rights::{self, Need};
@@ -20,7 +20,8 @@ use crate::apps::protection;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::state::Controller;
+use crate::request::JsonBody;
+use crate::state::{Backends, Controller};
 use crate::store::resources::Owned;
 
 /// Deployers can read the data with the credentials in their app's variables anyway.
@@ -62,12 +63,44 @@ pub(crate) async fn restore(
     relay(provider, transfer)
 }
 
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct LoadOptions {
+    #[serde(default)]
+    clean: bool,
+}
+
+/// `POST /providers/P/resources/:id/load`: the dump runs with the credentials that deployers have anyway.
+pub(crate) async fn load(
+    controller: Controller,
+    caller: Caller,
+    Path((provider, id)): Path<(String, String)>,
+    Query(LoadOptions { clean }): Query<LoadOptions>,
+    body: Body,
+) -> Result<Response> {
+    let need = Need::User(Role::Deployer);
+    let (provider, owned) = find_of_provider(&controller, &caller, &provider, &id, need).await?;
+    protection::data::check_resource_overwrite(&controller.client().await?, &owned.resource)
+        .await?;
+    rights::note_in_audit(&controller.client().await?, &owned).await?;
+    audit::note("clean", clean);
+    let (client, resource) = (client(&controller, &provider).await?, owned.resource.provisioned());
+    let transfer =
+        client.load(&resource, clean, |request| request.body_stream(body.into_data_stream())).await;
+    if transfer.as_ref().is_err_and(is_unsupported) {
+        return Err(Error::invalid(format!(
+            "provider {} cannot restore a dump in place: if the cluster is being updated, try again afterwards",
+            provider.name
+        )));
+    }
+    relay(provider, transfer)
+}
+
 /// `POST /providers/P/resources/:id/copy`
 pub(crate) async fn copy(
     controller: Controller,
     caller: Caller,
     Path((name, id)): Path<(String, String)>,
-    Json(CopyRequest { from }): Json<CopyRequest>,
+    JsonBody(CopyRequest { from }): JsonBody<CopyRequest>,
 ) -> Result<Response> {
     let (provider, Owned { resource, .. }) =
         find_of_provider(&controller, &caller, &name, &id, Need::Owner).await?;
@@ -102,7 +135,10 @@ pub(crate) async fn reset(
 }
 
 /// Fails unless the provider supports dumps.
-async fn client(controller: &Controller, provider: &Provider) -> Result<ProviderClient> {
+pub(crate) async fn client(
+    controller: &impl Backends,
+    provider: &Provider,
+) -> Result<ProviderClient> {
     let client = provisioning::client(controller, provider).await?;
     let description = client.describe().await.map_err(|error| forwarded(provider, &error))?;
     if description.is_some_and(|description| description.dumps) {

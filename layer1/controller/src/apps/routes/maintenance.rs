@@ -8,6 +8,7 @@ use super::routers::{self, Wait};
 use crate::apps::protection;
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -30,7 +31,7 @@ pub(crate) async fn put(
     controller: Controller,
     Path(app): Path<String>,
     Query(wait): Query<Wait>,
-    Json(update): Json<MaintenanceUpdate>,
+    JsonBody(update): JsonBody<MaintenanceUpdate>,
 ) -> Result<Json<AppMaintenance>> {
     let app = store::apps::find(&controller.client().await?, &app).await?;
     let timeout = wait.timeout()?;

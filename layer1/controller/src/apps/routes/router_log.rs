@@ -8,6 +8,7 @@ use kit_ids::AppId;
 use super::routers::{self, Wait};
 use crate::error::Result;
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -28,7 +29,7 @@ pub(crate) async fn put(
     controller: Controller,
     Path(app): Path<String>,
     Query(wait): Query<Wait>,
-    Json(RouterLog { enabled, .. }): Json<RouterLog>,
+    JsonBody(RouterLog { enabled, .. }): JsonBody<RouterLog>,
 ) -> Result<Json<RouterLog>> {
     let app = store::apps::find_id(&controller.client().await?, &app).await?;
     let timeout = wait.timeout()?;

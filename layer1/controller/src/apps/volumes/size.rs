@@ -13,6 +13,7 @@ use kit_units::format_size;
 use super::files::find_host;
 use crate::apps::jobs::host_call::from_host;
 use crate::error::{Error, Result, optional};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -26,7 +27,7 @@ pub(crate) async fn resize(
     controller: Controller,
     Path(app): Path<String>,
     Query(Name { job_type, path }): Query<Name>,
-    Json(VolumeResize { size }): Json<VolumeResize>,
+    JsonBody(VolumeResize { size }): JsonBody<VolumeResize>,
 ) -> Result<Json<Vec<ResizedVolume>>> {
     let size = i64::try_from(size).map_err(|_| Error::field("size", "is too large"))?;
     let client = controller.client().await?;

@@ -7,7 +7,6 @@ use http::StatusCode;
 use http::header::LOCATION;
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
-use serde_json::Value;
 
 use super::attempts::{ClientAddress, Counters};
 use super::password::Hasher;
@@ -15,6 +14,7 @@ use super::verification::{Attempt, require_unchanged};
 use super::{begin, input, invitations, sessions};
 use crate::error::{Error, Result};
 use crate::identity::{audit, auth};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -40,9 +40,8 @@ pub(crate) async fn page(controller: Controller) -> Result<Response> {
 /// `POST /invite/inspect`
 pub(crate) async fn inspect(
     controller: Controller,
-    Json(body): Json<Value>,
+    JsonBody(InvitationCode { code }): JsonBody<InvitationCode>,
 ) -> Result<Json<InvitationDetails>> {
-    let InvitationCode { code } = input::parse(body)?;
     let valid = Valid::find(&controller.client().await?, &code).await?;
     let sets_password = valid.sets_password;
     Ok(Json(InvitationDetails { invitation: valid.pending.invitation, sets_password }))
@@ -52,9 +51,9 @@ pub(crate) async fn inspect(
 pub(crate) async fn accept(
     controller: Controller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(body): JsonBody<InvitationAcceptance>,
 ) -> Result<Json<IssuedToken>> {
-    let InvitationAcceptance { code, password, totp, name } = input::parse(body)?;
+    let InvitationAcceptance { code, password, totp, name } = body;
     let name = sessions::name(name.as_deref())?;
     let before = Valid::find(&controller.client().await?, &code).await?;
     if before.pending.invitation.role.is_none() {

@@ -14,6 +14,7 @@ use super::verification::{Attempt, require_unchanged};
 use super::{begin, done, input, other_credentials, own_account, recovery_codes, totp};
 use crate::error::Result;
 use crate::identity::auth::Caller;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::users::Account;
@@ -23,10 +24,9 @@ pub(crate) async fn change_password(
     controller: Controller,
     caller: Caller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(PasswordChange { password, totp, new_password }): JsonBody<PasswordChange>,
 ) -> Result<Json<OtherCredentials>> {
     let email = own_email(&caller)?;
-    let PasswordChange { password, totp, new_password } = input::parse(body)?;
     input::new_password("new_password", &new_password)?;
     let account = verify(&controller, email, &PasswordProof { password, totp }, &address).await?;
     let hash = Hasher::acquire(&controller, &address).await?.hash(&new_password).await?;
@@ -47,9 +47,9 @@ pub(crate) async fn enroll_totp(
     controller: Controller,
     caller: Caller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(proof): JsonBody<PasswordProof>,
 ) -> Result<Json<TotpEnrollment>> {
-    let account = verify(&controller, own_email(&caller)?, &input::parse(body)?, &address).await?;
+    let account = verify(&controller, own_email(&caller)?, &proof, &address).await?;
     let secret = totp::new_secret();
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
@@ -64,10 +64,9 @@ pub(crate) async fn enroll_totp(
 pub(crate) async fn confirm_totp(
     controller: Controller,
     caller: Caller,
-    Json(body): Json<Value>,
+    JsonBody(TotpCode { totp: code }): JsonBody<TotpCode>,
 ) -> Result<Json<RecoveryCodes>> {
     let email = own_email(&caller)?;
-    let TotpCode { totp: code } = input::parse(body)?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
     let account = store::users::with_email(change.tx(), email).await?;
@@ -91,9 +90,9 @@ pub(crate) async fn replace_recovery_codes(
     controller: Controller,
     caller: Caller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(proof): JsonBody<PasswordProof>,
 ) -> Result<Json<RecoveryCodes>> {
-    let account = verify(&controller, own_email(&caller)?, &input::parse(body)?, &address).await?;
+    let account = verify(&controller, own_email(&caller)?, &proof, &address).await?;
     require_totp(&account)?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
@@ -108,9 +107,9 @@ pub(crate) async fn disable_totp(
     controller: Controller,
     caller: Caller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(proof): JsonBody<PasswordProof>,
 ) -> Result<Json<Value>> {
-    let account = verify(&controller, own_email(&caller)?, &input::parse(body)?, &address).await?;
+    let account = verify(&controller, own_email(&caller)?, &proof, &address).await?;
     require_totp(&account)?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;

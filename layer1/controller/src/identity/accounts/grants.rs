@@ -6,10 +6,11 @@ use controller_api::{AppAccess, Grant, GrantUpdate, REASON_UNVERIFIED_USER};
 use kit_http::{ApiError, Json};
 use serde_json::Value;
 
-use super::{begin, done, input, own_user, require_unlimited, scope, users};
+use super::{begin, done, own_user, require_unlimited, scope, users};
 use crate::error::Result;
 use crate::identity::auth::Caller;
 use crate::identity::{audit, cluster_key};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -43,9 +44,9 @@ pub(crate) async fn put_on_app(
     controller: Controller,
     caller: Caller,
     Path((app, user)): Path<(String, String)>,
-    Json(body): Json<Value>,
+    JsonBody(update): JsonBody<GrantUpdate>,
 ) -> Result<Json<Grant>> {
-    put(&controller, &caller, (None, Some(&app)), &user, body).await
+    put(&controller, &caller, (None, Some(&app)), &user, update).await
 }
 
 /// `DELETE /apps/A/access/U`
@@ -62,9 +63,9 @@ pub(crate) async fn put_on_team(
     controller: Controller,
     caller: Caller,
     Path((team, user)): Path<(String, String)>,
-    Json(body): Json<Value>,
+    JsonBody(update): JsonBody<GrantUpdate>,
 ) -> Result<Json<Grant>> {
-    put(&controller, &caller, (Some(&team), None), &user, body).await
+    put(&controller, &caller, (Some(&team), None), &user, update).await
 }
 
 /// `DELETE /teams/T/members/U`
@@ -86,9 +87,9 @@ pub(crate) async fn put_on_cluster(
     controller: Controller,
     caller: Caller,
     Path(user): Path<String>,
-    Json(body): Json<Value>,
+    JsonBody(update): JsonBody<GrantUpdate>,
 ) -> Result<Json<Grant>> {
-    put(&controller, &caller, (None, None), &user, body).await
+    put(&controller, &caller, (None, None), &user, update).await
 }
 
 /// `DELETE /cluster-admins/U`
@@ -105,13 +106,12 @@ async fn put(
     caller: &Caller,
     target: Target<'_>,
     user: &str,
-    body: Value,
+    GrantUpdate { role, confirm }: GrantUpdate,
 ) -> Result<Json<Grant>> {
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(caller)).await?;
     let scope = scope::resolve(change.tx(), caller, target, Role::Admin).await?;
     require_unlimited(caller, "grant roles")?;
-    let GrantUpdate { role, confirm } = input::parse(body)?;
     scope::check_role(scope == Scope::Cluster, role)?;
     let account = users::find(change.tx(), caller, user).await?;
     audit::note("user", &account.email);

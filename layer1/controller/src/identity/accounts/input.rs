@@ -2,8 +2,6 @@
 
 use chrono::{DateTime, TimeDelta, Utc};
 use controller_api::MIN_PASSWORD_LENGTH;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::error::{Error, Result};
 
@@ -11,15 +9,6 @@ const MAX_EMAIL: usize = 254;
 const MAX_PASSWORD_LENGTH: usize = 256;
 const MAX_NAME: usize = 100;
 const MAX_TEAM_NAME: usize = 63;
-
-/// Reads a body into its type, with an error that names the field at fault.
-pub(super) fn parse<T: DeserializeOwned>(body: Value) -> Result<T> {
-    if !body.is_object() {
-        return Err(kit_http::ApiError::syntax().into());
-    }
-    serde_json::from_value(body)
-        .map_err(|error| Error::invalid(format!("invalid request: {error}")))
-}
 
 /// The start of a name, in quotes, for an error message.
 pub(super) fn quoted(name: &str) -> String {

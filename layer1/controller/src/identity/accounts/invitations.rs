@@ -11,6 +11,7 @@ use super::{begin, done, input, not_found, own_user, require_unlimited, scope, u
 use crate::error::Result;
 use crate::identity::audit;
 use crate::identity::auth::{self, Caller};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -33,9 +34,9 @@ pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<
 pub(crate) async fn create(
     controller: Controller,
     caller: Caller,
-    Json(body): Json<Value>,
+    JsonBody(body): JsonBody<NewInvitation>,
 ) -> Result<Json<IssuedInvitation>> {
-    let NewInvitation { email, team, app, role, expires_in } = input::parse(body)?;
+    let NewInvitation { email, team, app, role, expires_in } = body;
     let email = input::email(&email)?;
     let expires_at = match expires_in {
         Some(seconds) => input::expiry(seconds, MAX_LIFETIME)?,

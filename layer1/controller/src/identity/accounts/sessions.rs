@@ -12,6 +12,7 @@ use super::{begin, done, input, tokens, users};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::{Caller, Identity};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -25,9 +26,8 @@ const MAX_PER_USER: i64 = 50;
 pub(crate) async fn login(
     controller: Controller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(login): JsonBody<Login>,
 ) -> Result<Json<IssuedToken>> {
-    let login: Login = input::parse(body)?;
     let (email, name) = (&input::email(&login.email)?, name(login.name.as_deref())?);
     let (password, totp) = (&login.password, login.totp.as_deref());
     let wrong_password = ApiError::unauthorized("wrong email address or password");

@@ -15,6 +15,7 @@ use super::{begin, done, input, require_unlimited, sessions};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::{self, Caller};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::users::Origin;
@@ -45,9 +46,8 @@ pub(crate) async fn create_link(controller: Controller, caller: Caller) -> Resul
 /// `POST /setup/inspect`
 pub(crate) async fn inspect(
     controller: Controller,
-    Json(body): Json<Value>,
+    JsonBody(InvitationCode { code }): JsonBody<InvitationCode>,
 ) -> Result<Json<Value>> {
-    let InvitationCode { code } = input::parse(body)?;
     issuer(&controller.client().await?, &code).await?;
     Ok(done())
 }
@@ -56,9 +56,8 @@ pub(crate) async fn inspect(
 pub(crate) async fn accept(
     controller: Controller,
     address: ClientAddress,
-    Json(body): Json<Value>,
+    JsonBody(FirstAdmin { code, email, password, name }): JsonBody<FirstAdmin>,
 ) -> Result<Json<IssuedToken>> {
-    let FirstAdmin { code, email, password, name } = input::parse(body)?;
     // Checked before the lock too, so that only the link's holder can make the server hash a password.
     issuer(&controller.client().await?, &code).await?;
     let (email, name) = (input::email(&email)?, sessions::name(name.as_deref())?);

@@ -10,6 +10,7 @@ use super::{begin, done, input, not_found, scope};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::grants::Filter;
@@ -63,9 +64,8 @@ async fn visible(
 pub(crate) async fn create(
     controller: Controller,
     caller: Caller,
-    Json(body): Json<Value>,
+    JsonBody(NewTeam { name }): JsonBody<NewTeam>,
 ) -> Result<Json<Team>> {
-    let NewTeam { name } = input::parse(body)?;
     input::team_name(&name)?;
     audit::note("team", &name);
     let mut client = controller.client().await?;

@@ -13,6 +13,7 @@ use super::{begin, done, input, not_found, own_user, require_unlimited, scope};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::{self, Caller};
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -44,10 +45,9 @@ async fn visible(
 pub(crate) async fn create(
     controller: Controller,
     caller: Caller,
-    Json(body): Json<Value>,
+    JsonBody(NewToken { name, team, app, role, expires_in }): JsonBody<NewToken>,
 ) -> Result<Json<IssuedToken>> {
     require_unlimited(&caller, "create tokens")?;
-    let NewToken { name, team, app, role, expires_in } = input::parse(body)?;
     let name = input::token_name(&name)?;
     let requested = expires_in.map(|seconds| input::expiry(seconds, MAX_LIFETIME)).transpose()?;
     let user = own_user(&caller);

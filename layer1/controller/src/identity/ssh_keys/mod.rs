@@ -8,12 +8,11 @@ use chrono::{TimeDelta, Utc};
 use controller_api::{NewSshKey, SshKey};
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
-use serde_json::Value;
 
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -39,9 +38,8 @@ async fn visible(db: &impl GenericClient, caller: &Caller) -> Result<Vec<SshKey>
 pub(crate) async fn add(
     controller: Controller,
     caller: Caller,
-    Json(body): Json<Value>,
+    JsonBody(NewSshKey { key }): JsonBody<NewSshKey>,
 ) -> Result<Json<SshKey>> {
-    let NewSshKey { key } = check::read(check::object(body)?)?;
     let key = format::parse(&key)?;
     audit::note("fingerprint", &key.fingerprint);
     let mut client = controller.client().await?;

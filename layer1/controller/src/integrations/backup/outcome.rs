@@ -7,13 +7,14 @@ use kit_http::Json;
 use super::announce;
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Op;
 
 pub(crate) async fn report(
     controller: Controller,
-    Json(BackupOutcome { id, location, missing, error }): Json<BackupOutcome>,
+    JsonBody(BackupOutcome { id, location, missing, error }): JsonBody<BackupOutcome>,
 ) -> Result<Json<ClusterBackup>> {
     if error.is_empty() == location.is_empty() {
         return Err(Error::invalid("expected either a location or an error"));

@@ -2,18 +2,16 @@
 
 use controller_api::{BuildInput, GitCredential, GitSource, NewBuild};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
 
 use crate::error::{Error, Result};
-use crate::request::check;
 
 const MAX_URL: usize = 2000;
 const MAX_NAME: usize = 255;
 /// Where a tar header has the name of its format.
 const TAR_MAGIC: std::ops::Range<usize> = 257..262;
 
-pub(super) fn read(body: Value) -> Result<BuildInput> {
-    match check::read(check::object(body)?)? {
+pub(super) fn read(new: NewBuild) -> Result<BuildInput> {
+    match new {
         NewBuild { git: Some(git), image: None, port: None } => {
             Ok(BuildInput::Git { git, commit: None, credential: None })
         }
@@ -47,14 +45,11 @@ pub(super) fn checked(input: BuildInput) -> Result<BuildInput> {
             if !git.reference.is_empty() && !is_reference(&git.reference) {
                 return Err(Error::field("reference", "must be a branch, a tag or a commit ID"));
             }
-            let is_id = |id: &String| id.len() == 40 && id.bytes().all(|b| b.is_ascii_hexdigit());
-            if !commit.as_ref().is_none_or(is_id) {
-                return Err(Error::field("commit", "must have 40 hexadecimal digits"));
-            }
-            let commit = commit.map(|id| id.to_ascii_lowercase());
+            let commit = commit.as_deref().map(checked_commit).transpose()?;
             let git = GitSource { url, reference: git.reference };
             Ok(BuildInput::Git { git, commit, credential: credential.or(in_url) })
         }
+        BuildInput::Push { commit } => Ok(BuildInput::Push { commit: checked_commit(&commit)? }),
         BuildInput::Image { image, .. } if !is_image(&image) => Err(Error::field(
             "image",
             "must be an image in a registry, such as nginx:1.27 or ghcr.io/OWNER/NAME:TAG",
@@ -64,6 +59,13 @@ pub(super) fn checked(input: BuildInput) -> Result<BuildInput> {
         }
         BuildInput::Image { .. } | BuildInput::Archive { .. } => Ok(input),
     }
+}
+
+fn checked_commit(id: &str) -> Result<String> {
+    if id.len() != 40 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(Error::field("commit", "must have 40 hexadecimal digits"));
+    }
+    Ok(id.to_ascii_lowercase())
 }
 
 /// Whether git uses SSH for a checked URL.

@@ -3,7 +3,7 @@
 use controller_api::{DRAIN_FORMATS, NewDrain};
 use host_api::PrefixTemplate;
 use kit_egress::{Headers, Tls, Url};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::apps::egress::refusal;
 use crate::error::{Error, Result};
@@ -14,10 +14,13 @@ use crate::store::drains::Destination;
 const MAX_SIZE: usize = 16 << 10;
 const SYSLOG: &str = "syslog";
 
-pub(super) fn of_drain(body: Value) -> Result<Destination> {
-    let body = known_fields(body, &["url", "format", "headers", "ca"])?;
-    check::one_of(&body, "format", &DRAIN_FORMATS)?;
-    let NewDrain { url, format, headers, ca } = check::read(body)?;
+pub(super) fn of_drain(new: NewDrain) -> Result<Destination> {
+    check_size(&json!(new))?;
+    let NewDrain { url, format, headers, ca } = new;
+    let format = format.filter(|format| !format.is_empty());
+    if format.as_deref().is_some_and(|format| !DRAIN_FORMATS.contains(&format)) {
+        return Err(Error::field("format", format!("must be one of {}", DRAIN_FORMATS.join(", "))));
+    }
     let url = parse_url(&url)?;
     let is_syslog = url.scheme().starts_with(SYSLOG);
     let default = match url.path_and_query().path() {
@@ -26,7 +29,7 @@ pub(super) fn of_drain(body: Value) -> Result<Destination> {
         path if path.trim_end_matches('/').ends_with("/loki/api/v1/push") => "loki",
         _ => "logplex",
     };
-    let format = format.filter(|format| !format.is_empty()).unwrap_or_else(|| default.to_owned());
+    let format = format.unwrap_or_else(|| default.to_owned());
     if is_syslog != (format == SYSLOG) {
         let schemes = if is_syslog { "https or http" } else { "syslog or syslog+tls" };
         return Err(Error::field("format", format!("{format} needs a URL with scheme {schemes}")));
@@ -79,11 +82,16 @@ fn header_error(error: &kit_egress::Error) -> Error {
     Error::field("headers", format!("are refused: {error}"))
 }
 
-/// A misspelled field would be ignored, and lines sent without it.
-fn known_fields(body: Value, fields: &[&str]) -> Result<Body> {
+fn check_size(body: &Value) -> Result<()> {
     if body.to_string().len() > MAX_SIZE {
         return Err(Error::invalid(format!("a drain's settings are limited to {MAX_SIZE} bytes")));
     }
+    Ok(())
+}
+
+/// A misspelled field would be ignored, and lines sent without it.
+fn known_fields(body: Value, fields: &[&str]) -> Result<Body> {
+    check_size(&body)?;
     let mut body = check::object(body)?;
     body.retain(|_, value| !value.is_null());
     match body.keys().find(|field| !fields.contains(&field.as_str())) {

@@ -5,17 +5,15 @@ use std::ops::RangeInclusive;
 use controller_api::{MetricsPush, MetricsPushSettings};
 use kit_egress::{Egress, Policy, Url};
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
 use crate::apps::egress;
 use crate::error::{Error, Result};
 use crate::identity::audit;
-use crate::request::check;
+use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
 
-const FIELDS: [&str; 5] = ["url", "headers", "ca", "temporality", "interval_seconds"];
 const INTERVALS: RangeInclusive<u32> = 10..=600;
 const MAX_SIZE: usize = 64 << 10;
 
@@ -27,9 +25,9 @@ pub(crate) async fn get(controller: Controller) -> Result<Json<Option<MetricsPus
 /// `PUT /metrics/push`
 pub(crate) async fn put(
     controller: Controller,
-    Json(body): Json<Value>,
+    JsonBody(settings): JsonBody<MetricsPushSettings>,
 ) -> Result<Json<MetricsPush>> {
-    let (url, settings) = read(body)?;
+    let url = validate(&settings)?;
     egress::check(&controller, "url", &url).await?;
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
@@ -50,20 +48,11 @@ pub(crate) async fn delete(controller: Controller) -> Result<()> {
     Ok(change.commit().await?)
 }
 
-fn read(body: Value) -> Result<(Url, MetricsPushSettings)> {
-    if body.to_string().len() > MAX_SIZE {
+/// Returns the receiver's URL.
+fn validate(settings: &MetricsPushSettings) -> Result<Url> {
+    if serde_json::json!(settings).to_string().len() > MAX_SIZE {
         return Err(Error::invalid(format!("the settings are limited to {MAX_SIZE} bytes")));
     }
-    let mut body = check::object(body)?;
-    body.retain(|_, value| !value.is_null());
-    if let Some(field) = body.keys().find(|field| !FIELDS.contains(&field.as_str())) {
-        return Err(Error::invalid(format!(
-            "unknown field {field:?}: expected {}",
-            FIELDS.join(", ")
-        )));
-    }
-    check::one_of(&body, "temporality", &["delta", "cumulative"])?;
-    let settings: MetricsPushSettings = check::read(body)?;
     if !INTERVALS.contains(&settings.interval_seconds) {
         let text = format!("must be from {} to {}", INTERVALS.start(), INTERVALS.end());
         return Err(Error::field("interval_seconds", text));
@@ -83,5 +72,5 @@ fn read(body: Value) -> Result<(Url, MetricsPushSettings)> {
     }
     let client = super::push::client(Egress::new(Policy::default()), &settings);
     client.map_err(|error| Error::invalid(error.to_string()))?;
-    Ok((url, settings))
+    Ok(url)
 }

@@ -6,6 +6,7 @@ use controller_api::Role;
 use super::row::{Row, post};
 use crate::apps::authorize;
 use crate::identity::auth::Rule::Authenticated;
+use crate::request::Decoding;
 
 pub(super) fn rows() -> Vec<Row> {
     vec![
@@ -13,6 +14,7 @@ pub(super) fn rows() -> Vec<Row> {
             .note("`login` needs no role, `add-resource` needs admin, and `legacy-push` needs cluster-admin.")
             .checks(Role::Deployer, "`app`")
             .takes::<api::AuthorizeRequest>()
+            .extension(Decoding::Lenient)
             .returns::<api::Authorization>(),
     ]
 }

@@ -1,8 +1,8 @@
-//! The route table: every endpoint with its access rule, handler and schemas. The router and the OpenAPI document are
+//! The route table: every endpoint with its access rule, handler and body types. The router and the OpenAPI document are
 //! built from it, and the authorization test and the API reference from that document.
 
+pub(super) mod bodies;
 pub(super) mod row;
-pub(super) mod schema;
 
 mod accounts;
 mod alerts;
@@ -34,45 +34,44 @@ mod users;
 mod volumes;
 
 use self::row::Row;
-use self::schema::Schema;
 
 /// A section of the API.
 pub(super) struct Topic {
     pub(super) name: &'static str,
     pub(super) rows: Vec<Row>,
-    pub(super) schemas: Vec<Schema>,
 }
 
 /// All topics, in the order of the API reference.
 pub(super) fn topics() -> Vec<Topic> {
-    vec![
-        apps::topic(),
-        releases::topic(),
-        builds::topic(),
-        forges::topic(),
-        scaling::topic(),
-        jobs::topic(),
-        schedules::topic(),
-        logs::topic(),
-        routes::topic(),
-        resources::topic(),
-        databases::topic(),
-        volumes::topic(),
-        drains::topic(),
-        metrics::topic(),
-        transfer::topic(),
-        alerts::topic(),
-        accounts::topic(),
-        users::topic(),
-        teams::topic(),
-        quotas::topic(),
-        authorize::topic(),
-        audit::topic(),
-        cluster_key::topic(),
-        backup_schedule::topic(),
-        blob_storage::topic(),
-        domain::topic(),
-        hosts::topic(),
-        cluster::topic(),
-    ]
+    let topics = [
+        ("Apps", apps::rows()),
+        ("Releases", releases::rows()),
+        ("Builds and SSH keys", builds::rows()),
+        ("Forges and previews", forges::rows()),
+        ("Processes", scaling::rows()),
+        ("Jobs", jobs::rows()),
+        ("Schedules", schedules::rows()),
+        ("Logs", logs::rows()),
+        ("Routes", routes::rows()),
+        ("Resources", resources::rows()),
+        ("Database servers", databases::rows()),
+        ("Volumes", volumes::rows()),
+        ("Log drains", drains::rows()),
+        ("Metrics", metrics::rows()),
+        ("Consoles, exports and imports", transfer::rows()),
+        ("Alerts", alerts::rows()),
+        ("Logins and tokens", accounts::rows()),
+        ("Users and invitations", users::rows()),
+        ("Teams and roles", teams::rows()),
+        ("Quotas", quotas::rows()),
+        ("Git and registry access", authorize::rows()),
+        ("Audit log", audit::rows()),
+        ("Cluster key", cluster_key::rows()),
+        ("Backup schedule", backup_schedule::rows()),
+        ("Blob storage", blob_storage::rows()),
+        ("Cluster domain", domain::rows()),
+        ("Hosts and findings", hosts::rows()),
+        ("Cluster", cluster::rows()),
+    ];
+    topics.into_iter().map(|(name, rows)| Topic { name, rows }).collect()
 }

@@ -1,11 +1,13 @@
-//! One endpoint of the route table. Types are written in the notation of [`super::schema`].
+//! One endpoint of the route table.
 
 use axum::handler::Handler;
 use axum::routing::{self, MethodRouter};
 use controller_api::Role;
+use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::identity::auth::Rule;
 use crate::request::body_limit::BodyLimit;
+use crate::server::schemas::SchemaFn;
 use crate::state::Controller;
 
 pub(crate) const JSON: &str = "application/json";
@@ -36,16 +38,16 @@ pub(crate) struct Row {
 pub(crate) struct Parameter {
     /// `query` or `header`.
     pub(crate) location: Text,
-    /// A required parameter ends with `!`.
     pub(crate) name: Text,
-    pub(crate) kind: Text,
+    pub(crate) is_required: bool,
+    pub(crate) schema: SchemaFn,
     pub(crate) description: Text,
 }
 
 pub(crate) struct Content {
     pub(crate) media_type: Text,
     /// The type of the JSON body, or of each event's data. `None` for other bytes.
-    pub(crate) kind: Option<Text>,
+    pub(crate) schema: Option<SchemaFn>,
 }
 
 macro_rules! constructors {
@@ -59,7 +61,7 @@ macro_rules! constructors {
         }
     )*};
 }
-constructors!(get, post, put, delete);
+constructors!(get, post, put, patch, delete);
 
 impl Row {
     fn new(
@@ -101,24 +103,27 @@ impl Row {
         Self { note, ..self }
     }
 
-    pub(crate) fn query(mut self, name: Text, kind: Text, description: Text) -> Self {
-        self.parameters.push(Parameter { location: "query", name, kind, description });
-        self
+    pub(crate) fn query<T: JsonSchema>(self, name: Text, description: Text) -> Self {
+        self.parameter::<T>("query", name, false, description)
     }
 
-    pub(crate) fn header(mut self, name: Text, kind: Text, description: Text) -> Self {
-        self.parameters.push(Parameter { location: "header", name, kind, description });
-        self
+    pub(crate) fn required_query<T: JsonSchema>(self, name: Text, description: Text) -> Self {
+        self.parameter::<T>("query", name, true, description)
+    }
+
+    pub(crate) fn header<T: JsonSchema>(self, name: Text, description: Text) -> Self {
+        self.parameter::<T>("header", name, false, description)
     }
 
     /// The request has a JSON body.
-    pub(crate) fn takes(self, kind: Text) -> Self {
-        Self { request: Some(Content { media_type: JSON, kind: Some(kind) }), ..self }
+    pub(crate) fn takes<T: JsonSchema>(self) -> Self {
+        let schema: SchemaFn = SchemaGenerator::subschema_for::<T>;
+        Self { request: Some(Content { media_type: JSON, schema: Some(schema) }), ..self }
     }
 
     /// The request has another body.
     pub(crate) fn uploads(self, media_type: Text) -> Self {
-        Self { request: Some(Content { media_type, kind: None }), ..self }
+        Self { request: Some(Content { media_type, schema: None }), ..self }
     }
 
     /// Replaces the default limits of the request body.
@@ -126,14 +131,14 @@ impl Row {
         Self { body_limit, ..self }
     }
 
-    /// The response can be JSON.
-    pub(crate) fn returns(self, kind: Text) -> Self {
-        self.responds(JSON, Some(kind))
+    /// The response can be JSON. A second call adds an alternative.
+    pub(crate) fn returns<T: JsonSchema>(self) -> Self {
+        self.responds(JSON, Some(SchemaGenerator::subschema_for::<T>))
     }
 
     /// The response can be server-sent events.
-    pub(crate) fn streams(self, kind: Text) -> Self {
-        self.responds(EVENT_STREAM, Some(kind))
+    pub(crate) fn streams<T: JsonSchema>(self) -> Self {
+        self.responds(EVENT_STREAM, Some(SchemaGenerator::subschema_for::<T>))
     }
 
     /// The response can be a file, or a stream in another format.
@@ -157,8 +162,20 @@ impl Row {
         Self { handler: self.handler.layer(axum::Extension(value)), ..self }
     }
 
-    fn responds(mut self, media_type: Text, kind: Option<Text>) -> Self {
-        self.responses.push(Content { media_type, kind });
+    fn parameter<T: JsonSchema>(
+        mut self,
+        location: Text,
+        name: Text,
+        is_required: bool,
+        description: Text,
+    ) -> Self {
+        let schema = SchemaGenerator::subschema_for::<T>;
+        self.parameters.push(Parameter { location, name, is_required, schema, description });
+        self
+    }
+
+    fn responds(mut self, media_type: Text, schema: Option<SchemaFn>) -> Self {
+        self.responses.push(Content { media_type, schema });
         self
     }
 }

@@ -1,22 +1,17 @@
 //! What database consoles, exports and imports need below an app.
 
+use controller_api as api;
 use controller_api::Role::{Deployer, Viewer};
 
-use super::Topic;
 use super::row::{Row, get, post};
-use super::schema::{Schema, object};
 use crate::apps::transfer::{self, download, upload};
 use crate::identity::auth::Rule::App;
 use crate::request::body_limit::BodyLimit;
 
-pub(super) fn topic() -> Topic {
-    Topic { name: "Consoles, exports and imports", rows: rows(), schemas: schemas() }
-}
-
-fn rows() -> Vec<Row> {
+pub(super) fn rows() -> Vec<Row> {
     vec![
         get("/apps/{app}/role", App(Viewer), transfer::role, "Get the caller's role on an app")
-            .returns("AppRole"),
+            .returns::<api::AppRole>(),
         get(
             "/apps/{app}/database-tools/{servers}",
             App(Deployer),
@@ -24,9 +19,9 @@ fn rows() -> Vec<Row> {
             "Get the release with a database's client tools",
         )
         .note("`servers` is the app of the database servers. The release has only its ID and artifacts.")
-        .returns("Release"),
+        .returns::<api::Release>(),
         get("/apps/{app}/run-image", App(Deployer), transfer::run_image, "Get the image for slugs")
-            .returns("RunImage"),
+            .returns::<api::RunImage>(),
         get(
             "/apps/{app}/artifacts/{id}/layers/{layer}",
             App(Deployer),
@@ -37,17 +32,6 @@ fn rows() -> Vec<Row> {
         post("/apps/{app}/artifacts", App(Deployer), upload::create, "Upload an artifact")
             .note("The body is an artifact as one line of JSON, then the bytes of all layers of its manifest.")
             .uploads("application/octet-stream").limit(BodyLimit::LAYERS)
-            .returns("Artifact"),
-    ]
-}
-
-fn schemas() -> Vec<Schema> {
-    vec![
-        object("AppRole", "The caller's role on an app.", &[("role!", "Role", "")]),
-        object(
-            "RunImage",
-            "The image on which slugs run.",
-            &[("artifact!", "string?", "Its artifact's ID; null on a cluster without builds.")],
-        ),
+            .returns::<api::Artifact>(),
     ]
 }

@@ -35,6 +35,15 @@ pub(super) fn referenced_name(schema: &Value) -> Option<&str> {
     schema["$ref"].as_str()?.rsplit('/').next()
 }
 
+/// The validator would accept what another keyword forbids, and the reference would not show it.
+pub(super) fn assert_known_keywords(schema: &Value) {
+    const KEYWORDS: &str = "$ref additionalProperties anyOf const description enum format items minLength \
+                            minimum properties required type";
+    for (keyword, _) in members(schema) {
+        assert!(KEYWORDS.split(' ').any(|it| it == keyword), "unsupported {keyword} in {schema}");
+    }
+}
+
 impl Document {
     pub(super) fn operations(&self) -> impl Iterator<Item = Operation<'_>> {
         members(&self.0["paths"]).flat_map(|(path, methods)| {
@@ -92,6 +101,7 @@ impl Document {
     /// Stricter than JSON Schema: an object may only have the declared fields.
     pub(super) fn validate(&self, schema: &Value, value: &Value) -> Result<(), String> {
         let schema = self.resolve(schema);
+        assert_known_keywords(schema);
         if schema.get("anyOf").is_some() {
             let errors = items(&schema["anyOf"]).map(|one| self.validate(one, value).err());
             let errors: Option<Vec<_>> = errors.collect();
@@ -102,6 +112,7 @@ impl Document {
             (None, _) => schema.get("const").is_none_or(|only| only == value),
             (_, Some("uuid")) => kit_ids::is_uuid(text),
             (_, Some("date-time")) => chrono::DateTime::parse_from_rfc3339(text).is_ok(),
+            (_, Some("ipv4")) => text.parse::<std::net::Ipv4Addr>().is_ok(),
             (Some("string"), _) => match schema["enum"].as_array() {
                 Some(values) => values.contains(value),
                 None => value.is_string(),
@@ -122,7 +133,8 @@ impl Document {
         if schema["type"] == "object" {
             for (name, member) in members(value) {
                 let declared = schema["properties"].get(name);
-                let declared = declared.or(schema.get("additionalProperties"));
+                let other = schema.get("additionalProperties").filter(|other| **other != false);
+                let declared = declared.or(other);
                 let declared = declared.ok_or_else(|| format!("{name} is not declared"))?;
                 self.validate(declared, member).map_err(|error| format!("{name}: {error}"))?;
             }
@@ -151,4 +163,6 @@ fn the_validator_rejects_what_the_schema_does_not_declare() {
     ] {
         assert_eq!(document.validate(&schema, &value).unwrap_err(), error);
     }
+    let closed = json!({"type": "object", "additionalProperties": false});
+    assert_eq!(document.validate(&closed, &json!({"new": 1})).unwrap_err(), "new is not declared");
 }

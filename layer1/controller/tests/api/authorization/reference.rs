@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use super::document::{Document, Operation, items, members, referenced_name};
+use super::document::{
+    Document, Operation, assert_known_keywords, items, members, referenced_name,
+};
 use crate::support::Server;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/api.md");
@@ -31,6 +33,7 @@ fn join(parts: impl IntoIterator<Item = String>, separator: &str) -> String {
 }
 
 fn type_name(document: &Document, schema: &Value) -> String {
+    assert_known_keywords(schema);
     let inner = |schema| type_name(document, schema);
     if let Some(name) = referenced_name(schema) {
         // It panics for a name without a schema.
@@ -40,6 +43,9 @@ fn type_name(document: &Document, schema: &Value) -> String {
     match (text(&schema["type"]), text(&schema["format"])) {
         _ if schema.get("anyOf").is_some() => join(items(&schema["anyOf"]).map(inner), " or "),
         _ if schema.get("const").is_some() => format!("`{}`", schema["const"]),
+        _ if schema.get("enum").is_some() => {
+            join(items(&schema["enum"]).map(|value| format!("`{value}`")), " or ")
+        }
         ("", _) => "any".to_owned(),
         ("array", _) => format!("\\[{}\\]", inner(&schema["items"])),
         ("object", _) => format!("{{{}}}", inner(&schema["additionalProperties"])),
@@ -97,18 +103,37 @@ fn row(document: &Document, operation: Operation<'_>) -> String {
 }
 
 fn schema_section(document: &Document, name: &str, schema: &Value) -> String {
+    // For the second type with a name, schemars appends a number.
+    assert!(!name.ends_with('2'), "two types have the name of {name}: use #[schemars(rename)]");
+    assert_known_keywords(schema);
     let mut section = format!("\n### {name}\n\n{}", text(&schema["description"]));
     if schema.get("enum").is_some() {
         let values = items(&schema["enum"]).map(|value| format!("`{}`", text(value)));
         return format!("{section} One of {}.\n", join(values, ", "));
     }
-    section += "\n\n| field | type | |\n|---|---|---|\n";
-    for (field, definition) in members(&schema["properties"]) {
-        let field = field_name(field, items(&schema["required"]).any(|it| it == field));
-        let (kind, note) = (type_name(document, definition), text(&definition["description"]));
-        section += &format!("| {field} | {kind} | {note} |\n");
+    if schema.get("anyOf").is_some() {
+        section += "\n\n| one of | |\n|---|---|\n";
+        for variant in items(&schema["anyOf"]) {
+            let fields = fields(document, variant).map(|[name, kind, _]| format!("{name}: {kind}"));
+            section += &format!("| {} | {} |\n", join(fields, ", "), text(&variant["description"]));
+        }
+        return section;
     }
+    if schema["additionalProperties"] == false {
+        section += " Other fields are refused.";
+    }
+    section += "\n\n| field | type | |\n|---|---|---|\n";
+    section.extend(fields(document, schema).map(|cells| format!("| {} |\n", cells.join(" | "))));
     section
+}
+
+/// The name, type and description of each of an object's fields.
+fn fields(document: &Document, schema: &Value) -> impl Iterator<Item = [String; 3]> {
+    members(&schema["properties"]).map(move |(field, definition)| {
+        let name = field_name(field, items(&schema["required"]).any(|it| it == field));
+        let description = text(&definition["description"]).replace('|', "\\|");
+        [name, type_name(document, definition), description]
+    })
 }
 
 fn render(document: &Document) -> String {
