@@ -85,6 +85,17 @@ impl Error {
         }
     }
 
+    /// Like [`plain`](Self::plain), but only for a request that the controller found invalid.
+    pub(crate) fn plain_if_invalid(self) -> Self {
+        let code = self.client_error().and_then(ClientError::api_code);
+        if code == Some(ErrorCode::Validation) { self.plain() } else { self }
+    }
+
+    /// The field of the request that the controller found invalid.
+    pub(crate) fn invalid_field(&self) -> Option<&str> {
+        self.client_error()?.api()?.detail.as_ref()?.get("field")?.as_str()
+    }
+
     /// Whether the controller did not find an object.
     pub(crate) fn is_missing(&self) -> bool {
         self.client_error().is_some_and(connection::is_missing)

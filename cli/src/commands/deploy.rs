@@ -1,17 +1,19 @@
-//! Creates a release, deploys it and waits for the result. Used by every command that changes what an app runs.
+//! Starts deployments and waits for their results. Used by every command that changes what an app runs.
 //!
-//! The new release is based on the current one. If another deployment changes that first, the controller returns a
-//! conflict and the change is applied again to the new current release, so no change is lost.
+//! The controller applies most changes itself ([`request`]). A command that replaces a whole release bases it on the
+//! current one: if another deployment changes that first, the controller returns a conflict and the command starts again.
 
-mod failed;
+pub(super) mod failed;
+pub(super) mod kept;
 pub(super) mod requested;
 
 use std::time::Duration;
 
 use controller_api::{
     DeployRefusal as _, Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType,
-    ProcessCounts, Release, parse_release_number,
+    ProcessCounts, Release, ReleaseChange, parse_release_number,
 };
+use kit_http::ClientError;
 use kit_ids::{DeploymentId, ReleaseId};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -78,33 +80,80 @@ pub(super) async fn chosen(
     }
 }
 
+/// Sends a request that changes the app's release, waits for its deployment and prints its warnings.
+pub(super) async fn request<F: Future<Output = Result<ReleaseChange, ClientError>>>(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+    send: impl Fn() -> F,
+) -> Result<ReleaseId> {
+    let change = send_when_idle(controller, app, context, send).await?;
+    let finished = finish_change(controller, app, &change, context).await;
+    change.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))?;
+    finished.map(|()| change.release)
+}
+
+/// Sends a request that changes the app's release, and repeats it after each deployment that is in its way.
+pub(super) async fn send_when_idle<F: Future<Output = Result<ReleaseChange, ClientError>>>(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+    send: impl Fn() -> F,
+) -> Result<ReleaseChange> {
+    let mut is_reported = false;
+    for _ in 0..ATTEMPTS {
+        let error = match send().await {
+            Ok(change) => return Ok(change),
+            Err(error) if error.is_deploy_in_progress() => {
+                wait_for_others(controller, app, &mut is_reported, context).await?;
+                continue;
+            }
+            Err(error) => Error::from(error),
+        };
+        if !error.is_missing() || error.is_about_the_app() {
+            return Err(error);
+        }
+        return Err(Error::msg("this cluster's version does not support this command")
+            .hint("run `flynn-host update`, or use the cluster's own version of `flynn`"));
+    }
+    Err(too_many_conflicts(app))
+}
+
+/// Waits for the deployment of a change.
+pub(super) async fn finish_change(
+    controller: &Controller,
+    app: &str,
+    change: &ReleaseChange,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let Some(next) = &change.deployment.next_deployment else {
+        finish(controller, app, &change.deployment, context).await?;
+        return context.stderr(format!("Released {}: {}", change.label(), change.description));
+    };
+    context.stderr(format!("Saved {}: {}", change.label(), change.description))?;
+    kept::follow(controller, app, next, context).await
+}
+
+fn too_many_conflicts(app: &str) -> Error {
+    Error::msg(format!("cannot deploy {app}: it conflicted with {ATTEMPTS} other deployments"))
+        .hint("try again when they have finished")
+}
+
 /// Edits the app's current release (or an empty one) and deploys the result.
 pub(super) async fn change(
     controller: &Controller,
     app: &str,
     context: &mut Context<'_>,
-    edit: impl FnMut(&mut Release) -> Result<()>,
-) -> Result<ReleaseId> {
-    change_or_start(controller, app, context, |_| ProcessCounts::new(), edit).await
-}
-
-/// Like [`change`], and starts the `first` processes if the app was never scaled.
-pub(super) async fn change_or_start(
-    controller: &Controller,
-    app: &str,
-    context: &mut Context<'_>,
-    first: impl Fn(&Release) -> ProcessCounts,
     mut edit: impl FnMut(&mut Release) -> Result<()>,
 ) -> Result<ReleaseId> {
-    change_json(controller, app, context, first, |release| edit(&mut release.value)).await
+    change_json(controller, app, context, |release| edit(&mut release.value)).await
 }
 
-/// Like [`change_or_start`], with access to the members that this client does not know. They are kept by default.
+/// Like [`change`], with access to the members that this client does not know. They are kept by default.
 pub(super) async fn change_json(
     controller: &Controller,
     app: &str,
     context: &mut Context<'_>,
-    first: impl Fn(&Release) -> ProcessCounts,
     mut edit: impl FnMut(&mut Lossless<Release>) -> Result<()>,
 ) -> Result<ReleaseId> {
     let mut is_reported = false;
@@ -113,13 +162,6 @@ pub(super) async fn change_json(
         let mut release: Lossless<Release> = current_as(controller, app).await?.unwrap_or_default();
         let base = release.value.id.clone();
         edit(&mut release)?;
-        let mut counts = first(&release.value);
-        if !counts.is_empty()
-            && let Some(base) = &base
-            && optional(controller.formation(app, base).await)?.is_some()
-        {
-            counts.clear();
-        }
         let new = &mut release.value;
         (new.id, new.app_id, new.artifact) = (None, controller.app(app).await?.id, None);
         let created = controller.create_release_from(&release).await?;
@@ -127,7 +169,7 @@ pub(super) async fn change_json(
             .id
             .clone()
             .ok_or_else(|| Error::msg("the controller returned a release without an id"))?;
-        if let Some(deployment) = start(controller, app, &id, base.as_ref(), &counts).await? {
+        if let Some(deployment) = start(controller, app, &id, base.as_ref()).await? {
             finish(controller, app, &deployment, context).await?;
             if created.number != 0 {
                 context.stderr(format!("Released {}: {}", created.label(), created.description))?;
@@ -135,8 +177,7 @@ pub(super) async fn change_json(
             return Ok(id);
         }
     }
-    Err(Error::msg(format!("cannot deploy {app}: it conflicted with {ATTEMPTS} other deployments"))
-        .hint("try again when they have finished"))
+    Err(too_many_conflicts(app))
 }
 
 /// Deploys an app's first release with these process counts.
@@ -151,17 +192,20 @@ pub(super) async fn first(
     finish(controller, app, &deployment, context).await
 }
 
-/// Deploys an existing release in place of `base`, and waits until its jobs have replaced the old ones.
+/// Deploys an existing release in place of `base`, and waits until its jobs have replaced the old ones. The
+/// deployment of a rollback may be that of a new release, which has the current variables of the app's databases.
 pub(super) async fn deploy(
     controller: &Controller,
     app: &str,
     release: &ReleaseId,
     base: Option<&ReleaseId>,
     context: &mut Context<'_>,
-) -> Result<()> {
+) -> Result<Deployment> {
     wait_for_others(controller, app, &mut false, context).await?;
-    match start(controller, app, release, base, &ProcessCounts::new()).await? {
-        Some(deployment) => finish(controller, app, &deployment, context).await,
+    match start(controller, app, release, base).await? {
+        Some(deployment) => {
+            finish(controller, app, &deployment, context).await.map(|()| deployment)
+        }
         None => Err(Error::msg(format!("another release of {app} was deployed in the meantime"))
             .hint("check `flynn release`, then try again")),
     }
@@ -173,9 +217,8 @@ async fn start(
     app: &str,
     release: &ReleaseId,
     base: Option<&ReleaseId>,
-    processes: &ProcessCounts,
 ) -> Result<Option<Deployment>> {
-    match controller.deploy_from(app, release, base, processes).await {
+    match controller.deploy_from(app, release, base, &ProcessCounts::new()).await {
         Ok(deployment) => Ok(Some(deployment)),
         Err(error) if error.is_conflict() || error.is_deploy_in_progress() => Ok(None),
         Err(error) => Err(error.into()),
@@ -209,9 +252,19 @@ pub(super) async fn finish(
     deployment: &Deployment,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    if deployment.finished_at.is_some() {
-        return Ok(());
+    match &deployment.next_deployment {
+        Some(next) => kept::follow(controller, app, next, context).await,
+        None if deployment.finished_at.is_some() => Ok(()),
+        None => follow_to_end(controller, app, deployment, context).await,
     }
+}
+
+async fn follow_to_end(
+    controller: &Controller,
+    app: &str,
+    deployment: &Deployment,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let Some(id) = &deployment.id else {
         return Err(Error::msg("the controller returned a deployment without an id"));
     };

@@ -4,7 +4,9 @@ pub(super) mod listing;
 
 use std::collections::BTreeMap;
 
-use controller_api::{Release, check_variable_name, env_file};
+use controller_api::{
+    EnvChange, ProcessEnvChange, Release, Variable, check_variable_name, env_file, references,
+};
 
 use super::{deploy, parse_variable, release_id};
 use crate::context::Context;
@@ -16,8 +18,10 @@ use crate::role;
 #[command(override_usage = "flynn env [-t <proc>] [--json]\n\
     flynn env set [-t <proc>] <var>=<val>...\n\
     flynn env set [-t <proc>] --file <file>\n\
+    flynn env set [-t <proc>] --reference <var>=<template>...\n\
     flynn env unset [-t <proc>] <var>...\n\
-    flynn env get [-t <proc>] <var>")]
+    flynn env get [-t <proc>] <var>\n\
+    flynn env [-t <proc>] --references [--json]")]
 pub(crate) struct Args {
     /// Process type to read or change; by default, the variables shared by all types
     #[arg(short = 't', long, global = true)]
@@ -25,6 +29,9 @@ pub(crate) struct Args {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    /// List only the variables that refer to others, with their templates
+    #[arg(long)]
+    references: bool,
     #[command(subcommand)]
     action: Option<Action>,
 }
@@ -36,6 +43,9 @@ enum Action {
         /// File with NAME=VALUE lines, such as .env or the output of `flynn env`; - for stdin
         #[arg(short, long)]
         file: Option<String>,
+        /// Replace ${NAME} in the values with that variable, now and whenever it changes
+        #[arg(long)]
+        reference: bool,
         /// NAME=VALUE
         #[arg(required_unless_present = "file")]
         vars: Vec<String>,
@@ -58,10 +68,14 @@ type Vars = BTreeMap<String, String>;
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let process_type = args.process_type.as_deref();
     match args.action {
-        None => list(process_type, args.json, context).await,
+        None => list(process_type, args.json, args.references, context).await,
+        Some(_) if args.references => {
+            Err(Error::msg("--references applies only to the list of variables")
+                .hint("to create one: flynn env set --reference 'NAME=${OTHER}'"))
+        }
         Some(_) if args.json => Err(Error::msg("--json applies only to the list of variables")),
         Some(Action::Get { var }) => get(process_type, &var, context).await,
-        Some(Action::Set { file, vars }) => {
+        Some(Action::Set { file, reference, vars }) => {
             let mut pairs = match file {
                 Some(file) => read(&file, context)?,
                 None => Vec::new(),
@@ -69,13 +83,19 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             for text in &vars {
                 pairs.push(pair(text)?);
             }
-            set(process_type, &pairs, context).await?;
-            if pairs.iter().any(|(name, _)| name == "PORT") {
+            let has_port = pairs.iter().any(|(name, _)| name == "PORT");
+            let mut variables = ProcessEnvChange::default();
+            if reference { &mut variables.references } else { &mut variables.set }.extend(pairs);
+            change(process_type, variables, context).await?;
+            if has_port {
                 context.stderr("PORT takes effect when an image or a Dockerfile is next deployed. With buildpacks, Flynn sets it.")?;
             }
             Ok(())
         }
-        Some(Action::Unset { vars }) => unset(process_type, &vars, context).await,
+        Some(Action::Unset { vars }) => {
+            change(process_type, ProcessEnvChange { unset: vars, ..Default::default() }, context)
+                .await
+        }
     }
 }
 
@@ -94,17 +114,34 @@ fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>> 
     Ok(vars)
 }
 
-async fn list(process_type: Option<&str>, json: bool, context: &mut Context<'_>) -> Result<()> {
+async fn list(
+    process_type: Option<&str>,
+    json: bool,
+    only_references: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let release = deploy::current(&controller, &app).await?;
-    let vars = release.map(|release| effective_env(&release, process_type)).transpose()?;
-    let vars = vars.unwrap_or_default();
+    let vars = release.as_ref().map(|release| effective_env(release, process_type)).transpose()?;
+    let mut vars = vars.unwrap_or_default();
     if role::hides_values(&controller, &app, vars.values()).await? {
+        if only_references {
+            return Err(Error::msg(role::hidden_values(&app)));
+        }
         context.stderr(format!("warning: {}", role::hidden_values(&app)))?;
         if json {
             return context.json(&vars.keys().map(|name| (name, ())).collect::<BTreeMap<_, _>>());
         }
         return vars.keys().try_for_each(|name| context.stdout(kit_terminal::printable_line(name)));
+    }
+    if let Some(release) = release.filter(|_| only_references) {
+        let template = |name: String| {
+            let scopes =
+                [process_type.unwrap_or_default(), ""].map(|scope| Variable::new(scope, &name));
+            let variable = scopes.iter().find(|variable| variable.get(&release).is_some())?;
+            Some((name, references::template(&release, variable)?.to_owned()))
+        };
+        vars = vars.into_keys().filter_map(template).collect();
     }
     if json {
         return context.json(&vars);
@@ -146,58 +183,25 @@ fn effective_env(release: &Release, process_type: Option<&str>) -> Result<Vars> 
     Ok(vars)
 }
 
-async fn set(
+/// Unsetting a variable that is not set causes only a warning, so that scripts can repeat the command.
+async fn change(
     process_type: Option<&str>,
-    pairs: &[(String, String)],
+    variables: ProcessEnvChange,
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let id = deploy::change(&controller, &app, context, |release| {
-        own_env(release, process_type)?.extend(pairs.iter().cloned());
-        Ok(())
-    });
-    let id = id.await?;
-    context.stderr(format!("Created release {id}."))
-}
-
-/// A variable that is not set causes only a warning, so that scripts can repeat the command.
-async fn unset(
-    process_type: Option<&str>,
-    names: &[String],
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let mut warnings = Vec::new();
-    let result = deploy::change(&controller, &app, context, |release| {
-        let env = own_env(release, process_type)?;
-        let missing: Vec<_> = names.iter().filter(|name| !env.contains_key(*name)).collect();
-        env.retain(|name, _| !names.contains(name));
-        warnings = missing.iter().map(|name| not_set(name, process_type, release)).collect();
-        Ok(())
-    });
-    let result = result.await;
-    warnings.iter().try_for_each(|warning| context.stderr(warning))?;
-    context.stderr(format!("Created release {}.", result?))
-}
-
-/// The warning for a variable that cannot be unset, with the place where it is set, if there is one.
-fn not_set(name: &str, process_type: Option<&str>, release: &Release) -> String {
-    let other = release.processes.iter().find(|(_, process)| process.env.contains_key(name));
-    let scope = process_type.map(|kind| format!(" for {kind}")).unwrap_or_default();
-    let elsewhere = match other {
-        _ if release.env.contains_key(name) => {
-            "; it is set for the whole app, so omit -t".to_owned()
+    let change = match process_type {
+        Some(name) => {
+            EnvChange { processes: [(name.to_owned(), variables)].into(), ..EnvChange::default() }
         }
-        Some((kind, _)) => format!("; it is set for {kind}, so use -t {kind}"),
-        None => String::new(),
+        None => EnvChange::default().with("", variables),
     };
-    format!("warning: {name} is not set{scope}{elsewhere}")
-}
-
-/// The variables of the process type, or those shared by all types.
-fn own_env<'a>(release: &'a mut Release, process_type: Option<&str>) -> Result<&'a mut Vars> {
-    let id = release_id(release);
-    let Some(name) = process_type else { return Ok(&mut release.env) };
-    let missing = || Error::verbatim(format!("process {name:?} in release {id} not found"));
-    Ok(&mut release.processes.get_mut(name).ok_or_else(missing)?.env)
+    let id = deploy::request(&controller, &app, context, || controller.change_env(&app, &change));
+    let id = id.await.map_err(|error| match error.invalid_field() {
+        // The original client defines this message.
+        Some("process") => Error::verbatim(error.plain().to_string()),
+        Some(_) => error,
+        None => error.plain_if_invalid(),
+    })?;
+    context.stderr(format!("Created release {id}."))
 }

@@ -114,7 +114,7 @@ impl Import {
         };
         let release = &mut imported.value;
         let app = (&self.controller, self.app.name.as_str());
-        let count = resources.import(app, &mut release.env, &self.parts, quiet, context).await?;
+        let count = resources.import(app, release, &self.parts, quiet, context).await?;
         release.artifacts = self.artifacts(release, context).await?;
         self.rename_services(release);
         let formation: Option<Formation> = self.parts.json(archive::FORMATION)?;

@@ -4,7 +4,7 @@ mod value;
 
 use std::collections::BTreeMap;
 
-use controller_api::Resources;
+use controller_api::{LimitsChange, Resources};
 use host_api::ResourceKind;
 use kit_terminal::Table;
 use kit_units::format_size;
@@ -88,26 +88,17 @@ fn row(name: &str, resources: &Resources) -> Vec<String> {
 }
 
 async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -> Result<()> {
-    let limits = read(limits, context)?;
+    let mut resources = Resources::default();
+    apply(&read(limits, context)?, &mut resources);
+    let limits = LimitsChange::from_resources(&resources);
     let (controller, app) = context.controller_and_app()?;
-    let mut is_known = true;
-    let changed = deploy::change(&controller, &app, context, |release| {
-        is_known = release.processes.contains_key(process_type) || process_type == "slugbuilder";
-        let process = release.processes.entry(process_type.to_owned()).or_default();
-        // Builds have defaults of their own.
-        if process.resources.0.is_empty() && process_type != "slugbuilder" {
-            process.resources = defaults();
-        }
-        apply(&limits, &mut process.resources);
-        Ok(())
-    });
-    let changed = changed.await;
-    if !is_known {
-        context.stderr(format!(
-            "Warning: {process_type:?} is not an existing process type, setting anyway"
-        ))?;
-    }
-    context.stdout(format!("Created release {}", changed?))
+    let send = || controller.change_limits(&app, process_type, &limits);
+    let change = deploy::send_when_idle(&controller, &app, context, send).await?;
+    let finished = deploy::finish_change(&controller, &app, &change, context).await;
+    // The original client writes this prefix with a capital letter.
+    change.warnings.iter().try_for_each(|text| context.stderr(format!("Warning: {text}")))?;
+    finished?;
+    context.stdout(format!("Created release {}", change.release))
 }
 
 /// Parses limits, and reports those whose unit was inferred.

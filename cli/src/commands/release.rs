@@ -7,7 +7,7 @@ mod rollback;
 mod secrets;
 mod show;
 
-use controller_api::{Artifact, ArtifactType, ProcessCounts, Release};
+use controller_api::{Artifact, ArtifactType, Release};
 use serde_json::Value;
 use sha2::{Digest as _, Sha512_256};
 
@@ -83,7 +83,7 @@ enum Action {
         #[arg(value_parser = reference)]
         id: String,
     },
-    /// Deploy an earlier release
+    /// Deploy an earlier release, keeping the current variables of the app's databases
     Rollback {
         /// Skip the confirmation prompt
         #[arg(short, long)]
@@ -125,7 +125,7 @@ async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<
     let artifact = with_digest(Artifact { kind: Some(kind), uri, ..Artifact::default() }).await;
     let artifact = controller.create_artifact(&artifact).await?;
     new.value.artifacts = artifact.id.into_iter().collect();
-    let id = deploy::change_json(&controller, &app, context, no_counts, |release| {
+    let id = deploy::change_json(&controller, &app, context, |release| {
         *release = new.clone();
         Ok(())
     });
@@ -163,7 +163,7 @@ async fn update(
         context
             .stderr(format!("warning: `data` of process {name:?} is deprecated: use `volumes`"))?;
     }
-    let id = deploy::change_json(&controller, &app, context, no_counts, |release| {
+    let id = deploy::change_json(&controller, &app, context, |release| {
         let mut base = chosen.clone().unwrap_or_else(|| std::mem::take(release));
         if base.value.id.is_none() {
             return Err(Error::verbatim(NOT_FOUND));
@@ -184,10 +184,6 @@ pub(super) fn reference(text: &str) -> Result<String, std::convert::Infallible> 
     let number = format!("v{}", text.strip_prefix('V').unwrap_or(text));
     let is_number = controller_api::parse_release_number(&number).is_some();
     Ok(if is_number { number } else { text.to_owned() })
-}
-
-fn no_counts(_: &Release) -> ProcessCounts {
-    ProcessCounts::new()
 }
 
 /// The file, or stdin for `-`. Unknown members are kept for a newer controller, with a warning.

@@ -2,7 +2,7 @@
 //!
 //! The default database of an engine is `PROVIDER.dump`, as in the original's archives, which have no list.
 
-use controller_api::{Release, Resource};
+use controller_api::{Release, Resource, Variable, references};
 use serde::{Deserialize, Serialize};
 
 use super::{Parts, RELEASE};
@@ -124,43 +124,52 @@ impl Resources {
     pub(in crate::commands) async fn import(
         self,
         (controller, app): (&Controller, &str),
-        env: &mut Vars,
+        release: &mut Release,
         parts: &Parts,
         quiet: bool,
         context: &mut Context<'_>,
     ) -> Result<usize> {
-        let (exported, mut created) = (env.clone(), Vec::new());
+        let (exported, mut created) = (release.clone(), Vec::new());
         for Entry { provider, env: old, dump } in &self.0 {
             let resource = provision(controller, app, provider, context).await?;
             match dump.as_ref().map(|name| parts.path(name)) {
-                Some(file) if provider == pg::ENGINE.provider => {
-                    pg::restore_from((controller, app), &resource.env, file, quiet, context)
-                        .await?;
-                }
                 Some(file) => {
                     let database = (provider.as_str(), required_id(&resource)?);
                     let input = Input::open(Some(file), context).await?;
-                    transfer::restore(controller, database, input, quiet, context).await?;
+                    if provider == pg::ENGINE.provider {
+                        // Unlike a replacement, this fails if any object of the dump cannot be created.
+                        transfer::restore_in_place(
+                            controller, database, input, false, quiet, context,
+                        )
+                        .await?;
+                    } else {
+                        transfer::restore(controller, database, input, quiet, context).await?;
+                    }
                 }
                 None => context.stderr(format!(
                     "warning: the archive has no {provider} data, so the new database is empty"
                 ))?,
             }
-            variables::replace_copies(env, old, &resource.env);
+            let of_types = release.processes.values_mut().map(|process| &mut process.env);
+            for env in of_types.chain([&mut release.env]) {
+                variables::replace_copies(env, old, &resource.env);
+            }
             created.push(resource);
         }
         // A default database gets all variables of this cluster's provider.
         for (Entry { provider, dump, .. }, resource) in self.0.iter().zip(&created) {
             if dump.as_ref().is_none_or(|name| *name == default_dump(provider)) {
-                let (_, added) = variables::for_app(env, provider, resource, None, &created);
-                env.extend(added);
+                let (_, added) =
+                    variables::for_app(&release.env, provider, resource, None, &created);
+                release.env.extend(added);
             }
         }
-        for (key, url) in &*env {
+        for (key, url) in Variable::all(release) {
             let is_database = url.contains(".discoverd")
                 && !url.starts_with("http")
                 && variables::password_in(url).is_some();
-            if is_database && exported.get(key) == Some(url) {
+            let is_fixed = references::template(release, &key).is_none();
+            if is_database && is_fixed && key.get(&exported) == Some(url) {
                 context.stderr(format!(
                     "warning: {key} still points to the database that the exported app used"
                 ))?;

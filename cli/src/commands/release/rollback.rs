@@ -1,6 +1,6 @@
 //! `flynn release rollback`: deploys an earlier release.
 
-use controller_api::Release;
+use controller_api::{Release, managed_variables};
 
 use crate::commands::{deploy, release_id};
 use crate::connection::Controller;
@@ -34,7 +34,13 @@ pub(super) async fn run(yes: bool, id: Option<String>, context: &mut Context<'_>
         context.stderr(format!("Deploying {} in place of {}.", target.label(), current.label()))?;
     }
     if let Some(id) = &target.id {
-        deploy::deploy(&controller, &app, id, current.id.as_ref(), context).await?;
+        let deployment =
+            deploy::deploy(&controller, &app, id, current.id.as_ref(), context).await?;
+        if let Some(deployed) = deployment.new_release.filter(|deployed| deployed != id) {
+            let deployed = controller.release(&deployed).await?;
+            let notices = managed_variables::rollback_notices(&target, &deployed);
+            notices.iter().try_for_each(|notice| context.stderr(notice))?;
+        }
     }
     context.stderr(format!("Successfully rolled back to release {to}."))
 }

@@ -1,6 +1,6 @@
 //! Hides the values of variables on a terminal, where others may see them. Any variable may hold a secret.
 
-use controller_api::Release;
+use controller_api::{Release, references};
 
 use crate::connection::Controller;
 use crate::context::Context;
@@ -22,6 +22,9 @@ pub(super) async fn hide(
     for release in &mut releases {
         let of_types = release.processes.values_mut().flat_map(|process| process.env.values_mut());
         values.extend(release.env.values_mut().chain(of_types));
+        let templates =
+            release.meta.iter_mut().filter(|(key, _)| key.starts_with(references::META_PREFIX));
+        values.extend(templates.map(|(_, template)| template));
     }
     let are_removed = match app {
         Some(app) => {

@@ -1,12 +1,15 @@
 //! Adds and removes volumes by deploying a release. The data of a removed volume is deleted later.
 //! Resizing needs no release.
 
-use controller_api::{Role, Volume, VolumeName as Name, parse_volume_size as parse_size};
+use controller_api::{
+    Role, Volume, VolumeName as Name, VolumesChange, parse_volume_size as parse_size,
+};
+use kit_ids::ReleaseId;
 use kit_units::format_size;
 
 use super::existing;
 use crate::commands::{deploy, exec, info};
-use crate::connection::optional;
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::role;
@@ -16,9 +19,7 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
     let size = size.map(parse_size).transpose()?.unwrap_or_default();
     let (controller, app) = context.controller_and_app()?;
     let data = in_use(&name, existing(&controller, &app).await?);
-    let release =
-        deploy::change(&controller, &app, context, |new| Ok(name.add_to(new, size)?)).await;
-    let release = release.map_err(Error::plain)?;
+    let release = change(&controller, &app, &name, &adding(&name, size), context).await?;
     context.stderr(format!("Created release {release} with the volume {name}."))?;
     if let Some(found) = data.first() {
         let limit =
@@ -50,13 +51,8 @@ pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) ->
     let shown = format_size(size);
     if in_use(&name, existing(&controller, &app).await?).is_empty() {
         // No job has created the volume yet, so its size exists only in the release.
-        let release = deploy::change(&controller, &app, context, |release| {
-            let process = release.processes.get_mut(process_type);
-            let declared = process.and_then(|it| it.volumes.iter_mut().find(|it| it.path == *path));
-            declared.ok_or_else(|| unknown(&app, &name))?.size = size;
-            Ok(())
-        });
-        let release = release.await.map_err(Error::plain)?;
+        let resize = VolumesChange { resize: [(path.clone(), size)].into(), ..Default::default() };
+        let release = change(&controller, &app, &name, &resize, context).await?;
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_volumes(&app, process_type, path, size.unsigned_abs()).await;
@@ -67,6 +63,22 @@ pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) ->
         ));
     }
     context.stderr(format!("Resized {name} to {shown}."))
+}
+
+fn adding(name: &Name, size: i64) -> VolumesChange {
+    VolumesChange { add: [(name.path.clone(), size)].into(), ..VolumesChange::default() }
+}
+
+/// Deploys a change of the volumes of the process type in `name`.
+async fn change(
+    controller: &Controller,
+    app: &str,
+    name: &Name,
+    volumes: &VolumesChange,
+    context: &mut Context<'_>,
+) -> Result<ReleaseId> {
+    let send = || controller.change_volumes(app, &name.process_type, volumes);
+    deploy::request(controller, app, context, send).await.map_err(Error::plain)
 }
 
 fn unknown(app: &str, name: &Name) -> Error {
@@ -95,11 +107,8 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
     }
     // Deploy first: if that fails, the app keeps running with its files.
     if is_in_release {
-        let without = deploy::change(&controller, &app, context, |release| {
-            name.remove_from(release);
-            Ok(())
-        });
-        let without = without.await?;
+        let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
+        let without = change(&controller, &app, &name, &remove, context).await?;
         context.stderr(format!("Created release {without} without the volume {name}."))?;
     }
     let removed = controller.remove_volumes(&app, &name.process_type, &name.path).await?;
@@ -134,8 +143,7 @@ pub(super) async fn restore(
         }
     };
     let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
-    let release =
-        deploy::change(&controller, &app, context, |new| Ok(name.add_to(new, size)?)).await;
+    let release = change(&controller, &app, &name, &adding(&name, size), context).await;
     if release.is_err() {
         context.stderr(format!(
             "The files were restored, but {app} does not use them yet. To try again: flynn -a {app} volume add {name}"

@@ -37,6 +37,7 @@ pub(crate) async fn create(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
+    author: releases::Author,
     Json(body): Json<Value>,
 ) -> Result<Json<Deployment>> {
     let fields = check::object(body.clone())?;
@@ -57,6 +58,7 @@ pub(crate) async fn create(
         None => None,
     };
     refuse_outdated_base(&app, base.as_deref())?;
+    let release = releases::rollback::prepare(&mut change, &app, release, &author).await?;
     let requested = request.processes.unwrap_or_default();
     let deployment = start(&mut change, &app, &release, requested).await?;
     change.commit().await?;

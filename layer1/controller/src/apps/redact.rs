@@ -15,6 +15,7 @@ pub(crate) fn release(release: &mut Release) {
     release.meta.remove(META_RELEASE_COMMAND);
     release.meta.remove(controller_api::META_CRON);
     release.meta.remove(META_APP_JSON_SETTINGS);
+    release.meta.retain(|key, _| !key.starts_with(controller_api::references::META_PREFIX));
     for process in release.processes.values_mut() {
         process.env.values_mut().for_each(String::clear);
         for command in [&mut process.args, &mut process.cmd, &mut process.entrypoint] {

@@ -15,7 +15,8 @@ use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::text AS old_release_id, \
      new_release_id::text AS new_release_id, strategy, status, processes, tags, deploy_timeout, \
-     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart, requests";
+     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart, requests, \
+     command_run_id::text AS command_run_id, next_deployment_id::text AS next_deployment_id";
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Deployment>> {
     let query = format!(
@@ -51,16 +52,34 @@ pub(crate) async fn in_progress(
     first(change.tx(), &query, &[&app.as_str(), &release.as_str()], from_row).await
 }
 
+/// Whether the app has changed to another release since this one was created.
+pub(crate) async fn has_completed_since(
+    db: &impl Db,
+    app: &AppId,
+    release: &Release,
+) -> Result<bool> {
+    let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND status = 'complete' \
+         AND new_release_id IS DISTINCT FROM old_release_id \
+         AND finished_at > (SELECT created_at FROM releases WHERE id = $2::text::uuid) LIMIT 1";
+    exists(db, query, params! { app.as_str(), rows::text_of(release.id.as_ref()) }).await
+}
+
 pub(crate) async fn is_running(change: &Change<'_>, app: &App) -> Result<bool> {
     let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
     exists(change.tx(), query, &[&apps::id(app)?.as_str()]).await
+}
+
+/// The app's unfinished deployment.
+pub(crate) async fn running(db: &impl Db, app: &AppId) -> Result<Option<DeploymentId>> {
+    let query = "SELECT id::text AS id FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
+    first(db, query, &[&app.as_str()], |row| rows::parsed(row, "id")).await
 }
 
 pub(crate) async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Result<()> {
     if is_running(change, app).await? { Err(already_in_progress()) } else { Ok(()) }
 }
 
-fn already_in_progress() -> Error {
+pub(crate) fn already_in_progress() -> Error {
     let text = "Cannot create deploy, there is already one in progress for this app.";
     ApiError::validation_plain(text).with_reason(REASON_DEPLOY_IN_PROGRESS).into()
 }
@@ -181,7 +200,18 @@ fn from_row(row: &Row) -> Result<Deployment> {
         created_at: rows::maybe_time(row, "created_at")?,
         finished_at: rows::maybe_time(row, "finished_at")?,
         requests: rows::maybe_json(row, "requests")?,
+        command_run: row.try_get("command_run_id")?,
+        next_deployment: rows::maybe(row, "next_deployment_id")?,
     })
+}
+
+/// Stores the run of the release command, and the next deployment.
+pub(crate) async fn set_links(change: &Change<'_>, deployment: &Deployment) -> Result<()> {
+    let query = "UPDATE deployments SET command_run_id = $2::text::uuid, next_deployment_id = $3::text::uuid \
+         WHERE id = $1::text::uuid";
+    let [id, next] =
+        [&deployment.id, &deployment.next_deployment].map(|id| rows::text_of(id.as_ref()));
+    execute(change.tx(), query, params! { id, deployment.command_run, next }).await
 }
 
 pub(crate) async fn set_proven(

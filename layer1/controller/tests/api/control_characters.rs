@@ -28,7 +28,7 @@ async fn only_stored_names_may_contain_control_characters() {
     }
     server.sql(&format!("UPDATE apps SET meta = '{pairs}'")).await;
     assert_eq!(server.post("/apps/shop/meta", &meta).await.status, 200);
-    let release = json!({"app_id": app, "env": {"ü.x-y": name}, "processes": {"my_web-2": {}}});
+    let release = json!({"app_id": app, "env": {"a.x_y": name}, "processes": {"my_web-2": {}}});
     assert_eq!(server.post("/releases", &release.to_string()).await.status, 200);
     server.stop().await;
 }

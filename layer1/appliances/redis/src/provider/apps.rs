@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use appliance_provider::{ApiError, Provider as _, RemovedResource, Result, Secret, failure};
 use controller_api::{
-    App, Client, ClientError, DeploymentStatus, Formation, META_DATABASE, META_DATABASE_OF,
-    META_DATABASE_REMOVED, META_SYSTEM_APP, Nanoseconds, Port, ProcessCounts, ProcessType, Release,
-    Resources, Strategy, Timestamp, VolumeReq,
+    App, Client, ClientError, DeploymentStatus, EnvChange, Formation, META_DATABASE,
+    META_DATABASE_OF, META_DATABASE_REMOVED, META_SYSTEM_APP, Nanoseconds, Port, ProcessType,
+    Release, Resources, Strategy, Timestamp, VolumeReq,
 };
 use host_api::ResourceKind;
 use kit_ids::ReleaseId;
@@ -142,17 +142,29 @@ impl Apps {
         if release.env.get(PASSWORD_VARIABLE).is_some_and(|current| current == password) {
             return Ok(());
         }
-        let (base, counts) = (release.id.clone(), ProcessCounts::new());
-        let id = self.create_release(release, password).await?;
-        let deployment = self.controller.deploy_from(name.app(), &id, base.as_ref(), &counts).await;
-        let mut deployment = deployment.map_err(failed)?;
+        let set = texts([(PASSWORD_VARIABLE, password)]);
+        self.change_env(name, &EnvChange { set, ..EnvChange::default() }).await
+    }
+
+    /// Replaces the servers with ones that have the changed variables, after any deployment that is in progress.
+    pub(super) async fn change_env(&self, name: &Name, change: &EnvChange) -> Result<()> {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        self.controller.wait_for_running_deployment(name.app(), deadline).await.map_err(failed)?;
+        let mut deployment = match self.controller.change_env(name.app(), change).await {
+            Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
+                return Err(ApiError::conflict(
+                    "the controller is being updated: try again when the update has finished",
+                ));
+            }
+            changed => changed.map_err(failed)?.deployment,
+        };
         while let (None, Some(id)) = (deployment.finished_at, deployment.id.clone()) {
             tokio::time::sleep(POLL_INTERVAL * 2).await;
             deployment = self.controller.deployment(&id).await.map_err(failed)?;
         }
         if deployment.status == Some(DeploymentStatus::Failed) {
             return Err(ApiError::conflict(format!(
-                "the servers could not be restarted and keep their password: see `flynn -a {} deployment`",
+                "the servers could not be restarted and are unchanged: see `flynn -a {} deployment`",
                 name.app()
             )));
         }

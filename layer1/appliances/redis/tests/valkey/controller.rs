@@ -81,7 +81,18 @@ impl Controller {
                 json!(all.filter(|release| release.env["FLYNN_REDIS"] == *app).collect::<Vec<_>>())
             }
             ("GET", ["apps", _, "deployments"]) => json!([]),
-            ("PUT", ["apps", app, "release"]) | ("POST", ["apps", app, "deploy"]) => {
+            ("PATCH", ["apps", app, "env"]) => {
+                let change: controller_api::EnvChange = from_value(body).unwrap();
+                let mut release =
+                    self.release(self.apps.get(*app)?.release.as_ref()?.as_str())?.clone();
+                release.env.extend(change.set);
+                release.env.retain(|name, _| !change.unset.contains(name));
+                let id = self.respond("POST", &["releases"], json!(release))?["id"].clone();
+                let deployment =
+                    self.respond("PUT", &["apps", app, "release"], json!({ "id": id }))?;
+                json!({ "release": id, "number": 0, "description": "", "deployment": deployment })
+            }
+            ("PUT", ["apps", app, "release"]) => {
                 self.apps.get_mut(*app)?.release = from_value(body["id"].clone()).unwrap();
                 self.restart(app)?;
                 json!({ "finished_at": "2026-01-01T00:00:00Z", "status": "complete" })

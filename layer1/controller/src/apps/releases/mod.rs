@@ -10,6 +10,7 @@ pub(crate) mod kept;
 pub(crate) mod namespace;
 pub(crate) mod promotion;
 pub(crate) mod redeploy;
+pub(crate) mod rollback;
 pub(crate) mod rules;
 pub(crate) mod services;
 mod variable_names;
@@ -69,6 +70,10 @@ pub(crate) async fn create(
     let locked = store::apps::lock(&change, &app).await;
     let locked = locked.map_err(|error| error.if_not_found(no_app()))?;
     let current = current_or_empty(change.tx(), &locked).await?;
+    // An import sends the exported release with its date, and it may have names that an earlier version accepted.
+    if locked.release.is_some() || release.created_at.is_none() {
+        variable_names::check(change.tx(), &app, &release, &current).await?;
+    }
     references::forget_overwritten(&mut release, &current);
     let release = create_in(&mut change, &caller, &app, release, &author).await?;
     change.commit().await?;

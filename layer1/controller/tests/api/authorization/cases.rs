@@ -115,6 +115,9 @@ fn processes() -> Vec<Case> {
         case("PUT /apps/$app/processes/web/stop-timeout", Deployer)
             .body(r#"{"stop_timeout": 5000000000}"#),
         case("DELETE /apps/$app/processes/web/stop-timeout", Deployer),
+        case("PATCH /apps/$app/env", Deployer).body(r#"{"set": {"A": "SECRET-shopapp"}}"#),
+        case("PATCH /apps/$app/processes/web/limits", Deployer).body(r#"{"cpu": 500}"#),
+        case("PATCH /apps/$app/processes/web/volumes", Deployer).body(r#"{"add": {"/added": 0}}"#),
         case("GET /active-jobs", Viewer),
         case("GET /apps/$app/jobs", Viewer),
         case("POST /apps/$app/jobs", Deployer).body(
@@ -170,6 +173,10 @@ fn routes() -> Vec<Case> {
 }
 
 fn resources() -> Vec<Case> {
+    let operation = |members: &str| {
+        case("POST /apps/$app/operations", Admin)
+            .body(&format!(r#"{{"provider": "postgres", {members}}}"#))
+    };
     let restore = r#"{"database": "$database", "at": "2020-01-01T00:00:00Z", "into": {"PGDATABASE": "$database"}}"#;
     vec![
         case("GET /providers", Anybody),
@@ -201,7 +208,20 @@ fn resources() -> Vec<Case> {
         case("PUT /providers/postgres/resources/$resource/dump", Admin).body("a dump"),
         case("POST /providers/postgres/resources/$resource/copy", Admin)
             .body(r#"{"from": "$source"}"#),
+        case("POST /providers/postgres/resources/$resource/load", Deployer).body("a dump"),
+        // The resource is not a Redis database.
+        case("GET /apps/$app/resources/$resource/settings", Viewer).status(400),
+        case("PATCH /apps/$app/resources/$resource/settings", Admin).body("{}").status(400),
         case("GET /apps/$app/resources", Viewer),
+        operation(r#""kind": "add""#),
+        operation(r#""kind": "restore", "removed": "/databases/u:$removed""#),
+        operation(r#""kind": "attach", "resource": "$source", "replace": "$resource""#),
+        operation(r#""kind": "remove", "resource": "$resource""#),
+        operation(r#""kind": "rotate", "resource": "$resource""#),
+        operation(r#""kind": "fork", "resource": "$source", "replace": "$resource""#),
+        operation(r#""kind": "recover", "database": "$database", "at": "2020-01-01T00:00:00Z""#),
+        case("GET /apps/$app/operations", Viewer),
+        case("GET /apps/$app/operations/$operation", Viewer),
         case("GET /apps/$app/resources/$resource/info", Viewer),
         case("POST /apps/$app/resources/$resource/reset", Admin),
         case("POST /apps/$app/resources/$resource/tunnel", Deployer).upgrade(),

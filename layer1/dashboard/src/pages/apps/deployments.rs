@@ -4,7 +4,10 @@ use askama::Template;
 use axum::Router;
 use axum::extract::{Path, Query};
 use axum::routing::{get, post};
-use controller_api::{DeployKey, ProcessCounts, Promotion, PromotionEvent, Role};
+use controller_api::{
+    AppSource, DeployKey, ProcessCounts, Promotion, PromotionEvent, Role, SourceKind,
+    managed_variables,
+};
 use serde::Deserialize;
 
 use super::history::{self, Entry, History};
@@ -28,6 +31,8 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/deployments", get(show))
         .route("/apps/{app}/deployments/new", get(choose).post(build))
         .route("/apps/{app}/deployments/promote", post(promote))
+        .route("/apps/{app}/deployments/redeploy", post(redeploy))
+        .route("/apps/{app}/deployments/rebuild", post(rebuild))
         .route("/apps/{app}/releases/{release}/replace/{base}", post(replace))
 }
 
@@ -42,11 +47,24 @@ struct Paging {
 struct HistoryPage {
     page: AppPage,
     entries: Vec<Entry>,
+    /// Absent without a build, and with an older controller.
+    source: Option<AppSource>,
     newer: Option<usize>,
     older: Option<usize>,
 }
 
 impl HistoryPage {
+    /// Whether the latest build has failed to start and waits for another attempt.
+    fn has_kept_build(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| !source.is_deployed)
+            && !self.entries.iter().any(Entry::is_busy)
+    }
+
+    fn can_rebuild(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.kind != SourceKind::Upload)
+            && !self.page.app.is_preview()
+    }
+
     /// The path names the release that the visitor saw as current.
     fn replace_path(&self, entry: &Entry) -> String {
         let base = self.page.app.release.as_ref().map_or(NO_RELEASE, |id| id.as_str());
@@ -60,7 +78,8 @@ async fn show(page: AppPage, Query(Paging { offset }): Query<Paging>) -> View {
     let mut entries: Vec<_> = all.into_iter().skip(offset).take(PAGE_SIZE).collect();
     history::add_details(&page, &mut entries).await;
     let newer = (offset > 0).then(|| offset.min(total).saturating_sub(PAGE_SIZE));
-    render(&HistoryPage { page, entries, newer, older: (end < total).then_some(end) })
+    let source = page.api.app_source(&page.app.name).await.ok().flatten();
+    render(&HistoryPage { page, entries, source, newer, older: (end < total).then_some(end) })
 }
 
 #[derive(Template)]
@@ -103,6 +122,18 @@ async fn build(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result
     Ok(Done::default().go_to(app_path(&app, &format!("/builds/{}", build.number))))
 }
 
+async fn redeploy(Api(api): Api, Path(app): Path<String>) -> Result<Done> {
+    let started = api.redeploy(&app).await.map_err(release::refusal)?;
+    let id = started.new_release.as_ref().ok_or(Error::Internal)?;
+    let label = api.app_release_by(&app, id.as_str()).await?.label();
+    Ok(release::notice(&started, &label).go_to(app_path(&app, "/deployments")))
+}
+
+async fn rebuild(Api(api): Api, Path(app): Path<String>) -> Result<Done> {
+    let build = api.rebuild(&app).await?;
+    Ok(Done::default().go_to(app_path(&app, &format!("/builds/{}", build.number))))
+}
+
 /// Deploys an existing release, unless `base` is no longer the current one.
 async fn replace(
     Api(api): Api,
@@ -123,7 +154,15 @@ async fn replace(
     counts.retain(|name, _| !is_scaled && target.processes.contains_key(name));
     let started =
         api.deploy_from(&app, id, base.as_ref(), &counts).await.map_err(release::refusal)?;
-    Ok(release::notice(&started, &target.label()).go_to(app_path(&app, "/deployments")))
+    let mut done = release::notice(&started, &target.label());
+    // The controller has created a release with the current variables of the app's databases.
+    if let Some(deployed) = started.new_release.as_ref().filter(|deployed| *deployed != id) {
+        let deployed = api.release(deployed).await?;
+        let mut sentences = vec![release::notice(&started, &deployed.label()).notice];
+        sentences.extend(managed_variables::rollback_notices(&target, &deployed));
+        done = Done::notice(sentences.join(" "));
+    }
+    Ok(done.go_to(app_path(&app, "/deployments")))
 }
 
 /// Waits for the release command, because the controller cancels a promotion whose client has left.

@@ -1,7 +1,7 @@
-//! Changes an app's release without undoing somebody else's change.
+//! Reads an app's release, and reports the result of a request to change it.
 
 use controller_api::{
-    App, Client, ClientError, DeployRefusal as _, Deployment, ProcessCounts, Release,
+    App, Client, ClientError, DeployRefusal as _, Deployment, Release, ReleaseChange,
 };
 
 use crate::action::Done;
@@ -17,22 +17,16 @@ pub(super) async fn current(api: &Client, app: &App) -> Result<Release> {
     }
 }
 
-/// Stores and deploys an edited copy of the current release, which still has that release's ID.
-pub(super) async fn deploy_edited(api: &Client, app: &App, mut release: Release) -> Result<Done> {
-    // The controller would refuse the deployment, but only after the release has taken a number.
-    if api.deployments(&app.name).await?.iter().any(|it| it.finished_at.is_none()) {
-        return Err(Error::invalid(IN_PROGRESS));
-    }
-    let base = release.id.take();
-    (release.app_id, release.artifact) = (app.id.clone(), None);
-    let created = api.create_release(&release).await?;
-    let id = created.id.as_ref().ok_or(Error::Internal)?;
-    let started = api.deploy_from(&app.name, id, base.as_ref(), &ProcessCounts::new()).await;
-    Ok(notice(&started.map_err(refusal)?, &created.label()))
+pub(super) fn changed(change: &ReleaseChange) -> Done {
+    let warnings = change.warnings.iter().map(|text| format!(" Warning: {text}."));
+    Done::notice(notice(&change.deployment, &change.label()).notice + &warnings.collect::<String>())
 }
 
 pub(super) fn notice(deployment: &Deployment, label: &str) -> Done {
     Done::notice(match deployment.finished_at {
+        Some(_) if deployment.next_deployment.is_some() => {
+            format!("{label} is saved, and the kept build is tried with it.")
+        }
         Some(_) => format!("{label} is the current release. No jobs had to be replaced."),
         None => format!("The deployment of {label} has started."),
     })

@@ -7,8 +7,8 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::{get, post};
 use controller_api::{
-    AppInfo, AppUpdate, Deployment, HealthCheck, LimitError, META_DEPLOY_BATCH_SIZE,
-    MaintenanceUpdate, ProcessType, ResourceKind, Role, Strategy, parse_limit,
+    AppInfo, AppUpdate, Deployment, HealthCheck, LimitError, LimitsChange, META_DEPLOY_BATCH_SIZE,
+    MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role, Strategy, parse_limit,
 };
 use kit_units::format_size;
 
@@ -203,9 +203,9 @@ type ProcessPath = Path<(String, String)>;
 /// Changes the limits whose fields are sent and differ from what the page shows, which may be rounded.
 async fn set_limits(Api(api): Api, Path((app, name)): ProcessPath, fields: Fields) -> Result<Done> {
     let app = api.app(&app).await?;
-    let current = release::current(&api, &app).await?;
-    let mut edited = current.clone();
-    let resources = &mut edited.processes.get_mut(&name).ok_or(Error::NotFound)?.resources;
+    let current = release::current(&api, &app).await?.processes.remove(&name);
+    let (current, mut resources) =
+        (current.ok_or(Error::NotFound)?.resources, Resources::default());
     for (kind, _, hint) in LIMITS {
         let field = kind.as_str();
         let Some(text) = fields.optional(field) else { continue };
@@ -221,10 +221,13 @@ async fn set_limits(Api(api): Api, Path((app, name)): ProcessPath, fields: Field
         })?;
         resources.set(kind, Some(limit.value), Some(limit.value));
     }
-    if edited == current {
+    if resources.0.iter().all(|(kind, resource)| current.0.get(kind) == Some(resource)) {
         return Ok(changed(None));
     }
-    release::deploy_edited(&api, &app, edited).await
+    let limits = LimitsChange::from_resources(&resources);
+    Ok(release::changed(
+        &api.change_limits(&app.name, &name, &limits).await.map_err(release::refusal)?,
+    ))
 }
 
 fn changed(deployment: Option<&Deployment>) -> Done {

@@ -7,8 +7,10 @@ use axum::extract::Path;
 use axum::response::Response;
 use axum::routing::{get, post};
 use controller_api::{
-    Release, Timestamp, Volume, VolumeError, VolumeName, VolumeState, parse_volume_size,
+    DeployRefusal as _, DeploymentStatus, Release, Timestamp, Volume, VolumeError, VolumeName,
+    VolumeState, VolumesChange, parse_volume_size,
 };
+use tokio::time::Instant;
 
 use super::steps::{self, leaving};
 use crate::Routes;
@@ -19,6 +21,10 @@ use crate::ui::{self, Badge, Tone};
 
 /// How long a host may send nothing of an archive.
 const SILENCE: std::time::Duration = std::time::Duration::from_secs(120);
+
+const DEPLOYMENT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1800);
+/// How often a change is sent again after another deployment has started first.
+const ATTEMPTS: u32 = 5;
 
 pub(super) fn routes() -> Routes {
     Router::new()
@@ -100,6 +106,51 @@ fn name(text: &str) -> Result<VolumeName> {
     Ok(VolumeName { process_type: process_type.to_owned(), path: path.to_owned() })
 }
 
+/// Changes the volumes of the process type in `name`, and waits for the deployment. Objections appear at `field`.
+async fn deploy(
+    page: &AppPage,
+    name: &VolumeName,
+    change: VolumesChange,
+    field: &str,
+) -> Result<()> {
+    let (api, app, deadline) = (&page.api, &page.app.name, Instant::now() + DEPLOYMENT_TIMEOUT);
+    for _ in 0..ATTEMPTS {
+        api.wait_for_running_deployment(app, deadline).await?;
+        let changed = match api.change_volumes(app, &name.process_type, &change).await {
+            Err(error) if error.is_deploy_in_progress() => continue,
+            changed => changed.map_err(|error| match Error::at(field)(error) {
+                // The hints name commands, so they are left out.
+                Error::Invalid { message, .. } => {
+                    Error::field(field, message.lines().next().unwrap_or_default())
+                }
+                error @ (Error::LoginRequired
+                | Error::Refused(_)
+                | Error::Limit(..)
+                | Error::NotFound
+                | Error::Controller(_)
+                | Error::Internal) => error,
+            })?,
+        };
+        api.wait_for_running_deployment(app, deadline).await?;
+        let id = changed.deployment.id.as_ref().ok_or(Error::Internal)?;
+        if api.deployment(id).await?.status == Some(DeploymentStatus::Failed) {
+            return Err(Error::invalid(format!(
+                "The deployment of {} to {app} failed; its page of deployments has the cause.",
+                changed.label()
+            )));
+        }
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "Other deployments of {app} kept coming first. Try again when they have finished."
+    )))
+}
+
+async fn declare(page: &AppPage, name: &VolumeName, size: i64) -> Result<()> {
+    let add = VolumesChange { add: [(name.path.clone(), size)].into(), ..VolumesChange::default() };
+    deploy(page, name, add, "path").await
+}
+
 async fn add(page: AppPage, fields: Fields) -> Result<Done> {
     let name =
         VolumeName::parse(&format!("{}:{}", fields.required("type")?, fields.required("path")?))
@@ -111,10 +162,7 @@ async fn add(page: AppPage, fields: Fields) -> Result<Done> {
         .map_err(at("size"))?
         .unwrap_or(0);
     steps::run(page, |page| async move {
-        steps::deploy(&page.api, &page.app.name, |release| {
-            name.add_to(release, size).map_err(at("path"))
-        })
-        .await?;
+        declare(&page, &name, size).await?;
         Ok(Done::notice(format!("The volume {name} was added.")))
     })
     .await
@@ -140,13 +188,8 @@ async fn resize(
             }
         } else {
             // No job has created the volume yet, so its size exists only in the release.
-            steps::deploy(api, app, |release| {
-                let process = release.processes.get_mut(&name.process_type);
-                let declared = process.and_then(|it| it.volumes.iter_mut().find(|it| it.path == name.path));
-                declared.ok_or(Error::NotFound)?.size = size;
-                Ok(())
-            })
-            .await?;
+            let resize = [(name.path.clone(), size)].into();
+            deploy(&page, &name, VolumesChange { resize, ..Default::default() }, "size").await?;
         }
         Ok(Done::notice(format!("The volume {name} now has {shown}.")))
     })
@@ -161,11 +204,11 @@ async fn remove(
     fields.confirm(&page.app.name)?;
     let name = name(&volume)?;
     steps::run(page, |page| async move {
-        let deployed = steps::deploy(&page.api, &page.app.name, |release| {
-            name.remove_from(release);
-            Ok(())
-        });
-        deployed.await.map_err(leaving("The volume and its files were kept."))?;
+        if name.is_in(&steps::current_release(&page.api, &page.app.name).await?) {
+            let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
+            let deployed = deploy(&page, &name, remove, "path").await;
+            deployed.map_err(leaving("The volume and its files were kept."))?;
+        }
         page.api.remove_volumes(&page.app.name, &name.process_type, &name.path).await?;
         Ok(Done::notice(format!("The volume {name} was removed.")))
     })
@@ -181,9 +224,7 @@ async fn restore(page: AppPage, Path((_, volume)): Path<(String, String)>) -> Re
         }
         let restored = api.restore_volumes(app, &name.process_type, &name.path).await?;
         let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
-        let deployed =
-            steps::deploy(api, app, |release| name.add_to(release, size).map_err(at("path"))).await;
-        deployed.map_err(leaving(
+        declare(&page, &name, size).await.map_err(leaving(
             "The files were restored, but the app does not use them yet. Add the volume again.",
         ))?;
         Ok(Done::notice(format!("The volume {name} was restored.")))

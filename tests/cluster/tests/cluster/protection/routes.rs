@@ -118,10 +118,18 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
         "/apps/{app}/processes/{type}/stop-timeout",
         Destructive(|app| setting(app, "stop-timeout", Value::Null)),
     ),
+    ("PATCH", "/apps/{app}/env", Destructive(controller_database)),
+    (
+        "PATCH",
+        "/apps/{app}/processes/{type}/limits",
+        Safe("a deployment that fails is rolled back"),
+    ),
+    ("PATCH", "/apps/{app}/processes/{type}/volumes", Destructive(database_volume)),
     ("POST", "/apps/{app}/jobs/{id}/exec", Safe("it refuses every system app")),
     ("POST", "/apps/{app}/jobs/{id}/copy", Safe("it refuses every system app")),
     ("POST", "/apps/{app}/deploy", Destructive(|app| empty_release(app, "/deploy"))),
     ("POST", "/apps/{app}/resources/{id}/reset", Destructive(resets)),
+    ("POST", "/apps/{app}/operations", Destructive(operations)),
     (
         "POST",
         "/apps/{app}/resources/{id}/tunnel",
@@ -190,6 +198,16 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
         "POST",
         "/providers/{provider}/resources/{id}/copy",
         Destructive(|app| resources(app, &["/copy"])),
+    ),
+    (
+        "POST",
+        "/providers/{provider}/resources/{id}/load",
+        Destructive(|app| resources(app, &["/load"])),
+    ),
+    (
+        "PATCH",
+        "/apps/{app}/resources/{id}/settings",
+        Safe("it concerns only Redis, which the platform does not use"),
     ),
     ("POST", "/providers/{provider}/start", CREATES),
     ("PUT", "/volumes/{id}", Destructive(destroyed_volumes)),
@@ -265,6 +283,16 @@ fn setting(app: &SystemApp, name: &str, body: Value) -> Requests {
     vec![(app.path(&format!("/processes/web/{name}")), body)]
 }
 
+fn controller_database(app: &SystemApp) -> Requests {
+    let request = (app.path("/env"), json!({"unset": ["PGDATABASE"]}));
+    Vec::from_iter((app.name == "controller").then_some(request))
+}
+
+fn database_volume(app: &SystemApp) -> Requests {
+    let request = (app.path("/processes/postgres/volumes"), json!({"remove": ["/data"]}));
+    Vec::from_iter((app.name == "postgres").then_some(request))
+}
+
 /// The scheduler replaces the jobs of all other apps.
 fn kills(app: &SystemApp) -> Requests {
     let is_needed = ["scheduler", "discoverd"].contains(&app.name.as_str());
@@ -314,6 +342,17 @@ fn destroyed_volumes(app: &SystemApp) -> Requests {
 fn resets(app: &SystemApp) -> Requests {
     let path = |resource: &Value| app.path(&format!("/resources/{}/reset", text(resource, "id")));
     app.resources.iter().map(|resource| (path(resource), Value::Null)).collect()
+}
+
+fn operations(app: &SystemApp) -> Requests {
+    let mut requests = Vec::new();
+    for resource in &app.resources {
+        requests.extend(["detach", "remove", "rotate", "fork"].map(|kind| {
+            let body = json!({"kind": kind, "provider": "postgres", "resource": resource["id"]});
+            (app.path("/operations"), body)
+        }));
+    }
+    requests
 }
 
 fn resources(app: &SystemApp, suffixes: &[&str]) -> Requests {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_api::Release;
+use controller_api::{EnvChange, ProcessEnvChange, Release, Variable};
 use http::StatusCode;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -35,6 +35,10 @@ pub(super) struct Key {
 }
 
 impl Key {
+    pub(super) fn variable(&self) -> Variable {
+        Variable::new(&self.process, &self.name)
+    }
+
     pub(super) fn value_in<'a>(&self, release: &'a Release) -> Option<&'a str> {
         let env = if self.process.is_empty() {
             &release.env
@@ -120,24 +124,34 @@ impl Draft {
         conflicts.map(|(key, _)| key.clone()).collect()
     }
 
-    pub(super) fn apply(self, release: &mut Release) -> Result<()> {
-        for (Key { name, process }, value) in self.edits {
-            let env = match release.processes.get_mut(&process) {
-                _ if process.is_empty() => &mut release.env,
-                Some(process) => &mut process.env,
-                None => {
-                    let message = format!(
-                        "The app no longer has the process type {process}. Undo the change of {name}."
-                    );
-                    return Err(Error::invalid(message));
-                }
-            };
+    /// The release that deploying the draft would create, before references are resolved.
+    pub(super) fn preview(&self, current: &Release) -> Release {
+        let mut release = current.clone();
+        self.edits.iter().for_each(|(key, value)| key.variable().set(&mut release, value.clone()));
+        release
+    }
+
+    /// The request for the edits that differ from the current release.
+    pub(super) fn into_change(self, current: &Release) -> Result<EnvChange> {
+        let mut scopes = BTreeMap::<String, ProcessEnvChange>::new();
+        for (key, value) in
+            self.edits.into_iter().filter(|(key, value)| key.value_in(current) != value.as_deref())
+        {
+            let Key { name, process } = key;
+            if !process.is_empty() && !current.processes.contains_key(&process) {
+                return Err(Error::invalid(format!(
+                    "The app no longer has the process type {process}. Undo the change of {name}."
+                )));
+            }
+            let scope = scopes.entry(process).or_default();
             match value {
-                Some(value) => env.insert(name, value),
-                None => env.remove(&name),
-            };
+                Some(value) => scope.set.extend([(name, value)]),
+                None => scope.unset.push(name),
+            }
         }
-        Ok(())
+        Ok(scopes
+            .into_iter()
+            .fold(EnvChange::default(), |all, (name, scope)| all.with(&name, scope)))
     }
 }
 
@@ -176,10 +190,12 @@ mod tests {
         assert_eq!(draft.get(&key("PEM")), None);
         assert_eq!(draft.conflicts(Some(&base), &base), [].into());
 
-        let mut current = release(&[("A", "1"), ("B", "3"), ("C", "2"), ("D", "3"), ("NEW", "3")]);
+        let current = release(&[("A", "1"), ("B", "3"), ("C", "2"), ("D", "3"), ("NEW", "3")]);
         assert_eq!(draft.conflicts(Some(&base), &current), [key("B"), key("NEW")].into());
         assert_eq!(draft.conflicts(None, &current), [key("A"), key("B"), key("NEW")].into());
-        draft.apply(&mut current).unwrap();
-        assert_eq!(current, release(&[("A", "2"), ("C", "2"), ("D", "3"), ("NEW", "a\nb")]));
+        assert_eq!(
+            serde_json::json!(draft.into_change(&current).unwrap()),
+            serde_json::json!({"set": {"A": "2", "NEW": "a\nb"}, "unset": ["B"]})
+        );
     }
 }

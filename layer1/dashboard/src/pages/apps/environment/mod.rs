@@ -8,7 +8,9 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Query;
 use axum::routing::{get, post};
-use controller_api::{Client, Release, Role, check_variable_name, env_file};
+use controller_api::{
+    Client, EnvChange, Release, Role, check_variable_name, env_file, managed_variables, references,
+};
 
 use self::draft::{Draft, Edits, Key};
 use super::history::{self, Entry, History};
@@ -37,6 +39,10 @@ struct Row {
     new_value: Option<String>,
     is_stored: bool,
     is_edited: bool,
+    /// Whether it belongs to an attached database.
+    is_managed: bool,
+    /// Whether it gets its value from other variables.
+    is_reference: bool,
     badge: Option<Badge>,
 }
 
@@ -48,6 +54,8 @@ struct EnvironmentPage {
     rows: Vec<Row>,
     draft: Draft,
     conflicts: BTreeSet<Key>,
+    /// About the managed variables that the draft changes.
+    warning: Option<String>,
     /// The latest deployment, if it changes variables and has not succeeded.
     unapplied: Option<Entry>,
     /// `None` if it is unknown.
@@ -109,9 +117,13 @@ fn id(release: &Release) -> String {
 
 async fn show(page: AppPage) -> View {
     let (api, app) = (&page.api, &page.app);
-    let (current, history, status) =
-        tokio::join!(release::current(api, app), History::load(&page), api.app_status(&app.name));
-    let (current, mut history) = (current?, history?);
+    let (current, history, status, attached) = tokio::join!(
+        release::current(api, app),
+        History::load(&page),
+        api.app_status(&app.name),
+        api.app_resources(&app.name)
+    );
+    let (current, mut history, attached) = (current?, history?, attached?);
     let posted = page.draft().or_else(|| Some(page.failure()?.fields.raw("draft")));
     let posted = posted.filter(|_| page.can_deploy());
     let draft =
@@ -134,6 +146,8 @@ async fn show(page: AppPage) -> View {
     let mut keys: BTreeSet<_> = draft::variables(&current).into_keys().collect();
     keys.extend(draft.edits.keys().cloned());
     keys.extend(pending.keys().filter(|_| unapplied.as_ref().is_some_and(Entry::is_busy)).cloned());
+    let managed = managed_variables::managed(&current, &attached);
+    let warning = managed_variables::warning(&current, &draft.preview(&current), &attached);
     let row = |key: Key| {
         let (edit, is_stored) = (draft.get(&key), key.value_in(&current).is_some());
         let badge = match (edit, unapplied.as_ref().filter(|_| pending.contains_key(&key))) {
@@ -152,13 +166,15 @@ async fn show(page: AppPage) -> View {
             new_value: edit.flatten().map(str::to_owned),
             is_stored,
             is_edited: edit.is_some(),
+            is_managed: managed.contains(&key.variable()),
+            is_reference: references::template(&current, &key.variable()).is_some(),
             badge,
             key,
         }
     };
     let rows = keys.into_iter().map(row).collect();
     let jobs_up = status.ok().map(|status| status.jobs.up);
-    render(&EnvironmentPage { page, current, rows, draft, conflicts, unapplied, jobs_up })
+    render(&EnvironmentPage { page, current, rows, draft, conflicts, warning, unapplied, jobs_up })
 }
 
 async fn conflicts(
@@ -242,7 +258,12 @@ async fn edit(page: AppPage, fields: Fields) -> Result<Done> {
     } else if let Some(label) = fields.optional("restore") {
         let failed = page.api.app_release_by(&page.app.name, label).await?;
         let current = release::current(&page.api, &page.app).await?;
-        stage(&page, &fields, draft::difference(&current, &failed)).await
+        let mut edits = draft::difference(&current, &failed);
+        // The value of a reference follows the variables that it refers to.
+        edits.retain(|key, _| {
+            [&current, &failed].iter().any(|it| references::template(it, &key.variable()).is_none())
+        });
+        stage(&page, &fields, edits).await
     } else {
         Ok(Done::notice("The changes were discarded."))
     }
@@ -259,10 +280,11 @@ async fn deploy(page: AppPage, fields: Fields) -> Result<Done> {
             "Nothing was deployed, because somebody else has changed some of these variables.",
         ));
     }
-    let mut edited = current.clone();
-    draft.apply(&mut edited)?;
-    if edited == current {
+    let change = draft.into_change(&current)?;
+    if change == EnvChange::default() {
         return Ok(Done::notice("The current release already has these values."));
     }
-    release::deploy_edited(api, app, edited).await
+    // The check for conflicts holds only while this release is current.
+    let change = EnvChange { base: Some(id(&current)), ..change };
+    Ok(release::changed(&api.change_env(&app.name, &change).await.map_err(release::refusal)?))
 }

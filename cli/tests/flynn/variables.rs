@@ -1,0 +1,131 @@
+//! Changes of variables against a real controller: references, concurrency, and the variables of databases.
+
+use fixture::TestCluster;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::controller::Controller;
+use crate::invocation::TestUser;
+
+/// Creates a database for `shop` and sets its variables. Returns the resource.
+async fn add_database(cluster: &TestCluster) -> Value {
+    let resource =
+        cluster.post("/providers/postgres/resources", r#"{"apps": ["shop"]}"#).await.ok();
+    cluster.patch("/apps/shop/env", &json!({"set": resource["env"]}).to_string()).await.ok();
+    cluster.settle("shop").await;
+    resource
+}
+
+#[tokio::test]
+async fn concurrent_changes_all_succeed() {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let user = TestUser::of(&cluster);
+    let commands =
+        ["env set A=1", "env set B=1", "limit set web cpu=500", "volume add worker:/data"];
+    let commands = commands.map(|words| format!("-a shop {words}"));
+    for output in join_all(commands.iter().map(|words| user.flynn(words))).await {
+        assert!(output.status == 0 && output.err.contains("Released v"), "{output:?}");
+    }
+    let release = cluster.release("shop").await;
+    assert_eq!(
+        (&release["number"], &release["env"]),
+        (&json!(5), &json!({"A": "1", "B": "1", "FOO": "bar"}))
+    );
+    assert_eq!(release["processes"]["web"]["resources"]["cpu"]["limit"], 500);
+    assert_eq!(release["processes"]["worker"]["volumes"], json!([{"path": "/data"}]));
+}
+
+#[tokio::test]
+async fn references_are_set_and_listed() {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let user = TestUser::of(&cluster);
+    for words in ["--reference URL=http://${FOO}/x", "LITERAL=${FOO}", "FOO=new"] {
+        let output = user.flynn(&format!("-a shop env set {words}")).await;
+        assert_eq!(output.status, 0, "{output:?}");
+    }
+    let values = ["1| FOO=new", "1| LITERAL='${FOO}'", "1| URL=http://new/x"];
+    TestUser::check(&user.flynn("-a shop env").await, 0, &values);
+    TestUser::check(
+        &user.flynn("-a shop env -t web --references").await,
+        0,
+        &["1| URL='http://${FOO}/x'"],
+    );
+    let lines = [
+        "2| error: the value of A refers to no variable: expected ${NAME} in it",
+        "2| hint: in a shell, put the value in single quotes",
+    ];
+    TestUser::check(&user.flynn("-a shop env set --reference A=").await, 1, &lines);
+}
+
+#[tokio::test]
+async fn rollbacks_and_overwrites_report_the_variables_of_databases() {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let (user, resource) = (TestUser::of(&cluster), add_database(&cluster).await);
+    let names = "DATABASE_URL, FLYNN_POSTGRES, PGDATABASE, PGHOST, PGPASSWORD, PGUSER.";
+    let output = user.flynn("-a shop release rollback -y").await;
+    let kept = format!("v3 is v1 with the current database variables: {names}");
+    assert!(output.status == 0 && output.err.contains(&kept), "{output:?}");
+    assert!(
+        cluster.provider("postgres").connect(&cluster.env("shop").await["DATABASE_URL"]).is_some()
+    );
+
+    let output = user.flynn("-a shop env set DATABASE_URL=postgres://localhost/dev").await;
+    let warning = "warning: DATABASE_URL is managed by an attached database";
+    assert!(output.status == 0 && output.err.contains(warning), "{output:?}");
+
+    user.flynn(&format!("-a shop env unset {}", names.replace([',', '.'], ""))).await;
+    let id = resource["id"].as_str().unwrap();
+    cluster.delete(&format!("/providers/postgres/resources/{id}/apps/shop")).await.ok();
+    let output = user.flynn("-a shop release rollback -y v2").await;
+    let omitted =
+        format!("v6 omits the variables of v2 for databases that the app no longer uses: {names}");
+    assert!(output.status == 0 && output.err.contains(&omitted), "{output:?}");
+}
+
+#[tokio::test]
+async fn an_older_controller_is_told_apart_from_a_missing_app() {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let controller = Controller::in_front_of(&cluster).await;
+    controller.lack_once("PATCH /apps/shop/env");
+    let lines = [
+        "2| error: this cluster's version does not support this command",
+        "2| hint: run `flynn-host update`, or use the cluster's own version of `flynn`",
+    ];
+    TestUser::check(&TestUser::with(&controller).flynn("-a shop env set A=1").await, 1, &lines);
+    let output = TestUser::of(&cluster).flynn("-a nope env set A=1").await;
+    assert!(output.status == 1 && output.err.contains(r#"app "nope" not found"#), "{output:?}");
+}
+
+#[tokio::test]
+async fn all_variables_of_an_imported_app_follow_its_own_database() {
+    let cluster = TestCluster::start().await;
+    cluster
+        .app_with("shop", json!({"artifacts": [], "processes": {"worker": {}}}), json!({}))
+        .await;
+    let (user, resource) = (TestUser::of(&cluster), add_database(&cluster).await);
+    let worker = json!({"set": {"QUEUE_URL": resource["env"]["DATABASE_URL"]}, "references": {"DB": "${PGDATABASE}"}});
+    cluster
+        .patch("/apps/shop/env", &json!({"processes": {"worker": worker}}).to_string())
+        .await
+        .ok();
+    cluster.sql(r#"UPDATE releases SET env = env || '{"old-name": "1"}'"#).await;
+    for words in ["-a shop export -q --no-volumes -f e.tar", "import -q -f e.tar -n copy"] {
+        let output = user.flynn(words).await;
+        assert_eq!((output.status, output.err.as_str()), (0, ""), "{words}");
+    }
+    let copy = cluster.release("copy").await;
+    let env = &copy["env"];
+    assert!(
+        env["DATABASE_URL"] != resource["env"]["DATABASE_URL"] && env["old-name"] == "1",
+        "{env}"
+    );
+    assert_eq!(
+        copy["processes"]["worker"]["env"],
+        json!({"QUEUE_URL": env["DATABASE_URL"], "DB": env["PGDATABASE"]})
+    );
+    assert_eq!(copy["meta"]["reference:DB:worker"], "${PGDATABASE}");
+}

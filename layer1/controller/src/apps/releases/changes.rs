@@ -1,0 +1,227 @@
+//! Changes of an app's variables, limits and volumes. Each request creates a release and starts its deployment.
+
+use std::collections::BTreeSet;
+
+use axum::extract::Path;
+use controller_api::{
+    EnvChange, LimitsChange, ProcessEnvChange, Release, ReleaseChange, Variable, VolumeError,
+    VolumeName, VolumesChange, managed_variables, parse_volume_size, references,
+};
+use kit_http::Json;
+
+use super::edit::{Edit, Edited};
+use super::{Author, variable_names};
+use crate::apps::{deployments, volumes};
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::request::JsonBody;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+
+/// The process type that holds the limits of builds.
+const BUILDER: &str = "slugbuilder";
+
+/// `PATCH /apps/A/env`
+pub(crate) async fn env(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    author: Author,
+    JsonBody(request): JsonBody<EnvChange>,
+) -> Result<Json<ReleaseChange>> {
+    let EnvChange { set, references, unset, processes, base } = request;
+    let mut scopes = vec![(None, ProcessEnvChange { set, references, unset })];
+    scopes.extend(processes.into_iter().map(|(name, change)| (Some(name), change)));
+    if scopes.iter().all(|(_, change)| *change == ProcessEnvChange::default()) {
+        return Err(Error::invalid("the request names no variable: use set, references or unset"));
+    }
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let id = store::apps::find_id(change.tx(), &app).await?;
+    let mut edit = Edit::begin(&change, &id).await?;
+    deployments::refuse_outdated_base(&edit.app, base.as_deref())?;
+    let mut warnings = Vec::new();
+    for (process_type, variables) in scopes {
+        warnings.extend(change_variables(&mut edit.release, process_type.as_deref(), variables)?);
+    }
+    variable_names::check(change.tx(), &id, &edit.release, &edit.base).await?;
+    super::resolve_references(&mut edit.release)?;
+    let attached = store::resources::of_app(change.tx(), &id).await?;
+    warnings.extend(managed_variables::warning(&edit.base, &edit.release, &attached));
+    deploy(change, edit, &caller, &author, warnings).await
+}
+
+/// Changes the variables of a process type, or those of the app. Returns warnings.
+fn change_variables(
+    release: &mut Release,
+    process_type: Option<&str>,
+    ProcessEnvChange { set, references: templates, unset }: ProcessEnvChange,
+) -> Result<Vec<String>> {
+    if let Some(name) =
+        process_type.filter(|it| it.is_empty() || !release.processes.contains_key(*it))
+    {
+        let id = release.id.as_ref().map_or("", |id| id.as_str());
+        return Err(Error::field("process", format!("{name:?} in release {id} not found")));
+    }
+    let variable = |name: &str| Variable::new(process_type.unwrap_or_default(), name);
+    let is_set = |name: &String| set.contains_key(name) || templates.contains_key(name);
+    let mut twice = unset.iter().filter(|name| is_set(name));
+    if let Some(name) = twice.next().or_else(|| templates.keys().find(|it| set.contains_key(*it))) {
+        return Err(Error::invalid(format!(
+            "{} is in more than one of set, references and unset",
+            variable(name)
+        )));
+    }
+    if let Some((name, _)) = set.iter().chain(&templates).find(|(_, value)| value.contains('\0')) {
+        return Err(Error::invalid(format!("the value of {name:?} contains a NUL character")));
+    }
+    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+    for variable in unset.iter().filter(|name| seen.insert(*name)).map(|name| variable(name)) {
+        if variable.get(release).is_none() {
+            warnings.push(not_set(&variable, release));
+        }
+        variable.set(release, None);
+    }
+    for (name, value) in set {
+        let variable = variable(&name);
+        if references::remove(release, &variable).is_some() {
+            warnings.push(format!("{variable} was a reference, and now has a fixed value"));
+        }
+        variable.set(release, Some(value));
+    }
+    for (name, template) in templates {
+        // The name becomes a part of a metadata key, so an old invalid one is not accepted.
+        controller_api::check_variable_name(&name).map_err(Error::invalid)?;
+        references::set(release, &variable(&name), template);
+    }
+    Ok(warnings)
+}
+
+/// The warning for a variable that cannot be unset, with the place where it is set, if there is one.
+fn not_set(Variable { process_type, name }: &Variable, release: &Release) -> String {
+    let other = release.processes.iter().find(|(_, process)| process.env.contains_key(name));
+    let scope =
+        if process_type.is_empty() { String::new() } else { format!(" for {process_type}") };
+    let elsewhere = match other {
+        _ if release.env.contains_key(name) => {
+            "; it is set for the whole app, so omit -t".to_owned()
+        }
+        Some((kind, _)) => format!("; it is set for {kind}, so use -t {kind}"),
+        None => String::new(),
+    };
+    format!("{name} is not set{scope}{elsewhere}")
+}
+
+/// `PATCH /apps/A/processes/:type/limits`. The process type need not exist yet.
+pub(crate) async fn limits(
+    controller: Controller,
+    caller: Caller,
+    Path((app, name)): Path<(String, String)>,
+    author: Author,
+    JsonBody(request): JsonBody<LimitsChange>,
+) -> Result<Json<ReleaseChange>> {
+    if request == LimitsChange::default() {
+        return Err(Error::invalid(
+            "the request names no limit: use memory, cpu, temp_disk or max_fd",
+        ));
+    }
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let id = store::apps::find_id(change.tx(), &app).await?;
+    let mut edit = Edit::begin(&change, &id).await?;
+    let mut warnings = Vec::new();
+    if name != BUILDER && !edit.base.processes.contains_key(&name) {
+        warnings.push(format!("{name:?} is not an existing process type, setting anyway"));
+    }
+    let resources = &mut edit.release.processes.entry(name).or_default().resources;
+    for (kind, limit) in request.limits() {
+        if limit < 1 {
+            return Err(Error::field(kind.as_str(), "must be greater than 0"));
+        }
+        resources.set(kind, Some(limit), Some(limit));
+    }
+    deploy(change, edit, &caller, &author, warnings).await
+}
+
+/// `PATCH /apps/A/processes/:type/volumes`
+pub(crate) async fn volumes(
+    controller: Controller,
+    caller: Caller,
+    Path((app, process_type)): Path<(String, String)>,
+    author: Author,
+    JsonBody(request): JsonBody<VolumesChange>,
+) -> Result<Json<ReleaseChange>> {
+    if request == VolumesChange::default() {
+        return Err(Error::invalid("the request names no volume: use add, resize or remove"));
+    }
+    // The hosts are queried before the app is locked, because they may be slow.
+    let id = store::apps::find_id(&controller.client().await?, &app).await?;
+    let mut requested = Release::default();
+    let sizes = request.add.iter().chain(&request.resize);
+    requested.processes.entry(process_type.clone()).or_default().volumes = sizes
+        .map(|(path, &size)| controller_api::VolumeReq {
+            path: path.clone(),
+            size,
+            delete_on_stop: false,
+        })
+        .collect();
+    volumes::size::check_capacity(&controller, &id, &requested).await?;
+
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let mut edit = Edit::begin(&change, &id).await?;
+    let warnings = change_volumes(&mut edit, &process_type, request).map_err(|error| {
+        let hint = error.hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
+        Error::invalid(error.message + &hint)
+    })?;
+    deploy(change, edit, &caller, &author, warnings).await
+}
+
+/// Returns warnings. Only the names of new volumes are validated, because releases may have others.
+fn change_volumes(
+    Edit { app, release, .. }: &mut Edit,
+    process_type: &str,
+    VolumesChange { add, resize, remove }: VolumesChange,
+) -> Result<Vec<String>, VolumeError> {
+    for size in add.values().filter(|size| **size != 0).chain(resize.values()) {
+        parse_volume_size(&size.to_string())?;
+    }
+    let name = |path| VolumeName { process_type: process_type.to_owned(), path };
+    let mut warnings = Vec::new();
+    for name in remove.into_iter().map(name) {
+        if !name.is_in(release) {
+            warnings.push(format!("the release has no volume {name}"));
+        }
+        name.remove_from(release);
+    }
+    for (path, size) in add {
+        VolumeName::parse(&name(path).to_string())?.add_to(release, size)?;
+    }
+    for (path, size) in resize {
+        let process = release.processes.get_mut(process_type);
+        let Some(volume) = process.and_then(|it| it.volumes.iter_mut().find(|it| it.path == path))
+        else {
+            return Err(VolumeError {
+                message: format!("{} has no volume {}", app.name, name(path)),
+                hint: Some(format!("list its volumes with `flynn -a {} volume`", app.name)),
+            });
+        };
+        volume.size = size;
+    }
+    Ok(warnings)
+}
+
+async fn deploy(
+    mut change: Change<'_>,
+    edit: Edit,
+    caller: &Caller,
+    author: &Author,
+    warnings: Vec<String>,
+) -> Result<Json<ReleaseChange>> {
+    let Edited { release, deployment } = edit.deploy(&mut change, caller, author).await?;
+    change.commit().await?;
+    let Release { id, number, description, .. } = release;
+    let release = id.ok_or(Error::NotFound)?;
+    Ok(Json(ReleaseChange { release, number, description, deployment, warnings }))
+}

@@ -1,0 +1,78 @@
+//! The one way in which the controller changes what an app runs: lock the app, edit a copy of its release, store the
+//! copy and start its deployment. All of it is part of the caller's transaction, so no concurrent change is lost.
+
+use controller_api::{App, Deployment, ProcessCounts, Release};
+use kit_ids::AppId;
+
+use super::Author;
+use super::kept::Kept;
+use crate::apps::{deployments, fields};
+use crate::error::Result;
+use crate::identity::auth::Caller;
+use crate::store;
+use crate::store::change::Change;
+
+/// An edit of a locked app that has no deployment in progress. Dropping it changes nothing.
+pub(crate) struct Edit {
+    pub(crate) app: App,
+    /// The release that the edit starts from. It is empty if the app has none. If the app has no code yet but a
+    /// kept build, it is that build with the current configuration (`kept`).
+    pub(crate) base: Release,
+    /// The release to deploy, initially a copy of `base`.
+    pub(crate) release: Release,
+    /// The jobs to start if the app runs none.
+    pub(crate) counts: ProcessCounts,
+    kept: Option<Kept>,
+}
+
+/// The stored release of an edit, and its deployment. That is already complete if the app has no jobs.
+pub(crate) struct Edited {
+    pub(crate) release: Release,
+    pub(crate) deployment: Deployment,
+}
+
+impl Edit {
+    /// Fails while the app has a deployment in progress, with the error after which clients wait and retry.
+    pub(crate) async fn begin(change: &Change<'_>, app: &AppId) -> Result<Self> {
+        Self::try_begin(change, app).await?.ok_or_else(store::deployments::already_in_progress)
+    }
+
+    /// Returns `None` while the app has a deployment in progress.
+    pub(crate) async fn try_begin(change: &Change<'_>, app: &AppId) -> Result<Option<Self>> {
+        let app = store::apps::lock(change, app).await?;
+        if store::deployments::is_running(change, &app).await? {
+            return Ok(None);
+        }
+        let current = super::current_or_empty(change.tx(), &app).await?;
+        let is_first = current.artifacts.is_empty() && !app.is_system();
+        let kept = if is_first { Kept::find(change.tx(), &app, &current).await? } else { None };
+        let base = kept.as_ref().map_or(current, |kept| kept.release.clone());
+        Ok(Some(Self { app, release: base.clone(), base, counts: ProcessCounts::new(), kept }))
+    }
+
+    pub(crate) fn is_changed(&self) -> bool {
+        self.release != self.base
+    }
+
+    /// Stores the release and starts its deployment, with the checks and quotas of `POST /releases` and
+    /// `POST /apps/A/deploy`. It does not check the caller's role on the app.
+    pub(crate) async fn deploy(
+        self,
+        change: &mut Change<'_>,
+        caller: &Caller,
+        author: &Author,
+    ) -> Result<Edited> {
+        let Self { app, release, counts, kept, .. } = self;
+        super::hold_build_token(change, caller).await?;
+        fields::strategy(caller, app.strategy)?;
+        if let Some(kept) = kept {
+            return Box::pin(kept.deploy_edit(change, caller, &app, release, author)).await;
+        }
+        let id = store::apps::id(&app)?;
+        let artifact = release.artifacts.first().cloned();
+        let release = Release { id: None, app_id: Some(id.clone()), artifact, ..release };
+        let release = super::create_in(change, caller, &id, release, author).await?;
+        let deployment = deployments::start(change, &app, &release, counts).await?;
+        Ok(Edited { release, deployment })
+    }
+}

@@ -1,0 +1,161 @@
+//! A database's variables belong to its attachment, so rollbacks and promotions keep the current ones.
+
+use controller_api::{Promotion, PromotionEvent, Release};
+use fixture::{JobBehaviour, TestCluster};
+use serde_json::{Value, json};
+
+use super::{change, change_as_old_client, deploy};
+
+/// Creates a database for `shop`, without setting its variables. Returns its path and its variables.
+async fn create_database(cluster: &TestCluster, provider: &str) -> (String, Value) {
+    let path = format!("/providers/{provider}/resources");
+    let mut resource = cluster.post(&path, r#"{"apps": ["shop"]}"#).await.ok();
+    (format!("{path}/{}", resource["id"].as_str().unwrap()), resource["env"].take())
+}
+
+/// Gives `shop` these variables of a PostgreSQL database, with copies of several kinds.
+async fn use_database(cluster: &TestCluster, env: &Value) {
+    let [user, password] = ["PGUSER", "PGPASSWORD"].map(|name| env[name].as_str().unwrap());
+    let mut set = env.clone();
+    set["JDBC"] = format!("jdbc:postgresql://h/d?user={user}&password={password}").into();
+    let processes = json!({"worker": {"set": {"QUEUE_URL": env["DATABASE_URL"]}}});
+    let references = json!({"DB_PASSWORD": "${PGPASSWORD}"});
+    change(cluster, json!({"set": set, "references": references, "processes": processes})).await;
+}
+
+/// `shop` without a database in v1, and with one in v2.
+async fn shop() -> (TestCluster, String, Value) {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let (path, env) = create_database(&cluster, "postgres").await;
+    use_database(&cluster, &env).await;
+    (cluster, path, env)
+}
+
+fn variables(release: &Value) -> (&Value, &Value) {
+    (&release["env"], &release["processes"]["worker"]["env"])
+}
+
+#[tokio::test]
+async fn a_rollback_keeps_the_urls_of_all_databases() {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let mut expected = json!({"FOO": "bar"});
+    for provider in ["mysql", "mongodb", "redis", "postgres"] {
+        let (_, env) = create_database(&cluster, provider).await;
+        expected.as_object_mut().unwrap().extend(env.as_object().unwrap().clone());
+    }
+    let queue = json!({"QUEUE_URL": expected["REDIS_URL"]});
+    let edit = |release: &mut Value| {
+        release["env"] = expected.clone();
+        release["env"]["FOO"] = json!("changed");
+        release["processes"]["worker"]["env"] = queue.clone();
+    };
+    change_as_old_client(&cluster, edit).await.ok();
+
+    let release = deploy(&cluster, "v1").await;
+    assert_eq!(variables(&release), (&expected, &queue));
+    assert_eq!(
+        (&release["number"], &release["description"]),
+        (&json!(3), &json!("Roll back to v1"))
+    );
+    assert_eq!(deploy(&cluster, "v2").await["number"], 2, "nothing of v2 is outdated");
+}
+
+#[tokio::test]
+async fn a_rollback_restores_no_dead_password() {
+    let (cluster, path, old) = shop().await;
+    let rotated = cluster.post(&format!("{path}/credentials"), "").await.ok()["env"].take();
+    assert_ne!(rotated["PGPASSWORD"], old["PGPASSWORD"]);
+    use_database(&cluster, &rotated).await;
+    let before = cluster.release("shop").await;
+
+    let release = deploy(&cluster, "v2").await;
+    assert_eq!(variables(&release), variables(&before));
+    assert!(
+        cluster.provider("postgres").connect(&cluster.env("shop").await["DATABASE_URL"]).is_some()
+    );
+}
+
+#[tokio::test]
+async fn a_rollback_does_not_return_to_a_database_that_was_forked_or_removed() {
+    let (cluster, first, _) = shop().await;
+    let (second, fork) = create_database(&cluster, "postgres").await;
+    use_database(&cluster, &fork).await;
+    let forked = cluster.release("shop").await;
+    assert_eq!(variables(&deploy(&cluster, "v2").await), variables(&forked));
+
+    let without = |release: &mut Value| {
+        release["env"] = json!({"FOO": "bar"});
+        release["processes"]["worker"]["env"] = json!({});
+    };
+    change_as_old_client(&cluster, without).await.ok();
+    cluster.delete(&format!("{first}/apps/shop")).await.ok();
+    assert_eq!(cluster.delete(&second).await.status, 200);
+    // After the rollback to v1, the other two releases are newer than the current one.
+    for (first, target) in [("v1", "v2"), ("v1", "v3")] {
+        assert_eq!(deploy(&cluster, first).await["number"], 1);
+        let release = deploy(&cluster, target).await;
+        assert_eq!(variables(&release), (&json!({"FOO": "bar"}), &Value::Null), "{target}");
+    }
+}
+
+#[tokio::test]
+async fn overwriting_a_managed_variable_warns_and_a_rollback_undoes_it() {
+    let (cluster, _, env) = shop().await;
+    let warnings = async |body: Value| change(&cluster, body).await["warnings"].to_string();
+    assert_eq!(warnings(json!({"set": {"FOO": "1", "PGHOST": env["PGHOST"]}})).await, "[]");
+    let hidden = warnings(json!({"processes": {"web": {"set": {"PGHOST": "other"}}}})).await;
+    assert!(hidden.contains("PGHOST of web is managed by an attached database"), "{hidden}");
+    let pasted =
+        json!({"set": {"DATABASE_URL": "postgres://localhost:5432/dev"}, "unset": ["PGUSER"]});
+    let pasted = warnings(pasted).await;
+    assert!(
+        pasted.contains("DATABASE_URL, PGUSER are managed by an attached database"),
+        "{pasted}"
+    );
+    assert_eq!(cluster.env("shop").await["DATABASE_URL"], "postgres://localhost:5432/dev");
+
+    let release = deploy(&cluster, "v2").await;
+    assert_eq!(
+        (&release["number"], &release["env"]["DATABASE_URL"]),
+        (&json!(2), &env["DATABASE_URL"])
+    );
+}
+
+#[tokio::test]
+async fn failed_deployments_and_restores_take_releases_as_they_are() {
+    let cluster = TestCluster::start().await;
+    cluster.app("shop").await;
+    let first = cluster.release("shop").await;
+    let (_, env) = create_database(&cluster, "postgres").await;
+    let has_database = |release: &Release| release.env.contains_key("PGUSER");
+    cluster.scheduler.set_rule(move |it: &Release| {
+        if has_database(it) { JobBehaviour::Crash } else { JobBehaviour::Work }
+    });
+    use_database(&cluster, &env).await;
+    assert_eq!(cluster.release("shop").await, first);
+
+    cluster.scheduler.set_rule(|_: &Release| JobBehaviour::Work);
+    use_database(&cluster, &env).await;
+    assert_eq!(cluster.env("shop").await["PGUSER"], env["PGUSER"]);
+    cluster.put("/apps/shop/release", r#"{"id": "v1"}"#).await.ok();
+    assert_eq!(cluster.release("shop").await, first);
+}
+
+#[tokio::test]
+async fn a_promotion_keeps_the_variables_of_the_target() {
+    let (cluster, _, _) = shop().await;
+    let before = cluster.release("shop").await;
+    let own = json!({"DATABASE_URL": "of-staging", "QUEUE_URL": "of-staging"});
+    let release =
+        json!({"env": own, "processes": {"web": {}, "worker": {"args": ["new"], "env": own}}});
+    cluster.app_with("staging", release, json!({})).await;
+    let promotion = Promotion { from: "staging".to_owned(), release: String::new() };
+    let mut events = cluster.api().promote("shop", &promotion).await.unwrap();
+    while !matches!(events.next_json().await.unwrap().unwrap(), PromotionEvent::Deployment(_)) {}
+    cluster.settle("shop").await;
+    let release = cluster.release("shop").await;
+    assert_eq!(release["processes"]["worker"]["args"], json!(["new"]));
+    assert_eq!(variables(&release), variables(&before));
+}
