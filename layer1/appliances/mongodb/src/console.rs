@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::read::GzDecoder;
 use serde_json::json;
 
-use crate::bson::text;
+use crate::extjson::text;
 use crate::packages::SHELL;
 use crate::users::{CONSOLE_COLLECTION, CONSOLE_DATABASE};
 use crate::wire::{Connection, Login};

@@ -2,9 +2,9 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
-pub mod bson;
 pub mod console;
 mod disk;
+pub mod extjson;
 pub mod member;
 pub mod packages;
 pub mod provider;

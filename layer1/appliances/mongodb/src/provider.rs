@@ -24,7 +24,7 @@ use kit_tasks::{Running, Tasks};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, RwLock};
 
-use crate::bson::{integer, text};
+use crate::extjson::{integer, text};
 use crate::member::REPLICA_SET;
 use crate::packages::{SERVER, SHELL, Store, check_cpu};
 use crate::users::{self, ADMIN, CONSOLE_COLLECTION, CONSOLE_DATABASE};

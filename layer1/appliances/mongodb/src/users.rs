@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::bson::items;
+use crate::extjson::items;
 use crate::wire::{self, Connection, code, ignore};
 
 /// The administrator, defined in the database `admin`.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::bson::{self, integer, items, text};
+use crate::extjson::{self, integer, items, text};
 
 const OP_MSG: i32 = 2013;
 const HEADER: usize = 16;
@@ -42,7 +42,7 @@ pub enum Error {
     #[error("the server did not respond within {0:?}")]
     Timeout(Duration),
     #[error(transparent)]
-    Bson(#[from] bson::Invalid),
+    Bson(#[from] extjson::Invalid),
     #[error("unexpected response from the server")]
     Protocol,
     #[error("{message}")]
@@ -128,7 +128,7 @@ impl Connection {
 
     /// Runs a command. A write that failed or was not replicated is an error.
     pub async fn run(&mut self, database: &str, command: Value) -> Result<Value, Error> {
-        Ok(bson::decode(&self.exchange(database, command, &[]).await?)?)
+        Ok(extjson::decode(&self.exchange(database, command, &[]).await?)?)
     }
 
     pub async fn admin(&mut self, command: Value) -> Result<Value, Error> {
@@ -143,7 +143,7 @@ impl Connection {
             while let Some(size) = rest.first_chunk().map(|size| u32::from_le_bytes(*size)) {
                 let (document, tail) =
                     rest.split_at_checked(size as usize).ok_or(Error::Protocol)?;
-                all.push(bson::decode(document)?);
+                all.push(extjson::decode(document)?);
                 rest = tail;
             }
         }
@@ -157,7 +157,7 @@ impl Connection {
     ) -> Result<Option<Vec<u8>>, Error> {
         let Some(command) = cursor.next.take() else { return Ok(None) };
         let response = self.exchange(&cursor.database, command, &[]).await?;
-        let fields = |bytes| bson::fields(bytes).ok_or(Error::Protocol);
+        let fields = |bytes| extjson::fields(bytes).ok_or(Error::Protocol);
         let result = fields(&response)?.into_iter().find(|field| field.name == "cursor");
         let (mut documents, mut id, mut namespace) = (Vec::new(), Value::Null, Value::Null);
         for field in fields(result.ok_or(Error::Protocol)?.bytes)? {
@@ -186,8 +186,8 @@ impl Connection {
         mut command: Value,
         documents: &[u8],
     ) -> Result<Vec<u8>, Error> {
-        command.as_object_mut().ok_or(bson::Invalid)?.insert("$db".to_owned(), json!(database));
-        let message = message(&bson::encode(&command)?, documents).ok_or(bson::Invalid)?;
+        command.as_object_mut().ok_or(extjson::Invalid)?.insert("$db".to_owned(), json!(database));
+        let message = message(&extjson::encode(&command)?, documents).ok_or(extjson::Invalid)?;
         let timeout = self.timeout;
         let response = tokio::time::timeout(timeout, self.send(&message)).await;
         let response = response.map_err(|_| Error::Timeout(timeout))??;
@@ -250,7 +250,7 @@ fn message(command: &[u8], documents: &[u8]) -> Option<Vec<u8>> {
 
 fn check(response: &[u8]) -> Result<(), Error> {
     let mut outcome = json!({});
-    for field in bson::fields(response).ok_or(Error::Protocol)? {
+    for field in extjson::fields(response).ok_or(Error::Protocol)? {
         if ["ok", "code", "errmsg", "writeErrors", "writeConcernError"].contains(&field.name) {
             outcome[field.name] = field.decode()?;
         }
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn a_write_that_was_not_replicated_is_an_error() {
         let code = |response| {
-            check(&bson::encode(&response).unwrap()).err().and_then(|error| error.code())
+            check(&extjson::encode(&response).unwrap()).err().and_then(|error| error.code())
         };
         assert_eq!(code(json!({"ok": 1.0})), None);
         assert_eq!(code(json!({"ok": 0.0, "code": 13})), Some(13));

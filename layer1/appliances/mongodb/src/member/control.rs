@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::replica_set::{self, Founding, Membership, Set};
 use super::{META_DISK, META_INITIALIZED, META_NAME, Member, Registry, guard, meta, name_service};
-use crate::bson::items;
+use crate::extjson::items;
 use crate::users::ADMIN;
 use crate::wire::{self, Connection, code};
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{META_DISK, Member, meta};
-use crate::bson::{integer, items, text};
 use crate::disk::Space;
+use crate::extjson::{integer, items, text};
 use crate::users;
 use crate::wire;
 

@@ -17,7 +17,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::control::Restart;
 use super::{META_ID, Member, REPLICA_SET, control, guard, meta, name_service};
-use crate::bson::text;
+use crate::extjson::text;
 use crate::packages::{SERVER, check_cpu};
 
 /// The shortest and the longest delay before a restart.

@@ -5,7 +5,7 @@ use discoverd_api::Instance;
 use serde_json::{Value, json};
 
 use super::{META_ID, META_INITIALIZED, META_NAME, REPLICA_SET, meta};
-use crate::bson::{integer, items, text};
+use crate::extjson::{integer, items, text};
 
 /// MongoDB's limit for voting members.
 const MAX_MEMBERS: usize = 7;

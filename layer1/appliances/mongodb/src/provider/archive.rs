@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
-use crate::bson::{self, integer, text};
+use crate::extjson::{self, integer, text};
 
 const MAGIC: [u8; 4] = 0x8199_e26d_u32.to_le_bytes();
 const TERMINATOR: [u8; 4] = [0xff; 4];
@@ -117,11 +117,11 @@ impl Checksum {
 pub(super) fn prelude(
     server_version: &str,
     collections: &[Collection],
-) -> Result<Vec<u8>, bson::Invalid> {
+) -> Result<Vec<u8>, extjson::Invalid> {
     let header = json!({
         "concurrent_collections": 1, "version": FORMAT_VERSION, "server_version": server_version, "tool_version": TOOL,
     });
-    let mut bytes = [&MAGIC[..], &bson::encode(&header)?].concat();
+    let mut bytes = [&MAGIC[..], &extjson::encode(&header)?].concat();
     for collection in collections {
         let Collection { name, options, indexes } = collection;
         let kind = match collection.kind() {
@@ -132,7 +132,7 @@ pub(super) fn prelude(
         let metadata =
             json!({"options": options, "indexes": indexes, "collectionName": name, "type": kind});
         let metadata = metadata.to_string();
-        bytes.extend(bson::encode(
+        bytes.extend(extjson::encode(
             &json!({"db": DATABASE, "collection": name, "metadata": metadata, "size": 0, "type": kind}),
         )?);
     }
@@ -145,10 +145,10 @@ pub(super) fn block(
     storage: &str,
     documents: &[u8],
     last: Option<Checksum>,
-) -> Result<Vec<u8>, bson::Invalid> {
+) -> Result<Vec<u8>, extjson::Invalid> {
     let crc = json!({"$numberLong": last.unwrap_or_default().0.cast_signed().to_string()});
     let header = json!({"db": DATABASE, "collection": storage, "EOF": last.is_some(), "CRC": crc});
-    Ok([&bson::encode(&header)?[..], documents, &TERMINATOR].concat())
+    Ok([&extjson::encode(&header)?[..], documents, &TERMINATOR].concat())
 }
 
 /// The position of a collection in [`Reader::collections`], and the checksum of its documents so far.
@@ -189,7 +189,7 @@ impl Reader {
             ));
         }
         let header = read_document(&mut input).await?.ok_or_else(damaged)?;
-        let header = bson::decode(&header).map_err(|_| damaged())?;
+        let header = extjson::decode(&header).map_err(|_| damaged())?;
         if header["version"] != FORMAT_VERSION {
             return Err(ApiError::validation_plain(
                 "the MongoDB archive has a newer format than this version reads",
@@ -237,7 +237,7 @@ impl Reader {
 
     async fn start_block(&mut self) -> Result<()> {
         let header = read_document(&mut self.input).await?.ok_or_else(damaged)?;
-        let header = bson::decode(&header).map_err(|_| damaged())?;
+        let header = extjson::decode(&header).map_err(|_| damaged())?;
         let key = (text(&header["db"]).to_owned(), text(&header["collection"]).to_owned());
         if header["EOF"] == true {
             let (_, checksum) = self.unfinished.remove(&key).ok_or_else(damaged)?;
@@ -278,7 +278,7 @@ async fn read_document(input: &mut BufReader<File>) -> Result<Option<Vec<u8>>> {
 }
 
 fn describe(entry: &[u8]) -> Option<(String, Collection)> {
-    let entry = bson::decode(entry).ok()?;
+    let entry = extjson::decode(entry).ok()?;
     // The oplog and the lists of users and roles have no metadata.
     let metadata = match text(&entry["metadata"]) {
         "" => Value::Null,
@@ -287,7 +287,7 @@ fn describe(entry: &[u8]) -> Option<(String, Collection)> {
     let collection = Collection {
         name: entry["collection"].as_str()?.to_owned(),
         options: metadata["options"].clone(),
-        indexes: bson::items(&metadata["indexes"]).to_vec(),
+        indexes: extjson::items(&metadata["indexes"]).to_vec(),
     };
     Some((entry["db"].as_str()?.to_owned(), collection))
 }
@@ -317,7 +317,7 @@ mod tests {
     async fn every_truncation_and_a_changed_document_are_noticed() {
         let items =
             Collection { name: "items".to_owned(), options: json!({}), indexes: Vec::new() };
-        let document = bson::encode(&json!({"a": "text"})).unwrap();
+        let document = extjson::encode(&json!({"a": "text"})).unwrap();
         let mut checksum = Checksum::default();
         checksum.update(&document);
         let mut bytes =

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::archive::{self, Checksum, Collection, Kind};
 use super::restore::{self, STAGED};
 use super::{MongoDb, RECORDS, RECORDS_DATABASE, server_version};
-use crate::bson::integer;
+use crate::extjson::integer;
 use crate::wire::{self, Connection, Cursor};
 
 /// How long the server keeps old versions of documents by default.

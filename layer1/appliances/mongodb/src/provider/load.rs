@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::archive::{Collection, Kind, Reader};
 use super::restore::STAGED;
 use super::restriction;
-use crate::bson::{integer, text};
 use crate::disk::Space;
+use crate::extjson::{integer, text};
 use crate::wire::{self, Connection, code};
 
 /// A batch is sent once it has this size. That keeps it below the server's limit of 100,000 documents.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::archive::{Collection, FUNCTIONS, Kind, Reader};
 use super::load::{Loader, create_command, is_transient};
 use super::{LONG_COMMAND, MongoDb, RETRY_DELAY, records, server_version, update_record};
-use crate::bson::{self, items, text};
+use crate::extjson::{self, items, text};
 use crate::users::{self, LOCKED_OUT};
 use crate::wire::{self, Connection, Cursor, Login};
 
@@ -247,7 +247,7 @@ pub(super) async fn swap(admin: &mut Connection, database: &str) -> Result<Optio
     let record = records(admin, json!({"_id": database, "swap": {"$ne": null}})).await?;
     let Some(record) = record.first() else { return Ok(None) };
     let wanted: Value = serde_json::from_str(text(&record["swap"]))
-        .map_err(|_| wire::Error::from(bson::Invalid))?;
+        .map_err(|_| wire::Error::from(extjson::Invalid))?;
     let wanted: Vec<_> = items(&wanted).iter().map(Collection::listed).collect();
     let existing = list(admin, database).await?;
     let is_staged = |new: &Collection| {

@@ -7,7 +7,7 @@ use appliance_provider::{Database, Provisioned, Result, Secret};
 use serde_json::json;
 
 use super::MongoDb;
-use crate::bson::{items, text};
+use crate::extjson::{items, text};
 use crate::wire::{self, Connection};
 
 const SECONDARY_TIMEOUT: Duration = Duration::from_secs(5);

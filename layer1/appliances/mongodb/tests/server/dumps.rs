@@ -4,7 +4,7 @@ use std::path::Path;
 
 use appliance_api::provider::Provisioned;
 use appliance_api::transfer::Event;
-use appliance_mongodb::bson::{self, text};
+use appliance_mongodb::extjson::{self, text};
 use appliance_mongodb::wire::code;
 use futures_util::TryStreamExt as _;
 use serde_json::{Value, json};
@@ -112,15 +112,15 @@ pub(crate) async fn archives_are_compatible_with_the_tools(provider: &Provider, 
 /// An archive of empty collections, each with its database and metadata.
 fn archive(version: &str, collections: &[(&str, &str, Value)]) -> Vec<u8> {
     let mut bytes = vec![0x6d, 0xe2, 0x99, 0x81];
-    bytes.extend(bson::encode(&json!({"version": "0.1", "server_version": version})).unwrap());
+    bytes.extend(extjson::encode(&json!({"version": "0.1", "server_version": version})).unwrap());
     for (database, name, metadata) in collections {
         let entry = json!({"db": database, "collection": name, "metadata": metadata.to_string()});
-        bytes.extend(bson::encode(&entry).unwrap());
+        bytes.extend(extjson::encode(&entry).unwrap());
     }
     bytes.extend([0xff; 4]);
     for (database, name, _) in collections {
         bytes.extend(
-            bson::encode(&json!({"db": database, "collection": name, "EOF": true, "CRC": 0}))
+            extjson::encode(&json!({"db": database, "collection": name, "EOF": true, "CRC": 0}))
                 .unwrap(),
         );
         bytes.extend([0xff; 4]);
