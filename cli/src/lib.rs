@@ -24,6 +24,7 @@ mod role;
 mod similar;
 mod target;
 mod text;
+mod time;
 mod wrong_app;
 
 pub use attached::status_of_signal;

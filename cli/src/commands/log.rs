@@ -59,10 +59,10 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["raw_output", "split_stderr"])]
     json: bool,
     /// Search the hosts' log files from this time: an age such as 15m, 2h or 7d, or "2026-03-01 14:30" (UTC)
-    #[arg(long, value_name = "time", value_parser = search::parse_time, allow_hyphen_values = true)]
+    #[arg(long, value_name = "time", value_parser = crate::time::parse, allow_hyphen_values = true)]
     since: Option<DateTime<Utc>>,
     /// Search the hosts' log files up to this time
-    #[arg(long, value_name = "time", value_parser = search::parse_time, allow_hyphen_values = true, conflicts_with = "follow")]
+    #[arg(long, value_name = "time", value_parser = crate::time::parse, allow_hyphen_values = true, conflicts_with = "follow")]
     until: Option<DateTime<Utc>>,
     /// Search the hosts' log files for lines that contain this exact text
     #[arg(long, value_name = "text", allow_hyphen_values = true)]

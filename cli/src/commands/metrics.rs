@@ -4,13 +4,12 @@ mod push;
 
 use std::time::Duration;
 
-use chrono::DateTime;
+use chrono::{DateTime, Utc};
 use controller_api::{ClientError, MAX_HISTORY_SECONDS, MetricsHistory, MetricsPoint};
 use kit_http::ErrorCode;
 use kit_terminal::{Table, printable_line};
 use kit_units::Bytes;
 
-use super::account::parse_lifetime;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -18,16 +17,16 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Parser)]
 #[command(
     args_conflicts_with_subcommands = true,
-    override_usage = "flynn metrics [--since <duration>] [-t <type> | --hosts] [--json]\n\
+    override_usage = "flynn metrics [--since <time>] [-t <type> | --hosts] [--json]\n\
         flynn metrics scrape\n\
         flynn metrics push [--json]\n\
         flynn metrics push set [--header <header>]... [--ca <file>] [--cumulative] [--interval <duration>] <url>\n\
         flynn metrics push remove"
 )]
 pub(crate) struct Args {
-    /// How far back to go, up to 30d. A row is a minute up to 3h, ten minutes up to 2d, and otherwise
-    /// an hour
-    #[arg(long, value_name = "duration", default_value = "1h", value_parser = parse_since, allow_hyphen_values = true)]
+    /// An age such as 2h or 7d, or "2026-03-01 14:30" (UTC), within the last 30 days. A row is a minute up to 3h, ten
+    /// minutes up to 2d, and otherwise an hour
+    #[arg(long, value_name = "time", default_value = "1h", value_parser = parse_since, allow_hyphen_values = true)]
     since: Duration,
     /// Show only this process type; `run` selects one-off jobs
     #[arg(short = 't', long = "type", value_name = "type")]
@@ -105,10 +104,11 @@ pub(super) fn size(bytes: u64) -> String {
     Bytes(bytes).rounded().to_string()
 }
 
-fn parse_since(text: &str) -> Result<Duration, String> {
-    let seconds = parse_lifetime(text).ok().filter(|seconds| *seconds <= MAX_HISTORY_SECONDS);
-    let expected = "expected minutes, hours or days up to 30 days: 30m, 12h or 7d";
-    seconds.map(Duration::from_secs).ok_or_else(|| expected.to_owned())
+fn parse_since(text: &str) -> Result<Duration, &'static str> {
+    let now = Utc::now();
+    let seconds = u64::try_from((now - crate::time::parse_at(text, now)?).num_seconds()).ok();
+    let seconds = seconds.filter(|seconds| (1..=MAX_HISTORY_SECONDS).contains(seconds));
+    seconds.map(Duration::from_secs).ok_or("expected a time in the past, up to 30 days ago")
 }
 
 /// One row per interval and series, oldest first.

@@ -1,11 +1,10 @@
 //! `flynn log --since`, `--until` and `--grep`: searches the hosts' log files.
 
-use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat, TimeDelta, Utc};
+use chrono::{SecondsFormat, Utc};
 use controller_api::{LogLine, LogSearchEvent};
 use kit_http::SseError;
 
 use super::{Args, LogStream, Message, supported};
-use crate::commands::pg;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -70,46 +69,5 @@ impl From<LogLine> for Message {
         let LogLine { host_id, job_id, msg, process_type, source, stream, timestamp } = line;
         let timestamp = Some(timestamp.fixed_offset());
         Self { host_id, job_id, msg, process_type, source, stream, timestamp }
-    }
-}
-
-pub(super) fn parse_time(text: &str) -> Result<DateTime<Utc>, &'static str> {
-    if text.strip_prefix('-').is_some_and(|age| ago(age, Utc::now()).is_some()) {
-        return Err("write the age without a minus sign, such as 2h");
-    }
-    let date = || Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN).and_utc());
-    let time = ago(text, Utc::now()).or_else(date).or_else(|| pg::parse_time(text).ok());
-    time.ok_or(
-        r#"expected an age such as 30s, 15m, 2h or 7d, or a time such as "2026-03-01 14:30" (UTC)"#,
-    )
-}
-
-/// The time that an age such as `2h` refers to, but not before 1970.
-fn ago(text: &str, now: DateTime<Utc>) -> Option<DateTime<Utc>> {
-    let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 86_400)];
-    let (count, seconds) =
-        units.into_iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)))?;
-    let age = TimeDelta::try_seconds(i64::from(count.parse::<u32>().ok()?) * seconds)?;
-    Some(now.checked_sub_signed(age).unwrap_or_default().max(DateTime::UNIX_EPOCH))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ages_and_times_are_parsed() {
-        let now: DateTime<Utc> = "2026-03-02T00:00:00Z".parse().unwrap();
-        let time = "2026-03-01T00:00:00Z".parse().ok();
-        for text in ["86400s", "1440m", "24h", "1d"] {
-            assert_eq!(ago(text, now), time, "{text}");
-        }
-        assert_eq!(ago("4000000000d", now), Some(DateTime::UNIX_EPOCH));
-        for text in ["2026-03-01", "2026-03-01 00:00", "2026-03-01T01:00:00.000000+01:00"] {
-            assert_eq!(parse_time(text).ok(), time, "{text}");
-        }
-        for text in ["", "2", "h", "-2h", "1.5h", "2 h", "yesterday", "14:30"] {
-            assert!(parse_time(text).is_err(), "{text}");
-        }
     }
 }

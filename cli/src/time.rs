@@ -1,0 +1,83 @@
+//! The one grammar for points in time in options and arguments.
+
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Utc};
+
+const UNITS: [(&str, i64); 4] = [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
+
+/// A value parser for clap.
+pub(crate) fn parse(text: &str) -> Result<DateTime<Utc>, &'static str> {
+    parse_at(text, Utc::now())
+}
+
+pub(crate) fn parse_at(text: &str, now: DateTime<Utc>) -> Result<DateTime<Utc>, &'static str> {
+    let text = text.trim();
+    if text.strip_prefix('-').and_then(age).is_some() {
+        return Err("write the age without a minus sign, such as 2h");
+    }
+    // An age reaches back to 1970 at most.
+    let ago = |age| now.checked_sub_signed(age).unwrap_or_default().max(DateTime::UNIX_EPOCH);
+    age(text).map(ago).or_else(|| absolute(text)).ok_or(
+        r#"expected an age such as 30s, 15m, 2h, 7d or "2 hours ago", or a time such as "2026-03-01 14:30" (UTC)"#,
+    )
+}
+
+/// Parses `2h` or `2 hours ago`.
+fn age(text: &str) -> Option<TimeDelta> {
+    let words: Vec<_> = text.split_whitespace().collect();
+    let (count, seconds) = UNITS.into_iter().find_map(|(name, seconds)| match words[..] {
+        [word] => Some((word.strip_suffix(&name[..1])?, seconds)),
+        [count, unit, "ago"] if unit.trim_end_matches('s') == name => Some((count, seconds)),
+        _ => None,
+    })?;
+    TimeDelta::try_seconds(i64::from(count.parse::<u32>().ok()?) * seconds)
+}
+
+/// Parses a date, or a date and a time, in UTC unless it has an offset.
+fn absolute(text: &str) -> Option<DateTime<Utc>> {
+    if let Ok(date) = text.parse::<NaiveDate>() {
+        return Some(date.and_time(NaiveTime::MIN).and_utc());
+    }
+    let text = text.trim_end_matches("UTC").trim_end().replace('T', " ");
+    ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"].into_iter().find_map(|form| {
+        let zoned =
+            DateTime::parse_from_str(&text, &format!("{form} %#z")).map(|time| time.to_utc());
+        zoned
+            .or_else(|_| NaiveDateTime::parse_from_str(&text, form).map(|time| time.and_utc()))
+            .ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ages_dates_and_times_are_parsed() {
+        let now = "2026-03-02T00:00:00Z".parse().unwrap();
+        for text in [
+            "86400s",
+            "1440m",
+            "24h",
+            "1d",
+            "86400 seconds ago",
+            "1440 minutes ago",
+            "24 hours ago",
+            " 1 day ago ",
+            "2026-03-01",
+            "2026-03-01 00:00",
+            "2026-03-01 00:00:00 UTC",
+            "2026-03-01T00:00:00.000Z",
+            "2026-03-01 00:00:00+00",
+            "2026-03-01T01:00:00.000000+01:00",
+            "2026-02-28 19:00 -0500",
+        ] {
+            assert_eq!(parse_at(text, now).ok(), "2026-03-01T00:00:00Z".parse().ok(), "{text}");
+        }
+        for text in ["4000000000d", "4000000000 days ago"] {
+            assert_eq!(parse_at(text, now), Ok(DateTime::UNIX_EPOCH));
+        }
+        for text in ["", "2", "h", "-2h", "1.5h", "2 h", "today", "14:30", "2026-03-01 14:30 CET"] {
+            assert!(parse_at(text, now).is_err(), "{text}");
+        }
+    }
+}
