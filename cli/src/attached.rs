@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::progress::Progress;
 use crate::render::fatal_signal;
 
-pub(crate) use input::{InputWriter, Source};
+pub(crate) use input::Source;
 use kit_terminal::Raw;
 pub(crate) use output::Output;
 

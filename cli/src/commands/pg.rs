@@ -2,18 +2,13 @@
 
 mod backups;
 mod fork;
-mod format;
 mod names;
-mod restore;
-mod script;
-mod statement;
 
 use std::path::PathBuf;
 
 use controller_api::{NewJob, Release, Resource};
 use kit_ids::ResourceId;
 
-pub(super) use self::fork::parse_time;
 use super::database::{self, Engine, Selection, credentials, transfer};
 use super::resource::variables::Vars;
 use crate::attached::{self, Ends, Source};
@@ -125,37 +120,32 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         Action::Common(action) => action.run(&ENGINE, db, context).await,
         Action::Fork(args) => fork::run(args, db, context).await,
-        Action::Credentials(credentials::Action::Rotate) => rotate(db, context).await,
+        Action::Credentials(credentials::Action::Rotate) => {
+            credentials::rotate(&ENGINE, db, context).await
+        }
         Action::Backups(args) => backups::run(args, db, context).await,
         Action::Tool(tool) => run_tool(tool, db, context).await,
     }
 }
 
-async fn rotate(db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let old = Database::for_app(&controller, &app, db).await?.resource(&controller, &app).await?;
-    let old = old.ok_or_else(|| {
-        Error::msg(format!("the database of {app} is not one of its resources"))
-            .hint("run this command for the app that owns the database")
-    })?;
-    credentials::rotate(&ENGINE, &old, db, context).await
-}
-
 async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let database = Database::for_app(&controller, &app, db).await?;
     match tool {
         Tool::Psql { arguments } => {
+            let database = Database::for_app(&controller, &app, db).await?;
             database::run_console(&controller, &app, database.job("psql", &arguments), context)
                 .await
         }
         Tool::Dump { quiet, format, file } => {
+            let database = Database::for_app(&controller, &app, db).await?;
             let output = transfer::output_file(file, format == "plain", context)?;
             run_dump((&controller, &app), &database, &format, output, quiet, context).await
         }
         Tool::Restore { quiet, clean, jobs: _, file } => {
-            let options = restore::Options { file, clean, quiet };
-            restore::run(options, (&controller, &app), &database, context).await
+            let input = transfer::Input::open(file, context).await?;
+            let resource = ENGINE.resource(&controller, &app, db).await?;
+            let database = (PROVIDER, super::resource::required_id(&resource)?);
+            transfer::restore_in_place(&controller, database, input, clean, quiet, context).await
         }
     }
 }
@@ -201,19 +191,6 @@ pub(super) async fn dump_to(
 ) -> Result<()> {
     let database = Database::from_vars(controller, app, vars).await?;
     run_dump((controller, app), &database, "custom", Some(file), quiet, context).await
-}
-
-/// Restores a file into the database of these variables, in a job of the app.
-pub(super) async fn restore_from(
-    (controller, app): (&Controller, &str),
-    vars: &Vars,
-    file: PathBuf,
-    quiet: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let database = Database::from_vars(controller, app, vars).await?;
-    let options = restore::Options { file: Some(file), clean: false, quiet };
-    restore::run(options, (controller, app), &database, context).await
 }
 
 /// The app's database, and the release whose image has its tools.

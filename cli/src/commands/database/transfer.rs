@@ -3,10 +3,11 @@
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
-use controller_api::{ClientError, Transfer, TransferEvent};
-use futures_util::TryStreamExt as _;
+use bytes::Bytes;
+use controller_api::{ClientError, REASON_STATEMENT_FAILED, Transfer, TransferEvent};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 use kit_ids::ResourceId;
-use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
 use tokio_util::io::ReaderStream;
 
 use crate::attached::{Output, unless_interrupted};
@@ -16,6 +17,8 @@ use crate::error::{Error, Result};
 use crate::progress::Progress;
 
 const CHUNK_SIZE: usize = 64 << 10;
+/// The exit status after a statement of a dump failed, as in psql.
+const STATEMENT_FAILED: u8 = 3;
 
 /// A provider, and one of its resources.
 type Database<'a> = (&'a str, &'a ResourceId);
@@ -72,12 +75,12 @@ pub(in crate::commands) async fn dump(
 
 /// A dump to restore.
 pub(in crate::commands) struct Input {
-    reader: Box<dyn AsyncRead + Send + Unpin>,
+    chunks: BoxStream<'static, io::Result<Bytes>>,
     length: Option<u64>,
 }
 
 impl Input {
-    /// Opens the file, or standard input.
+    /// Opens the file, the directory of `pg_dump --format=directory`, or standard input.
     pub(in crate::commands) async fn open(
         file: Option<PathBuf>,
         context: &Context<'_>,
@@ -87,17 +90,59 @@ impl Input {
                 return Err(Error::msg("no dump to restore: standard input is a terminal")
                     .hint("use --file or redirect the input"));
             }
-            return Ok(Self { reader: Box::new(tokio::io::stdin()), length: None });
+            let chunks = ReaderStream::with_capacity(tokio::io::stdin(), CHUNK_SIZE).boxed();
+            return Ok(Self { chunks, length: None });
         };
         let failed = || Error::io(format!("cannot read {}", name.display()));
-        let file = tokio::fs::File::open(context.environment.directory.join(&name)).await;
-        let file = file.map_err(failed())?;
+        let path = context.environment.directory.join(&name);
+        if path.join("toc.dat").is_file() {
+            return Ok(Self { chunks: pack(path), length: None });
+        }
+        let file = tokio::fs::File::open(path).await.map_err(failed())?;
         let metadata = file.metadata().await.map_err(failed())?;
         if metadata.is_dir() {
             return Err(failed()(io::ErrorKind::IsADirectory.into()).hint("a dump is one file"));
         }
-        Ok(Self { reader: Box::new(file), length: metadata.is_file().then_some(metadata.len()) })
+        let chunks = ReaderStream::with_capacity(file, CHUNK_SIZE).boxed();
+        Ok(Self { chunks, length: metadata.is_file().then_some(metadata.len()) })
     }
+
+    fn into_body(
+        self,
+        progress: &Progress,
+    ) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> {
+        if let Some(length) = self.length {
+            progress.set_total(length);
+        }
+        let counter = progress.clone();
+        self.chunks.inspect_ok(move |bytes| counter.add(bytes.len()))
+    }
+}
+
+/// A tar of a directory. An error ends the stream with that error, which aborts the upload.
+fn pack(directory: PathBuf) -> BoxStream<'static, io::Result<Bytes>> {
+    struct Chunks(mpsc::Sender<io::Result<Bytes>>);
+
+    impl Write for Chunks {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
+            sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let (sender, mut receiver) = mpsc::channel(4);
+    tokio::task::spawn_blocking(move || {
+        let mut tar = tar::Builder::new(Chunks(sender.clone()));
+        tar.sparse(false);
+        if let Err(error) = tar.append_dir_all(".", directory) {
+            drop(sender.blocking_send(Err(error)));
+        }
+    });
+    stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
 }
 
 /// Replaces the resource's data with a dump.
@@ -109,24 +154,45 @@ pub(in crate::commands) async fn restore(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let progress = Progress::new(quiet);
-    if let Some(length) = input.length {
-        progress.set_total(length);
-    }
-    let counter = progress.clone();
-    let body = ReaderStream::with_capacity(input.reader, CHUNK_SIZE)
-        .inspect_ok(move |bytes| counter.add(bytes.len()));
+    let body = input.into_body(&progress);
     let started = controller.load_resource(provider, id, |request| request.body_stream(body));
+    finish(started, &progress, context).await.map_err(not_restored)
+}
+
+/// Restores a PostgreSQL dump in one transaction, which keeps the other objects unless `clean` is set.
+pub(in crate::commands) async fn restore_in_place(
+    controller: &Controller,
+    (provider, id): Database<'_>,
+    input: Input,
+    clean: bool,
+    quiet: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let progress = Progress::new(quiet);
+    let body = input.into_body(&progress);
+    let started =
+        controller.load_resource_in_place(provider, id, clean, |request| request.body_stream(body));
     finish(started, &progress, context).await.map_err(|error| {
-        let is_refused = matches!(
-            &error,
-            Error::Controller(ClientError::Api { status, .. }) if status.is_client_error()
-        );
-        error.plain().hint(if is_refused {
-            "nothing was restored; fix the cause, then restore again"
-        } else {
-            "the data may have changed: check it, or restore again"
-        })
+        if let Error::Controller(error) = &error
+            && error.is_not_found()
+            && error.missing_kind().is_none()
+        {
+            return super::too_old().hint("or restore with the client of the cluster's version");
+        }
+        not_restored(error)
     })
+}
+
+fn not_restored(error: Error) -> Error {
+    const UNCHANGED: &str = "nothing was restored; fix the cause, then restore again";
+    if let Error::Controller(ClientError::Api { status, error }) = &error
+        && status.is_client_error()
+    {
+        let is_statement = error.reason() == Some(REASON_STATEMENT_FAILED);
+        let status = if is_statement { STATEMENT_FAILED } else { 1 };
+        return Error::Ended { message: error.message.clone(), status }.hint(UNCHANGED);
+    }
+    error.plain().hint("the data may have changed: check it, or restore again")
 }
 
 /// Waits for the result of a restore or copy, and prints its warnings.

@@ -69,14 +69,14 @@ enum Action {
         /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
-        /// "2026-03-01 14:30" in UTC, or "20 minutes ago"
-        #[arg(value_parser = fork::parse_time)]
+        /// An age such as 20m or "2 hours ago", or "2026-03-01 14:30" (UTC)
+        #[arg(value_parser = crate::time::parse)]
         time: DateTime<Utc>,
     },
     /// Dump the app's data at the given time to a SQL file next to the backups
     Dump {
-        /// "2026-03-01 14:30" in UTC, or "20 minutes ago"
-        #[arg(value_parser = fork::parse_time)]
+        /// An age such as 20m or "2 hours ago", or "2026-03-01 14:30" (UTC)
+        #[arg(value_parser = crate::time::parse)]
         time: DateTime<Utc>,
     },
 }
@@ -110,7 +110,7 @@ async fn dump(time: DateTime<Utc>, db: Option<&str>, context: &mut Context<'_>) 
     let (controller, app) = context.controller_and_app()?;
     require_enabled(&controller).await?;
     let from = fork::database_at(&controller, &app, db, time).await?;
-    let file = fork::restore_backup(&controller, &from, [].into(), time, context).await?;
+    let file = fork::dump_backup(&controller, &from, time, context).await?;
     context.stderr("The dump is kept in the backup directory or bucket for two days, as:")?;
     context.stdout(file)
 }

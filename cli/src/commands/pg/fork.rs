@@ -2,19 +2,16 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, NaiveDateTime, TimeDelta, Utc};
-use controller_api::{DatabaseRestoreRequest, DeploymentStatus, Resource, Timestamp};
+use chrono::{DateTime, Utc};
+use controller_api::{
+    DatabaseRestoreRequest, DeploymentStatus, OperationKind, OperationRequest, Timestamp,
+};
 
-use super::{Database, ENGINE, HIDDEN_ROWS, PROVIDER, Vars, backups, names, restore};
-use crate::attached::{self, Ends, Source};
-use crate::commands::database::fork::Fork;
-use crate::commands::database::{current_env, transfer};
-use crate::commands::deploy;
-use crate::commands::resource::required_id;
+use super::{Database, ENGINE, PROVIDER, Vars, backups, names};
+use crate::commands::database::{current_env, fork};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,8 +20,8 @@ pub(super) struct Args {
     /// Skip the confirmation if the app already has a database
     #[arg(short, long)]
     pub(super) yes: bool,
-    /// Copy the data at this time from the backup: "2026-03-01 14:30" in UTC, or "20 minutes ago"
-    #[arg(long, value_name = "time", value_parser = parse_time)]
+    /// Copy the data at this time from the backup: an age such as 20m or "2 hours ago", or "2026-03-01 14:30" (UTC)
+    #[arg(long, value_name = "time", value_parser = crate::time::parse)]
     pub(super) at: Option<DateTime<Utc>>,
     /// The app whose database is copied
     #[arg(value_name = "app")]
@@ -32,41 +29,21 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
+    let Some(at) = args.at else {
+        return fork::run(&ENGINE, (&args.from, db), args.yes, context).await;
+    };
+    let controller = context.controller()?;
     let source_env = current_env(&controller, &args.from).await?;
     let name = ENGINE.name(&controller, &args.from, &source_env, db).await?;
-    let db = name.as_deref();
-    let from = match args.at {
-        None => Database::for_app(&controller, &args.from, db).await?,
-        Some(at) => {
-            backups::require_enabled(&controller).await?;
-            database_at(&controller, &args.from, db, at).await?
-        }
+    backups::require_enabled(&controller).await?;
+    let mut from = database_at(&controller, &args.from, name.as_deref(), at).await?;
+    let request = OperationRequest {
+        database: from.env.remove("PGDATABASE"),
+        at: Some(Timestamp(at)),
+        name,
+        ..OperationRequest::new(OperationKind::Recover, PROVIDER)
     };
-    let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
-    let copy = async |resource: &Resource, context: &mut Context<'_>| {
-        let to = Database::from_vars(&controller, &app, &resource.env).await?;
-        match args.at {
-            Some(at) => restore_backup(&controller, &from, to.env, at, context).await.map(drop),
-            None => {
-                let ends = Ends { input: Source::Nothing, output: None };
-                let job = restore::copy(&from, &to);
-                match attached::run(&controller, &app, &job, ends, context).await {
-                    Err(Error::Status(HIDDEN_ROWS)) => {
-                        let source = from.id_for_provider(&controller, &args.from).await?;
-                        let started =
-                            controller.copy_resource(PROVIDER, required_id(resource)?, &source);
-                        transfer::finish(started, &Progress::new(false), context)
-                            .await
-                            .map_err(Error::plain)
-                    }
-                    done => done,
-                }
-            }
-        }
-    };
-    let old = names::variables(&env, db).map(|vars| ENGINE.own_variables(&vars));
-    Fork { engine: &ENGINE, from: &args.from, db, old, yes: args.yes }.run(copy, context).await
+    fork::switch(&ENGINE, &request, args.yes, context).await
 }
 
 /// The database that an app used at the given time. After a restore, it differs from the current one.
@@ -93,17 +70,16 @@ pub(super) async fn database_at(
     }
 }
 
-/// Restores the database's data at the given time into the database of `into`, or into a file if `into` is empty.
-/// Returns the ID of the restore.
-pub(super) async fn restore_backup(
+/// Dumps the database's data at the given time into a file next to the backups, and returns the file's name.
+pub(super) async fn dump_backup(
     controller: &Controller,
     from: &Database,
-    into: Vars,
     at: DateTime<Utc>,
     context: &mut Context<'_>,
 ) -> Result<String> {
     let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
-    let request = DatabaseRestoreRequest { database, at: Timestamp(at), into, untrusted: false };
+    let request =
+        DatabaseRestoreRequest { database, at: Timestamp(at), into: Vars::new(), untrusted: false };
     let mut restore = controller.start_database_restore(PROVIDER, &request).await?;
     while !restore.is_finished {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -113,53 +89,4 @@ pub(super) async fn restore_backup(
         context.stderr(format!("warning: {warning}"))?;
     }
     restore.error.map_or(Ok(restore.id), |error| Err(Error::msg(error)))
-}
-
-pub(crate) fn parse_time(text: &str) -> Result<DateTime<Utc>, String> {
-    let forms =
-        r#"expected "2026-03-01 14:30" (UTC), "2026-03-01T14:30:00+01:00" or "20 minutes ago""#;
-    parse_time_at(text.trim(), Utc::now()).ok_or_else(|| forms.to_owned())
-}
-
-fn parse_time_at(text: &str, now: DateTime<Utc>) -> Option<DateTime<Utc>> {
-    if let [count, unit, "ago"] = text.split_whitespace().collect::<Vec<_>>()[..] {
-        let units = [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
-        let (_, seconds) =
-            units.into_iter().find(|(name, _)| *name == unit.trim_end_matches('s'))?;
-        let seconds = i64::from(count.parse::<u32>().ok()?) * seconds;
-        return now.checked_sub_signed(TimeDelta::try_seconds(seconds)?);
-    }
-    let text = text.trim_end_matches("UTC").trim_end().replace('T', " ");
-    ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"].into_iter().find_map(|form| {
-        let zoned =
-            DateTime::parse_from_str(&text, &format!("{form} %#z")).map(|time| time.to_utc());
-        zoned
-            .or_else(|_| NaiveDateTime::parse_from_str(&text, form).map(|time| time.and_utc()))
-            .ok()
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn absolute_and_relative_times_are_parsed() {
-        let now = "2026-03-01T15:30:00Z".parse().unwrap();
-        for text in [
-            "2026-03-01 14:30",
-            "2026-03-01 14:30:00 UTC",
-            "2026-03-01T14:30:00.000Z",
-            "2026-03-01 14:30:00+00",
-            "2026-03-01T15:30:00+01:00",
-            "2026-03-01 09:30 -0500",
-            "60 minutes ago",
-            "1 hour ago",
-        ] {
-            assert_eq!(parse_time_at(text, now), "2026-03-01T14:30:00Z".parse().ok(), "{text}");
-        }
-        for text in ["", "14:30", "2026-03-01", "2026-03-01 14:30 CET", "4000000000 days ago"] {
-            assert_eq!(parse_time_at(text, now), None, "{text}");
-        }
-    }
 }

@@ -14,6 +14,8 @@ use kit_http::{ApiError, Client, ClientError, Request};
 
 /// The media type of a response of frames.
 pub const MEDIA_TYPE: &str = "application/vnd.flynn.transfer";
+/// The reason of the error for a dump with a statement that the database server refused.
+pub const REASON_STATEMENT_FAILED: &str = "statement_failed";
 const HEADER: usize = 5;
 /// Longer data is split.
 const MAX_CONTENT: usize = 1 << 20;

@@ -1,9 +1,11 @@
-//! Dumps one database for the provider API, and replaces one with a dump or with an empty database.
+//! Dumps and restores one database for the provider API.
 //!
-//! A dump is loaded into a second database of the same owner, which then takes the first one's name in one transaction.
+//! To replace a database, a dump is loaded into a second one of the same owner, which then takes the first one's name in
+//! one transaction.
 
-use std::fs::File;
-use std::io::Read as _;
+mod archive;
+mod format;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,17 +15,17 @@ use tokio_postgres::Client;
 
 use crate::Account;
 use crate::databases::{Connection, connect, drop_database, order, rows};
+use crate::load::upload::{Mode, unreadable};
 use crate::load::{DUMP_OPTIONS, Target};
 use crate::server::Installation;
 
-const CUSTOM_FORMAT: [u8; 5] = *b"PGDMP";
 /// The prefixes of the database that is being loaded, and of the one that it replaced.
 const STAGED: &str = "staged_";
 const REPLACED: &str = "replaced_";
 const TERMINATE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn dump(server: &Connection, name: &str, output: &mut Output) -> Result<()> {
-    let (mut command, _) = client_tool("pg_dump")?;
+    let mut command = client_tool("pg_dump")?;
     command.args([
         "--format=custom",
         "--no-owner",
@@ -36,58 +38,47 @@ pub(crate) async fn dump(server: &Connection, name: &str, output: &mut Output) -
     output.run(command.env("PGDATABASE", name).env("PGOPTIONS", DUMP_OPTIONS)).await
 }
 
-/// Returns warnings. All open connections to the database are closed.
-pub(crate) async fn restore(
+/// Restores a dump into the database itself, in one transaction, and returns warnings.
+pub(crate) async fn load(
     target: Target<'_>,
     database: &Database,
     dump: &Path,
+    clean: bool,
 ) -> Result<Vec<String>> {
-    replace(target, database, Some(to_script(dump).await?)).await
+    let _lock = lock(target, database).await?;
+    let mode = if clean { Mode::Clean } else { Mode::Merge };
+    target.restore(database, open(dump, true).await?.reader, mode).await
 }
 
-/// Replaces the database with a new one, which is empty without a script. Its settings are kept; if it has none,
-/// it gets those of the script.
+/// Replaces the database with a new one, which is empty without a dump, and returns warnings. Its settings are kept;
+/// if it has none, it gets those of the dump. All open connections to it are closed.
 pub(crate) async fn replace(
     target: Target<'_>,
     database: &Database,
-    script: Option<File>,
+    dump: Option<&Path>,
 ) -> Result<Vec<String>> {
     let Database { user, name, .. } = database;
-    let client = connect(target.tasks, target.connection).await?;
-    if !try_lock(&client, name).await? {
-        return Err(ApiError::conflict("another restore of this database is running"));
-    }
-    let is_open = "SELECT 1 FROM pg_database WHERE datname = $1 AND datallowconn \
-                   AND pg_get_userbyid(datdba) = $2";
-    if rows(&client, is_open, &[name, user]).await?.is_empty() {
-        return Err(ApiError::not_found("database not found"));
-    }
+    let client = lock(target, database).await?;
     drop_copies(target, &client, name).await?;
     let staged = Database { name: format!("{STAGED}{name}"), ..database.clone() };
     let restored = async {
         let create = format!("CREATE DATABASE {STAGED}{name} OWNER \"{user}\" TEMPLATE template0");
         order(&client, &create).await?;
         order(&client, &format!("REVOKE ALL ON DATABASE {STAGED}{name} FROM PUBLIC")).await?;
-        let Some(script) = script else {
+        let Some(dump) = dump else {
             return swap(target, &client, name).await.map(|()| Vec::new());
         };
-        let report = target.load_untrusted(&staged, script).await;
-        let report = report.map_err(|error| failure("cannot load the dump", &error))?;
-        if let Some(cause) = report.interruption {
-            return Err(ApiError::conflict(format!(
-                "the restore was interrupted ({cause}): run it again"
-            )));
-        }
-        if let Some(error) = report.errors.first() {
-            return Err(ApiError::validation_plain(format!("cannot load the dump: {error}")));
-        }
+        let sql = open(dump, false).await?;
+        // Only in the output of pg_restore is it known which statements have data.
+        let mode = if sql.is_archive { Mode::Lenient } else { Mode::Merge };
+        let warnings = target.restore(&staged, sql.reader, mode).await?;
         let is_empty = async |name: &str| {
             target.is_empty(name).await.map_err(|error| failure("cannot list the tables", &error))
         };
         if is_empty(&staged.name).await? && !is_empty(name).await? {
             return Err(empty_dump("pg"));
         }
-        swap(target, &client, name).await.map(|()| report.warnings)
+        swap(target, &client, name).await.map(|()| warnings)
     };
     let restored = restored.await;
     if let Err(error) = drop_copies(target, &client, name).await {
@@ -110,25 +101,24 @@ pub(crate) async fn drop_leftovers(target: Target<'_>, client: &Client) -> Resul
     Ok(())
 }
 
-/// Converts an archive to SQL in a file without a name, which also finds a truncated one.
-async fn to_script(dump: &Path) -> Result<File> {
-    let unusable = |error: std::io::Error| failure("cannot read the dump", &error);
-    let mut magic = [0; CUSTOM_FORMAT.len()];
-    if File::open(dump).map_err(unusable)?.read_exact(&mut magic).is_err() || magic != CUSTOM_FORMAT
-    {
-        return Err(ApiError::validation_plain(
-            "the file is not a PostgreSQL dump in the custom format: use `flynn pg restore` for the other formats",
-        ));
+/// Returns the connection that holds the lock of an open database.
+async fn lock(target: Target<'_>, Database { user, name, .. }: &Database) -> Result<Client> {
+    let client = connect(target.tasks, target.connection).await?;
+    if !try_lock(&client, name).await? {
+        return Err(ApiError::conflict("another restore of this database is running"));
     }
-    let (mut command, account) = client_tool("pg_restore")?;
-    let script =
-        tempfile::NamedTempFile::new_in(dump.parent().unwrap_or(dump)).map_err(unusable)?;
-    std::os::unix::fs::chown(script.path(), Some(account.uid), None).map_err(unusable)?;
-    // With --create, the script has the database's settings.
-    command.args(["--no-owner", "--no-acl", "--create", "--file"]).arg(script.path());
-    let converted = tool::run(command.stdin(File::open(dump).map_err(unusable)?)).await;
-    converted.map_err(|error| ApiError::validation_plain(error.message))?;
-    Ok(script.into_file())
+    let is_open = "SELECT 1 FROM pg_database WHERE datname = $1 AND datallowconn \
+                   AND pg_get_userbyid(datdba) = $2";
+    if rows(&client, is_open, &[name, user]).await?.is_empty() {
+        return Err(ApiError::not_found("database not found"));
+    }
+    Ok(client)
+}
+
+async fn open(dump: &Path, drops: bool) -> Result<format::Sql> {
+    let dump = dump.to_owned();
+    let opened = tokio::task::spawn_blocking(move || format::open(&dump, drops)).await;
+    opened.map_err(|error| failure("cannot read the dump", &error))?.map_err(|it| unreadable(&it))
 }
 
 /// Renaming blocks new connections and waits for the open ones, which a second session closes meanwhile.
@@ -172,10 +162,10 @@ async fn drop_copies(target: Target<'_>, client: &Client, name: &str) -> Result<
     Ok(())
 }
 
-fn client_tool(name: &str) -> Result<(Command, Account)> {
+fn client_tool(name: &str) -> Result<Command> {
     let installation = Installation::newest().map_err(|error| failure(name, &error))?;
     let account = Account::named("postgres").map_err(|error| failure(name, &error))?;
     let mut command = tool::command(installation.program(name));
     command.uid(account.uid).gid(account.gid).current_dir("/");
-    Ok((command, account))
+    Ok(command)
 }

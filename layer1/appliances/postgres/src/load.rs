@@ -1,4 +1,4 @@
-//! Loads plain-text dumps. Cluster restores, point-in-time restores and the restore drill all use this loader.
+//! Loads plain-text dumps. Cluster restores, point-in-time restores, the restore drill and users' uploads use this loader.
 //!
 //! An app's dump contains the app's code, which runs while the dump is loaded: CHECK constraints, generated columns, index
 //! expressions and materialized views. So the dump runs in a session of the database's owner. The superuser only creates
@@ -6,8 +6,11 @@
 
 mod adapt;
 mod cluster;
+mod lexer;
 mod script;
 mod session;
+mod statement;
+pub(crate) mod upload;
 
 use std::io::{Read, Write};
 
@@ -31,6 +34,15 @@ pub(crate) const DUMP_OPTIONS: &str = "-c role=none -c search_path=pg_catalog -c
      -c idle_session_timeout=0";
 /// How many warnings, and how many errors, are listed for one database.
 const MAX_PROBLEMS: usize = 20;
+/// How many warnings are listed for a dump that a user uploaded.
+const MAX_UPLOAD_WARNINGS: usize = 300;
+/// Whether a database has relations, functions or large objects besides those of extensions.
+const HAS_OBJECTS: &str = "EXISTS (SELECT FROM (\
+      SELECT tableoid, oid FROM pg_catalog.pg_class WHERE relkind IN ('r', 'p', 'f', 'v', 'm', 'S') \
+      UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_proc \
+      UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_largeobject_metadata) o \
+    WHERE o.oid >= 16384 AND NOT EXISTS (\
+      SELECT FROM pg_catalog.pg_depend WHERE classid = o.tableoid AND objid = o.oid AND deptype = 'e'))";
 /// How many characters of a statement or of an error message are quoted.
 const MAX_QUOTE: usize = 300;
 
@@ -65,14 +77,17 @@ pub struct Report {
     pub errors: Vec<String>,
     /// The first failure that was not the dump's fault, such as a lost connection or a full disk.
     #[serde(skip)]
-    pub(crate) interruption: Option<String>,
+    interruption: Option<String>,
+    /// Whether it lists up to [`MAX_UPLOAD_WARNINGS`].
+    #[serde(skip)]
+    is_long: bool,
 }
 
 impl Report {
     /// Describes an error, and records it if it may not recur.
     fn cause(&mut self, error: &tokio_postgres::Error) -> String {
-        // Lost connections, a read-only database, deadlocks, exhausted resources, shutdowns and I/O errors.
-        const TRANSIENT: [&str; 6] = ["08", "25006", "40", "53", "57P", "58030"];
+        // Lost connections, a read-only database, deadlocks, exhausted resources, timeouts, shutdowns and I/O errors.
+        const TRANSIENT: [&str; 7] = ["08", "25006", "40", "53", "55P03", "57", "58030"];
         let is_transient =
             |state: &SqlState| TRANSIENT.iter().any(|it| state.code().starts_with(it));
         if error.code().is_none_or(is_transient) {
@@ -82,11 +97,16 @@ impl Report {
     }
 
     fn warn(&mut self, outcome: &str, sql: &str, reason: &str) {
-        push_problem(&mut self.warnings, outcome, sql, reason);
+        self.note(&problem(outcome, sql, reason));
+    }
+
+    fn note(&mut self, text: &str) {
+        let limit = if self.is_long { MAX_UPLOAD_WARNINGS } else { MAX_PROBLEMS };
+        push_problem(&mut self.warnings, text, limit);
     }
 
     fn fail(&mut self, sql: &str, reason: &str) {
-        push_problem(&mut self.errors, "data not loaded", sql, reason);
+        push_problem(&mut self.errors, &problem("data not loaded", sql, reason), MAX_PROBLEMS);
     }
 }
 
@@ -99,12 +119,16 @@ pub fn write_reports(reports: &[Report], mut output: impl Write) -> std::io::Res
     output.flush()
 }
 
-fn push_problem(problems: &mut Vec<String>, outcome: &str, sql: &str, reason: &str) {
+fn problem(outcome: &str, sql: &str, reason: &str) -> String {
     // A user mapping's options have a password.
     let sql = sql.split(" OPTIONS (").next().unwrap_or(sql);
-    if problems.len() < MAX_PROBLEMS {
-        problems.push(format!("{outcome}: {}: {}", one_line(sql), one_line(reason)));
-    } else if problems.len() == MAX_PROBLEMS {
+    format!("{outcome}: {}: {}", one_line(sql), one_line(reason))
+}
+
+fn push_problem(problems: &mut Vec<String>, text: &str, limit: usize) {
+    if problems.len() < limit {
+        problems.push(text.to_owned());
+    } else if problems.len() == limit {
         problems.push("further problems are not listed".to_owned());
     }
 }
@@ -138,7 +162,7 @@ impl Target<'_> {
         self.load_with(Some(self.connect_admin(&into.name).await?), into, former_owner, input).await
     }
 
-    /// Like [`load`](Self::load), for a dump that a user supplied: the superuser runs none of its statements.
+    /// Like [`load`](Self::load), for a user who is not a cluster admin: the superuser runs none of its statements.
     pub(crate) async fn load_untrusted(
         self,
         into: &Database,
@@ -169,12 +193,9 @@ impl Target<'_> {
 
     /// Whether a database has no relations, functions or large objects besides those of extensions.
     pub(crate) async fn is_empty(self, database: &str) -> Result<bool, SqlError> {
-        let query = "SELECT 1 FROM (SELECT tableoid, oid FROM pg_class WHERE relkind IN ('r', 'p', 'f', 'v', 'm', 'S') \
-               UNION ALL SELECT tableoid, oid FROM pg_proc UNION ALL SELECT tableoid, oid FROM pg_largeobject_metadata) o \
-             WHERE o.oid >= 16384 AND NOT EXISTS (\
-               SELECT FROM pg_depend WHERE classid = o.tableoid AND objid = o.oid AND deptype = 'e') LIMIT 1";
+        let query = format!("SELECT 1 WHERE {HAS_OBJECTS}");
         let client = self.connect_admin(database).await?;
-        Ok(sql::with_timeout(client.query(query, &[])).await?.is_empty())
+        Ok(sql::with_timeout(client.query(&query, &[])).await?.is_empty())
     }
 
     async fn connect_admin(self, database: &str) -> Result<Client, SqlError> {

@@ -154,7 +154,12 @@ impl Provider for Provisioner {
         dump: &Path,
         _progress: &Progress,
     ) -> Result<Vec<String>> {
-        dumps::restore(self.target(), &Database::from_resource(resource, PASSWORD)?, dump).await
+        dumps::replace(self.target(), &Database::from_resource(resource, PASSWORD)?, Some(dump))
+            .await
+    }
+
+    async fn load(&self, resource: &Provisioned, dump: &Path, clean: bool) -> Result<Vec<String>> {
+        dumps::load(self.target(), &Database::from_resource(resource, PASSWORD)?, dump, clean).await
     }
 
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {

@@ -104,6 +104,17 @@ pub trait Provider: Send + Sync + 'static {
         progress: &Progress,
     ) -> impl Future<Output = Result<Vec<String>>> + Send;
 
+    /// Like [`restore`](Self::restore), but in place and with no more rights than the resource's own credentials have.
+    /// The objects that are not in the dump stay, unless `clean` is set.
+    fn load(
+        &self,
+        _resource: &Provisioned,
+        _dump: &Path,
+        _clean: bool,
+    ) -> impl Future<Output = Result<Vec<String>>> + Send {
+        async { Err(ApiError::validation_plain("this engine cannot restore a dump in place")) }
+    }
+
     /// Deletes all data, keeps the credentials and limits, and returns warnings. It may close open connections.
     ///
     /// It must work for a resource that is read-only because of a full disk. After an error, a part of the data may be

@@ -70,6 +70,8 @@ pub async fn start<P: Provider>(
         .route("/usage", get(usage::<P>))
         .route("/credentials", post(rotate::<P>))
         .route("/dump", get(dump::<P>).put(restore::<P>))
+        .route("/load", post(load::<P, false>))
+        .route("/load/clean", post(load::<P, true>))
         .route("/copy", post(copy::<P>))
         .route("/reset", post(reset::<P>));
     let router = Router::new()
@@ -326,6 +328,22 @@ async fn restore<P: Provider>(
         let spool = spool.decompress().await?;
         progress.set("restoring");
         server.provider.restore(&resource, spool.path(), &progress).await
+    }))
+}
+
+async fn load<P: Provider, const CLEAN: bool>(
+    State(server): Shared<P>,
+    Target(resource): Target,
+    body: Body,
+) -> Result<Response> {
+    let spool = Spool::receive(&server.config.spool, body).await?;
+    let claim = server.claim(&resource.id)?;
+    Ok(respond(&server.tasks.clone(), |_, progress| async move {
+        let _claim = claim;
+        progress.set("checking the dump");
+        let spool = spool.decompress().await?;
+        progress.set("restoring");
+        server.provider.load(&resource, spool.path(), CLEAN).await
     }))
 }
 

@@ -59,7 +59,9 @@ impl Spool {
 
     /// Decompresses the file if it is compressed, and refuses an empty one.
     pub(crate) async fn decompress(self) -> Result<Self> {
-        let done = tokio::task::spawn_blocking(move || self.decompress_blocking()).await;
+        // A download may have compressed a compressed file again.
+        let twice = move || self.decompress_blocking()?.decompress_blocking();
+        let done = tokio::task::spawn_blocking(twice).await;
         let plain = done.map_err(|error| failure("cannot decompress the dump", &error))??;
         match plain.file.as_file().metadata().map_err(|error| unwritable(&error))?.len() {
             0 => Err(ApiError::validation_plain("the dump is empty")),

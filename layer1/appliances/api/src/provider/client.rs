@@ -73,6 +73,18 @@ impl ProviderClient {
         Transfer::upload(&self.http, with_dump(self.request(Method::PUT, "dump", resource)?)).await
     }
 
+    /// Restores a dump in place: it keeps the objects that are not in the dump, unless `clean` is set.
+    pub async fn load(
+        &self,
+        resource: &Provisioned,
+        clean: bool,
+        with_dump: impl FnOnce(Request) -> Request,
+    ) -> Result<Transfer, ClientError> {
+        let request =
+            self.request(Method::POST, if clean { "load/clean" } else { "load" }, resource)?;
+        Transfer::upload(&self.http, with_dump(request)).await
+    }
+
     /// Replaces the resource's data with that of another resource of this provider.
     pub async fn copy(
         &self,

@@ -1,17 +1,43 @@
-//! Splits the plain-text output of `pg_dump` into statements and `COPY` data.
+//! Splits a plain-text dump into statements, `COPY` data, comments and psql meta-commands.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use flate2::bufread::MultiGzDecoder;
 
+use super::lexer::{Lexer, Token};
+
 /// The longest statement that is held in memory. `COPY` data is streamed and has no limit.
 const MAX_STATEMENT: usize = 256 << 20;
+/// How much of a comment or meta-command is returned.
+const MAX_COMMAND: usize = 4096;
 const COPY_CHUNK: usize = 256 << 10;
 const GZIP_MAGIC: u8 = 0x1f;
+
+/// A part of a dump.
+pub(super) enum Item {
+    Statement(Statement),
+    /// A comment line between statements.
+    Comment(String),
+    /// A line with a psql meta-command.
+    Command(String),
+}
+
+pub(super) struct Statement {
+    pub(super) sql: Vec<u8>,
+    /// See [`Lexer::into_words`].
+    pub(super) words: Vec<String>,
+    /// False for a last statement without a semicolon.
+    is_terminated: bool,
+}
 
 /// A dump that is being read.
 pub(super) struct Script {
     input: Box<dyn BufRead + Send>,
+    /// The current line of SQL, and how much of it was consumed.
+    line: Vec<u8>,
+    position: usize,
+    /// Whether a backslash is an escape in ordinary strings.
+    pub(super) has_escapes: bool,
     /// Set while the data of a `COPY` statement follows.
     in_copy: bool,
     at_line_start: bool,
@@ -26,7 +52,14 @@ impl Script {
         } else {
             Box::new(input)
         };
-        Ok(Self { input, in_copy: false, at_line_start: true })
+        Ok(Self {
+            input,
+            line: Vec::new(),
+            position: 0,
+            has_escapes: false,
+            in_copy: false,
+            at_line_start: true,
+        })
     }
 
     /// Whether the last statement was a `COPY` whose data has not been read to its end.
@@ -36,27 +69,66 @@ impl Script {
 
     /// Returns the next statement. Comments, psql commands and unread `COPY` data are skipped.
     pub(super) fn next_statement(&mut self) -> io::Result<Option<Vec<u8>>> {
-        while self.next_data()?.is_some() {}
-        let (mut statement, mut lexer) = (Vec::new(), Lexer::default());
         loop {
-            let start = statement.len();
-            let count = self.read_line(MAX_STATEMENT - start, &mut statement)?;
-            if statement.len() >= MAX_STATEMENT {
-                return Err(io::Error::other("the dump has a statement of more than 256 MiB"));
-            }
-            if count == 0 {
-                return if start == 0 { Ok(None) } else { Err(truncated()) };
-            }
-            let line = &statement[start..];
-            if start == 0 && matches!(line.trim_ascii(), [] | [b'\\', ..] | [b'-', b'-', ..]) {
-                statement.clear();
-            } else if lexer.ends_statement(line) {
-                statement.truncate(statement.trim_ascii_end().len());
-                self.in_copy =
-                    statement.starts_with(b"COPY ") && statement.ends_with(b" FROM stdin;");
-                return Ok(Some(statement));
+            match self.next_item()? {
+                Some(Item::Statement(Statement { sql, is_terminated, .. })) => {
+                    return if is_terminated { Ok(Some(sql)) } else { Err(truncated()) };
+                }
+                Some(Item::Comment(_) | Item::Command(_)) => {}
+                None => return Ok(None),
             }
         }
+    }
+
+    /// Unread `COPY` data is skipped.
+    pub(super) fn next_item(&mut self) -> io::Result<Option<Item>> {
+        while self.next_data()?.is_some() {}
+        let (mut sql, mut lexer) = (Vec::new(), Lexer::new(self.has_escapes));
+        let is_terminated = loop {
+            if self.position == self.line.len() && !self.next_line(MAX_STATEMENT - sql.len())? {
+                break false;
+            }
+            let (token, length) = lexer.next(&self.line[self.position..]);
+            let text = &self.line[self.position..][..length];
+            self.position += length;
+            let line =
+                || String::from_utf8_lossy(&text[..length.min(MAX_COMMAND)]).trim_end().to_owned();
+            match token {
+                Token::Comment if sql.is_empty() => return Ok(Some(Item::Comment(line()))),
+                Token::Command if sql.is_empty() => return Ok(Some(Item::Command(line()))),
+                Token::Command => {
+                    return Err(io::Error::other(format!(
+                        "the dump contains the psql meta-command {} within a statement",
+                        super::one_line(&line())
+                    )));
+                }
+                Token::Space | Token::End if sql.is_empty() => continue,
+                Token::Space | Token::Comment | Token::Text | Token::End => {
+                    sql.extend_from_slice(text);
+                }
+            }
+            if token == Token::End {
+                break true;
+            }
+        };
+        if lexer.is_open() {
+            return Err(truncated());
+        }
+        let words = lexer.into_words();
+        self.in_copy = words.first().is_some_and(|word| word == "copy")
+            && words.windows(2).any(|pair| pair == ["from", "stdin"]);
+        Ok((!sql.is_empty()).then_some(Item::Statement(Statement { sql, words, is_terminated })))
+    }
+
+    /// Returns false at the end of the dump.
+    fn next_line(&mut self, limit: usize) -> io::Result<bool> {
+        self.line.clear();
+        self.position = 0;
+        let count = (&mut self.input).take(limit as u64).read_until(b'\n', &mut self.line)?;
+        if count == limit {
+            return Err(io::Error::other("the dump has a statement or line of more than 256 MiB"));
+        }
+        Ok(count > 0)
     }
 
     /// Returns the next chunk of the current `COPY` statement's data.
@@ -67,7 +139,7 @@ impl Script {
             if self.read_line(COPY_CHUNK, &mut chunk)? == 0 {
                 return Err(truncated());
             }
-            if self.at_line_start && chunk[start..] == *b"\\.\n" {
+            if self.at_line_start && matches!(&chunk[start..], b"\\.\n" | b"\\.\r\n" | b"\\.") {
                 chunk.truncate(start);
                 self.in_copy = false;
             } else {
@@ -87,62 +159,6 @@ fn truncated() -> io::Error {
         io::ErrorKind::UnexpectedEof,
         "the dump is truncated in the middle of a statement",
     )
-}
-
-/// Finds the semicolon that ends a statement.
-///
-/// It relies on the way `pg_dump` writes SQL: a statement ends at the end of a line, a quote is escaped by doubling it,
-/// keywords are the only unquoted words in upper case, and comments occur only between statements or inside quotes.
-#[derive(Default)]
-struct Lexer {
-    /// The delimiter that ends the open string, quoted identifier or dollar quote.
-    closing: Option<Vec<u8>>,
-    parentheses: usize,
-    /// The depth of `BEGIN ATOMIC … END`, and of `CASE … END` within it.
-    blocks: usize,
-}
-
-impl Lexer {
-    fn ends_statement(&mut self, mut line: &[u8]) -> bool {
-        let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_' || *byte >= 0x80;
-        while let Some(&first) = line.first() {
-            let mut length = 1;
-            match (&self.closing, first) {
-                (Some(closing), _) if line.starts_with(closing) => {
-                    length = closing.len();
-                    self.closing = None;
-                }
-                (Some(_), _) => {}
-                (None, b'\'' | b'"') => self.closing = Some(vec![first]),
-                (None, b'$') => {
-                    let tag = line[1..].iter().take_while(|byte| is_word(byte)).count();
-                    if line.get(tag + 1) == Some(&b'$') {
-                        length = tag + 2;
-                        self.closing = Some(line[..length].to_vec());
-                    }
-                }
-                (None, b'(') => self.parentheses += 1,
-                (None, b')') => self.parentheses = self.parentheses.saturating_sub(1),
-                (None, b';') if self.parentheses == 0 && self.blocks == 0 => {
-                    if line[1..].trim_ascii().is_empty() {
-                        return true;
-                    }
-                }
-                (None, _) if is_word(&first) => {
-                    length = line.iter().take_while(|byte| is_word(byte)).count();
-                    match &line[..length] {
-                        b"ATOMIC" => self.blocks += 1,
-                        b"CASE" if self.blocks > 0 => self.blocks += 1,
-                        b"END" => self.blocks = self.blocks.saturating_sub(1),
-                        _ => {}
-                    }
-                }
-                (None, _) => {}
-            }
-            line = &line[length..];
-        }
-        false
-    }
 }
 
 /// Splits `text` after its first identifier, which is returned without its quotes.
@@ -190,6 +206,8 @@ mod tests {
             "COMMENT ON TABLE \"a;\n\"\"b\" IS 'it''s;\n\\connect x\n-- \\';",
             "CREATE FUNCTION f() AS $_$ a;\n$$;\nCREATE DATABASE x;\n$_$;",
             "CREATE FUNCTION g(begin integer)\nBEGIN ATOMIC\n SELECT CASE WHEN $1 THEN 1 END;\nEND;",
+            "CREATE FUNCTION h() BEGIN ATOMIC\n SELECT t.begin, begin atomic FROM t;\nEND;",
+            "SELECT E'\\';', /* ; /* ' */ ; */ a$b$ -- it's;\n FROM t;",
             "CREATE RULE r AS ON INSERT TO t DO ( SELECT 1;\n SELECT 2;\n);",
         ];
         let mut script = script(&format!("\\restrict k\n{}\n", statements.join("\n\n-- it's\n")));

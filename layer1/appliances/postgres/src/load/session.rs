@@ -8,7 +8,6 @@ use tokio_postgres::error::SqlState;
 use super::script::{Script, copy_target, quote_identifier, split_identifier};
 use super::{LoadError, Report, adapt};
 
-/// `flynn pg restore` uses this file too.
 const SUSPEND: &str = include_str!("suspend.sql");
 const SUSPENDED: &str = "SELECT * FROM pg_catalog.jsonb_to_recordset(pg_catalog.current_setting('flynn.suspended')::jsonb) \
      AS (resume text, validate text, comment text)";
@@ -51,15 +50,15 @@ const EXTENSION_GRANTS: &str = "SELECT format('GRANT %s ON %s TO %I', \
 /// How to restore what [`SUSPEND`] has suspended while the rows are loaded.
 struct Suspended {
     resume: String,
-    /// Whether it is a constraint that can be NOT VALID.
-    is_check: bool,
+    /// For a constraint that can be NOT VALID, the statement that validates it.
+    validate: Option<String>,
     comment: Option<String>,
 }
 
 /// The load of one database. A statement that fails is reported, and the load continues.
 pub(super) struct Session {
     /// Logged in as the owner. `SET ROLE` would not do, because the app's functions could reset it.
-    client: Client,
+    pub(super) client: Client,
     /// A superuser's connection to the same database, for extensions and foreign servers. Without one, the owner
     /// runs those statements too.
     admin: Option<Client>,
@@ -70,7 +69,11 @@ pub(super) struct Session {
     has_objects: bool,
     /// `Some` while rows are loaded.
     suspended: Option<Vec<Suspended>>,
-    report: Report,
+    /// Whether the load is one transaction, in which a statement that may fail needs a savepoint.
+    pub(super) in_transaction: bool,
+    /// The encoding of rows, unless it is UTF-8.
+    pub(super) encoding: Option<String>,
+    pub(super) report: Report,
 }
 
 impl Session {
@@ -80,7 +83,17 @@ impl Session {
         (owner, former_owner): (String, Option<String>),
         report: Report,
     ) -> Self {
-        Self { client, admin, owner, former_owner, has_objects: false, suspended: None, report }
+        Self {
+            client,
+            admin,
+            owner,
+            former_owner,
+            has_objects: false,
+            suspended: None,
+            in_transaction: false,
+            encoding: None,
+            report,
+        }
     }
 
     /// Runs a statement, and reads its data from `script` if it is a `COPY`.
@@ -90,7 +103,9 @@ impl Session {
             return Ok(());
         };
         if script.in_copy() {
-            self.suspend().await;
+            if let Err(error) = self.suspend().await {
+                self.warn("suspend the constraints", &error);
+            }
             return self.copy(sql, script).await;
         }
         let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| sql.starts_with(prefix));
@@ -102,11 +117,7 @@ impl Session {
         }
         let is_copy = self.former_owner.is_some();
         if is_copy && starts_with(&DATABASE) {
-            for sql in adapt::setting(sql, &self.report.database) {
-                if let Err(error) = self.client.batch_execute(&sql).await {
-                    self.warn(&sql, &error);
-                }
-            }
+            self.copy_setting(sql).await;
             return Ok(());
         }
         self.has_objects |= !starts_with(&BEFORE_EXTENSIONS);
@@ -117,7 +128,7 @@ impl Session {
         } else if starts_with(&["ALTER TABLE ", "ALTER DOMAIN "])
             && sql.contains(" ADD CONSTRAINT ")
         {
-            self.add_constraint(sql.trim_end_matches(';')).await
+            self.add_constraint(sql.trim_end_matches(';'), None).await
         } else if is_copy && let Some(policy) = adapt::policy(sql) {
             self.client.batch_execute(&policy).await
         } else {
@@ -138,11 +149,36 @@ impl Session {
         self.report
     }
 
+    /// Unlike `batch_execute`, this accepts a single statement only.
+    pub(super) async fn execute(&self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        self.client.execute_typed(sql, &[]).await.map(drop)
+    }
+
+    /// Runs a statement whose failure does not end the load.
+    pub(super) async fn attempt(&self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        if !self.in_transaction {
+            return self.client.batch_execute(sql).await;
+        }
+        self.client.batch_execute("SAVEPOINT flynn").await?;
+        let result = self.execute(sql).await;
+        let end = if result.is_ok() { "RELEASE flynn" } else { "ROLLBACK TO flynn; RELEASE flynn" };
+        result.and(self.client.batch_execute(end).await)
+    }
+
+    /// Gives this database a setting of the dumped one.
+    pub(super) async fn copy_setting(&mut self, sql: &str) {
+        for sql in adapt::setting(sql, &self.report.database) {
+            if let Err(error) = self.attempt(&sql).await {
+                self.warn(&sql, &error);
+            }
+        }
+    }
+
     fn admin(&self) -> &Client {
         self.admin.as_ref().unwrap_or(&self.client)
     }
 
-    fn warn(&mut self, sql: &str, error: &tokio_postgres::Error) {
+    pub(super) fn warn(&mut self, sql: &str, error: &tokio_postgres::Error) {
         if self.client.is_closed() {
             return self.fail(sql, error);
         }
@@ -172,54 +208,59 @@ impl Session {
             self.report.fail(sql, &reason);
             return Ok(());
         }
-        let copied = async {
-            let mut sink = Box::pin(self.client.copy_in::<_, Bytes>(sql).await?);
-            while let Some(chunk) = script.next_data()? {
-                sink.send(chunk.into()).await?;
-            }
-            sink.as_mut().finish().await?;
-            Ok::<_, LoadError>(())
-        };
-        match copied.await {
+        match self.send_rows(sql, script).await {
             Err(LoadError::Statement(error)) => self.fail(sql, &error),
             other => other?,
         }
         Ok(())
     }
 
-    /// `COPY` enforces even a NOT VALID constraint, so the only way to load a row that fails one is to drop it.
-    async fn suspend(&mut self) {
-        if self.suspended.is_some() {
-            return;
+    /// Runs a `COPY` with the rows that follow it.
+    pub(super) async fn send_rows(&self, sql: &str, script: &mut Script) -> Result<(), LoadError> {
+        // The statement itself is UTF-8, so it is parsed before the encoding changes.
+        let statement = self.client.prepare(sql).await?;
+        if let Some(name) = &self.encoding {
+            self.execute(&format!("SET client_encoding = {}", quote_identifier(name))).await?;
         }
-        let mut suspended = Vec::new();
-        let result = async {
-            self.client.batch_execute("SET flynn.is_new_database = on").await?;
-            self.client.batch_execute(SUSPEND).await?;
-            for row in self.client.query(SUSPENDED, &[]).await? {
-                let is_check = row.try_get::<_, Option<&str>>(1)?.is_some();
-                suspended.push(Suspended {
-                    resume: row.try_get(0)?,
-                    is_check,
-                    comment: row.try_get(2)?,
-                });
-            }
-            Ok::<_, tokio_postgres::Error>(())
-        };
-        if let Err(error) = result.await {
-            self.warn("suspend the constraints", &error);
+        let mut sink = Box::pin(self.client.copy_in::<_, Bytes>(&statement).await?);
+        while let Some(chunk) = script.next_data()? {
+            sink.send(chunk.into()).await?;
         }
-        self.suspended = Some(suspended);
+        sink.as_mut().finish().await?;
+        if self.encoding.is_some() {
+            self.execute("RESET client_encoding").await?;
+        }
+        Ok(())
     }
 
-    async fn resume(&mut self) {
-        for Suspended { resume, is_check, comment } in self.suspended.take().unwrap_or_default() {
-            let mut result = match is_check {
-                true => self.add_constraint(&resume).await,
-                false => self.client.batch_execute(&resume).await,
+    /// `COPY` enforces even a NOT VALID constraint, so the only way to load a row that fails one is to drop it.
+    pub(super) async fn suspend(&mut self) -> Result<(), tokio_postgres::Error> {
+        if self.suspended.is_some() {
+            return Ok(());
+        }
+        let suspended = self.suspended.insert(Vec::new());
+        if !self.in_transaction {
+            self.client.batch_execute("SET flynn.is_new_database = on").await?;
+        }
+        self.client.batch_execute(SUSPEND).await?;
+        for row in self.client.query(SUSPENDED, &[]).await? {
+            suspended.push(Suspended {
+                resume: row.try_get(0)?,
+                validate: row.try_get(1)?,
+                comment: row.try_get(2)?,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn resume(&mut self) {
+        for Suspended { resume, validate, comment } in self.suspended.take().unwrap_or_default() {
+            let mut result = match validate {
+                Some(validate) => self.add_constraint(&resume, Some(&validate)).await,
+                None => self.attempt(&resume).await,
             };
             if let (Ok(()), Some(comment)) = (&result, comment) {
-                result = self.client.batch_execute(&comment).await;
+                result = self.attempt(&comment).await;
             }
             if let Err(error) = result {
                 self.warn(&resume, &error);
@@ -228,13 +269,19 @@ impl Session {
     }
 
     /// Falls back to NOT VALID, which accepts the existing rows and checks new ones.
-    async fn add_constraint(&mut self, sql: &str) -> Result<(), tokio_postgres::Error> {
-        let Err(error) = self.client.batch_execute(sql).await else { return Ok(()) };
-        if self.client.batch_execute(&format!("{sql} NOT VALID")).await.is_err() {
+    pub(super) async fn add_constraint(
+        &mut self,
+        sql: &str,
+        validate: Option<&str>,
+    ) -> Result<(), tokio_postgres::Error> {
+        let Err(error) = self.attempt(sql).await else { return Ok(()) };
+        if self.attempt(&format!("{sql} NOT VALID")).await.is_err() {
             return Err(error);
         }
-        let cause = self.report.cause(&error);
-        self.report.warn("restored as NOT VALID", sql, &cause);
+        let validate = validate.unwrap_or("ALTER TABLE with VALIDATE CONSTRAINT");
+        let reason =
+            format!("{}. Correct the rows, then run {validate}", self.report.cause(&error));
+        self.report.warn("restored as NOT VALID", sql, &reason);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ mod full_disk;
 mod load;
 mod long_queries;
 mod replicas;
+mod restore;
 mod revocation;
 mod single_server;
 mod support;

@@ -61,6 +61,37 @@ impl Client {
         Transfer::upload(&self.http, with_dump(Request::new(http::Method::PUT, &url))).await
     }
 
+    /// Restores a PostgreSQL dump in one transaction. The objects that are not in it stay, unless `clean` is set.
+    pub async fn load_resource_in_place(
+        &self,
+        provider: &str,
+        id: &ResourceId,
+        clean: bool,
+        with_dump: impl FnOnce(Request) -> Request,
+    ) -> Result<Transfer, ClientError> {
+        let url = format!("{}/load?clean={clean}", resource_path(provider, id));
+        Transfer::upload(&self.http, with_dump(Request::new(http::Method::POST, &url))).await
+    }
+
+    pub async fn redis_settings(
+        &self,
+        app: &str,
+        id: &ResourceId,
+    ) -> Result<crate::RedisSettings, ClientError> {
+        self.http.get_json(&path(&["apps", app, "resources", id.as_str(), "settings"])).await
+    }
+
+    /// Returns the new settings, which apply when the servers have restarted.
+    pub async fn change_redis_settings(
+        &self,
+        app: &str,
+        id: &ResourceId,
+        change: &crate::RedisSettingsChange,
+    ) -> Result<crate::RedisSettings, ClientError> {
+        let url = path(&["apps", app, "resources", id.as_str(), "settings"]);
+        self.http.call(Request::new(http::Method::PATCH, &url).json(change)?).await
+    }
+
     /// Replaces a resource's data with that of `from`, within the cluster.
     pub async fn copy_resource(
         &self,

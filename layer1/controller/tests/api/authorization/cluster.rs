@@ -100,6 +100,7 @@ fn provider() -> Router {
         .route("/db/removed", get(async move || Json(removed)))
         .route("/db/credentials", post(rotate))
         .route("/db/dump", get(done).put(done))
+        .route("/db/load", post(done))
         .route("/db/copy", post(done))
         .route("/db/reset", post(done))
 }

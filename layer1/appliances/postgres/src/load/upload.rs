@@ -1,0 +1,324 @@
+//! Restores a dump that a user uploaded.
+//!
+//! The dump is never given to psql. Each statement goes to the server on a connection that logged in as the database's
+//! owner, so a dump can do exactly what the app can: it has no meta-commands, variables, files or programs.
+
+use std::io::{self, Read};
+
+use appliance_api::transfer::REASON_STATEMENT_FAILED;
+use appliance_provider::{ApiError, Result, empty_dump, failure};
+use tokio_postgres::error::SqlState;
+
+use super::script::{Item, Script, Statement};
+use super::session::Session;
+use super::statement::{Action, classify};
+use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, adapt, one_line};
+use crate::databases::Database;
+
+/// Drops all objects in the database.
+const EMPTY: &str = "DO $$ DECLARE name text; BEGIN \
+    FOR name IN SELECT nspname FROM pg_catalog.pg_namespace \
+        WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' LOOP \
+    EXECUTE pg_catalog.format('DROP SCHEMA %I CASCADE', name); END LOOP; \
+    PERFORM pg_catalog.lo_unlink(oid) FROM pg_catalog.pg_largeobject_metadata; \
+    CREATE SCHEMA public; END $$";
+const HAS_SETTINGS: &str = "EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.pg_database d \
+     WHERE d.oid = setdatabase AND datname = pg_catalog.current_database())";
+/// While a restore waits for a lock, the app's queries wait behind it.
+const SETUP: &str = "SET synchronous_commit = on; SET lock_timeout = '2min'";
+/// What `pg_dump` writes to reconnect and to protect psql.
+const SKIPPED_COMMANDS: [&str; 4] = [r"\connect", r"\c", r"\restrict", r"\unrestrict"];
+const DUPLICATES: [SqlState; 3] =
+    [SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT, SqlState::DUPLICATE_FUNCTION];
+
+/// How a dump is loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// In one transaction, which leaves the objects that are not in the dump.
+    Merge,
+    /// In one transaction, which drops all objects first.
+    Clean,
+    /// Into a database that nobody uses yet, without a transaction. Only a loss of data is an error.
+    Lenient,
+}
+
+impl Target<'_> {
+    /// Returns warnings. Except in [`Mode::Lenient`], a failure changes nothing.
+    pub(crate) async fn restore(
+        self,
+        into: &Database,
+        input: impl Read + Send + 'static,
+        mode: Mode,
+    ) -> Result<Vec<String>> {
+        // A database that the disk guard made read-only stays so.
+        let options = SESSION_OPTIONS.replace("-c default_transaction_read_only=off", "");
+        let options = if mode == Mode::Lenient { SESSION_OPTIONS } else { &options };
+        let client = self.connect(&into.name, (&into.user, &into.password), options).await;
+        let client = client.map_err(|error| failure("cannot connect to the database", &error))?;
+        let report = Report { database: into.name.clone(), is_long: true, ..Report::default() };
+        let mut session = Session::new(client, None, (into.user.clone(), None), report);
+        session.in_transaction = mode != Mode::Lenient;
+        // Reading the dump blocks, on a file or on pg_restore.
+        let runtime = tokio::runtime::Handle::current();
+        let restored = tokio::task::spawn_blocking(move || {
+            let script = Script::new(input).map_err(|error| unreadable(&error))?;
+            let upload = Upload { session, script, mode, has_settings: false, in_pg_dump: false };
+            runtime.block_on(upload.run())
+        });
+        restored.await.map_err(|error| failure("the restore stopped", &error))?
+    }
+}
+
+struct Upload {
+    session: Session,
+    script: Script,
+    mode: Mode,
+    /// Whether the database has settings of its own, which those of the dump do not replace.
+    has_settings: bool,
+    /// Set between the first and the last comment that `pg_dump` writes.
+    in_pg_dump: bool,
+}
+
+impl Upload {
+    async fn run(mut self) -> Result<Vec<String>> {
+        self.execute(SETUP).await?;
+        self.has_settings = self.is_true(HAS_SETTINGS).await?;
+        let had_objects = self.is_true(HAS_OBJECTS).await?;
+        if self.session.in_transaction {
+            self.execute("BEGIN").await?;
+        }
+        if self.mode == Mode::Clean {
+            self.execute(EMPTY).await?;
+        }
+        while let Some(item) = self.script.next_item().map_err(|error| unreadable(&error))? {
+            match item {
+                Item::Comment(text) => self.comment(&text).await?,
+                Item::Command(line) => command(&line)?,
+                Item::Statement(statement) => self.statement(statement).await?,
+            }
+            self.check_report()?;
+        }
+        if self.in_pg_dump {
+            return Err(ApiError::validation_plain("the dump is truncated"));
+        }
+        if self.session.in_transaction {
+            self.commit(had_objects).await?;
+        }
+        Ok(self.session.report.warnings)
+    }
+
+    async fn commit(&mut self, had_objects: bool) -> Result<()> {
+        // This also fails in an aborted transaction, whose COMMIT would pass for a success.
+        let has_data =
+            format!("pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND {HAS_OBJECTS}");
+        if !self.is_true(&has_data).await? && had_objects {
+            return Err(empty_dump("pg"));
+        }
+        // A constraint that fails here is the dump's fault. After any other failure, the outcome is unknown.
+        self.execute("SET CONSTRAINTS ALL IMMEDIATE").await?;
+        let committed = self.session.client.batch_execute("COMMIT").await;
+        committed.map_err(|error| failure("the commit was not confirmed", &error))
+    }
+
+    async fn comment(&mut self, text: &str) -> Result<()> {
+        match text {
+            "-- PostgreSQL database dump" => self.in_pg_dump = true,
+            "-- PostgreSQL database dump complete" => {
+                self.in_pg_dump = false;
+                self.session.resume().await;
+            }
+            "-- PostgreSQL database cluster dump" => {
+                return Err(ApiError::validation_plain(
+                    "the output of pg_dumpall is not supported: dump one database with pg_dump",
+                ));
+            }
+            _ if self.in_pg_dump
+                && self.session.in_transaction
+                && text.starts_with("-- Data for Name: ") =>
+            {
+                let suspended = self.session.suspend().await;
+                suspended.map_err(|error| self.failed("suspend the constraints", &error))?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn statement(&mut self, Statement { sql, words, .. }: Statement) -> Result<()> {
+        let sql = self.decode(sql).await?;
+        let words: Vec<_> = words.iter().map(String::as_str).collect();
+        if matches!(words[..], ["create" | "refresh", ..] | ["alter", "table", ..]) {
+            self.session.resume().await;
+        }
+        let result = match classify(&sql, &words) {
+            Action::Skip => Ok(()),
+            Action::Transaction if self.session.in_transaction => Ok(()),
+            Action::Rollback => {
+                return Err(ApiError::validation_plain(format!(
+                    "the dump contains {}, but a restore is one transaction: run it with flynn pg psql < FILE",
+                    one_line(&sql)
+                )));
+            }
+            Action::HerokuSchema => {
+                self.session.report.note("skipping Heroku's schema _heroku and its event triggers");
+                Ok(())
+            }
+            Action::Setting => {
+                if !self.has_settings {
+                    self.session.copy_setting(&sql).await;
+                }
+                Ok(())
+            }
+            Action::Encoding(name) => {
+                self.session.encoding = Some(name).filter(|name| name != "utf8");
+                Ok(())
+            }
+            Action::Escapes(has_escapes) => {
+                self.script.has_escapes = has_escapes;
+                self.session.execute(&sql).await
+            }
+            Action::Ignore(states) => self.session.attempt(&sql).await.or_else(|error| {
+                if error.code().is_some_and(|state| states.contains(state)) {
+                    return Ok(());
+                }
+                Err(error)
+            }),
+            _ if self.mode == Mode::Lenient => {
+                let sql = adapt::policy(&sql).unwrap_or(sql);
+                let done = self.session.run(sql.as_bytes(), &mut self.script).await;
+                return done.map_err(|error| self.stopped(&sql, error));
+            }
+            _ if self.script.in_copy() => {
+                let done = self.session.send_rows(&sql, &mut self.script).await;
+                return done.map_err(|error| self.stopped(&sql, error));
+            }
+            Action::EmptyView if self.in_pg_dump => {
+                if let Err(error) = self.session.attempt(&sql).await {
+                    self.session.report.cause(&error);
+                }
+                Ok(())
+            }
+            Action::Attempt if self.in_pg_dump => self.attempt(&sql).await,
+            Action::Run | Action::Transaction | Action::EmptyView | Action::Attempt => {
+                self.session.execute(adapt::policy(&sql).as_ref().unwrap_or(&sql)).await
+            }
+        };
+        match result {
+            Err(error) if self.mode == Mode::Lenient => self.session.warn(&sql, &error),
+            Err(error) => return Err(self.failed(&sql, &error)),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// An index, constraint or materialized view that does not fit the rows is a warning.
+    async fn attempt(&mut self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        let result = if sql.starts_with("ALTER TABLE ") && sql.contains(" ADD CONSTRAINT ") {
+            self.session.add_constraint(sql.trim_end_matches(';'), None).await
+        } else {
+            self.session.attempt(sql).await
+        };
+        let Err(error) = result else { return Ok(()) };
+        // A materialized view may lack a privilege: it cannot read a table whose row-level security is forced.
+        let is_fatal = |state: &SqlState| {
+            DUPLICATES.contains(state)
+                || *state == SqlState::INSUFFICIENT_PRIVILEGE && !sql.starts_with("REFRESH ")
+        };
+        if error.code().is_some_and(is_fatal) {
+            return Err(error);
+        }
+        self.session.warn(sql, &error);
+        Ok(())
+    }
+
+    /// The connection always uses UTF-8, so the server converts a statement of another encoding first.
+    async fn decode(&mut self, sql: Vec<u8>) -> Result<String> {
+        let Some(encoding) = self.session.encoding.clone().filter(|_| !sql.is_ascii()) else {
+            return String::from_utf8(sql).map_err(|_| {
+                ApiError::validation_plain(
+                    "the dump is not valid UTF-8: convert it, or add SET client_encoding at its start",
+                )
+            });
+        };
+        let query = "SELECT pg_catalog.convert_from($1, $2::text::name)";
+        let row = self.session.client.query_one(query, &[&sql, &encoding]).await;
+        row.and_then(|row| row.try_get(0))
+            .map_err(|error| self.failed("decode a statement", &error))
+    }
+
+    async fn execute(&mut self, sql: &str) -> Result<()> {
+        self.session.client.batch_execute(sql).await.map_err(|error| self.failed(sql, &error))
+    }
+
+    async fn is_true(&mut self, condition: &str) -> Result<bool> {
+        let row = self.session.client.query_one(&format!("SELECT {condition}"), &[]).await;
+        row.and_then(|row| row.try_get(0))
+            .map_err(|error| self.failed("check the database", &error))
+    }
+
+    fn check_report(&self) -> Result<()> {
+        let Report { interruption, errors, .. } = &self.session.report;
+        if let Some(cause) = interruption {
+            return Err(ApiError::conflict(format!(
+                "the restore was interrupted ({cause}): run it again"
+            )));
+        }
+        errors.first().map_or(Ok(()), |error| Err(statement_failed(error)))
+    }
+
+    fn stopped(&mut self, sql: &str, error: LoadError) -> ApiError {
+        match error {
+            LoadError::Read(error) => unreadable(&error),
+            LoadError::Statement(error) => self.failed(sql, &error),
+            LoadError::Connect(_) | LoadError::NoOwner | LoadError::Platform { .. } => {
+                failure("cannot load the dump", &error)
+            }
+        }
+    }
+
+    /// The message is logged, so it leaves out the values of rows and the passwords in options.
+    fn failed(&mut self, sql: &str, error: &tokio_postgres::Error) -> ApiError {
+        let cause = one_line(&self.session.report.cause(error));
+        if let Err(interrupted) = self.check_report() {
+            return interrupted;
+        }
+        let context = error.as_db_error().and_then(|error| error.where_());
+        let place = match context.and_then(|context| context.lines().last()) {
+            Some(row) if row.starts_with("COPY ") => row.split(':').next(),
+            _ => sql.split('\'').next(),
+        };
+        let exists = error.code().is_some_and(|state| DUPLICATES.contains(state));
+        let advice = match self.mode {
+            Mode::Merge if exists => ". Use --clean to empty the database first",
+            Mode::Merge | Mode::Clean | Mode::Lenient => "",
+        };
+        statement_failed(&format!("{}: {cause}{advice}", one_line(place.unwrap_or_default())))
+    }
+}
+
+/// Skips the meta-commands that `pg_dump` writes, and refuses all others.
+fn command(line: &str) -> Result<()> {
+    let name = line.split_whitespace().next().unwrap_or_default();
+    // A second backslash would start another command.
+    let is_skipped = SKIPPED_COMMANDS.contains(&name) && line.matches('\\').count() == 1;
+    if is_skipped || line == r"\encoding SQL_ASCII" {
+        return Ok(());
+    }
+    Err(ApiError::validation_plain(format!(
+        "the dump contains the psql meta-command {}: run it with flynn pg psql < FILE",
+        one_line(line)
+    )))
+}
+
+fn statement_failed(problem: &str) -> ApiError {
+    ApiError::validation_plain(format!("cannot load the dump: {problem}"))
+        .with_reason(REASON_STATEMENT_FAILED)
+}
+
+/// An error of the operating system may pass. Any other describes the file.
+pub(crate) fn unreadable(error: &io::Error) -> ApiError {
+    match error.raw_os_error() {
+        Some(_) => failure("cannot read the dump", error),
+        None => ApiError::validation_plain(error.to_string()),
+    }
+}
