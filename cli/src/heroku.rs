@@ -163,6 +163,8 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
             format!("resource add {}{}", provider(arguments), optional(name))
         }
         "addons:destroy" | "addons:remove" => format!("resource remove {}", provider(arguments)),
+        "addons:attach" => "resource attach PROVIDER ID".into(),
+        "addons:detach" => "resource detach PROVIDER".into(),
         "addons:services" => "provider".into(),
         "pg:psql" | "psql" if arguments.option(&["-c", "--command"]).is_some() => pg("psql -c ..."),
         "pg:psql" | "psql" => pg("psql"),
@@ -174,6 +176,11 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
         "pg:backups:restore" | "pg:push" => "pg restore --clean -f FILE".into(),
         "pg:backups:schedule" => "pg backups enable DIRECTORY".into(),
         "pg:copy" => "pg fork APP".into(),
+        "redis:maxmemory" => {
+            let policy = arguments.option(&["-p", "--policy"]).map_or("POLICY".into(), shown);
+            format!("redis settings --policy {policy}")
+        }
+        "redis:keyspace-notifications" => "redis settings --keyspace-events CLASSES".into(),
         "redis:cli" | "redis-cli" => "redis redis-cli".into(),
         // The remaining names are not Heroku's, but as likely to be typed.
         "mariadb" => "mysql".into(),

@@ -20,7 +20,6 @@ use crate::attached::{self, Ends};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::progress::Progress;
 use crate::role;
 
 /// The engines that have a command.
@@ -205,35 +204,11 @@ pub(super) async fn run(
             let database = (engine.provider, required_id(&resource)?);
             transfer::restore(&controller, database, input, quiet, context).await
         }
-        Action::Fork { yes, from } => fork(engine, (&from, db), yes, context).await,
+        Action::Fork { yes, from } => fork::run(engine, (&from, db), yes, context).await,
         Action::Credentials(credentials::Action::Rotate) => {
-            let (controller, app) = context.controller_and_app()?;
-            let resource = engine.resource(&controller, &app, db).await?;
-            credentials::rotate(engine, &resource, db, context).await
+            credentials::rotate(engine, db, context).await
         }
     }
-}
-
-async fn fork(
-    engine: &Engine,
-    (from, db): (&str, Option<&str>),
-    yes: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let name = engine.name(&controller, from, &current_env(&controller, from).await?, db).await?;
-    let db = name.as_deref();
-    let source = engine.resource(&controller, from, db).await?;
-    let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
-    let all = controller.provider_resources(engine.provider).await?;
-    let old = all.into_iter().find(|resource| engine.is_selected(resource, &env, db));
-    let copy = async |to: &Resource, context: &mut Context<'_>| {
-        let (to, from) = (required_id(to)?, required_id(&source)?);
-        let started = controller.copy_resource(engine.provider, to, from);
-        transfer::finish(started, &Progress::new(false), context).await.map_err(Error::plain)
-    };
-    let old = old.map(|resource| resource.env);
-    fork::Fork { engine, from, db, old, yes }.run(copy, context).await
 }
 
 /// Runs the engine's client in a job of the app, with the credentials of one database.
@@ -275,16 +250,20 @@ pub(super) async fn run_console(
 }
 
 /// A database that is attached to the app that a command is for.
-struct Attached {
-    controller: Controller,
-    app: String,
-    id: ResourceId,
+pub(super) struct Attached {
+    pub(super) controller: Controller,
+    pub(super) app: String,
+    pub(super) id: ResourceId,
     resource: Resource,
 }
 
 impl Attached {
     /// Refuses a database of which the app has only a copy of the variables.
-    async fn find(engine: &Engine, db: Option<&str>, context: &Context<'_>) -> Result<Self> {
+    pub(super) async fn find(
+        engine: &Engine,
+        db: Option<&str>,
+        context: &Context<'_>,
+    ) -> Result<Self> {
         let (controller, app) = context.controller_and_app()?;
         let found = engine.resource(&controller, &app, db).await;
         let app = controller.app(&app).await?;
@@ -321,7 +300,7 @@ impl Attached {
 }
 
 /// The error of a request that older controllers do not know.
-fn request_failed(error: ClientError) -> Error {
+pub(super) fn request_failed(error: ClientError) -> Error {
     if error.is_not_found() && error.missing_kind().is_none() {
         return too_old();
     }
@@ -369,14 +348,6 @@ impl Engine {
         own
     }
 
-    /// Whether the resource is the app's database with this name, or its default one.
-    pub(super) fn is_selected(&self, resource: &Resource, env: &Vars, db: Option<&str>) -> bool {
-        self.id(&resource.env).is_some_and(|id| match db {
-            None => self.id(env) == Some(id),
-            Some(db) => env.get(&url_variable(db)).is_some_and(|url| url.contains(id)),
-        })
-    }
-
     /// The name of the database that a command is about: `db`, or that of the app's only database of this engine if it
     /// was added with `--as`. None for the default one. A copy of another app's URL is never chosen.
     pub(super) async fn name(
@@ -397,7 +368,7 @@ impl Engine {
     }
 
     /// The resource that the app's variables name. It may belong to another app, from which they were copied.
-    async fn resource(
+    pub(super) async fn resource(
         &self,
         controller: &Controller,
         app: &str,

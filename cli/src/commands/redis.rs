@@ -1,4 +1,6 @@
-//! `flynn redis`: the shared database commands, for Redis.
+//! `flynn redis`: the shared database commands, for Redis, and its settings.
+
+mod settings;
 
 use super::database::{self, Console, Engine, Selection};
 use crate::context::Context;
@@ -13,7 +15,8 @@ pub(super) const ENGINE: Engine = Engine {
 
 /// Manage Redis databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&ENGINE, "redis-cli"))]
+#[command(override_usage = database::usage(&ENGINE, "redis-cli")
+    + "\nflynn redis settings [--policy <policy>] [--keyspace-events <classes>] [--memory <size>] [--json]")]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
@@ -25,6 +28,10 @@ pub(crate) struct Args {
 enum Action {
     /// Open a redis-cli console, or run redis-cli with the given arguments
     RedisCli(Console),
+    /// Show or change the eviction policy, the keyspace events and the memory limit
+    ///
+    /// A change restarts the servers one at a time and keeps the data. It requires the role admin.
+    Settings(settings::Args),
     #[command(flatten)]
     Shared(database::Action),
 }
@@ -33,6 +40,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
         Action::RedisCli(console) => database::console(&ENGINE, console, db, context).await,
+        Action::Settings(args) => settings::run(args, db, context).await,
         Action::Shared(action) => database::run(&ENGINE, action, db, context).await,
     }
 }

@@ -34,6 +34,7 @@ async fn hints_keep_the_app_and_the_arguments() {
         ("domains:add *.example.com", "route add \"*.example.com\""),
         ("addons:create heroku-redis:mini --as CACHE", "resource add redis --as CACHE"),
         ("pg:reset DATABASE_URL --confirm shop", "-a shop pg reset"),
+        ("redis:maxmemory --policy allkeys-lru", "redis settings --policy allkeys-lru"),
         ("apps:rename old new", "-a old rename new"),
         ("release info v2", "release show v2"),
         ("pg:reset SHADOW_URL", "pg --db SHADOW reset"),

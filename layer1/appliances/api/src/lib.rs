@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 pub mod driver;
 pub mod provider;
+pub mod redis;
 pub mod transfer;
 
 pub use backup::{

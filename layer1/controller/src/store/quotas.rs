@@ -1,6 +1,7 @@
 //! Queries of the quotas of teams, and of what teams use. System apps are not counted.
 
-use controller_api::{JobUuid, QuotaLimits, QuotaUsage};
+use appliance_api::redis::DEFAULT_MEMORY;
+use controller_api::{JobUuid, META_DATABASE_OF, QuotaLimits, QuotaUsage};
 use kit_ids::AppId;
 use kit_pg::Row;
 
@@ -45,23 +46,27 @@ pub(crate) async fn set(change: &Change<'_>, team: &str, limits: &QuotaLimits) -
 ///
 /// The two formations of a running deployment are replaced by its desired counts, with the limits of whichever
 /// release needs more: it ends with one of the two. A one-off job counts while it is active, and for a minute before
-/// the scheduler has reported it. A detached resource outlives its app, and keeps counting.
+/// the scheduler has reported it. A detached resource outlives its app, and keeps counting. The servers of a Redis
+/// resource count with the part of their memory limit that is above the default.
 pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Result<QuotaUsage> {
     let query = format!(
         "WITH owners AS (SELECT id AS app_id, deleted_at IS NULL AS is_live FROM apps \
            WHERE team = $1 AND {NOT_SYSTEM} AND ($2::text IS NULL OR id = $2::text::uuid)), \
          owned AS (SELECT app_id FROM owners WHERE is_live), \
-         running AS (SELECT * FROM deployments JOIN owned USING (app_id) WHERE finished_at IS NULL), \
+         counted AS (SELECT app_id, 0 AS free FROM owned UNION SELECT servers.id, {DEFAULT_MEMORY} FROM resources \
+           JOIN owners ON owners.app_id = owner_id JOIN apps AS servers ON servers.name = resources.env ->> 'FLYNN_REDIS' \
+           WHERE resources.deleted_at IS NULL AND servers.deleted_at IS NULL AND servers.meta ? '{META_DATABASE_OF}'), \
+         running AS (SELECT * FROM deployments JOIN counted USING (app_id) WHERE finished_at IS NULL), \
          wanted AS ( \
-           SELECT app_id, release_id AS slot, release_id, processes FROM formations JOIN owned USING (app_id) \
+           SELECT app_id, release_id AS slot, release_id, processes FROM formations JOIN counted USING (app_id) \
              WHERE deleted_at IS NULL AND NOT EXISTS (SELECT 1 FROM running WHERE running.app_id = formations.app_id \
                AND formations.release_id IN (old_release_id, new_release_id)) \
            UNION SELECT app_id, id, new_release_id, processes FROM running \
            UNION SELECT app_id, id, old_release_id, processes FROM running WHERE NOT from_nothing), \
          sizes AS ( \
            SELECT wanted.app_id, slot, sum(counts.value::numeric * greatest(0, coalesce( \
-             (releases.processes -> counts.key #>> '{{resources,memory,limit}}')::numeric, $3::bigint))) AS memory \
-           FROM wanted JOIN releases ON releases.id = wanted.release_id, jsonb_each_text(wanted.processes) AS counts \
+             (releases.processes -> counts.key #>> '{{resources,memory,limit}}')::numeric, $3::bigint) - free)) AS memory \
+           FROM wanted JOIN counted USING (app_id) JOIN releases ON releases.id = wanted.release_id, jsonb_each_text(wanted.processes) AS counts \
            WHERE releases.processes ? counts.key GROUP BY wanted.app_id, slot, wanted.release_id), \
          used AS (SELECT max(memory) AS memory FROM sizes GROUP BY app_id, slot \
            UNION ALL SELECT memory FROM job_reservations JOIN owned USING (app_id) LEFT JOIN jobs ON jobs.uuid = job \

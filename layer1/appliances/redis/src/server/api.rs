@@ -49,14 +49,14 @@ async fn usage(State(api): State<Arc<Api>>, headers: HeaderMap) -> Result<Json<R
     api.authorize(&headers)?;
     let info = api.node.lock().await.info().await;
     let info = info.map_err(|error| failure("cannot query the server", &error))?;
-    let (service, max_memory) = (&api.config.service, api.config.max_memory());
+    let max_memory = api.config.max_memory();
     let problem = if api.data.is_disk_full() || info.text("aof_last_write_status") == "err" {
         Some("the disk of its host is full: writes are refused".to_owned())
     } else if api.config.eviction == "noeviction"
         && info.number("used_memory") > max_memory.0 / 100 * 95
     {
         Some(format!(
-            "its {} of memory are full: delete keys, or raise the memory limit of the app {service}",
+            "its {} of memory are full: delete keys, or raise the memory limit with `flynn redis settings --memory SIZE`",
             max_memory.rounded()
         ))
     } else {
@@ -66,6 +66,7 @@ async fn usage(State(api): State<Arc<Api>>, headers: HeaderMap) -> Result<Json<R
         bytes: info.number("aof_current_size").try_into().unwrap_or(i64::MAX),
         version: info.text("valkey_version").to_owned(),
         problem,
+        memory_used: Some(info.number("used_memory")),
         connections: Some(Connections {
             // One connection is the driver's.
             open: info.number("connected_clients").saturating_sub(1),

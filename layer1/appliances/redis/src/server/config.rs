@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
+use appliance_api::redis::{self, EVENT_CLASSES, EVENTS_VARIABLE, POLICIES, POLICY_VARIABLE};
 use appliance_provider::{Account, Env, Secret};
 use kit_units::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -15,20 +16,10 @@ pub(super) const NO_WRITES: &str = "1000";
 /// A primary refuses writes when its sync has been silent for more than this many seconds.
 pub(super) const MAX_LAG: u64 = 2;
 /// Apps must not change replication or files, read the platform's password, or make the server connect to other
-/// addresses: it is a system job, which can reach the cluster's internal ports.
+/// addresses: it is a system job, which can reach the cluster's internal ports. `CONFIG GET` would return that password:
+/// an ACL cannot restrict it to some settings.
 const APP_COMMANDS: &str =
     "+@all -@admin -migrate +client|list +monitor +slowlog +latency +role +lastsave";
-const POLICIES: [&str; 8] = [
-    "noeviction",
-    "allkeys-lru",
-    "allkeys-lfu",
-    "allkeys-random",
-    "volatile-lru",
-    "volatile-lfu",
-    "volatile-random",
-    "volatile-ttl",
-];
-const EVENT_CLASSES: &str = "KEg$lshzxetdmnA";
 
 /// The settings of a server.
 #[derive(Clone, Debug)]
@@ -63,17 +54,16 @@ impl Config {
     /// Reads the variables of a server's job.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> anyhow::Result<Self> {
         let env = Env(get);
-        let eviction =
-            env.optional("REDIS_MAXMEMORY_POLICY").unwrap_or_else(|| POLICIES[0].to_owned());
+        let eviction = env.optional(POLICY_VARIABLE).unwrap_or_else(|| POLICIES[0].to_owned());
         ensure!(
             POLICIES.contains(&eviction.as_str()),
-            "invalid REDIS_MAXMEMORY_POLICY {eviction:?}: expected one of {}",
+            "invalid {POLICY_VARIABLE} {eviction:?}: expected one of {}",
             POLICIES.join(", ")
         );
-        let keyspace_events = env.optional("REDIS_NOTIFY_KEYSPACE_EVENTS").unwrap_or_default();
+        let keyspace_events = env.optional(EVENTS_VARIABLE).unwrap_or_default();
         ensure!(
             keyspace_events.chars().all(|class| EVENT_CLASSES.contains(class)),
-            "invalid REDIS_NOTIFY_KEYSPACE_EVENTS {keyspace_events:?}: expected characters of {EVENT_CLASSES}"
+            "invalid {EVENTS_VARIABLE} {keyspace_events:?}: expected characters of {EVENT_CLASSES}"
         );
         let admin_password = env.required(ADMIN_PASSWORD_VARIABLE)?;
         ensure!(
@@ -97,9 +87,9 @@ impl Config {
         })
     }
 
-    /// The memory for data. Valkey forks to rewrite its file or to send a copy, which can double its memory use.
+    /// The memory for data.
     pub(super) fn max_memory(&self) -> Bytes {
-        Bytes(self.memory.0 / 100 * 45)
+        Bytes(redis::max_memory(self.memory.0))
     }
 
     /// Valkey's configuration. It starts as a primary that refuses writes, and gets its role through commands.

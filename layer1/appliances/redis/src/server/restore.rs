@@ -207,9 +207,8 @@ fn primary_changed() -> ApiError {
 fn too_large(config: &Config) -> ApiError {
     // It is not a validation error, because the same dump can be restored with a higher limit.
     ApiError::conflict(format!(
-        "the dump needs more than the resource's {} of memory: raise the memory limit of the app {}",
+        "the dump needs more than the resource's {} of memory: raise the memory limit with `flynn redis settings --memory SIZE`",
         config.max_memory().rounded(),
-        config.service
     ))
 }
 

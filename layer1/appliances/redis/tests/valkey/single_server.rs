@@ -59,7 +59,9 @@ async fn a_full_disk_or_full_memory_refuses_writes_and_keeps_the_data() {
 
     call(&["SETRANGE", "large", "30000000", "x"]).await;
     assert!(is_refused(&client.call(&["SET", "more", "2"]).await, "OOM"));
-    assert!(problem().await.unwrap().contains("memory"));
+    assert!(problem().await.unwrap().contains("flynn redis settings --memory"));
+    let usage = api.get_json::<ResourceUsage>("/usage").await.unwrap();
+    assert!(usage.memory_used > Some(30_000_000), "{usage:?}");
     call(&["DEL", "large"]).await;
     call(&["SET", "more", "3"]).await;
     assert_eq!(call(&["GET", "kept"]).await, "yes");

@@ -75,6 +75,12 @@ fn builds() -> Vec<Case> {
     let key = r#"{"key": "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAILM+rvN+ot98qgEN796jTiQfZfG1KaT0PtFDJ/XFSqti"}"#;
     let unknown = "0e000000-0000-4000-8000-000000000000";
     vec![
+        case("POST /apps/$app/deploy-build", Deployer)
+            .body(r#"{"build": {"artifact": "$artifact", "env": {"KEY": "SECRET-shopapp-set"}}}"#),
+        case("GET /apps/$app/source", Viewer),
+        case("POST /apps/$app/redeploy", Deployer),
+        // The release records no source.
+        case("POST /apps/$app/rebuild", Deployer).status(400),
         case("GET /apps/$app/builds", Viewer),
         case("POST /apps/$app/builds", Deployer)
             .body(r#"{"git": {"url": "https://me:SECRET-new@git.example.com/new.git"}}"#),

@@ -1,0 +1,75 @@
+//! `flynn redis settings`: shows or changes the eviction policy, the keyspace events and the memory limit.
+
+use std::time::Duration;
+
+use controller_api::{RedisSettings, RedisSettingsChange};
+use kit_units::{Bytes, parse_binary_size};
+
+use super::ENGINE;
+use crate::commands::database::{Attached, request_failed};
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Which keys to evict when the memory is full, such as noeviction or allkeys-lru
+    #[arg(long, value_name = "policy")]
+    policy: Option<String>,
+    /// The keyspace notifications to send, such as Egx; '' for none
+    #[arg(long, value_name = "classes")]
+    keyspace_events: Option<String>,
+    /// The memory limit of each server, such as 2GB. Data can use 45% of it
+    #[arg(long, value_name = "size", value_parser = parse_size)]
+    memory: Option<u64>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
+    let Attached { controller, app, id, .. } = Attached::find(&ENGINE, db, context).await?;
+    let change = RedisSettingsChange {
+        maxmemory_policy: args.policy,
+        keyspace_events: args.keyspace_events,
+        memory_limit: args.memory,
+    };
+    let read = async || controller.redis_settings(&app, &id).await.map_err(request_failed);
+    let mut settings = read().await?;
+    if change != RedisSettingsChange::default() {
+        let settled = async |mut settings: RedisSettings| {
+            while settings.is_restarting {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                settings = read().await?;
+            }
+            Ok::<_, Error>(settings)
+        };
+        if settings.is_restarting {
+            context.stderr("Waiting for a running restart of the servers...")?;
+            settled(settings).await?;
+        }
+        let wanted = controller.change_redis_settings(&app, &id, &change).await;
+        let wanted = wanted.map_err(request_failed)?;
+        if wanted.is_restarting {
+            context.stderr("Restarting the servers one at a time...")?;
+        }
+        settings = settled(wanted.clone()).await?;
+        if settings != (RedisSettings { is_restarting: false, ..wanted }) {
+            return Err(Error::msg("the servers could not be restarted with the new settings")
+                .hint("they keep their data and settings; `flynn redis info` shows their state"));
+        }
+    }
+    if args.json {
+        return context.json(&settings);
+    }
+    let events = Some(settings.keyspace_events.as_str()).filter(|events| !events.is_empty());
+    context.stdout(format!("Eviction policy:  {}", settings.maxmemory_policy))?;
+    context.stdout(format!("Keyspace events:  {}", events.unwrap_or("none")))?;
+    context.stdout(format!("Memory limit:     {}", Bytes(settings.memory_limit).rounded()))
+}
+
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let bytes = parse_binary_size(text).filter(|_| text.parse::<f64>().is_err());
+    bytes.and_then(|bytes| u64::try_from(bytes).ok()).ok_or("expected a size such as 512MB or 2GB")
+}

@@ -1,0 +1,110 @@
+//! `flynn pg restore` and `flynn redis settings`, for users without a role on the databases' servers.
+
+use controller_api::{META_DATABASE_OF, META_SYSTEM_APP, REASON_STATEMENT_FAILED, Release};
+use fixture::{Call, JobBehaviour, On, TestCluster};
+use kit_http::ApiError;
+use serde_json::{Value, json};
+
+use crate::invocation::TestUser;
+
+/// The app `shop` with a database, and that resource.
+async fn shop_with(provider: &str) -> (TestCluster, Value) {
+    let cluster = TestCluster::start().await;
+    let app = cluster.post("/apps", r#"{"name":"shop"}"#).await.field("id");
+    let path = format!("/providers/{provider}/resources");
+    let resource = cluster.post(&path, &json!({"apps": [app]}).to_string()).await.ok();
+    let release = json!({"app_id": app, "env": resource["env"]});
+    let id = cluster.post("/releases", &release.to_string()).await.field("id");
+    cluster.put("/apps/shop/release", &json!({"id": id}).to_string()).await.ok();
+    (cluster, resource)
+}
+
+async fn user(cluster: &TestCluster, role: &str) -> TestUser {
+    TestUser::with_key(cluster, &cluster.user(role, role, On::App("shop")).await.token)
+}
+
+#[tokio::test]
+async fn pg_restore_uploads_files_and_directories_and_reports_the_result() {
+    let (cluster, _) = shop_with("postgres").await;
+    let (postgres, deployer) = (cluster.provider("postgres"), user(&cluster, "deployer").await);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("toc.dat");
+    std::fs::write(&file, "rows").unwrap();
+    let restore = format!("-a shop pg restore -j 4 -f {}", file.display());
+    postgres.warn("an index is missing");
+    for (option, data) in [("", "rows"), ("", "rowsrows"), (" --clean", "rows")] {
+        let output = deployer.flynn(&format!("{restore}{option}")).await;
+        TestUser::check(&output, 0, &["2| warning: an index is missing"]);
+        assert_eq!(postgres.databases()[0].data, data.as_bytes());
+    }
+
+    let hint = "2| hint: nothing was restored; fix the cause, then restore again";
+    let refused = ApiError::validation_plain("no");
+    for (error, status) in [(refused.clone(), 1), (refused.with_reason(REASON_STATEMENT_FAILED), 3)]
+    {
+        postgres.fail_next(Call::Restore, error);
+        TestUser::check(&deployer.flynn(&restore).await, status, &["2| error: no", hint]);
+    }
+
+    let restore = format!("-a shop pg restore --clean -f {}", directory.path().display());
+    assert_eq!(deployer.flynn(&restore).await.status, 0);
+    let data = postgres.databases().remove(0).data;
+    let mut tar = tar::Archive::new(&data[..]);
+    let mut entries = tar.entries().unwrap().map(Result::unwrap);
+    let contents = entries.find(|entry| entry.path().unwrap().ends_with("toc.dat")).unwrap();
+    assert_eq!(std::io::read_to_string(contents).unwrap(), "rows");
+}
+
+#[tokio::test]
+async fn an_admin_changes_redis_settings_within_the_limits() {
+    let (cluster, resource) = shop_with("redis").await;
+    let servers = resource["env"]["FLYNN_REDIS"].as_str().unwrap();
+    let process = json!({"args": ["/bin/redis"], "resurrect": true});
+    let release = json!({"env": {"SECRET": "kept"}, "processes": {"redis": process}});
+    cluster.app_with(servers, release, json!({"redis": 2})).await;
+    let meta = json!({META_SYSTEM_APP: "true", META_DATABASE_OF: "redis"});
+    cluster.sql(&format!("UPDATE apps SET meta = '{meta}' WHERE name = '{servers}'")).await;
+    cluster.sql(&format!("UPDATE teams SET max_memory = {}", 3_u64 << 30)).await;
+    let (admin, deployer) = (user(&cluster, "admin").await, user(&cluster, "deployer").await);
+    let settings = async |user: &TestUser, options: &str| {
+        user.flynn(&format!("-a shop redis settings{options}")).await
+    };
+
+    let shown = [
+        "1| Eviction policy:  allkeys-lru",
+        "1| Keyspace events:  Egx",
+        "1| Memory limit:     2GB",
+    ];
+    let changed =
+        settings(&admin, " --policy allkeys-lru --keyspace-events Egx --memory 2GB").await;
+    assert_eq!(changed.status, 0, "{changed:?}");
+    let env = cluster.env(servers).await;
+    let stored = ["REDIS_MAXMEMORY_POLICY", "REDIS_NOTIFY_KEYSPACE_EVENTS", "SECRET"];
+    assert_eq!(stored.map(|name| &env[name]), ["allkeys-lru", "Egx", "kept"]);
+
+    // The fake server reports a megabyte of memory for each byte.
+    cluster.provider("redis").set_data(resource["external_id"].as_str().unwrap(), &[0; 300]);
+    cluster.scheduler.set_rule(|release: &Release| {
+        match release.env.values().any(|value| value == "volatile-ttl") {
+            true => JobBehaviour::Crash,
+            false => JobBehaviour::Work,
+        }
+    });
+    for (user, options, reason) in [
+        (&deployer, " --policy noeviction", "admin"),
+        (&admin, " --policy lru", "must be one of noeviction"),
+        (&admin, " --keyspace-events gx", "K or E"),
+        (&admin, " --keyspace-events E?", "K or E"),
+        (&admin, " --memory 2048", "expected a size"),
+        (&admin, " --memory 100MB", "must be from"),
+        (&admin, " --memory 3GB", "memory quota"),
+        (&admin, " --memory 512MB", "Delete keys first"),
+        (&admin, " --policy volatile-ttl", "could not be restarted"),
+    ] {
+        let output = settings(user, options).await;
+        assert!(output.status != 0 && output.err.contains(reason), "{options}: {output:?}");
+        TestUser::check(&settings(&deployer, "").await, 0, &shown);
+    }
+    let lowered = settings(&admin, " --memory 1GB --json").await;
+    assert_eq!(serde_json::from_str::<Value>(&lowered.out).unwrap()["memory_limit"], 1 << 30);
+}
