@@ -70,6 +70,11 @@ impl Image {
         Ok((Self::new(document, manifest, config, platform, source)?, parsed.registry))
     }
 
+    /// Whether the cluster could pull it too.
+    pub(crate) fn is_from_registry(&self) -> bool {
+        matches!(self.source, Source::Registry(_))
+    }
+
     /// Validates the configuration against the manifest and the cluster's platform.
     fn new(
         document: Vec<u8>,

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use controller_api::{
-    App, Artifact, GitSource, MAX_BUILD_ARCHIVE, NewBuild, ProcessCounts, Release, Role,
+    App, Artifact, Build, BuildResult, GitSource, MAX_BUILD_ARCHIVE, META_IMAGE_SOURCE, NewBuild,
+    NewBuildDeployment, Role,
 };
 use futures_util::{StreamExt as _, stream};
 use kit_oci::Platform;
@@ -91,15 +92,24 @@ async fn queue_build(args: Args, context: &mut Context<'_>) -> Result<()> {
         let git = url.as_deref().map(GitSource::parse);
         controller.create_build(&app, &NewBuild { git, image: args.pull, port: args.port }).await
     };
-    let queued = queued.map_err(build::failed)?;
+    follow_queued(&controller, &queued.map_err(build::failed)?, args.detach, context).await
+}
+
+/// Prints the output of a new build, or with `detach` only its number.
+pub(super) async fn follow_queued(
+    controller: &Controller,
+    queued: &Build,
+    detach: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let number = queued.number;
-    if args.detach {
+    if detach {
         return context.stdout(number);
     }
     context.stderr(format!(
         "Queued build {number}. It continues without this terminal; to stop it, run `flynn build cancel {number}`."
     ))?;
-    build::follow(&controller, &queued, context).await
+    build::follow(controller, queued, context).await
 }
 
 async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Result<()> {
@@ -125,58 +135,35 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
     context.stderr(format!("Deploying {reference} from {place}"))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;
     let digest = image.digest().to_string();
-    let new_release = |old: Option<&Release>| {
-        registry_api::release_with(&app, old, &artifact, |release| {
-            release.meta.insert(META_IMAGE.to_owned(), reference.to_owned());
-            release.meta.insert(META_DIGEST.to_owned(), digest.clone());
-            args.apply(&processes, &entrypoint(&artifact), release);
-        })
-    };
-    let first =
-        |release: &Release| -> ProcessCounts { registry_api::first_counts(release, &artifact) };
-    let planned = new_release(current.as_ref());
-    let first_counts = counts.is_none().then(|| first(&planned));
-    if !args.no_web {
-        context.stderr(registry_api::explain_server(&planned, &artifact, first_counts.as_ref()))?;
+    let mut build = args.build_result(&processes, &artifact);
+    build.meta.insert(META_IMAGE.to_owned(), reference.to_owned());
+    build.meta.insert(META_DIGEST.to_owned(), digest.clone());
+    if image.is_from_registry() {
+        build.meta.insert(META_IMAGE_SOURCE.to_owned(), reference.to_owned());
     }
-    let edit = |release: &mut Release| {
-        *release = new_release(Some(release));
-        Ok(())
-    };
-    let deployed = deploy::change_or_start(&controller, &name, context, first, edit).await;
-    let id = deployed.map_err(|error| match registry_api::port_hint(&error.description()) {
-        Some(hint) => error.hint(hint),
-        None => error,
-    })?;
+    let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
+    let send = || controller.deploy_build(&name, &request);
+    let started = deploy::requested::send(&controller, &name, context, send).await?;
+    if let Some(note) = started.server_note.as_ref().filter(|_| !args.no_web) {
+        context.stderr(note)?;
+    }
+    deploy::kept::finish_build(&controller, &name, &started, context).await?;
+    let id = started.release.id.map(|id| id.to_string()).unwrap_or_default();
     context.stderr(format!("Created release {id} with {digest}."))?;
-    let new_volumes = registry_api::explain_new_volumes(current.as_ref(), &planned);
-    new_volumes.map_or(Ok(()), |text| context.stderr(text))
+    started.volumes_note.map_or(Ok(()), |text| context.stderr(text))
 }
 
 impl Args {
-    /// Adds the options to a release. `processes` are the parsed `--process` options.
-    fn apply(
-        &self,
-        processes: &[(String, Vec<String>)],
-        entrypoint: &[String],
-        release: &mut Release,
-    ) {
+    /// The image with the options. `processes` are the parsed `--process` options.
+    fn build_result(&self, processes: &[(String, Vec<String>)], image: &Artifact) -> BuildResult {
+        let entrypoint = entrypoint(image);
+        let mut build = BuildResult { artifact: image.id.clone(), ..BuildResult::default() };
         for (name, command) in processes {
-            release.processes.entry(name.clone()).or_default().args =
-                [entrypoint, command].concat();
+            build.processes.insert(name.clone(), [&entrypoint[..], command].concat());
         }
-        let main = registry_api::main_type(&release.processes);
-        if let Some(port) = self.port {
-            release.env.insert("PORT".to_owned(), port.to_string());
-            release.processes.entry(main.to_owned()).or_default().env.remove("PORT");
-        }
-        if self.no_web && processes.is_empty() {
-            // A type without a command runs the image's.
-            release.processes.entry("worker".to_owned()).or_default();
-        }
-        if self.no_web || processes.iter().any(|(name, _)| name == main) {
-            release.meta.insert(META_SERVER.to_owned(), (!self.no_web).to_string());
-        }
+        build.env.extend(self.port.map(|port| ("PORT".to_owned(), port.to_string())));
+        build.meta.extend(self.no_web.then(|| (META_SERVER.to_owned(), "false".to_owned())));
+        build
     }
 }
 

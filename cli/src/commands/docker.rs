@@ -2,8 +2,8 @@
 
 mod upload;
 
-use controller_api::{Release, Role};
-use registry_api::{META_DIGEST, META_IMAGE};
+use controller_api::{BuildResult, NewBuildDeployment, Role};
+use registry_api::META_IMAGE;
 
 use super::{deploy, deploy_command};
 use crate::connection::image_client;
@@ -70,26 +70,18 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
         upload::upload(&service, &mut image, context).await?
     };
     let run = &image.config.config;
-    let mut main = "";
-    let edit = |release: &mut Release| {
-        // Clients have always called the process type of such an image `app`.
-        if !release.processes.contains_key("web") {
-            release.processes.entry("app".to_owned()).or_default();
-        }
-        *release = registry_api::release(&owner, Some(&*release), &artifact);
-        main = registry_api::main_type(&release.processes);
-        if let Some(process) = release.processes.get_mut(main) {
-            process.args = [run.entrypoint.as_slice(), &run.cmd].concat();
-        }
-        for (key, value) in run.env.iter().filter_map(|pair| super::key_value(pair)) {
-            release.env.entry(key).or_insert(value);
-        }
-        release.meta.insert(META_IMAGE.to_owned(), name.to_owned());
-        // The registry stores only the layers of this image, not its manifest.
-        release.meta.remove(META_DIGEST);
-        Ok(())
+    let build = BuildResult {
+        artifact: artifact.id,
+        docker_command: Some([run.entrypoint.as_slice(), &run.cmd].concat()),
+        defaults: run.env.iter().rev().filter_map(|pair| super::key_value(pair)).collect(),
+        meta: [(META_IMAGE.to_owned(), name.to_owned())].into(),
+        ..BuildResult::default()
     };
-    deploy::change(&controller, &app, context, edit).await?;
+    let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
+    let send = || controller.deploy_build(&app, &request);
+    let started = deploy::requested::send(&controller, &app, context, send).await?;
+    deploy::kept::finish_build(&controller, &app, &started, context).await?;
+    let main = registry_api::main_type(&started.release.processes);
     context.stderr(format!("Docker image deployed, scale it with 'flynn scale {main}=N'"))
 }
 

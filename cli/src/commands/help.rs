@@ -5,7 +5,7 @@ use crate::commands::Command;
 /// The headings of the list, each with the names of its commands. The rest is listed under "Client".
 const GROUPS: [(&str, &str); 7] = [
     ("Apps", "apps create info open rename delete meta export import"),
-    ("Deploying", "remote deploy build docker forge preview release promote deployment"),
+    ("Deploying", "remote deploy redeploy build docker forge preview release promote deployment"),
     ("Processes", "ps scale restart kill log drain alert top metrics run exec cp"),
     ("Settings", "env limit check stop-timeout"),
     ("Routing", "route maintenance"),

@@ -49,6 +49,7 @@ mod promote;
 mod provider;
 mod ps;
 mod quota;
+mod redeploy;
 mod redis;
 mod release;
 mod remote;
@@ -178,6 +179,7 @@ commands! {
     Preview preview "preview" "manage the previews of pull requests" true;
     Promote promote "promote" "run one app's build in another app" true;
     Deploy deploy_command "deploy" "deploy a container image or a git URL" true;
+    Redeploy redeploy "redeploy" "deploy the latest build again, or rebuild it" true;
     Build build "build" "list, follow and cancel builds" true;
     Docker docker "docker" "deploy Docker images" true;
     Deployment deployment "deployment" "list deployments" true;

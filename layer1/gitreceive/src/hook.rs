@@ -71,12 +71,9 @@ pub(crate) async fn run(
     let directories = Directories::around(&received);
     let staged = staged::stage(&directories, context, &received, &updates).await;
     let staged = staged.map_err(|refusal| refused(&refusal))?;
-    let git = &staged.git;
-    let time = check_out(git, &deployed.new).await?;
-    let submodules = submodules::list(git, terminal).await.map_err(|error| refused(&error))?;
     let blobs = settings.blobs().map_err(|error| refused(&error))?;
     let files = Files { app: &context.app, blobs: &blobs, limit: context.limit.0 };
-    complete(&git.directory, files, terminal).await?;
+    let (order, source) = prepare(&staged.git, &deployed.new, files, terminal).await?;
     let repositories = Repositories {
         directories,
         blobs: blobs.clone(),
@@ -84,23 +81,35 @@ pub(crate) async fn run(
         limit: context.limit,
     };
     repositories.fit(&staged).await.map_err(|error| refused(&error))?;
-    let author = author(git, &deployed.new).await?;
-    let meta =
-        [("git", "true"), ("git.commit", deployed.new.as_str()), ("git.author", author.as_str())];
-    let order = Order {
-        app: context.app.to_string(),
-        revision: deployed.new.clone(),
-        env: BTreeMap::new(),
-        defaults: BTreeMap::new(),
-        meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-    };
-    let source = Source::Tree { directory: git.directory.clone(), time, submodules };
     let requester = &context.requester;
     let push = Push { requester, repositories: &repositories, staged: &staged, updates: &updates };
     receiver::receive(settings, order, source, Some(push), terminal).await?;
     // git needs room on this disk for the refs it writes when this hook has ended.
     drop(staged);
     Ok(())
+}
+
+/// Checks out a commit of an app's own repository, and returns what to build.
+pub(crate) async fn prepare(
+    git: &Git,
+    commit: &str,
+    files: Files<'_>,
+    terminal: &mut Terminal,
+) -> Result<(Order, Source), Rejected> {
+    let app = files.app.to_string();
+    let time = check_out(git, commit).await?;
+    let submodules = submodules::list(git, terminal).await.map_err(|error| refused(&error))?;
+    complete(&git.directory, files, terminal).await?;
+    let author = author(git, commit).await?;
+    let meta = [("git", "true"), ("git.commit", commit), ("git.author", author.as_str())];
+    let order = Order {
+        app,
+        revision: commit.to_owned(),
+        env: BTreeMap::new(),
+        defaults: BTreeMap::new(),
+        meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+    };
+    Ok((order, Source::Tree { directory: git.directory.clone(), time, submodules }))
 }
 
 /// Says what to type: people push the branch they are on.

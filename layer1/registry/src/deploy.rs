@@ -1,16 +1,15 @@
-//! Deploys an image the way `git push` deploys code. The new release is based on the current one, and is recreated if
-//! another deployment changes that first. The first push starts one process.
+//! Has the controller deploy an image, and follows that deployment.
 
 use std::time::Duration;
 
 use controller_api::{
-    App, Artifact, Client, Denial, DeployRefusal as _, Deployment, DeploymentEvent,
-    DeploymentStatus, EventFilter, EventType, Job, JobState, ProcessCounts, Release,
-    free_service_name, service_name, taken_service,
+    App, Artifact, BuildResult, Client, Denial, DeployRefusal as _, Deployment, DeploymentEvent,
+    DeploymentStatus, EventFilter, EventType, Job, JobState, NewBuildDeployment,
 };
 use kit_diagnostics::{CRASH_LINES, crash_excerpt, with_causes};
 use kit_http::{ClientError, Request};
 use kit_ids::{DeploymentId, JobId, ReleaseId};
+use registry_api::build::{OLD_CONTROLLER, kept_hint};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -42,92 +41,41 @@ pub(crate) async fn deploy(
 ) -> Result<(), DeployError> {
     let deadline = Instant::now() + time_limit;
     let id = app.id.as_ref().map_or(app.name.as_str(), |id| id.as_str());
-    loop {
-        match controller.wait_for_running_deployment(id, deadline).await {
-            Err(ClientError::Timeout { .. }) if Instant::now() + POLL_INTERVAL > deadline => {
-                return Err(DeployError::Others);
+    let build = BuildResult { artifact: image.id.clone(), ..BuildResult::default() };
+    let request = NewBuildDeployment { build, unless_current: true, ..Default::default() };
+    let started = loop {
+        match controller.deploy_build(id, &request).await {
+            Ok(started) => break started,
+            Err(error) if error.is_deploy_in_progress() => {}
+            Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
+                return Err(DeployError::Failed(OLD_CONTROLLER.to_owned()));
             }
-            other => other?,
-        }
-        let current = found(controller.app_release(id).await)?;
-        if current.as_ref().is_some_and(|current| runs(current, image)) {
-            return Ok(());
-        }
-        let base = current.as_ref().and_then(|release| release.id.clone());
-        let is_first = match &base {
-            Some(base) => found(controller.formation(id, base).await)?.is_none(),
-            None => true,
-        };
-        let release = registry_api::release(app, current.as_ref(), image);
-        let counts = if is_first {
-            registry_api::first_counts(&release, image)
-        } else {
-            ProcessCounts::new()
-        };
-        let release = create(controller, app, release).await?;
-        match controller.deploy_from(id, &release, base.as_ref(), &counts).await {
-            Ok(deployment) => return follow(controller, id, &release, &deployment).await,
-            Err(error) if error.is_conflict() || error.is_deploy_in_progress() => {}
             Err(error) if error.api().is_some() => {
                 return Err(DeployError::Failed(with_causes(&error)));
             }
             Err(error) => return Err(error.into()),
         }
-    }
-}
-
-fn runs(release: &Release, image: &Artifact) -> bool {
-    release.artifacts.iter().eq(image.id.iter())
-}
-
-fn found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match result {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Creates the release. If another app owns the default service name, the service is renamed.
-async fn create(
-    controller: &Client,
-    app: &App,
-    mut release: Release,
-) -> Result<ReleaseId, DeployError> {
-    loop {
-        let error = match controller.create_release(&release).await {
-            Ok(made) => {
-                let missing = || DeployError::Failed("the release has no id".to_owned());
-                return made.id.ok_or_else(missing);
+        match controller.wait_for_running_deployment(id, deadline).await {
+            Err(ClientError::Timeout { .. }) if Instant::now() + POLL_INTERVAL > deadline => {
+                return Err(DeployError::Others);
             }
-            Err(error) => error,
-        };
-        let taken = taken_service(&error).map(str::to_owned);
-        if taken.as_deref() == Some(&service_name(&app.name, registry_api::WEB)) {
-            rename(&mut release, &service_name(&app.name, registry_api::WEB), &app.name);
-        } else if error.api().is_some() {
-            return Err(DeployError::Failed(with_causes(&error)));
-        } else {
-            return Err(error.into());
+            Ok(()) if Instant::now() > deadline => return Err(DeployError::Others),
+            other => other?,
         }
-    }
+    };
+    let (Some(deployment), Some(release)) = (&started.deployment, &started.release.id) else {
+        return Ok(());
+    };
+    follow(controller, id, release, deployment, &kept_hint(&app.name, started.is_first)).await
 }
 
-fn rename(release: &mut Release, service: &str, app: &str) {
-    let free = free_service_name(app, registry_api::WEB);
-    for process in release.processes.values_mut() {
-        let of_ports = process.ports.iter_mut().filter_map(|port| port.service.as_mut());
-        let names = of_ports.map(|service| &mut service.name).chain([&mut process.service]);
-        names.filter(|name| name.as_str() == service).for_each(|name| name.clone_from(&free));
-    }
-}
-
-/// Waits for the deployment to finish.
+/// Waits for the deployment to finish. An error ends with `next_step`.
 async fn follow(
     controller: &Client,
     app: &str,
     release: &ReleaseId,
     deployment: &Deployment,
+    next_step: &str,
 ) -> Result<(), DeployError> {
     let Some(id) = &deployment.id else {
         return if deployment.finished_at.is_some() {
@@ -162,7 +110,7 @@ async fn follow(
     if let Some(job) = failed_job(controller, app, release).await {
         reason.push_str(&output_tail(controller, app, &job).await);
     }
-    reason.extend(hint.map(|hint| format!("\nhint: {hint}")));
+    reason.extend(hint.into_iter().chain([next_step]).map(|hint| format!("\nhint: {hint}")));
     Err(DeployError::Failed(reason))
 }
 

@@ -84,6 +84,7 @@ pub(crate) fn already_in_progress() -> Error {
     ApiError::validation_plain(text).with_reason(REASON_DEPLOY_IN_PROGRESS).into()
 }
 
+/// Its time is not the transaction's, because one transaction may start two deployments.
 pub(crate) async fn insert(
     change: &Change<'_>,
     app: &App,
@@ -94,9 +95,9 @@ pub(crate) async fn insert(
 ) -> Result<Deployment> {
     let query = format!(
         "INSERT INTO deployments (app_id, old_release_id, new_release_id, strategy, status, \
-           deploy_timeout, deploy_batch_size, processes, tags, from_nothing, finished_at) \
+           deploy_timeout, deploy_batch_size, processes, tags, from_nothing, created_at, finished_at) \
          VALUES ($1::text::uuid, $2::text::uuid, $3::text::uuid, $4, $5, $6, $7, $8, $9, $10, \
-           CASE WHEN $5 = 'complete' THEN clock_timestamp() END) RETURNING {COLUMNS}"
+           clock_timestamp(), CASE WHEN $5 = 'complete' THEN clock_timestamp() END) RETURNING {COLUMNS}"
     );
     let (app_id, old) = (apps::id(app)?, rows::text_of(app.release.as_ref()));
     let new = release.id.clone().ok_or(Error::NotFound)?;

@@ -151,10 +151,10 @@ pub(crate) async fn update_current(
     change.announce(Some(&app_id), EventType::AppRelease, &id, Op::Other, &data)
 }
 
-/// Stores a release. A trigger assigns its number.
+/// Stores a release. A trigger assigns its number. Its time orders it among the releases of one transaction.
 pub(crate) async fn insert(change: &Change<'_>, release: Release, app: &AppId) -> Result<Release> {
-    let query = "INSERT INTO releases (id, app_id, env, meta, processes, author, description) \
-         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5, $6, $7) \
+    let query = "INSERT INTO releases (id, app_id, env, meta, processes, author, description, created_at) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5, $6, $7, clock_timestamp()) \
          RETURNING id::text AS id, created_at, number";
     let id = rows::text_of(release.id.as_ref());
     let (env, meta) = (Jsonb(&release.env), Jsonb(&release.meta));

@@ -4,6 +4,7 @@
 //! last step, the jobs. Then it waits, applies the next step of the strategy, or records a failure and rolls
 //! back. All decisions are in the database, so any worker can run the next iteration.
 
+mod command;
 mod restart;
 
 use std::collections::BTreeSet;
@@ -141,6 +142,9 @@ impl DeploymentView {
         }
         if let Some(restart) = &self.deployment.restart {
             return self.advance_restart(worker, claim, client, memory, restart).await;
+        }
+        if let Some(outcome) = self.await_command(claim, client).await? {
+            return Ok(outcome);
         }
         let strategy = match self.strategy(worker).await? {
             Ok(strategy) => strategy,

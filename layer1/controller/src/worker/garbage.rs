@@ -76,14 +76,17 @@ fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> Re
 }
 
 /// Inactive releases created by a push that are older than the newest `kept` distinct slugs. The one
-/// that an app would be rolled back to stays, however many failed after it.
+/// that an app would be rolled back to stays, however many failed after it, and so does its kept build.
 async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Vec<Release>> {
-    let active: BTreeSet<ReleaseId> = store::formations::of_app(db, app)
+    let mut active: BTreeSet<ReleaseId> = store::formations::of_app(db, app)
         .await?
         .into_iter()
         .filter(|formation| formation.processes.iter().flatten().any(|(_, count)| *count > 0))
         .filter_map(|formation| formation.release)
         .collect();
+    if let Some(build) = store::kept_builds::find(db, app).await? {
+        active.extend(build.base.into_iter().chain([build.release]));
+    }
     let current = store::apps::find(db, app.as_str()).await?.release;
     let served = store::releases::that_served(db, app).await?.into_iter().map(|release| release.id);
     let previous = served.into_iter().find(|id| *id != current).flatten();

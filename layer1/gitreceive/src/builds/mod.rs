@@ -89,7 +89,9 @@ impl Builds {
     ) -> io::Result<(BuildOutcome, String)> {
         let (directory, push) = (self.directories.working_copy()?, Uuid::new_v4().to_string());
         let git = self.directories.git(directory.path());
-        let assignment = Assignment { claim: claim.clone(), git, limit: self.config.limits.body.0 };
+        let (limit, repository_limit) =
+            (self.config.limits.body.0, self.config.limits.repository.0);
+        let assignment = Assignment { claim: claim.clone(), git, limit, repository_limit };
         let assignment = serde_json::to_vec(&assignment)?;
         let mut command = Command::new(&self.config.hook_program);
         command.arg0(process::NAME).env_clear().envs(self.config.settings.variables());

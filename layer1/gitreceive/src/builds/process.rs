@@ -7,16 +7,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path};
 
-use controller_api::{BuildClaim, BuildInput, FetchedCommit, Requester};
+use controller_api::{
+    BuildClaim, BuildInput, FetchedCommit, META_GIT_URL, META_IMAGE_SOURCE, Requester,
+};
 use kit_units::Bytes;
 use serde::{Deserialize, Serialize};
 use slug::FetchRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::git::Git;
+use crate::directories::Directories;
+use crate::git::{Git, GitError};
 use crate::hook::{self, Rejected, refused};
+use crate::lfs::Files;
 use crate::receiver::fetch_job::{self, Fetch};
 use crate::receiver::{self, Order, ReceiveError};
+use crate::repository::Repositories;
 use crate::settings::Settings;
 use crate::source::Source;
 use crate::terminal::Terminal;
@@ -35,6 +40,8 @@ pub(super) struct Assignment {
     pub(super) git: Git,
     /// The size limit of a fetched commit, in bytes.
     pub(super) limit: u64,
+    /// The size limit of an app's own repository, in bytes.
+    pub(super) repository_limit: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,7 +70,8 @@ async fn build(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejec
     let mut input = Vec::new();
     tokio::io::stdin().read_to_end(&mut input).await.map_err(|error| refused(&error))?;
     let invalid = || Rejected::Because("this process was not started by gitreceive".to_owned());
-    let Assignment { claim, git, limit } = serde_json::from_slice(&input).map_err(|_| invalid())?;
+    let Assignment { claim, git, limit, repository_limit } =
+        serde_json::from_slice(&input).map_err(|_| invalid())?;
     let requester = Requester::new(&format!("Bearer {}", claim.token), "unknown");
     let requester = requester.ok_or_else(invalid)?;
     let mut order = Order {
@@ -73,11 +81,32 @@ async fn build(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejec
         defaults: BTreeMap::new(),
         meta: BTreeMap::new(),
     };
+    // Its working copy is deleted with it.
+    let repository;
     let source = match claim.input {
+        BuildInput::Push { commit } => {
+            terminal
+                .print_line(&format!("-----> Checking out the pushed commit {commit:.7}"))
+                .await;
+            let (app, limit) = (&claim.app, Bytes(repository_limit));
+            let repositories = Repositories {
+                directories: Directories::around(&git),
+                blobs: settings.blobs().map_err(|error| refused(&error))?,
+                controller: settings.controller().map_err(|error| refused(&error))?,
+                limit,
+            };
+            repository = repositories.open(app).await.map_err(|error| refused(&error))?;
+            require_commit(&repository.git, &commit).await?;
+            let files = Files { app, blobs: &repositories.blobs, limit: limit.0 };
+            let source;
+            (order, source) = hook::prepare(&repository.git, &commit, files, terminal).await?;
+            source
+        }
         BuildInput::Git { git: from, commit, credential } => {
             let reference =
                 if from.reference.is_empty() { "the default branch" } else { &from.reference };
             terminal.print_line(&format!("-----> Fetching {reference} of {}", from.url)).await;
+            order.meta.insert(META_GIT_URL.to_owned(), from.location());
             let request = FetchRequest {
                 url: from.url,
                 reference: from.reference,
@@ -96,6 +125,7 @@ async fn build(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejec
         BuildInput::Image { image, port } => {
             order.env.extend(port.map(|port| ("PORT".to_owned(), port.to_string())));
             order.meta.insert(registry_api::META_IMAGE.to_owned(), image.clone());
+            order.meta.insert(META_IMAGE_SOURCE.to_owned(), image.clone());
             Source::Image(image)
         }
         BuildInput::Archive { hex } => {
@@ -108,6 +138,17 @@ async fn build(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejec
         }
     };
     receiver::receive_for(settings, &requester, order, source, terminal).await.map_err(stopped)
+}
+
+/// A push is stored only after its release command, and a promoted build has another app's commit.
+async fn require_commit(git: &Git, commit: &str) -> Result<(), Rejected> {
+    match git.output(&["cat-file", "-e", &format!("{commit}^{{commit}}")]).await {
+        Ok(_) => Ok(()),
+        Err(GitError::Failed { .. }) => Err(Rejected::Because(format!(
+            "commit {commit:.7} is not in the app's repository: deploy it with git push"
+        ))),
+        Err(error) => Err(refused(&error)),
+    }
 }
 
 fn stopped(error: ReceiveError) -> Rejected {

@@ -1,12 +1,12 @@
-//! What the `app.json` of a push gives its app: variables, the counts of its first deployment, scripts. Whatever
+//! What the `app.json` of a push gives its app: variables and the release command. Whatever
 //! people have set or removed themselves stays as it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_api::{ProcessCounts, Release};
+use controller_api::Release;
 use slug::{AppJson, Variable};
 
-use super::{Order, ReceiveError, release};
+use super::{Order, ReceiveError};
 use crate::source::Source;
 
 const FILE: &str = "app.json";
@@ -17,8 +17,6 @@ const MAX_DESCRIPTION: usize = 100;
 /// Metadata of releases: a comma list of the variables that `app.json` has given the app. Whoever removes one of
 /// them does not get it again.
 const META_GIVEN: &str = "app.json.env";
-/// The process type that an app has unless it says otherwise.
-const WEB: &str = "web";
 
 /// Reads the file in the app's folder. Without one, and of an archive, it is empty.
 pub(super) fn read(
@@ -60,7 +58,7 @@ pub(super) fn apply(
         let names = given.into_iter().collect::<Vec<_>>().join(",");
         order.meta.insert(META_GIVEN.to_owned(), names);
     }
-    // For `flynn promote`, which has no repository to read it from.
+    // For the controller, which has no repository to read it from.
     let command = file.release.clone();
     order.meta.extend(command.map(|text| (controller_api::META_RELEASE_COMMAND.to_owned(), text)));
     lines(file, &missing, app)
@@ -97,25 +95,6 @@ pub(super) fn printable(text: &str) -> String {
 /// 64 hexadecimal digits, as Heroku makes them.
 fn secret() -> String {
     format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
-}
-
-/// How many processes of a new app's release are started: one of web, or what the file states.
-pub(super) fn first_counts(file: &AppJson, release: &Release) -> ProcessCounts {
-    let stated = file.formation.iter().map(|(name, count)| (name.clone(), *count));
-    let mut counts = ProcessCounts::from([(WEB.to_owned(), 1)]);
-    counts.extend(stated);
-    counts.retain(|name, count| *count > 0 && release.processes.contains_key(name));
-    counts
-}
-
-/// The arguments of a job that runs a shell command in the app's environment.
-pub(super) fn shell(release: &Release, command: &str) -> Vec<String> {
-    let shell: &[&str] = if release::is_of_slug(release) {
-        &["/runner/init", "bash", "-c"]
-    } else {
-        &["/bin/sh", "-c"]
-    };
-    shell.iter().copied().chain([command]).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -168,18 +147,5 @@ mod tests {
         let lines = apply(&file, &mut order(), None, "demo");
         let want = "       Ignoring unsupported keys in app.json: image, addons[0]";
         assert_eq!(lines, [want]);
-    }
-
-    #[test]
-    fn the_first_counts_are_those_of_the_file() {
-        let release = release(r#"{"processes": {"web": {}, "worker": {}}}"#);
-        let counts = |file: &str| {
-            let counts = first_counts(&AppJson::parse(file).unwrap(), &release);
-            counts.iter().map(|(name, count)| format!("{name}={count}")).collect::<Vec<_>>()
-        };
-        assert_eq!(counts("{}"), ["web=1"]);
-        let stated = r#"{"formation": {"worker": {"quantity": 2}, "clock": {"quantity": 1}}}"#;
-        assert_eq!(counts(stated), ["web=1", "worker=2"]);
-        assert_eq!(counts(r#"{"formation": {"web": {"quantity": 0}}}"#), [""; 0]);
     }
 }

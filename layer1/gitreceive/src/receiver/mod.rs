@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::SystemTime;
 
-use controller_api::{App, Client, Release, Requester};
+use controller_api::{App, BuildSettings, Client, Release, Requester};
 use kit_http::ClientError;
 use kit_ids::{AppId, ArtifactId};
 use slug::AppJson;
@@ -97,8 +97,8 @@ pub(crate) enum ReceiveError {
     AppJson(#[from] slug::AppJsonError),
     #[error("app.json: {0}")]
     Setting(String),
-    #[error("cannot set the deployment strategy of app.json")]
-    Strategy(#[source] ClientError),
+    #[error("{}", registry_api::build::OLD_CONTROLLER)]
+    OldController,
     #[error("cannot create the add-on {addon} of app.json: {reason}")]
     Addon { addon: &'static str, reason: String },
     #[error("cannot read app.json")]
@@ -161,7 +161,7 @@ struct StageContext<'a> {
     method: Method,
     image_files: ImageFiles,
     app_json: AppJson,
-    process_settings: process_settings::Settings,
+    process_settings: BuildSettings,
 }
 
 /// The repository that belongs to the source, stored before its release is deployed.
@@ -278,7 +278,7 @@ async fn prepare<'a>(
     let is_buildpack_app = release.is_some_and(release::is_of_slug);
     let is_possible = settings.dockerfile_image().is_ok();
     let app_json = app_json::read(source, &order.env_on(release))?;
-    let process_settings = process_settings::Settings::new(&app_json)?;
+    let process_settings = process_settings::read(&app_json)?;
     let schedules = cron::apply(&app_json, &mut order)?;
     addons::create(access, &app_json.addons, &target, &mut order, terminal).await?;
     let lines = app_json::apply(&app_json, &mut order, release, &target.app.name);

@@ -8,10 +8,11 @@ use controller_api::{NewJob, Partition, Release};
 use host_api::frame::ClientFrame;
 use kit_diagnostics::with_causes;
 use kit_ids::ReleaseId;
+use registry_api::build::shell;
 use tokio::time::timeout;
 
 use super::attached::{TERM, listen, send};
-use super::{ReceiveError, StageContext, app_json};
+use super::{ReceiveError, StageContext};
 use crate::terminal::Terminal;
 
 /// The process type that is a command and never runs for long.
@@ -30,7 +31,7 @@ pub(super) async fn run(
     let process = release.processes.get(RELEASE_TYPE).cloned();
     let args = match (&process, &context.app_json.release) {
         (Some(process), _) => process.args.clone(),
-        (None, Some(script)) => app_json::shell(release, script),
+        (None, Some(script)) => shell(release, script),
         (None, None) => return Ok(()),
     };
     terminal.print_line("-----> Running release command...").await;
@@ -56,7 +57,7 @@ pub(super) async fn postdeploy(
     let Some(script) = &context.app_json.postdeploy else { return };
     terminal.print_line("-----> Running the postdeploy script from app.json...").await;
     warn_about_volumes(release, "the script", terminal).await;
-    let request = NewJob { args: app_json::shell(release, script), ..job_of(id) };
+    let request = NewJob { args: shell(release, script), ..job_of(id) };
     if let Err(error) = command(context, &request, terminal, shutdown).await {
         let reason = if let ReceiveError::Command(ended) = &error {
             with_causes(ended)

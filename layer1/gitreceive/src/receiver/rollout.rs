@@ -1,22 +1,17 @@
-//! From a slug to a running release. The release is made of the app's current one as it is after the build:
-//! what was configured meanwhile stays. When another release becomes current before the deployment begins,
-//! the controller refuses it and the release is made again.
+//! From a slug to a running release. The controller puts the build into the app's current release, so what was
+//! configured meanwhile stays. It creates the release first, because the release command has to run in between.
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use controller_api::{
-    AppUpdate, Artifact, Client, DeployRefusal as _, DeploymentStatus, ProcessCounts, Release,
-    Strategy, free_service_name, service_name, taken_service,
+    BuildDeployment, BuildStep, DeployRefusal as _, Deployment, NewBuildDeployment, Release,
 };
-use kit_http::ClientError;
 use kit_ids::{ArtifactId, ReleaseId};
 use tokio::time::{Instant, timeout};
 
 use super::method::Method;
-use super::{
-    Push, ReceiveError, StageContext, app_json, current_release, deploy, phase, release, unless,
-};
+use super::{Push, ReceiveError, StageContext, deploy, phase, release, unless};
 use crate::outage;
 use crate::terminal::Terminal;
 
@@ -28,7 +23,7 @@ const UNNOTICED: Duration = Duration::from_secs(2);
 /// What people know the serving process type as.
 const WEB: &str = "web";
 
-/// Makes the release, runs its release command, stores the repository and deploys.
+/// Has the release created, runs its release command, stores the repository and deploys.
 pub(super) async fn run(
     context: &StageContext<'_>,
     slug: &ArtifactId,
@@ -36,45 +31,46 @@ pub(super) async fn run(
     terminal: &mut Terminal,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), ReceiveError> {
-    let deadline = Instant::now() + TIMEOUT;
     let artifact = context.platform.artifact(slug).await.map_err(ReceiveError::Slug)?;
     terminal.print_line("-----> Creating release...").await;
+    let build = release::build_result(context, &artifact)?;
+    let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
+    let mut steps = Steps { context, request, deadline: Instant::now() + TIMEOUT };
+    let mut made = unless(shutdown.as_mut(), steps.send(BuildStep::Create, terminal)).await?;
     let mut to_store = push;
-    let mut commanded = None;
-    let made = loop {
-        let making = make(context, &artifact, deadline, terminal);
-        let made = unless(shutdown.as_mut(), making).await?;
-        // Once, unless it ran with another environment than the one that is deployed.
-        if commanded.as_ref() != Some(&made.release.env) {
-            let new = (&made.id, &made.release);
-            phase::run(context, new, terminal, shutdown.as_mut()).await?;
-            commanded = Some(made.release.env.clone());
+    let deployed = loop {
+        let new = (release_id(&made)?, &made.release);
+        if let Err(error) = phase::run(context, new, terminal, shutdown.as_mut()).await {
+            if matches!(error, ReceiveError::Command(_) | ReceiveError::StartCommand(_)) {
+                tokio::select! {
+                    () = shutdown.as_mut() => {}
+                    () = steps.keep(terminal) => {}
+                }
+            }
+            return Err(error);
         }
-        let deploying = async {
-            set_strategy(&context.controller, context, made.strategy).await?;
+        let starting = async {
             // Nothing long may come between the two: see `record`.
             if let Some(push) = to_store.take() {
                 push.store(slug).await?;
             }
-            start(context, &made, terminal).await
+            steps.send(BuildStep::Deploy, terminal).await
         };
-        let deployed = unless(shutdown.as_mut(), deploying).await;
-        if deployed.is_err()
-            && let Err(error) = restore_strategy(context, &made).await
-        {
-            tracing::warn!(%error, "cannot restore the deployment strategy");
+        made = match unless(shutdown.as_mut(), starting).await {
+            Ok(made) => made,
+            Err(error) => break Err(error),
+        };
+        // Without a deployment, the variables have changed, and the release command runs again.
+        if let Some(deployment) = made.deployment.take() {
+            break unless(shutdown.as_mut(), follow(context, &made, deployment, terminal)).await;
         }
-        match (deployed, push) {
-            (Ok(true), _) => break made,
-            (Ok(false), _) => {}
-            (Err(error @ (ReceiveError::Deploy(_) | ReceiveError::FirstJob(_))), Some(push)) => {
-                push.forget().await;
-                return Err(error);
-            }
-            (Err(error), _) => return Err(error),
-        }
-        terminal.print_line("       The app changed during the push: recreating the release").await;
     };
+    if let (Err(ReceiveError::Deploy(_) | ReceiveError::FirstJob(_)), Some(push)) =
+        (&deployed, push)
+    {
+        push.forget().await;
+    }
+    deployed?;
     if !serves(&made.release) {
         terminal.print_line(NO_WEB).await;
         if let Some(name) = made
@@ -94,28 +90,10 @@ pub(super) async fn run(
         terminal.print_line(&format!("-----> Released {}", made.release.label())).await;
     }
     terminal.print_line("=====> Application deployed").await;
-    if context.target.is_new() {
-        phase::postdeploy(context, (&made.id, &made.release), terminal, shutdown).await;
+    if made.is_first {
+        phase::postdeploy(context, (release_id(&made)?, &made.release), terminal, shutdown).await;
     }
     Ok(())
-}
-
-/// Only a deployed release records that `app.json` set the strategy, so a failed push undoes the change. If the push
-/// was only interrupted, its deployment continues and keeps the strategy.
-async fn restore_strategy(
-    context: &StageContext<'_>,
-    made: &CreatedRelease,
-) -> Result<(), ReceiveError> {
-    let Some(previous) = made.strategy.and(context.target.app.strategy) else { return Ok(()) };
-    // The person who pushed may have lost access.
-    let controller = &context.platform;
-    let deployments = controller.deployments(context.target.id.as_str()).await;
-    let deployments = deployments.map_err(|error| ReceiveError::Deploy(outage::explain(&error)))?;
-    let continues = deployments.iter().any(|deployment| {
-        deployment.new_release.as_ref() == Some(&made.id)
-            && deployment.status != Some(DeploymentStatus::Failed)
-    });
-    if continues { Ok(()) } else { set_strategy(controller, context, Some(previous)).await }
 }
 
 const NO_WEB: &str = "-----> WARN: there is no web process, so the app will not serve HTTP requests. If it has a server, add \
@@ -125,15 +103,81 @@ fn serves(release: &Release) -> bool {
     release.processes.keys().any(|name| name == WEB || name.ends_with("-web"))
 }
 
-/// A release that was made, and the one it is based on.
-struct CreatedRelease {
-    id: ReleaseId,
-    release: Release,
-    base: Option<ReleaseId>,
-    /// What to start, where nobody has ever said how many processes the app should have.
-    first_counts: ProcessCounts,
-    /// The strategy to give the app before the deployment.
-    strategy: Option<Strategy>,
+fn release_id(made: &BuildDeployment) -> Result<&ReleaseId, ReceiveError> {
+    made.release.id.as_ref().ok_or(ReceiveError::NoId)
+}
+
+/// The requests for one build. Each one names the release of the previous response.
+struct Steps<'a> {
+    context: &'a StageContext<'a>,
+    request: NewBuildDeployment,
+    /// Until when other deployments are waited for.
+    deadline: Instant,
+}
+
+impl Steps<'_> {
+    /// Sends the request after any other deployment has finished, and prints the notes about a new release.
+    async fn send(
+        &mut self,
+        step: BuildStep,
+        terminal: &mut Terminal,
+    ) -> Result<BuildDeployment, ReceiveError> {
+        let (context, request) = (self.context, &mut self.request);
+        request.step = Some(step);
+        let made = loop {
+            match context.controller.deploy_build(context.target.id.as_str(), request).await {
+                Ok(made) => break made,
+                Err(error) if error.is_deploy_in_progress() && Instant::now() < self.deadline => {
+                    wait_for_others(context, self.deadline, terminal).await?;
+                }
+                Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
+                    return Err(ReceiveError::OldController);
+                }
+                Err(error) if step == BuildStep::Create => {
+                    return Err(ReceiveError::CreateRelease(error));
+                }
+                Err(error) => return Err(ReceiveError::Deploy(outage::explain(&error))),
+            }
+        };
+        if request.release != made.release.id {
+            if request.release.is_some() {
+                let line = "       The app changed during the push: recreating the release";
+                terminal.print_line(line).await;
+            }
+            for warning in &made.warnings {
+                terminal.print_line(&format!("-----> WARN: {warning}")).await;
+            }
+            for note in made.notes.iter().chain(&made.server_note).chain(&made.volumes_note) {
+                terminal.print_line(&format!("       {note}")).await;
+            }
+        }
+        (request.release, request.base) = (made.release.id.clone(), made.base.clone());
+        Ok(made)
+    }
+
+    /// Has a build kept whose release command failed. That failure is the error to report, so this one only warns.
+    async fn keep(&mut self, terminal: &mut Terminal) {
+        match self.send(BuildStep::Keep, terminal).await {
+            Ok(kept) => print_kept_hint(self.context, &kept, terminal).await,
+            Err(error) => {
+                let line =
+                    format!("-----> WARN: cannot keep the build: {}", outage::explain(&error));
+                terminal.print_line(&line).await;
+            }
+        }
+    }
+}
+
+async fn print_kept_hint(
+    context: &StageContext<'_>,
+    made: &BuildDeployment,
+    terminal: &mut Terminal,
+) {
+    let app = &context.target.app;
+    if !app.is_system() {
+        let hint = registry_api::build::kept_hint(&app.name, made.is_first);
+        terminal.print_line(&format!("hint: {hint}")).await;
+    }
 }
 
 async fn wait_for_others(
@@ -155,136 +199,14 @@ async fn wait_for_others(
     outcome.map_err(|error| ReceiveError::Deploy(outage::explain(&error)))
 }
 
-async fn make(
+/// Follows the deployment to its end.
+async fn follow(
     context: &StageContext<'_>,
-    artifact: &Artifact,
-    deadline: Instant,
+    made: &BuildDeployment,
+    deployment: Deployment,
     terminal: &mut Terminal,
-) -> Result<CreatedRelease, ReceiveError> {
-    wait_for_others(context, deadline, terminal).await?;
-    let current = current_release(&context.controller, &context.target.id).await?;
-    let base = current.as_ref().and_then(|release| release.id.clone());
-    let mut release = release::of_artifact(context, current.as_ref(), artifact)?;
-    let strategy = apply_settings(context, &mut release, terminal).await;
-    let mut first_counts = app_json::first_counts(&context.app_json, &release);
-    let is_image = context.method != Method::Buildpack;
-    if is_image && !context.app_json.formation.contains_key(WEB) {
-        first_counts.remove(WEB);
-        let of_image = registry_api::first_counts(&release, artifact).into_iter();
-        first_counts
-            .extend(of_image.filter(|(name, _)| !context.app_json.formation.contains_key(name)));
-    }
-    let is_scaled = match &base {
-        Some(base) if is_image || !first_counts.is_empty() => has_formation(context, base).await?,
-        Some(_) | None => false,
-    };
-    if is_image {
-        let text = registry_api::explain_server(
-            &release,
-            artifact,
-            Some(&first_counts).filter(|_| !is_scaled),
-        );
-        terminal.print_line(&format!("       {text}")).await;
-    }
-    if is_scaled {
-        first_counts.clear();
-    }
-    if let Some(text) = registry_api::explain_new_volumes(current.as_ref(), &release) {
-        terminal.print_line(&format!("       {text}")).await;
-    }
-    let (id, release) = create(context, release).await?;
-    Ok(CreatedRelease { id, release, base, first_counts, strategy })
-}
-
-/// Applies the settings of `app.json` to the release, and returns the app's new strategy.
-async fn apply_settings(
-    context: &StageContext<'_>,
-    release: &mut Release,
-    terminal: &mut Terminal,
-) -> Option<Strategy> {
-    let strategy = context.target.app.strategy.unwrap_or(Strategy::AllAtOnce);
-    let applied = context.process_settings.apply(release, strategy);
-    for note in &applied.notes {
-        terminal.print_line(note).await;
-    }
-    applied.strategy
-}
-
-async fn set_strategy(
-    controller: &Client,
-    context: &StageContext<'_>,
-    strategy: Option<Strategy>,
 ) -> Result<(), ReceiveError> {
-    if strategy.is_some() {
-        let update = AppUpdate { strategy, ..AppUpdate::default() };
-        let updated = controller.update_app(context.target.id.as_str(), &update).await;
-        updated.map_err(ReceiveError::Strategy)?;
-    }
-    Ok(())
-}
-
-async fn has_formation(
-    context: &StageContext<'_>,
-    release: &ReleaseId,
-) -> Result<bool, ReceiveError> {
-    match context.controller.formation(context.target.id.as_str(), release).await {
-        Ok(_) => Ok(true),
-        Err(error) if error.is_not_found() => Ok(false),
-        Err(error) => Err(ReceiveError::Deploy(outage::explain(&error))),
-    }
-}
-
-/// Makes the release, under other names of services where another app has the usual ones.
-async fn create(
-    context: &StageContext<'_>,
-    mut release: Release,
-) -> Result<(ReleaseId, Release), ReceiveError> {
-    loop {
-        let error = match context.controller.create_release(&release).await {
-            Ok(made) => {
-                release.number = made.number;
-                return Ok((made.id.ok_or(ReceiveError::NoId)?, release));
-            }
-            Err(error) => error,
-        };
-        if !rename_service(&context.target.app.name, &mut release, &error) {
-            return Err(ReceiveError::CreateRelease(error));
-        }
-    }
-}
-
-/// False when the error is not about a service that this crate named.
-fn rename_service(app: &str, release: &mut Release, error: &ClientError) -> bool {
-    let Some(taken) = taken_service(error) else { return false };
-    let named = release
-        .processes
-        .iter_mut()
-        .find(|(name, process)| process.service == taken && service_name(app, name) == taken);
-    let Some((name, process)) = named else { return false };
-    let free = free_service_name(app, name);
-    for service in process.ports.iter_mut().filter_map(|port| port.service.as_mut()) {
-        if service.name == taken {
-            service.name.clone_from(&free);
-        }
-    }
-    process.service = free;
-    true
-}
-
-/// Deploys it to the end. False when it has to be made again.
-async fn start(
-    context: &StageContext<'_>,
-    made: &CreatedRelease,
-    terminal: &mut Terminal,
-) -> Result<bool, ReceiveError> {
     let counts = &made.first_counts;
-    let app = context.target.id.as_str();
-    let begun = context.controller.deploy_from(app, &made.id, made.base.as_ref(), counts).await;
-    let deployment = match begun {
-        Ok(deployment) => deployment,
-        Err(error) if error.is_conflict() || error.is_deploy_in_progress() => return Ok(false),
-        Err(error) => return Err(ReceiveError::Deploy(outage::explain(&error))),
-    };
     let initial = if counts.keys().eq([WEB]) { "web job" } else { "jobs" };
     if !counts.is_empty() {
         let counts: Vec<String> =
@@ -296,12 +218,13 @@ async fn start(
     }
     if let Err(failure) = deploy::follow(context, deployment, terminal).await? {
         let is_web = failure.process_type == WEB || counts.keys().eq([WEB]);
-        let reason = deploy::explain(context, &made.id, failure, terminal).await;
+        let reason = deploy::explain(context, release_id(made)?, failure, terminal).await;
         if let Some(hint) =
             registry_api::port_hint(&reason).filter(|_| context.method != Method::Buildpack)
         {
             terminal.print_line(&format!("hint: {hint}")).await;
         }
+        print_kept_hint(context, made, terminal).await;
         if counts.is_empty() {
             return Err(ReceiveError::Deploy(reason));
         }
@@ -321,5 +244,5 @@ async fn start(
     if !counts.is_empty() {
         terminal.print_line(&format!("=====> Initial {initial} started")).await;
     }
-    Ok(true)
+    Ok(())
 }

@@ -139,9 +139,9 @@ async fn a_push_changes_the_app_with_the_credential_of_its_sender() {
     let want = [
         "POST /providers/redis/resources admin-token".to_owned(),
         format!("POST /apps/{APP}/jobs {KEY}"),
-        "POST /releases admin-token".to_owned(),
+        format!("POST /apps/{APP}/deploy-build admin-token"),
         format!("POST /apps/{APP}/jobs admin-token"),
-        format!("POST /apps/{APP}/deploy admin-token"),
+        format!("POST /apps/{APP}/deploy-build admin-token"),
     ];
     assert_eq!(changes, want);
     let build = &state.builds[0];

@@ -47,10 +47,14 @@ fn queue(world: &World, name: &str, kind: tar::EntryType, text: &str) {
     header.set_cksum();
     let mut archive = tar::Builder::new(Vec::new());
     archive.append(&header, text.as_bytes()).unwrap();
+    queue_input(world, BuildInput::Archive { hex: hex::encode(archive.into_inner().unwrap()) });
+}
+
+fn queue_input(world: &World, input: BuildInput) {
     let claim = BuildClaim {
         id: "build".to_owned(),
         app: APP.parse().unwrap(),
-        input: BuildInput::Archive { hex: hex::encode(archive.into_inner().unwrap()) },
+        input,
         token: "deployer-token".to_owned(),
         position: 0,
         private_key: String::new(),
@@ -90,7 +94,7 @@ async fn a_build_is_deployed_like_a_push_and_stops_with_its_claim() {
     assert!(outcome == BuildOutcome::Succeeded, "{text}");
     assert!(text.contains("\nred\n") && text.contains("\nmigrated\n"), "{text:?}");
     let calls = world.controller.snapshot().accounts.calls;
-    assert!(calls.contains(&"POST /releases deployer-token".to_owned()), "{calls:?}");
+    assert!(calls.contains(&format!("POST /apps/{APP}/deploy-build deployer-token")), "{calls:?}");
 
     world.controller.hold.send_replace(true);
     let state = || world.controller.state();
@@ -105,5 +109,30 @@ async fn a_build_is_deployed_like_a_push_and_stops_with_its_claim() {
     assert_eq!(finished(&world).await.0, BuildOutcome::Interrupted);
     assert!(!state().builds[2].signals.is_empty());
     assert_eq!((state().releases.len(), world.working_copies()), (1, 0));
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pushed_commit_is_built_again_from_the_stored_repository() {
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master"]).await;
+    world.controller.state().plan.deploy_error = Some("it did not work");
+    let commit = work.commit("two").await;
+    assert!(!work.push(&world.url(), &["master"]).await.0);
+    world.controller.state().plan.deploy_error = None;
+    add_tokens(&world);
+
+    queue_input(&world, BuildInput::Push { commit: commit.clone() });
+    let (outcome, text) = finished(&world).await;
+    assert!(outcome == BuildOutcome::Succeeded, "{text}");
+    let state = world.controller.snapshot();
+    assert_eq!(state.builds[2].files(), state.builds[1].files());
+    assert_eq!(state.releases[1]["meta"]["git.commit"], commit);
+
+    queue_input(&world, BuildInput::Push { commit: "1".repeat(40) });
+    let (outcome, text) = finished(&world).await;
+    let reason = "commit 1111111 is not in the app's repository";
+    assert!(outcome == BuildOutcome::Failed && text.contains(reason), "{text}");
+    until("the working copies are deleted", || world.working_copies() == 0).await;
     world.stop().await;
 }

@@ -10,9 +10,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use bytes::{Bytes, BytesMut};
+use controller_api::{App, Artifact, BuildStep, NewBuildDeployment, Release};
 use futures_util::StreamExt as _;
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
-use kit_http::ApiError;
 use kit_http::sse::{self, Event};
 use kit_tasks::Tasks;
 use parking_lot::{Mutex, MutexGuard};
@@ -46,6 +46,8 @@ pub(crate) struct Inner {
     /// How each deployment ended.
     deployments: BTreeMap<String, Value>,
     events: Vec<Value>,
+    /// The step of each request to deploy a build.
+    pub(crate) steps: Vec<BuildStep>,
     pub(crate) formations: BTreeMap<String, u32>,
     pub(crate) builds: Vec<Build>,
     pub(crate) plan: Plan,
@@ -77,8 +79,6 @@ pub(crate) struct Plan {
     pub(crate) command_exit: u32,
     /// Variables that somebody sets right before a deployment begins.
     pub(crate) set_before_deploy: Option<(&'static str, &'static str)>,
-    /// A service that another app has.
-    pub(crate) taken_service: &'static str,
     /// The layers of slugs, and a layer that only builds need.
     pub(crate) layers: Vec<Value>,
     pub(crate) tools: Vec<Value>,
@@ -96,7 +96,6 @@ impl Default for Plan {
             deploy_error: None,
             command_exit: 0,
             set_before_deploy: None,
-            taken_service: "",
             layers: Vec::new(),
             tools: Vec::new(),
             is_unverified: false,
@@ -150,12 +149,10 @@ impl Controller {
             .route("/apps/{app}/log", get(log))
             .route("/apps/{app}/jobs", post(run_job).get(jobs))
             .route("/apps/{app}/jobs/{id}", delete(kill_job))
-            .route("/apps/{app}/deploy", post(deploy))
+            .route("/apps/{app}/deploy-build", post(deploy_build))
             .route("/deployments/{id}", get(deployment))
-            .route("/apps/{app}/formations/{release}", get(formation))
             .route("/artifacts/{id}", get(artifact))
             .route("/artifacts", post(create_artifact))
-            .route("/releases", post(create_release))
             .route("/events", get(events))
             .route("/apps/{app}/resources", get(resources))
             .route("/providers/redis", get(Json(json!({"id": RUNNER}))))
@@ -255,16 +252,47 @@ async fn create_artifact(State(controller): World, Json(mut image): Json<Value>)
     Json(image).into_response()
 }
 
-async fn create_release(State(controller): World, Json(mut release): Json<Value>) -> Response {
-    let taken = controller.state().plan.taken_service;
-    let processes = release["processes"].as_object().cloned().unwrap_or_default();
-    if !taken.is_empty() && processes.values().any(|process| process["service"] == *taken) {
-        let refusal = ApiError::conflict(format!("the service {taken} belongs to another app"));
-        return refusal.with_detail(json!({"service": taken})).into_response();
+/// Merges with the real controller's code.
+async fn deploy_build(
+    State(controller): World,
+    Json(request): Json<NewBuildDeployment>,
+) -> Response {
+    let (step, build) = (request.step.unwrap(), &request.build);
+    let slug = Path(build.artifact.as_ref().unwrap().to_string());
+    let slug = artifact(State(controller.clone()), slug).await.into_body();
+    let slug = axum::body::to_bytes(slug, 1 << 20).await.unwrap();
+    let slug: Artifact = serde_json::from_slice(&slug).unwrap();
+    let (id, mut state) = (controller.id(), controller.state());
+    state.steps.push(step);
+    if let Some((name, value)) = state.plan.set_before_deploy.take_if(|_| step == BuildStep::Deploy)
+    {
+        let mut changed = state.releases.last().cloned().unwrap();
+        changed["id"] = json!(RUNNER);
+        changed["env"][name] = json!(value);
+        state.releases.push(changed);
     }
-    release["id"] = json!(controller.id());
-    controller.state().created.push(release.clone());
-    Json(release).into_response()
+    let read = |release: &Value| -> Release { serde_json::from_value(release.clone()).unwrap() };
+    let current = state.releases.last().map(read);
+    let base = current.as_ref().and_then(|release| release.id.as_ref());
+    let is_scaled = base.is_some_and(|id| state.formations.contains_key(id.as_str()));
+    let app = App { id: APP.parse().ok(), name: NAME.to_owned(), ..App::default() };
+    let (mut planned, _) =
+        registry_api::build::plan(&app, current.as_ref(), is_scaled, build, &slug);
+    let earlier = state.created.iter().map(read).find(|it| it.id == request.release);
+    if let Some(earlier) = earlier.as_ref().filter(|_| request.base == planned.base) {
+        planned.release = earlier.clone();
+    } else {
+        planned.release.id = id.parse().ok();
+        state.created.push(json!(planned.release));
+    }
+    drop(state);
+    let needs_command = earlier.is_some_and(|earlier| earlier.env != planned.release.env)
+        && planned.release.processes.contains_key("release");
+    if step == BuildStep::Deploy && !needs_command {
+        let order = json!({"id": planned.release.id, "processes": planned.first_counts});
+        planned.deployment = serde_json::from_value(deploy(&controller, &order)).ok();
+    }
+    Json(planned).into_response()
 }
 
 async fn releases(State(controller): World) -> Response {
@@ -272,25 +300,15 @@ async fn releases(State(controller): World) -> Response {
     Json(state.releases.iter().chain(&state.created).collect::<Vec<_>>()).into_response()
 }
 
-async fn deploy(State(controller): World, Json(order): Json<Value>) -> Response {
+fn deploy(controller: &Controller, order: &Value) -> Value {
     let id = controller.id();
     let (error, is_first) = {
         let mut state = controller.state();
-        if let Some((name, value)) = state.plan.set_before_deploy.take() {
-            let mut changed = state.releases.last().cloned().unwrap();
-            changed["id"] = json!(RUNNER);
-            changed["env"][name] = json!(value);
-            state.releases.push(changed);
-        }
         let current = state.releases.last().map_or(json!(""), |release| release["id"].clone());
-        if order["base"] != current {
-            return ApiError::conflict("another release is current").into_response();
-        }
         let at = state.created.iter().position(|release| release["id"] == order["id"]);
-        let Some(at) = at else { return not_found() };
         let error = state.plan.deploy_error;
         if error.is_none() {
-            let release = state.created.remove(at);
+            let release = state.created.remove(at.unwrap());
             state.releases.push(release);
         }
         let count = order["processes"]["web"].as_u64();
@@ -319,7 +337,7 @@ async fn deploy(State(controller): World, Json(order): Json<Value>) -> Response 
         controller.tell("deployment", &id, &event("pending", waiting));
     }
     controller.tell("deployment", &id, &event(status, error.unwrap_or_default()));
-    Json(json!({"id": id, "status": "pending"})).into_response()
+    json!({"id": id, "status": "pending"})
 }
 
 async fn deployments(State(controller): World) -> Response {
@@ -335,13 +353,6 @@ async fn log(Query(query): Query<BTreeMap<String, String>>) -> Response {
 async fn deployment(State(controller): World, Path(id): Path<String>) -> Response {
     let known = controller.state().deployments.get(&id).cloned();
     known.map_or_else(not_found, |deployment| Json(deployment).into_response())
-}
-
-async fn formation(State(controller): World, Path((_, id)): Path<(String, String)>) -> Response {
-    match controller.state().formations.get(&id) {
-        Some(count) => Json(json!({"release": id, "processes": {"web": count}})).into_response(),
-        None => not_found(),
-    }
 }
 
 async fn events(

@@ -234,6 +234,7 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
     let lines = ["-----> Last lines of the web job:", "       starting"];
     assert!(told(&said).windows(2).any(|two| two == lines), "{said}");
     assert!(said.contains("Cannot find module 'express'"), "{said}");
+    assert!(said.contains("`flynn -a demo redeploy`"), "{said}");
     let env = json!({"FLYNN_STACK": "x"});
     world.controller.state().releases.push(json!({"id": RUNNER, "env": env}));
     rejected("ERROR: Unknown FLYNN_STACK: \"x\"").await;

@@ -1,5 +1,6 @@
 //! What a release is made of, and what happens between the build and its deployment.
 
+use controller_api::BuildStep;
 use serde_json::json;
 
 use crate::controller::{APP, BUILDER, RUNNER, until};
@@ -89,6 +90,8 @@ async fn the_release_command_runs_once_and_its_failure_deploys_nothing() {
     assert!(!accepted && said.contains("release command failed"), "{said}");
     assert!(told(&said).contains(&"migrated") && said.contains("exit status 3"), "{said}");
     assert!(world.controller.state().releases.is_empty());
+    assert_eq!(world.controller.state().steps, [BuildStep::Create, BuildStep::Keep]);
+    assert!(said.contains("hint: the build is kept. Setting a variable"), "{said}");
     assert_eq!(work.git(&["ls-remote", &world.url()]).await, "");
 
     world.controller.state().plan.command_exit = 0;
@@ -117,19 +120,18 @@ async fn a_build_without_a_web_process_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_of_another_app_is_left_to_it() {
+async fn the_release_command_runs_again_if_the_variables_have_changed() {
     let (world, work) = World::with_repository().await;
-    {
-        let mut state = world.controller.state();
-        state.plan.types = "web,admin-web";
-        state.plan.taken_service = "demo-admin-web";
-    }
     work.push_ok(&world.url(), &["master"]).await;
-    let release = world.controller.snapshot().releases.remove(0);
-    let admin = &release["processes"]["admin-web"];
-    assert_eq!(admin["service"], "demo--admin-web");
-    assert_eq!(admin["ports"][0]["service"]["name"], "demo--admin-web");
-    assert_eq!(release["processes"]["web"]["service"], "demo-web");
+    work.commit("two").await;
+    world.controller.state().plan.types = "web,release";
+    world.controller.state().plan.set_before_deploy = Some(("LATE", "1"));
+    let said = work.push_ok(&world.url(), &["master"]).await;
+    assert!(said.contains("The app changed during the push"), "{said}");
+    let state = world.controller.snapshot();
+    let deployed = state.releases.last().unwrap();
+    assert_eq!((state.commands.len(), &deployed["env"]["LATE"]), (2, &json!("1")));
+    assert_eq!(state.commands[1]["release"], deployed["id"]);
     world.stop().await;
 }
 

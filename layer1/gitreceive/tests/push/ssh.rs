@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use crate::access::add_tokens;
-use crate::controller::{Controller, NAME, until};
+use crate::controller::{APP, Controller, NAME, until};
 use crate::world::{Work, World, noise, said};
 
 /// What the fake controller knows about SSH.
@@ -141,7 +141,7 @@ async fn openssh_pushes_and_clones_with_the_role_of_its_key() {
     assert!(accepted && output.contains("remote: =====> Application deployed"), "{output}");
     assert_eq!(ssh.world.controller.state().releases[0]["meta"]["git.commit"], commit);
     let calls = ssh.world.controller.snapshot().accounts.calls;
-    assert!(calls.contains(&"POST /releases deployer-token".to_owned()), "{calls:?}");
+    assert!(calls.contains(&format!("POST /apps/{APP}/deploy-build deployer-token")), "{calls:?}");
     let (accepted, output) = run(&mut ssh.git("deployer-token", &PUSH)).await;
     assert!(accepted && output.contains("Everything up-to-date"), "{output}");
     let (cloned, output) = run(&mut ssh.git("admin-token", &["clone", URL, "../copy"])).await;

@@ -1,7 +1,8 @@
-//! Builds the release for a container image: the app's current settings with the new image and its port.
+//! Builds the release for a container image or a slug: the app's current settings with the new build and its port.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+pub mod build;
 mod server;
 mod volumes;
 
@@ -13,7 +14,7 @@ use controller_api::{
 use kit_artifact::ImageManifest;
 use kit_oci::{Digest, ImageFacts};
 
-pub use server::{META_SERVER, explain_server, first_counts, port_hint};
+pub use server::{META_SERVER, apply_port, explain_server, first_counts, port_hint};
 pub use volumes::explain_new_volumes;
 
 /// The default process type for images.
@@ -60,9 +61,8 @@ pub fn release_with(
     }
     let is_first_image = volumes::is_first_image(&old);
     let mut meta = old.meta;
-    meta.retain(|name, _| {
-        !is_slug_metadata(name) && ![META_IMAGE, META_DIGEST, META_SERVER].contains(&name.as_str())
-    });
+    let of_old = [META_IMAGE, META_DIGEST, META_SERVER, controller_api::META_IMAGE_SOURCE];
+    meta.retain(|name, _| !is_slug_metadata(name) && !of_old.contains(&name.as_str()));
     let of_image =
         image.meta.iter().filter(|(name, _)| [META_IMAGE, META_DIGEST].contains(&name.as_str()));
     meta.extend(of_image.map(|(name, value)| (name.clone(), value.clone())));

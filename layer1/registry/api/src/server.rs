@@ -14,7 +14,7 @@ const WORKER: &str = "worker";
 const RELEASE: &str = "release";
 
 /// Makes the app's PORT the port of its HTTP process type.
-pub(crate) fn apply_port(release: &mut Release) {
+pub fn apply_port(release: &mut Release) {
     let Some(number) = stated_port(release).and_then(parse) else { return };
     let main = main_type(&release.processes);
     if let Some(port) = release.processes.get_mut(main).and_then(|it| it.ports.first_mut()) {

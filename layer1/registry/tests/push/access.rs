@@ -87,11 +87,8 @@ async fn pushes_and_pulls_need_the_role_deployer() {
     let mut world = start().await;
     let image = Image::new(&[&["a"]], &json!({"Cmd": ["/a"]}));
     assert_eq!(world.push(NAME, "latest", &image).await.status, StatusCode::CREATED);
-    let want = [
-        format!("/artifacts?app={APP} {KEY}"),
-        "/releases deployer".to_owned(),
-        format!("/apps/{APP}/deploy deployer"),
-    ];
+    let want =
+        [format!("/artifacts?app={APP} {KEY}"), format!("/apps/{APP}/deploy-build deployer")];
     assert_eq!(world.controller.state().accounts.changes, want);
     let blob = format!("/v2/demo/blobs/{}", Digest::sha256(&image.layers[0]));
     assert_eq!(world.send(Method::GET, &blob, "").await.body, image.layers[0][..]);

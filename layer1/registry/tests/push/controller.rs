@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use controller_api::{App, Artifact, NewBuildDeployment, REASON_DEPLOY_IN_PROGRESS, Release};
 use kit_http::ApiError;
 use serde_json::{Value, json};
 
@@ -27,14 +28,12 @@ pub(crate) struct Inner {
     /// All created releases; `current` is an index into them.
     pub(crate) releases: Vec<Value>,
     pub(crate) current: Option<usize>,
-    /// The bodies of deploy requests.
+    /// The first counts of each deployment.
     pub(crate) orders: Vec<Value>,
     /// Why deployments fail, if they do.
     pub(crate) error: Option<&'static str>,
-    /// The number of deploy requests to reject with a conflict.
+    /// The number of deploy requests to reject because another deployment is in progress.
     pub(crate) conflicts: usize,
-    /// A service that another app has.
-    pub(crate) taken_service: &'static str,
     pub(crate) is_app_deleted: bool,
     pub(crate) accounts: access::Accounts,
 }
@@ -51,14 +50,12 @@ impl Controller {
             .route("/apps/{app}/release", get(current_release))
             .route("/apps/{app}/releases", get(releases))
             .route("/apps/{app}/deployments", get(async || Json(json!([]))))
-            .route("/apps/{app}/formations/{release}", get(formation))
-            .route("/apps/{app}/deploy", post(deploy))
+            .route("/apps/{app}/deploy-build", post(deploy))
             .route("/apps/{app}/jobs", get(jobs))
             .route("/apps/{app}/log", get(async || json!({"msg": "no config"}).to_string()))
             .route("/deployments/{id}", get(deployment))
             .route("/events", get(events))
             .route("/artifacts", post(create_artifact))
-            .route("/releases", post(create_release))
             .layer(axum::middleware::from_fn_with_state(self.clone(), access::guard))
             .with_state(self.clone())
     }
@@ -99,10 +96,6 @@ async fn releases(State(controller): World) -> Response {
     Json(state.releases.clone()).into_response()
 }
 
-async fn formation(Path((_, release)): Path<(String, String)>) -> Json<Value> {
-    Json(json!({"app": APP, "release": release, "processes": {"web": 1}}))
-}
-
 async fn create_artifact(State(controller): World, Json(mut artifact): Json<Value>) -> Json<Value> {
     let mut state = controller.state();
     if let Some(known) = state.artifacts.iter().find(|known| known["uri"] == artifact["uri"]) {
@@ -115,31 +108,33 @@ async fn create_artifact(State(controller): World, Json(mut artifact): Json<Valu
     Json(artifact)
 }
 
-async fn create_release(State(controller): World, Json(mut release): Json<Value>) -> Response {
-    let mut state = controller.state();
-    let taken = state.taken_service;
-    if !taken.is_empty() && release["processes"]["web"]["service"] == taken {
-        let refusal = ApiError::validation_plain("the service belongs to another app");
-        return refusal.with_detail(json!({ "service": taken })).into_response();
-    }
-    release["id"] = json!(id(200 + state.releases.len()));
-    state.releases.push(release.clone());
-    Json(release).into_response()
-}
-
-async fn deploy(State(controller): World, Json(order): Json<Value>) -> Response {
+async fn deploy(State(controller): World, Json(request): Json<NewBuildDeployment>) -> Response {
     let mut state = controller.state();
     if let Some(fewer) = state.conflicts.checked_sub(1) {
         state.conflicts = fewer;
-        return ApiError::conflict("another release is current").into_response();
+        let refusal = ApiError::validation_plain("a deployment is in progress");
+        return refusal.with_reason(REASON_DEPLOY_IN_PROGRESS).into_response();
     }
-    let current = state.current.map_or(json!(""), |at| state.releases[at]["id"].clone());
-    assert_eq!(order["base"], current, "a release is made of the current one");
+    let image = state.artifacts.iter().find(|it| it["id"] == json!(request.build.artifact));
+    let image: Artifact = serde_json::from_value(image.unwrap().clone()).unwrap();
+    let current: Option<Release> =
+        state.current.map(|at| serde_json::from_value(state.releases[at].clone()).unwrap());
+    let current = current.as_ref();
+    if request.unless_current && current.is_some_and(|it| it.artifacts.iter().eq(&image.id)) {
+        return Json(json!({ "release": current })).into_response();
+    }
+    let app = App { name: NAME.to_owned(), ..App::default() };
+    let (mut planned, _) =
+        registry_api::build::plan(&app, current, current.is_some(), &request.build, &image);
+    planned.release.id = id(200 + state.releases.len()).parse().ok();
     if state.error.is_none() {
-        state.current = state.releases.iter().position(|release| release["id"] == order["id"]);
+        state.current = Some(state.releases.len());
     }
-    state.orders.push(order);
-    Json(json!({"id": id(300 + state.orders.len()), "status": "pending"})).into_response()
+    state.releases.push(json!(planned.release));
+    state.orders.push(json!(planned.first_counts));
+    let deployment = json!({"id": id(300 + state.orders.len()), "status": "pending"});
+    planned.deployment = serde_json::from_value(deployment).ok();
+    Json(planned).into_response()
 }
 
 async fn deployment(State(controller): World, Path(id): Path<String>) -> Json<Value> {

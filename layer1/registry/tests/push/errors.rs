@@ -101,8 +101,8 @@ async fn a_failed_deployment_is_reported_and_its_tag_is_not_set() {
     let image = Image::new(&[&["a"]], &json!({"Cmd": ["/a"]}));
     let answer = world.push(NAME, "latest", &image).await;
     let want = "403 DENIED: the image was stored, but not deployed: web job failed to start: exit status 1. \
-        Last log lines:\n    no config";
-    assert_eq!(answer.error(), want);
+        Last log lines:\n    no config\nhint: the build is kept. Setting a variable";
+    assert!(answer.error().starts_with(want), "{answer:?}");
     let tag = format!("/v2/{NAME}/manifests/latest");
     assert_eq!(world.send(Method::GET, &tag, "").await.status, StatusCode::NOT_FOUND);
     world.controller.state().error = None;

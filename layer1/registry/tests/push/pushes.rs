@@ -37,7 +37,7 @@ async fn a_pushed_image_is_deployed_and_the_next_one_replaces_it() {
     );
     let web = &state.releases[0]["processes"]["web"];
     assert_eq!((&web["ports"][0]["port"], &web["service"]), (&json!(3000), &json!("demo-web")));
-    assert_eq!(state.orders[0]["processes"], json!({"web": 1}));
+    assert_eq!(state.orders[0], json!({"web": 1}));
 
     let second = Image::new(&[&["run", "old"], &["new", ".wh.old"]], &run);
     assert_eq!(world.push(NAME, "v2", &second).await.status, StatusCode::CREATED);
@@ -46,7 +46,7 @@ async fn a_pushed_image_is_deployed_and_the_next_one_replaces_it() {
     assert_eq!(again.status, StatusCode::CREATED, "{again:?}");
     let orders = world.controller.state().orders.clone();
     assert_eq!(orders.len(), 2, "what runs already is not deployed again");
-    assert_eq!(orders[1].get("processes"), None, "counts are those of the app");
+    assert_eq!(orders[1], json!({}), "counts are those of the app");
     world.stop().await;
 }
 
@@ -79,18 +79,14 @@ async fn an_unverified_layer_is_converted_again_and_keeps_its_file() {
 }
 
 #[tokio::test]
-async fn push_retries_after_conflicts() {
+async fn push_waits_for_other_deployments() {
     let world = World::start().await;
     world.controller.state().conflicts = 2;
-    world.controller.state().taken_service = "demo-web";
     let image = Image::new(&[&["a"]], &json!({"Cmd": ["/a"]}));
     let answer = world.push(APP, "latest", &image).await;
     assert_eq!(answer.status, StatusCode::CREATED, "{answer:?}");
     let state = world.controller.state().clone();
-    assert_eq!((state.releases.len(), state.orders.len()), (3, 1));
-    let web = &state.releases[2]["processes"]["web"];
-    assert_eq!(web["service"], "demo--web");
-    assert_eq!(web["ports"][0]["service"]["name"], "demo--web");
+    assert_eq!((state.releases.len(), state.orders.len(), state.conflicts), (1, 1, 0));
     world.stop().await;
 }
 

@@ -130,14 +130,14 @@ fn git_push_deploys() {
 
 /// A first push whose release command lacks a variable starts when that is set, and can be built again.
 async fn keeps_and_rebuilds(platform: &Platform) -> anyhow::Result<()> {
-    let developer = Developer::new(platform, "kept")?;
+    let developer = Developer::new(platform, "retried")?;
     let settings = r#"{"scripts": {"release": "test -n \"$NEEDED\""}}"#;
     std::fs::write(developer.dir.join("app.json"), settings)?;
     developer.commit(platform, "kept page")?;
     let failed = format!("{:?}", developer.git(platform, &["push", "flynn", "master"]));
     ensure!(failed.contains("the build is kept"), "{failed}");
     developer.flynn(platform, &["env", "set", "NEEDED=1"])?;
-    until_page(platform, &format!("http://kept.{DOMAIN}/"), "kept page").await?;
+    until_page(platform, &format!("http://retried.{DOMAIN}/"), "kept page").await?;
     let output = platform.flynn(&["-a", "pushed", "redeploy", "--rebuild"])?;
     ensure!(output.contains("=====> Application deployed"), "{output}");
     until_page(platform, &format!("http://pushed.{DOMAIN}/"), "second").await

@@ -106,7 +106,9 @@ impl BuildPage {
     fn key_link(&self) -> Option<String> {
         let git = GitSource::parse(&self.build.source);
         let url = if source::is_ssh(&git.url) { git.url } else { source::ssh_url(&git.url)? };
-        let is_unfetched = self.build.kind == BuildKind::Git && self.build.author.is_empty();
+        let is_unfetched = self.build.kind == BuildKind::Git
+            && self.build.author.is_empty()
+            && !self.build.is_of_push();
         is_unfetched
             .then(|| self.page.link(source::git_page(&GitSource { url, reference: git.reference })))
     }
@@ -154,6 +156,9 @@ async fn cancel(Api(api): Api, Path((app, id)): BuildPath) -> Result<Done> {
 async fn again(Api(api): Api, Path((app, id)): BuildPath) -> Result<Done> {
     let earlier = api.build(&app, &id).await?;
     let source = match earlier.kind {
+        BuildKind::Git if earlier.is_of_push() => {
+            return Err(Error::invalid("Choose Rebuild under Deployments, or push again."));
+        }
         BuildKind::Git => Source::Git(GitSource::parse(&earlier.source)),
         BuildKind::Image => Source::Image { image: earlier.source, port: None },
         BuildKind::Archive => {

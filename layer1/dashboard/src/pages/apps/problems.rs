@@ -81,7 +81,11 @@ pub(super) fn explain(page: &AppPage, release: &Release, problem: &AppProblem) -
             page.command("build").arg(subject),
         ),
         ProblemKind::DeploymentFailed => (
-            "The current release is unchanged. Fix the cause, then deploy again.",
+            if release.artifacts.is_empty() {
+                "The build is kept. Changing a variable or limit, or adding a database, starts it again."
+            } else {
+                "The current release is unchanged. Fix the cause, then deploy again."
+            },
             vec![link("View logs", "/logs"), link("View deployments", "/deployments")],
             page.command("log -n 100"),
         ),

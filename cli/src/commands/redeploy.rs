@@ -1,0 +1,33 @@
+//! `flynn redeploy`: deploys the app's latest build again, or builds its source again.
+
+use super::deploy::{self, requested};
+use super::deploy_command;
+use crate::context::Context;
+use crate::error::Result;
+
+/// Deploy the app's latest build again with the current configuration, even if its deployment failed
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn redeploy [--rebuild [--detach]]")]
+pub(crate) struct Args {
+    /// Build the pushed commit again, or fetch the repository's branch or the image's tag again
+    #[arg(long)]
+    rebuild: bool,
+    /// Print the build's number instead of following its output
+    #[arg(long, requires = "rebuild")]
+    detach: bool,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    if args.rebuild {
+        let queued = controller.rebuild(&app).await.map_err(requested::explain)?;
+        return deploy_command::follow_queued(&controller, &queued, args.detach, context).await;
+    }
+    let deployment =
+        requested::send(&controller, &app, context, || controller.redeploy(&app)).await?;
+    if let Some(source) = controller.app_source(&app).await? {
+        context.stderr(format!("Deploying {source} again."))?;
+    }
+    deploy::finish(&controller, &app, &deployment, context).await?;
+    deploy::kept::print_released(&controller, &deployment, context).await
+}

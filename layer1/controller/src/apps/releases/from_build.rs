@@ -1,0 +1,139 @@
+//! Puts a finished build into an app's current release and deploys it, under the app's lock, so that no concurrent
+//! change is lost. `registry_api::build` decides what the release contains.
+
+use axum::extract::Path;
+use controller_api::{
+    App, BuildDeployment, BuildResult, BuildStep, MAX_PROCESS_COUNT, NewBuildDeployment, Release,
+};
+use kit_http::Json;
+use kit_ids::ReleaseId;
+use kit_pg::GenericClient;
+
+use super::{Author, promotion};
+use crate::apps::{deployments, fields};
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::request::JsonBody;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::kept_builds::KeptBuild;
+
+/// Counted in bytes, not characters.
+const MAX_POSTDEPLOY: usize = 64 << 10;
+
+/// `POST /apps/A/deploy-build`
+pub(crate) async fn deploy(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    author: Author,
+    JsonBody(request): JsonBody<NewBuildDeployment>,
+) -> Result<Json<BuildDeployment>> {
+    check(&caller, &request.build)?;
+    let mut client = controller.client().await?;
+    let mut change = Change::begin(&mut client).await?;
+    let id = store::apps::find_id(change.tx(), &app).await?;
+    let app = store::apps::lock(&change, &id).await?;
+    fields::strategy(&caller, app.strategy)?;
+    store::deployments::refuse_concurrent(&change, &app).await?;
+    let response = perform(&mut change, &caller, &app, request, &author).await?;
+    change.commit().await?;
+    Ok(Json(response))
+}
+
+async fn perform(
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &App,
+    request: NewBuildDeployment,
+    author: &Author,
+) -> Result<BuildDeployment> {
+    let (id, build) = (store::apps::id(app)?, &request.build);
+    let missing = || Error::invalid("an artifact does not exist");
+    let artifact =
+        build.artifact.as_ref().ok_or_else(|| Error::field("artifact", "is required"))?;
+    let artifact = store::artifacts::find(change.tx(), artifact).await;
+    let artifact = artifact.map_err(|error| error.if_not_found(missing()))?;
+    let current = super::current_or_empty(change.tx(), app).await?;
+    if request.unless_current && current.artifacts.iter().eq(&artifact.id) {
+        store::kept_builds::delete(change, &id).await?;
+        return Ok(BuildDeployment { release: current, ..BuildDeployment::default() });
+    }
+    let (current, is_scaled) =
+        (app.release.as_ref().map(|_| &current), is_scaled(change.tx(), app).await?);
+    let (mut planned, strategy) =
+        registry_api::build::plan(app, current, is_scaled, build, &artifact);
+    let earlier = match &request.release {
+        Some(earlier) => Some(find_earlier(change, app, earlier, &planned.release).await?),
+        None => None,
+    };
+    planned.release = match earlier.as_ref().filter(|_| request.base == app.release) {
+        Some(earlier) => earlier.clone(),
+        None => {
+            let mut release = std::mem::take(&mut planned.release);
+            super::check_env(&release)?;
+            promotion::avoid_taken_services(change, caller, app, &mut release).await?;
+            super::create_in(change, caller, &id, release, author).await?
+        }
+    };
+    let (release, step) = (&planned.release, request.step.unwrap_or(BuildStep::Deploy));
+    audit::note("release", release.label());
+    audit::note("step", step);
+    // The release command has to run with the variables that are deployed.
+    let needs_command = earlier.is_some_and(|earlier| earlier.env != release.env)
+        && promotion::release_command(release).is_some();
+    if step == BuildStep::Create || (step == BuildStep::Deploy && needs_command) {
+        return Ok(planned);
+    }
+    super::hold_build_token(change, caller).await?;
+    let kept = KeptBuild {
+        release: release.id.clone().ok_or(Error::NotFound)?,
+        base: app.release.clone(),
+        counts: planned.first_counts.clone(),
+        strategy,
+        postdeploy: build.postdeploy.clone().filter(|_| planned.is_first),
+        is_retry: false,
+    };
+    store::kept_builds::put(change, &id, &kept).await?;
+    if step == BuildStep::Deploy {
+        let app = App { strategy: strategy.or(app.strategy), ..app.clone() };
+        planned.deployment = Some(deployments::start(change, &app, release, kept.counts).await?);
+    }
+    Ok(planned)
+}
+
+/// Whether anybody has set the counts of the app's current release.
+pub(super) async fn is_scaled(db: &impl GenericClient, app: &App) -> Result<bool> {
+    let Some(current) = &app.release else { return Ok(false) };
+    Ok(store::formations::find(db, &store::apps::id(app)?, current.as_str()).await?.is_some())
+}
+
+/// The release that an earlier request created for the same build, locked against deletion.
+async fn find_earlier(
+    change: &Change<'_>,
+    app: &App,
+    id: &ReleaseId,
+    planned: &Release,
+) -> Result<Release> {
+    let found = crate::error::optional(store::releases::lock_shared(change, id.as_str()).await)?;
+    found
+        .filter(|found| found.app_id == app.id && found.artifacts == planned.artifacts)
+        .ok_or_else(|| Error::field("release", "must be one of the app's releases of this build"))
+}
+
+/// Checks what does not become part of the release.
+fn check(caller: &Caller, build: &BuildResult) -> Result<()> {
+    if build.formation.values().any(|count| *count > MAX_PROCESS_COUNT) {
+        return Err(Error::field(
+            "formation",
+            format!("must have counts up to {MAX_PROCESS_COUNT}"),
+        ));
+    }
+    if build.postdeploy.as_ref().is_some_and(|it| it.len() > MAX_POSTDEPLOY || it.contains('\0')) {
+        let what = format!("must have at most {} KiB, and no NUL", MAX_POSTDEPLOY >> 10);
+        return Err(Error::field("postdeploy", what));
+    }
+    fields::strategy(caller, build.settings.as_ref().and_then(|settings| settings.strategy))
+}

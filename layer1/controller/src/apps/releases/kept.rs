@@ -1,0 +1,198 @@
+//! Keeps an app's latest build until it is deployed, so that a mistake in the configuration costs no second build.
+//!
+//! A release becomes current only when its jobs are up, but a change of the configuration must stay even if the build
+//! fails again. So an app without code has two releases: the current one with the configuration, and the kept one with
+//! the build. An edit sees the kept one, because only that has the process types. Its difference becomes the next
+//! current release at once, and a second deployment then tries the build. An app with code deploys its kept build only
+//! on request (`redeploy`). Deploying any other code discards it.
+
+mod merge;
+
+use controller_api::{
+    App, Deployment, DeploymentStatus, EventType, META_IMAGE, NewJob, Partition, ProcessCounts,
+    Release,
+};
+use kit_pg::GenericClient;
+
+use super::edit::Edited;
+use super::{Author, description, promotion};
+use crate::apps::deployments;
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::store;
+use crate::store::change::{Change, Op};
+use crate::store::kept_builds::KeptBuild;
+
+/// A kept build that can be deployed.
+pub(crate) struct Kept {
+    record: KeptBuild,
+    /// The app's current release, or an empty one.
+    current: Release,
+    /// The build with the current configuration.
+    pub(crate) release: Release,
+}
+
+impl Kept {
+    /// `current` is empty if the app has no release.
+    pub(crate) async fn find(
+        db: &impl GenericClient,
+        app: &App,
+        current: &Release,
+    ) -> Result<Option<Self>> {
+        let Some(record) = store::kept_builds::find(db, &store::apps::id(app)?).await? else {
+            return Ok(None);
+        };
+        let base = match &record.base {
+            Some(base) => store::releases::find_any(db, base.as_str()).await?,
+            None => Release::default(),
+        };
+        let mut release = store::releases::find_any(db, record.release.as_str()).await?;
+        // An older worker deploys code without deleting the record.
+        if current.artifacts != base.artifacts || current.artifacts == release.artifacts {
+            return Ok(None);
+        }
+        merge::apply(&base, current, &mut release).map_err(|error| Error::internal(&error))?;
+        Ok(Some(Self { record, current: current.clone(), release }))
+    }
+
+    /// Makes an edit of [`Self::release`] the configuration of an app without code, and tries the build with it. If
+    /// the build is refused, the edit stays, and the refusal is reported as a failed deployment.
+    pub(super) async fn deploy_edit(
+        self,
+        change: &mut Change<'_>,
+        caller: &Caller,
+        app: &App,
+        edited: Release,
+        author: &Author,
+    ) -> Result<Edited> {
+        let id = store::apps::id(app)?;
+        let mut config = Release { id: None, app_id: Some(id.clone()), ..self.current.clone() };
+        merge::apply(&self.release, &edited, &mut config).map_err(|it| Error::internal(&it))?;
+        // A reference may name a variable that only `app.json` has set.
+        if !controller_api::references::unset_dangling(&mut config.clone()).is_empty() {
+            config.env.clone_from(&edited.env);
+        }
+        let config = super::create_in(change, caller, &id, config, author).await?;
+        let mut deployment = deployments::start(change, app, &config, ProcessCounts::new()).await?;
+        let app = store::apps::find(change.tx(), id.as_str()).await?;
+        let (failed, old) = (self.release.clone(), self.current.clone());
+        let next = Self { current: config.clone(), release: edited, ..self };
+        let savepoint = change.savepoint().await?;
+        let next = match next.deploy(change, caller, &app, author).await {
+            Ok(next) => next,
+            Err(Error::Api(refusal)) => {
+                change.roll_back_to(savepoint).await?;
+                record_refusal(change, &app, &failed, &refusal.message).await?
+            }
+            Err(error) => return Err(error),
+        };
+        deployment.next_deployment = next.id;
+        store::deployments::set_links(change, &deployment).await?;
+        // The audit entry describes the edit, not the build.
+        audit::note("release", config.label());
+        audit::note("description", &config.description);
+        description::note_names("variables", &old.env, &config.env);
+        Ok(Edited { release: config, deployment })
+    }
+
+    /// Stores a release of the build, and starts its release command and its deployment.
+    pub(super) async fn deploy(
+        self,
+        change: &mut Change<'_>,
+        caller: &Caller,
+        app: &App,
+        author: &Author,
+    ) -> Result<Deployment> {
+        let (id, Self { record, release, .. }) = (store::apps::id(app)?, self);
+        let release = super::create_in(change, caller, &id, copy(app, release), author).await?;
+        let mut counts = record.counts.clone();
+        counts.retain(|name, _| release.processes.contains_key(name));
+        if super::from_build::is_scaled(change.tx(), app).await? {
+            counts.clear();
+        }
+        let record = KeptBuild {
+            release: release.id.clone().ok_or(Error::NotFound)?,
+            base: app.release.clone(),
+            is_retry: true,
+            ..record
+        };
+        store::kept_builds::put(change, &id, &record).await?;
+        let app = App { strategy: record.strategy.or(app.strategy), ..app.clone() };
+        let command = promotion::release_command(&release);
+        deployments::start_after(change, &app, &release, counts, command).await
+    }
+}
+
+/// A release to store for another deployment of the same build. An image follows the app's `PORT`, as in a push.
+pub(super) fn copy(app: &App, mut release: Release) -> Release {
+    if release.meta.contains_key(META_IMAGE) {
+        registry_api::apply_port(&mut release);
+    }
+    Release { id: None, app_id: app.id.clone(), ..release }
+}
+
+async fn record_refusal(
+    change: &mut Change<'_>,
+    app: &App,
+    release: &Release,
+    reason: &str,
+) -> Result<Deployment> {
+    let status = DeploymentStatus::Pending;
+    let deployment = store::deployments::insert(change, app, release, status, None, true).await?;
+    let id = deployment.id.as_ref().ok_or(Error::NotFound)?;
+    store::deployments::set_failure(change, id, reason).await?;
+    store::deployments::finish(change, &deployment, DeploymentStatus::Failed, reason).await?;
+    Ok(deployment)
+}
+
+/// Keeps the first build of an app that a promotion or an older client deploys. Its base is unknown, so all of the
+/// current configuration takes precedence.
+pub(crate) async fn keep_first(
+    change: &Change<'_>,
+    app: &App,
+    release: &Release,
+    counts: &ProcessCounts,
+) -> Result<()> {
+    let (id, release) = (store::apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
+    let known = store::kept_builds::find(change.tx(), &id).await?;
+    if app.is_system()
+        || known.is_some_and(|known| known.release == release)
+        || !super::current_or_empty(change.tx(), app).await?.artifacts.is_empty()
+    {
+        return Ok(());
+    }
+    let (counts, strategy, postdeploy) = (counts.clone(), None, None);
+    let record = KeptBuild { release, base: None, counts, strategy, postdeploy, is_retry: false };
+    store::kept_builds::put(change, &id, &record).await
+}
+
+/// Ends the keeping when `release` replaces the app's current one with the kept build or with other code.
+pub(super) async fn settle(change: &mut Change<'_>, app: &App, release: &Release) -> Result<()> {
+    let id = store::apps::id(app)?;
+    let Some(record) = store::kept_builds::find(change.tx(), &id).await? else { return Ok(()) };
+    if release.id.as_ref() != Some(&record.release) {
+        if release.artifacts != super::current_or_empty(change.tx(), app).await?.artifacts {
+            store::kept_builds::delete(change, &id).await?;
+        }
+        return Ok(());
+    }
+    store::kept_builds::delete(change, &id).await?;
+    if let strategy @ Some(_) = record.strategy {
+        let changes = store::apps::Changes { meta: None, strategy, deploy_timeout: None };
+        store::apps::update(change, &id, &changes).await?;
+        let app = store::apps::find(change.tx(), id.as_str()).await?;
+        change.announce(Some(&id), EventType::App, &id, Op::Update, &app)?;
+    }
+    if let Some(script) = record.postdeploy.filter(|_| record.is_retry) {
+        let job = NewJob {
+            release: release.id.clone(),
+            release_env: true,
+            partition: Some(Partition::User),
+            args: registry_api::build::shell(release, &script),
+            ..NewJob::default()
+        };
+        deployments::queue_run(change, &id, "postdeploy", job).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,334 @@
+//! Deploying builds, keeping those that fail, and deploying or building them again.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::Uri;
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use controller_api::{
+    BuildDeployment, BuildInput, DeployRefusal as _, Deployment, DeploymentStatus,
+    NewBuildDeployment, Release, SourceKind,
+};
+use fixture::{JobBehaviour, On, TestCluster, eventually};
+use host_api::{Job, JobStatus, LogPage};
+use kit_http::ApiError;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+/// A cluster with the empty app `shop`, whose jobs crash while `works` is false.
+async fn start(works: fn(&Release) -> bool) -> TestCluster {
+    let cluster = TestCluster::start().await;
+    let app = json!({"name": "shop", "meta": {"gc.max_inactive_slug_releases": "0"}});
+    cluster.post("/apps", &app.to_string()).await.ok();
+    cluster.scheduler.set_rule(move |release: &Release| match works(release) {
+        true => JobBehaviour::Work,
+        false => JobBehaviour::Crash,
+    });
+    cluster
+}
+
+/// The ID of a new artifact.
+async fn artifact(cluster: &TestCluster, meta: Value) -> Value {
+    let uri = format!("http://blobstore.discoverd/{}", kit_ids::ArtifactId::random());
+    let manifest: Value = serde_json::from_str(fixture::MANIFEST).unwrap();
+    let body = json!({"type": "flynn", "uri": uri, "meta": meta, "manifest": manifest,
+        "layer_url_template": "http://blobstore.discoverd/layers/{id}.squashfs"});
+    cluster.post("/artifacts", &body.to_string()).await.ok()["id"].take()
+}
+
+/// A request for a new slug with these process types, and further members of the build.
+async fn slug(cluster: &TestCluster, types: &str, more: Value) -> NewBuildDeployment {
+    let slug = artifact(cluster, json!({"slugbuilder.process_types": types})).await;
+    let meta =
+        json!({"git": "true", "git.commit": "a".repeat(40), "slugrunner.stack": "heroku-18"});
+    let mut build = json!({"artifact": slug, "runner": cluster.artifact().await, "meta": meta});
+    build.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    serde_json::from_value(json!({ "build": build })).unwrap()
+}
+
+/// A request for a new image, with further members of the build.
+async fn image(cluster: &TestCluster, mut build: Value) -> NewBuildDeployment {
+    build["artifact"] = artifact(cluster, json!({})).await;
+    serde_json::from_value(json!({ "build": build })).unwrap()
+}
+
+async fn step(
+    cluster: &TestCluster,
+    request: &mut NewBuildDeployment,
+    step: &str,
+) -> BuildDeployment {
+    request.step = step.parse().ok();
+    let made = cluster.api().deploy_build("shop", request).await.unwrap();
+    (request.release, request.base) = (made.release.id.clone(), made.base.clone());
+    made
+}
+
+/// Waits for the newest deployment, and returns whether it succeeded.
+async fn succeeds(cluster: &TestCluster) -> bool {
+    let newest = async || cluster.api().deployments("shop").await.unwrap().remove(0);
+    eventually("the deployment finishes", async || newest().await.finished_at.is_some()).await;
+    newest().await.status == Some(DeploymentStatus::Complete)
+}
+
+async fn deploys(cluster: &TestCluster, mut request: NewBuildDeployment) -> bool {
+    step(cluster, &mut request, "deploy").await;
+    succeeds(cluster).await
+}
+
+async fn set(cluster: &TestCluster, name: &str, value: &str) -> Deployment {
+    let change = serde_json::from_value(json!({"set": {name: value}})).unwrap();
+    cluster.api().change_env("shop", &change).await.unwrap().deployment
+}
+
+async fn counts(cluster: &TestCluster) -> Value {
+    let id = cluster.api().app_release("shop").await.unwrap().id.unwrap();
+    json!(cluster.api().formation("shop", &id).await.unwrap().processes)
+}
+
+/// Lets the fake host run jobs. They exit at once, and fail without the variable `B`.
+fn run_jobs(cluster: &TestCluster) -> Arc<Mutex<Vec<Job>>> {
+    type Jobs = State<Arc<Mutex<Vec<Job>>>>;
+    let add = async |State(jobs): Jobs, Json(job): Json<Job>| {
+        jobs.lock().push(job);
+        "{}"
+    };
+    // `Path` would also get the parameter of the fake host's own route.
+    let find = async |State(jobs): Jobs, uri: Uri| {
+        let job = jobs.lock().iter().find(|job| uri.path().ends_with(job.id.as_str())).cloned();
+        let job = job.ok_or_else(|| ApiError::object_not_found("host: unknown job"))?;
+        let (status, exit) = if job.config.env.contains_key("B") {
+            (JobStatus::Done, 0)
+        } else {
+            (JobStatus::Crashed, 3)
+        };
+        Ok::<_, ApiError>(Json(json!({"job": job, "status": status, "exit_status": exit})))
+    };
+    let jobs = Arc::default();
+    let routes = Router::new()
+        .route("/host/timed-jobs/{id}", put(add))
+        .route("/host/jobs/{id}", get(find))
+        .route("/host/logs/search", post(async || Json(LogPage::default())));
+    cluster.host.extend(routes.with_state(Arc::clone(&jobs)));
+    jobs
+}
+
+#[tokio::test]
+async fn each_variable_stays_until_the_first_build_starts() {
+    let cluster = start(|it| it.env.contains_key("A") && it.env.contains_key("B")).await;
+    let build = json!({"defaults": {"SECRET": "s"}, "formation": {"worker": 2},
+        "settings": {"strategy": "one-by-one"}});
+    let request = slug(&cluster, "web,worker", build).await;
+    assert!(!deploys(&cluster, request.clone()).await);
+    assert!(!cluster.api().app_source("shop").await.unwrap().unwrap().is_deployed);
+
+    let first = set(&cluster, "A", "1").await;
+    assert!(first.finished_at.is_some() && first.next_deployment.is_some(), "{first:?}");
+    assert_eq!(cluster.api().deployment(first.id.as_ref().unwrap()).await.unwrap(), first);
+    assert!(!succeeds(&cluster).await);
+    assert_eq!(json!(cluster.env("shop").await), json!({"A": "1"}));
+    // The app keeps no inactive release, so the first attempt is collected.
+    cluster.post("/apps/shop/gc", "").await;
+    let releases = async || cluster.api().app_releases("shop").await.unwrap().len();
+    eventually("the collection runs", async || releases().await == 2).await;
+
+    set(&cluster, "B", "2").await;
+    assert!(succeeds(&cluster).await);
+    let release = cluster.release("shop").await;
+    assert_eq!(release["env"], json!({"A": "1", "B": "2", "SECRET": "s"}));
+    assert_eq!(release["artifacts"][1], json!(request.build.artifact));
+    assert_eq!(release["processes"]["web"]["service"], "shop-web");
+    assert_eq!(counts(&cluster).await, json!({"web": 1, "worker": 2}));
+    assert_eq!(json!(cluster.api().app("shop").await.unwrap().strategy), "one-by-one");
+    assert_eq!(set(&cluster, "C", "3").await.next_deployment, None);
+}
+
+#[tokio::test]
+async fn limits_and_health_checks_start_the_build_and_outlast_a_later_push() {
+    let cluster = start(|it| it.processes.contains_key("second")).await;
+    let api = cluster.api();
+    assert!(!deploys(&cluster, slug(&cluster, "web,first", json!({})).await).await);
+    let limits = json!({"memory": 1 << 29});
+    let changed = api.change_limits("shop", "web", &serde_json::from_value(limits).unwrap()).await;
+    assert!(changed.unwrap().deployment.next_deployment.is_some() && !succeeds(&cluster).await);
+    let check = r#"{"type": "http", "path": "/up"}"#;
+    let changed = cluster.put("/apps/shop/processes/web/check", check).await.json();
+    assert!(changed["next_deployment"].is_string() && !succeeds(&cluster).await, "{changed}");
+    let tried = api.app_releases("shop").await.unwrap().remove(0);
+
+    assert!(deploys(&cluster, slug(&cluster, "web,second", json!({})).await).await);
+    let pushed = api.app_release("shop").await.unwrap();
+    assert_eq!(pushed.processes.keys().collect::<Vec<_>>(), ["second", "web"]);
+    for release in [tried, pushed] {
+        let web = &release.processes["web"];
+        assert_eq!((&web.check().unwrap().path[..], &web.args[2][..]), ("/up", "web"));
+        assert_eq!(json!(web.resources)["memory"]["limit"], 1 << 29);
+    }
+    assert!(api.app_source("shop").await.unwrap().unwrap().is_deployed);
+}
+
+#[tokio::test]
+async fn a_refused_build_does_not_prevent_the_change() {
+    let cluster = start(|_| false).await;
+    assert!(!deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
+    cluster.sql("INSERT INTO hold DEFAULT VALUES").await;
+    let next = set(&cluster, "A", "1").await.next_deployment.unwrap();
+    let refused = cluster.api().deployment(&next).await.unwrap();
+    assert_eq!(refused.status, Some(DeploymentStatus::Failed));
+    assert_eq!(json!(cluster.env("shop").await), json!({"A": "1"}));
+    assert_eq!(cluster.api().app_releases("shop").await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_kept_build_runs_its_release_command_first_and_its_script_last() {
+    let cluster = start(|_| true).await;
+    let sent = run_jobs(&cluster);
+    let mut request = slug(&cluster, "web,release", json!({"postdeploy": "seed"})).await;
+    step(&cluster, &mut request, "create").await;
+    assert_eq!(cluster.api().app_source("shop").await.unwrap(), None, "the push may be canceled");
+    assert_eq!(step(&cluster, &mut request, "keep").await.deployment, None);
+
+    set(&cluster, "A", "1").await;
+    assert!(!succeeds(&cluster).await);
+    let jobs = cluster.api().jobs("shop").await.unwrap();
+    assert!(jobs.iter().all(|job| job.process_type != "web"), "{jobs:?}");
+
+    set(&cluster, "B", "2").await;
+    assert!(succeeds(&cluster).await);
+    assert_eq!(counts(&cluster).await["web"], 1);
+    eventually("the script runs", async || sent.lock().len() == 3).await;
+    let commands = Vec::from_iter(sent.lock().iter().map(|job| job.config.args[1..].join(" ")));
+    assert_eq!(commands, ["start release", "start release", "bash -c seed"]);
+}
+
+#[tokio::test]
+async fn a_change_between_the_steps_of_a_push_is_kept() {
+    let cluster = start(|_| true).await;
+    let mut request = slug(&cluster, "web,release", json!({})).await;
+    let created = step(&cluster, &mut request, "create").await;
+    assert_eq!(set(&cluster, "A", "1").await.next_deployment, None);
+    let again = step(&cluster, &mut request, "deploy").await;
+    assert!(again.deployment.is_none() && again.release.id != created.release.id);
+    let deployed = step(&cluster, &mut request, "deploy").await;
+    assert!(deployed.is_first && deployed.release.id == again.release.id);
+    assert!(succeeds(&cluster).await);
+
+    // Without a release command, one request is enough.
+    let mut request = slug(&cluster, "web", json!({})).await;
+    step(&cluster, &mut request, "create").await;
+    set(&cluster, "B", "2").await;
+    assert!(succeeds(&cluster).await);
+    cluster.kill_worker().await;
+    let deployed = step(&cluster, &mut request, "deploy").await;
+    assert_eq!(json!(deployed.release.env), json!({"A": "1", "B": "2"}));
+    assert!(deployed.deployment.is_some() && deployed.first_counts.is_empty());
+    let busy = cluster.api().deploy_build("shop", &request).await.unwrap_err();
+    assert!(busy.is_deploy_in_progress(), "{busy}");
+}
+
+#[tokio::test]
+async fn an_image_avoids_a_taken_service_and_follows_the_port_that_is_set() {
+    let cluster = start(|it| it.processes["web"].ports[0].port == 3000).await;
+    cluster.post("/apps", r#"{"name": "shop-a"}"#).await.ok();
+    let build =
+        json!({"env": {"PORT": "80"}, "meta": {"image": "i"}, "procfile": {"a-web": ["a"]}});
+    let mut request = image(&cluster, build).await;
+    assert!(!deploys(&cluster, request.clone()).await);
+    set(&cluster, "PORT", "3000").await;
+    assert!(succeeds(&cluster).await);
+    assert_eq!(cluster.release("shop").await["processes"]["a-web"]["service"], "shop--a-web");
+    request.unless_current = true;
+    assert_eq!(step(&cluster, &mut request, "deploy").await.deployment, None);
+}
+
+#[tokio::test]
+async fn a_first_deployment_of_an_older_client_is_kept() {
+    let cluster = start(|it| it.env.contains_key("A")).await;
+    let mut request = slug(&cluster, "web", json!({})).await;
+    let created = step(&cluster, &mut request, "create").await;
+    let id = created.release.id.unwrap();
+    cluster.api().deploy_from("shop", &id, None, &created.first_counts).await.unwrap();
+    assert!(!succeeds(&cluster).await);
+    set(&cluster, "A", "1").await;
+    assert!(succeeds(&cluster).await);
+    assert_eq!(counts(&cluster).await["web"], 1);
+}
+
+#[tokio::test]
+async fn redeploy_deploys_the_latest_build_with_the_current_configuration() {
+    let cluster = start(|it| !it.processes.contains_key("new") || it.env.contains_key("A")).await;
+    let api = cluster.api();
+    assert!(api.redeploy("shop").await.unwrap_err().to_string().contains("shop has no build"));
+    assert!(deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
+    let first = api.app_release("shop").await.unwrap();
+    api.redeploy("shop").await.unwrap();
+    assert!(succeeds(&cluster).await);
+    let again = api.app_release("shop").await.unwrap();
+    assert_eq!((&again.description[..], &again.artifacts), ("Redeploy aaaaaaa", &first.artifacts));
+
+    let request = slug(&cluster, "web,new", json!({})).await;
+    assert!(!deploys(&cluster, request.clone()).await);
+    assert_eq!(set(&cluster, "A", "1").await.next_deployment, None);
+    assert!(succeeds(&cluster).await);
+    assert_eq!(api.app_release("shop").await.unwrap().artifacts, first.artifacts);
+    api.redeploy("shop").await.unwrap();
+    assert!(succeeds(&cluster).await);
+    assert_eq!(cluster.release("shop").await["artifacts"][1], json!(request.build.artifact));
+}
+
+#[tokio::test]
+async fn a_rebuild_uses_the_remembered_source() {
+    let cluster = start(|_| true).await;
+    let (api, commit) = (cluster.api(), "a".repeat(40));
+    assert!(api.rebuild("shop").await.unwrap_err().to_string().contains("shop has no build"));
+    let url = "https://example.test/a.git";
+    for (meta, kind, input) in [
+        (
+            json!({"git.commit": commit}),
+            SourceKind::Push,
+            json!({"kind": "push", "commit": commit}),
+        ),
+        (
+            json!({"git.commit": commit, "git.url": format!("{url}#v1")}),
+            SourceKind::Git,
+            json!({"kind": "git", "git": {"url": url, "reference": "v1"}}),
+        ),
+        (
+            json!({"image": "nginx:1", "image.source": "nginx:1"}),
+            SourceKind::Image,
+            json!({"kind": "image", "image": "nginx:1"}),
+        ),
+        (json!({"image": "nginx:1"}), SourceKind::Upload, Value::Null),
+    ] {
+        let build = json!({"meta": meta, "formation": {"web": 0}});
+        assert!(deploys(&cluster, image(&cluster, build).await).await);
+        assert_eq!(api.app_source("shop").await.unwrap().unwrap().kind, kind);
+        let Ok(input) = serde_json::from_value::<BuildInput>(input) else {
+            assert!(api.rebuild("shop").await.unwrap_err().to_string().contains("was uploaded"));
+            continue;
+        };
+        let build = api.rebuild("shop").await.unwrap();
+        assert_eq!(api.claim_build().await.unwrap().unwrap().input, input);
+        api.cancel_build("shop", &build.id).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn invalid_builds_and_foreign_artifacts_are_refused() {
+    let cluster = start(|_| true).await;
+    let other = cluster.app("other").await;
+    let (ada, foreign) =
+        (cluster.user("ada", "deployer", On::App("shop")).await, cluster.release(&other).await);
+    let artifact = &foreign["artifacts"][0];
+    for (body, want) in [
+        (json!({}), "artifact is required"),
+        (json!({"build": {"artifact": artifact}}), "an artifact does not exist"),
+        (json!({"build": {"artifact": artifact}, "release": foreign["id"]}), "of this build"),
+        (json!({"build": {"formation": {"web": 10_001}}}), "up to 10000"),
+        (json!({"build": {"settings": {"strategy": "sirenia"}}}), "the strategy sirenia"),
+    ] {
+        let refusal = ada.post("/apps/shop/deploy-build", &body.to_string()).await;
+        assert!(refusal.body.contains(want), "{want}: {refusal:?}");
+    }
+    assert_eq!(cluster.api().app_releases("shop").await.unwrap(), []);
+}

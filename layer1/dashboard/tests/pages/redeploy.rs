@@ -1,0 +1,33 @@
+//! The notice about a kept build, and the buttons that deploy or build it again.
+
+use controller_api::Release;
+use fixture::{JobBehaviour, On};
+use serde_json::json;
+
+use crate::browser::Site;
+
+#[tokio::test]
+async fn a_kept_build_is_explained_and_deployed_again() {
+    let site = Site::start().await;
+    let cluster = &site.cluster;
+    cluster.post("/apps", r#"{"name": "shop"}"#).await;
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    assert!(!browser.get("/apps/shop/deployments").await.body.contains("/deployments/redeploy"));
+    cluster.scheduler.set_rule(|release: &Release| match release.number {
+        1 => JobBehaviour::Crash,
+        _ => JobBehaviour::Work,
+    });
+    let meta = json!({"image": "nginx:1", "image.source": "nginx:1"});
+    let build = json!({"build": {"artifact": cluster.artifact().await, "meta": meta}});
+    cluster.post("/apps/shop/deploy-build", &build.to_string()).await;
+    cluster.settle("shop").await;
+    let page = browser.get("/apps/shop/deployments").await.body;
+    assert!(page.contains("is kept") && page.contains("/deployments/redeploy"), "{page}");
+
+    browser.post("/apps/shop/deployments/redeploy", &[]).await;
+    cluster.settle("shop").await;
+    assert_eq!(cluster.release("shop").await["meta"], meta);
+    assert!(!browser.get("/apps/shop/deployments").await.body.contains("is kept"));
+    browser.post("/apps/shop/deployments/rebuild", &[]).await;
+    assert_eq!(cluster.api().builds("shop").await.unwrap()[0].source, "nginx:1");
+}

@@ -1,0 +1,146 @@
+//! Applies the health checks, stop timeouts and deployment strategy of `app.json`.
+//!
+//! Commands change the same settings, and the later change wins. So the release's metadata records what the file said,
+//! and a push applies a setting only if the file now says something else.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use controller_api::{BuildSettings, Release, Strategy};
+
+/// Metadata of releases: the [`BuildSettings`] that the last push applied, as JSON.
+const META_APPLIED: &str = "app.json.settings";
+/// The characters of a name that a warning shows.
+const MAX_NAME: usize = 100;
+
+/// What is left to do after [`apply`].
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Applied {
+    /// The app's new strategy.
+    pub(super) strategy: Option<Strategy>,
+    pub(super) warnings: Vec<String>,
+    pub(super) notes: Vec<String>,
+}
+
+/// Changes a new release of an app that has the strategy `strategy`.
+pub(super) fn apply(file: &BuildSettings, release: &mut Release, strategy: Strategy) -> Applied {
+    let before = release.meta.remove(META_APPLIED).unwrap_or_default();
+    let before: BuildSettings = serde_json::from_str(&before).unwrap_or_default();
+    let (mut now, mut applied) = (BuildSettings::default(), Applied::default());
+    let names: BTreeSet<&String> = file.checks.keys().chain(file.stop_timeouts.keys()).collect();
+    for name in names.into_iter().filter(|name| !release.processes.contains_key(*name)) {
+        let name: String = name.chars().filter(|c| !c.is_control()).take(MAX_NAME).collect();
+        let text = format!("app.json has settings for {name}, which is not a process type");
+        applied.warnings.push(text);
+    }
+    for (name, process) in &mut release.processes {
+        let (old, new) = (before.checks.get(name), file.checks.get(name));
+        let what = format!("health check of {name}");
+        let check = applied.decide(&what, old, new, process.check());
+        match check.map_or(Ok(()), |check| process.set_check(check)) {
+            Ok(()) => now.checks.extend(new.map(|check| (name.clone(), check.clone()))),
+            Err(error) => {
+                applied.warnings.push(format!("ignoring the {what} in app.json: {error}"))
+            }
+        }
+        let (old, new) = (before.stop_timeouts.get(name), file.stop_timeouts.get(name));
+        let (what, actual) = (format!("stop timeout of {name}"), process.stop_timeout.duration());
+        let [old_timeout, new_timeout] = [old, new].map(|it| it.copied().map(seconds));
+        if let Some(timeout) =
+            applied.decide(&what, old_timeout.as_ref(), new_timeout.as_ref(), Some(&actual))
+        {
+            process.stop_timeout = timeout.unwrap_or_default().into();
+        }
+        now.stop_timeouts.extend(new.map(|timeout| (name.clone(), *timeout)));
+    }
+    let (old, new) = (before.strategy.as_ref(), file.strategy.as_ref());
+    let new = applied.decide("deployment strategy", old, new, Some(&strategy));
+    applied.strategy = new.map(|new| new.unwrap_or(Strategy::AllAtOnce));
+    now.strategy = file.strategy;
+    if now != BuildSettings::default() {
+        release.meta.extend(serde_json::to_string(&now).map(|it| (META_APPLIED.to_owned(), it)));
+    }
+    applied
+}
+
+impl Applied {
+    /// The value to set, if any, given the file's `old` and `new` value. `Some(None)` restores the default of a setting
+    /// that was removed from the file, unless a command has changed it since.
+    fn decide<T: Clone + PartialEq>(
+        &mut self,
+        what: &str,
+        old: Option<&T>,
+        new: Option<&T>,
+        actual: Option<&T>,
+    ) -> Option<Option<T>> {
+        if old != new {
+            return (new.is_some() || actual == old).then(|| new.cloned());
+        }
+        if new.is_some() && actual != new {
+            self.notes.push(format!("Keeping the {what}, which was changed after app.json set it"));
+        }
+        None
+    }
+}
+
+fn seconds(count: u32) -> Duration {
+    Duration::from_secs(count.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"{"checks": {"web": {"type": "http", "path": "/up"}}, "stop_timeouts": {"worker": 90},
+        "strategy": "one-by-one"}"#;
+
+    fn release() -> Release {
+        let json = r#"{"processes": {"web": {"ports": [{"service": {"name": "demo-web"}}]}, "worker": {}}}"#;
+        serde_json::from_str(json).unwrap()
+    }
+
+    fn push(file: &str, release: &mut Release, strategy: Strategy) -> Applied {
+        apply(&serde_json::from_str(file).unwrap(), release, strategy)
+    }
+
+    fn state(release: &Release) -> (&str, u64) {
+        let path = release.processes["web"].check().map_or("", |check| &check.path);
+        (path, release.processes["worker"].effective_stop_timeout().as_secs())
+    }
+
+    #[test]
+    fn settings_follow_the_file() {
+        let mut release = release();
+        let applied = push(FILE, &mut release, Strategy::AllAtOnce);
+        assert_eq!(applied, Applied { strategy: Some(Strategy::OneByOne), ..Applied::default() });
+        assert_eq!(state(&release), ("/up", 90));
+        assert_eq!(push(FILE, &mut release, Strategy::OneByOne), Applied::default());
+        let applied = push("{}", &mut release, Strategy::OneByOne);
+        assert_eq!((state(&release), applied.strategy), (("", 30), Some(Strategy::AllAtOnce)));
+        assert!(release.meta.is_empty());
+    }
+
+    #[test]
+    fn a_command_wins_until_the_file_changes() {
+        let mut release = release();
+        push(FILE, &mut release, Strategy::AllAtOnce);
+        release.processes.get_mut("worker").unwrap().set_stop_timeout(Some(seconds(5))).unwrap();
+        let applied = push(FILE, &mut release, Strategy::InBatches);
+        assert_eq!((state(&release), applied.strategy, applied.notes.len()), (("/up", 5), None, 2));
+        let mut without_file = release.clone();
+        assert_eq!(push("{}", &mut without_file, Strategy::InBatches), Applied::default());
+        assert_eq!(state(&without_file), ("", 5));
+        push(&FILE.replace("90", "60"), &mut release, Strategy::InBatches);
+        assert_eq!(state(&release), ("/up", 60));
+    }
+
+    #[test]
+    fn mistakes_are_reported() {
+        let file = r#"{"checks": {"worker": {"path": "/"}, "wbe": {"path": "/"}}}"#;
+        let text = push(file, &mut release(), Strategy::AllAtOnce).warnings.join("\n");
+        assert!(
+            text.contains("wbe, which is not a process type") && text.contains("no port"),
+            "{text}"
+        );
+    }
+}
