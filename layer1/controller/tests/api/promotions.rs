@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
+use crate::examples::demo;
 use crate::hosts::discoverd_with;
 use crate::support::{DEADLINE, Server};
 
@@ -162,7 +163,14 @@ async fn with_release_command(tasks: &Tasks) -> (Server, mpsc::Receiver<Upgraded
     let servers = discoverd_api::Servers::parse(&discoverd_with(tasks, host).await);
     let discoverd = discoverd_api::Client::new(&servers).unwrap();
     let server = Server::start_with(|config| config.discoverd = Some(discoverd)).await;
-    staging(&server, "release").await;
+    // With discoverd, the layers of the slug of `staging` would be looked up in the blob store.
+    let (_, example) = demo(&server).await;
+    let artifacts = server.get(&format!("/releases/{example}")).await.json()["artifacts"].take();
+    let release = json!({
+        "artifacts": artifacts, "meta": { "slugrunner.stack": "heroku-18" },
+        "processes": { "release": { "args": ["migrate"] } },
+    });
+    app_with(&server, "staging", release).await;
     server.post("/apps", r#"{"name":"prod"}"#).await;
     (server, connections)
 }
@@ -203,7 +211,7 @@ async fn the_release_command_and_the_deployment_have_their_own_audit_entries() {
         }
     };
     let job = tokio::time::timeout(DEADLINE, entry("Run a one-off job")).await.unwrap();
-    assert!(job["job"].is_string() && job["command"] == "start", "{job}");
+    assert!(job["job"].is_string() && job["command"] == "migrate", "{job}");
     let deployment = tokio::time::timeout(DEADLINE, entry("Deploy a release")).await.unwrap();
     assert_eq!(deployment["release"], "v1");
     server.stop().await;

@@ -78,7 +78,7 @@ async fn releases_replace_only_the_schedules_of_app_json() {
         ("demo", json!({"command": "a\u{0}"}), "control character"),
         ("demo", json!({"time_limit": 0}), "the time limit must be"),
         ("demo", json!({"retries": 11}), "retries must be"),
-        ("demo", json!({"concurrency_policy": "x"}), "concurrency_policy is not valid"),
+        ("demo", json!({"concurrency_policy": "x"}), "concurrency_policy must be one of"),
         ("demo", json!({"resources": {"memory": {"limit": 1}}}), "memory"),
         ("demo", json!({"command": "own"}), "already runs this command"),
         ("empty", json!({}), "has no code to run"),
