@@ -49,7 +49,7 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<api::App>(),
         post("/apps/{app}/rename", App(Admin), apps::rename::rename, "Rename an app")
             .takes::<api::NewName>()
-            .extension(Decoding::Lenient)
+            .extension(Decoding::IgnoreNulls)
             .returns::<api::AppRename>(),
         get("/events", Authenticated, events::list_or_stream, "List or stream events")
             .note("Returns a list, newest first, if `Accept` is exactly `application/json`.")

@@ -14,7 +14,7 @@ pub(super) fn rows() -> Vec<Row> {
             .note("`login` needs no role, `add-resource` needs admin, and `legacy-push` needs cluster-admin.")
             .checks(Role::Deployer, "`app`")
             .takes::<api::AuthorizeRequest>()
-            .extension(Decoding::Lenient)
+            .extension(Decoding::IgnoreNulls)
             .returns::<api::Authorization>(),
     ]
 }

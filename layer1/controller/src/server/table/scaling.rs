@@ -53,7 +53,7 @@ pub(super) fn rows() -> Vec<Row> {
         put(CHECK, App(Deployer), settings::put_check, "Set a health check")
             .note(DEPLOYS)
             .takes::<api::NewHealthCheck>()
-            .extension(Decoding::Lenient)
+            .extension(Decoding::IgnoreNulls)
             .returns::<Option<api::Deployment>>(),
         delete(CHECK, App(Deployer), settings::delete_check, "Remove a health check")
             .note(DEPLOYS)
@@ -61,7 +61,7 @@ pub(super) fn rows() -> Vec<Row> {
         put(STOP_TIMEOUT, App(Deployer), settings::put_stop_timeout, "Set the stop timeout")
             .note(DEPLOYS)
             .takes::<api::StopTimeout>()
-            .extension(Decoding::Lenient)
+            .extension(Decoding::IgnoreNulls)
             .returns::<Option<api::Deployment>>(),
         delete(
             STOP_TIMEOUT,
