@@ -1,14 +1,14 @@
 //! `flynn resource`: an app's resources, such as databases.
 
 mod list;
+pub(super) mod operation;
 
 pub(super) use controller_api::resource_variables as variables;
-use controller_api::{ClientError, Resource, ResourceReq, Role};
-use kit_ids::{ReleaseId, ResourceId};
+use controller_api::{ClientError, OperationKind, OperationRequest, Resource, ResourceReq, Role};
+use kit_ids::{OperationId, ResourceId};
 use kit_terminal::Table;
 use kit_units::format_size;
 
-use self::variables::DATABASE_URL;
 use super::deploy;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
@@ -21,9 +21,12 @@ use crate::role;
 #[command(args_conflicts_with_subcommands = true)]
 #[command(
     override_usage = "flynn resource [--json]\nflynn resource add [--as <name>] <provider>\n\
+    flynn resource attach [--as <name>|--replace <resource>] <provider> <resource>\n\
+    flynn resource detach <provider> [<resource>]\n\
     flynn resource remove [-y] <provider> [<resource>]\n\
     flynn resource removed [--json] <provider>\n\
-    flynn resource restore [--as <name>] <provider> <removed>"
+    flynn resource restore [--as <name>] <provider> <removed>\n\
+    flynn resource operations [--json] [<id>]"
 )]
 pub(crate) struct Args {
     /// Print JSON
@@ -41,6 +44,25 @@ enum Action {
         name: Name,
         /// Name of the provider, such as postgres, mysql, mongodb or redis
         provider: String,
+    },
+    /// Give the app the variables of an existing resource, such as another app's
+    Attach {
+        #[command(flatten)]
+        name: Name,
+        /// Use it in place of this resource of the app, in all variables
+        #[arg(long, value_name = "resource", conflicts_with = "alias")]
+        replace: Option<ResourceId>,
+        /// Name of the provider
+        provider: String,
+        /// Resource ID, as listed by `flynn resource` for its app
+        resource: ResourceId,
+    },
+    /// Remove a resource's variables from the app, and leave the resource to its other apps
+    Detach {
+        /// Name of the provider
+        provider: String,
+        /// Resource ID; required if the app has several
+        resource: Option<ResourceId>,
     },
     /// Remove a resource and its data
     Remove {
@@ -69,6 +91,14 @@ enum Action {
         /// ID, as listed by `flynn resource removed`
         removed: String,
     },
+    /// List the app's operations on resources, or follow one
+    Operations {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        /// Operation ID
+        id: Option<OperationId>,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -81,35 +111,35 @@ struct Name {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::run(args.json, context).await,
-        Some(Action::Add { name, provider }) => add(&provider, name.alias, context).await,
+        Some(Action::Add { name, provider }) => {
+            let request = OperationRequest::new(OperationKind::Add, &provider);
+            let request = OperationRequest { name: name.alias, ..request };
+            let done = operation::complete(&request, context).await?;
+            operation::report(&done, "Created", " and release", context)
+        }
+        Some(Action::Attach { name, replace, provider, resource }) => {
+            let request =
+                OperationRequest::for_resource(OperationKind::Attach, &provider, &resource);
+            let request = OperationRequest { name: name.alias, replace, ..request };
+            let done = operation::complete(&request, context).await?;
+            operation::report(&done, "Attached", " and created release", context)
+        }
+        Some(Action::Detach { provider, resource }) => detach(&provider, resource, context).await,
+        Some(Action::Operations { json, id }) => operation::list(id, json, context).await,
         Some(Action::Remove { yes, provider, resource }) => {
             remove(yes, &provider, resource, context).await
         }
         Some(Action::Removed { json, provider }) => removed(&provider, json, context).await,
         Some(Action::Restore { name, provider, removed }) => {
-            restore(&provider, &removed, name.alias, context).await
+            let request = OperationRequest::new(OperationKind::Restore, &provider);
+            let request = OperationRequest { name: name.alias, removed: Some(removed), ..request };
+            let done = operation::complete(&request, context).await?;
+            operation::report(&done, "Restored", " and created release", context)
         }
     }
 }
 
-async fn add(provider: &str, name: Option<String>, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    require_free(&controller, &app, name.as_deref()).await?;
-    let resource = match unused(&controller, &app, provider).await? {
-        Some(resource) => {
-            context.stderr(format!(
-                "Using resource {}, which is attached to {app} but not in use.",
-                id_of(&resource)
-            ))?;
-            resource
-        }
-        None => provision(&controller, &app, provider, context).await?,
-    };
-    let release = attach(&controller, &app, provider, &resource, name, context).await?;
-    context.stderr(format!("Created resource {} and release {release}.", id_of(&resource)))
-}
-
-/// Creates a resource for an app. Starts the provider's engine at its first use.
+/// Creates a resource for an app, without its variables. Starts the provider's engine at its first use.
 pub(super) async fn provision(
     controller: &Controller,
     app: &str,
@@ -133,74 +163,15 @@ pub(super) async fn provision(
     explain_unknown_provider(controller, provider, created).await
 }
 
-/// A resource left over from an attempt whose deployment failed. Reusing it avoids a duplicate.
-async fn unused(controller: &Controller, app: &str, provider: &str) -> Result<Option<Resource>> {
-    let known = optional(controller.app_resources(app).await)?;
-    let Some(known) = known.filter(|known| !known.is_empty()) else { return Ok(None) };
-    let provider = optional(controller.provider(provider).await)?;
-    let provider = provider.and_then(|provider| provider.id);
-    let env = deploy::current(controller, app).await?.unwrap_or_default().env;
-    let is_free = |resource: &Resource| {
-        provider.is_some()
-            && resource.provider == provider
-            && !resource.env.is_empty()
-            && !variables::is_in_use(&env, resource)
+async fn detach(provider: &str, id: Option<ResourceId>, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let id = match id {
+        Some(id) => id,
+        None => required_id(&sole_resource(&controller, &app, provider, "detach").await?)?.clone(),
     };
-    Ok(known.into_iter().find(is_free))
-}
-
-/// Fails if `--as` names a variable that the app already has.
-async fn require_free(controller: &Controller, app: &str, name: Option<&str>) -> Result<()> {
-    let Some(variable) = name.map(variables::url_variable) else { return Ok(()) };
-    if deploy::current(controller, app).await?.unwrap_or_default().env.contains_key(&variable) {
-        return Err(Error::msg(format!("{app} already has {variable}"))
-            .hint("choose another name, or unset the variable first"));
-    }
-    Ok(())
-}
-
-/// Puts the resource's variables into the app's environment, without replacing those of its other resources.
-async fn attach(
-    controller: &Controller,
-    app: &str,
-    provider: &str,
-    resource: &Resource,
-    name: Option<String>,
-    context: &mut Context<'_>,
-) -> Result<ReleaseId> {
-    let env = deploy::current(controller, app).await?.unwrap_or_default().env;
-    let others = optional(controller.app_resources(app).await)?.unwrap_or_default();
-    let (name, added) = variables::for_app(&env, provider, resource, name, &others);
-    let deployed = deploy::change(controller, app, context, |release| {
-        release.env.extend(added.clone());
-        Ok(())
-    });
-    let (deployed, id) = (deployed.await, id_of(resource));
-    let is_replaced = |key: &&String| env.get(*key).is_some_and(|old| added.get(*key) != Some(old));
-    let replaced: Vec<_> = added.keys().filter(is_replaced).cloned().collect();
-    match (&deployed, &name) {
-        (Ok(_), None) if replaced.is_empty() => {
-            if resource.env.contains_key(DATABASE_URL) && !added.contains_key(DATABASE_URL) {
-                let urls = variables::url_variables(&added, resource).join(", ");
-                context.stderr(format!("Set {urls}; {DATABASE_URL} is unchanged."))?;
-            }
-        }
-        (Ok(_), None) => context.stderr(format!(
-            "Replaced {}. To undo this: flynn -a {app} release rollback",
-            replaced.join(", ")
-        ))?,
-        (Ok(_), Some(_)) => {
-            let keys: Vec<_> = added.keys().cloned().collect();
-            context.stderr(format!("Set {} for resource {id}.", keys.join(", ")))?;
-        }
-        (Err(_), None) => context.stderr(format!(
-            "Resource {id} exists, but {app} does not use it yet. To try again: flynn -a {app} resource add {provider}"
-        ))?,
-        (Err(_), Some(_)) => context.stderr(format!(
-            "Resource {id} exists, but {app} does not use it. Before you try again: flynn -a {app} resource remove {provider} {id}"
-        ))?,
-    }
-    deployed
+    let request = OperationRequest::for_resource(OperationKind::Detach, provider, &id);
+    let done = operation::complete(&request, context).await?;
+    operation::report(&done, "Detached", " and created release", context)
 }
 
 async fn remove(
@@ -216,40 +187,63 @@ async fn remove(
             let id = id.parse().map_err(|_| Error::msg(format!("invalid resource ID {id:?}")))?;
             controller.resource(provider, &id).await?
         }
-        None => sole_resource(&controller, &app, provider).await?,
+        None => sole_resource(&controller, &app, provider, "remove").await?,
     };
     let id = required_id(&resource)?;
     let all = optional(controller.app_resources(&app).await)?;
-    let (own, staying): (Vec<_>, Vec<_>) =
-        all.into_iter().flatten().partition(|other| other.id == resource.id);
-    if own.is_empty() {
+    if all.into_iter().flatten().all(|own| own.id != resource.id) {
         return Err(Error::msg(format!("{app} does not have resource {id}"))
             .hint(format!("list its resources with `flynn -a {app} resource`")));
     }
-    // The controller refuses the removal, but only after the release without the resource was deployed.
+    // The controller refuses the removal too, but only after the prompt.
     if controller.app(&app).await?.is_system() {
         return Err(Error::msg(format!(
             "{app} is a system app, and its resources hold the platform's data: they cannot be removed"
         )));
     }
-    let others = if resource.apps.len() > 1 { ", which other apps also use," } else { "" };
-    let question = format!(
-        "Are you sure you want to remove the {provider} resource \"{id}\"{others} and its data?"
-    );
-    if !yes && !context.confirm(&question)? {
-        return Ok(());
+    if !yes {
+        let others = other_users(&controller, &app, &resource).await;
+        let others = match others.is_empty() {
+            true => String::new(),
+            false => format!(" These apps also use it: {}.", others.join(", ")),
+        };
+        let question = format!(
+            "Are you sure you want to remove the {provider} resource \"{id}\" and its data?"
+        );
+        if !context.confirm(format!("{others} {question}").trim_start())? {
+            return Ok(());
+        }
     }
-    // Deploy first: if that fails, the app keeps running with its data.
-    let release = deploy::change(&controller, &app, context, |release| {
-        variables::remove(&mut release.env, &resource, &staying);
-        Ok(())
-    });
-    let release = release.await.map_err(|error| {
-        error.hint(format!("the {provider} resource and its data were kept; if {app} cannot run without it, scale the app to 0 first"))
-    })?;
-    controller.delete_app_resource(provider, id, &app).await?;
-    context.stderr(format!("Deleted resource {id}, created release {release}."))?;
+    let request = OperationRequest::for_resource(OperationKind::Remove, provider, id);
+    let done = operation::run(&request, context).await?;
+    if let Err(error) = operation::result(&done) {
+        let deployment = match &done.deployment {
+            Some(id) => optional(controller.deployment(id).await)?,
+            None => None,
+        };
+        return Err(match deployment.and_then(|deployment| deployment.status) {
+            Some(controller_api::DeploymentStatus::Failed) => error.hint(format!(
+                "the {provider} resource and its data were kept; if {app} cannot run without it, scale the app to 0 first"
+            )),
+            _ => error,
+        });
+    }
+    operation::report(&done, "Deleted", ", created release", context)?;
     print_restore_command(&controller, &app, provider, &resource, context).await
+}
+
+/// The names of the other apps that the resource is attached to, or that have a copy of its URL.
+async fn other_users(controller: &Controller, app: &str, resource: &Resource) -> Vec<String> {
+    if let Some(id) = &resource.id
+        && let Ok(info) = controller.resource_info(app, id).await
+    {
+        return info.shared_with;
+    }
+    // Only the platform's providers describe their resources, and only while they are running.
+    let mut others = controller.apps().await.unwrap_or_default();
+    others
+        .retain(|it| it.name != app && it.id.as_ref().is_some_and(|id| resource.apps.contains(id)));
+    others.into_iter().map(|other| other.name).collect()
 }
 
 /// Prints how to restore the resource, if the provider keeps its data.
@@ -296,32 +290,13 @@ async fn removed(provider: &str, json: bool, context: &mut Context<'_>) -> Resul
     context.print(&table.render())
 }
 
-async fn restore(
-    provider: &str,
-    removed: &str,
-    name: Option<String>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    require_free(&controller, &app, name.as_deref()).await?;
-    // The request for the restore would start an engine that was never used, and reports any other failure.
-    if controller
-        .removed_resources(provider)
-        .await
-        .is_ok_and(|all| all.iter().all(|it| it.id != removed))
-    {
-        return Err(Error::msg(format!("{provider} has no removed resource {removed:?}")).hint(
-            format!("`flynn resource removed {provider}` lists the IDs that can be restored"),
-        ));
-    }
-    let resource = controller.restore_resource(provider, removed, &[&app]).await;
-    let resource = explain_unknown_provider(&controller, provider, resource).await?;
-    let release = attach(&controller, &app, provider, &resource, name, context).await?;
-    context.stderr(format!("Restored resource {} and created release {release}.", id_of(&resource)))
-}
-
 /// The app's resource of the provider, if it has exactly one.
-async fn sole_resource(controller: &Controller, app: &str, provider: &str) -> Result<Resource> {
+async fn sole_resource(
+    controller: &Controller,
+    app: &str,
+    provider: &str,
+    verb: &str,
+) -> Result<Resource> {
     let found = controller.provider(provider).await;
     let found = explain_unknown_provider(controller, provider, found).await?;
     let mut resources = controller.app_resources(app).await?;
@@ -339,7 +314,7 @@ async fn sole_resource(controller: &Controller, app: &str, provider: &str) -> Re
         let names = variables::url_variables(&env, resource);
         let which = names.first().map_or("this one".to_owned(), |_| names.join(", "));
         error.hint(format!(
-            "to remove {which}: flynn -a {app} resource remove {provider} {}",
+            "to {verb} {which}: flynn -a {app} resource {verb} {provider} {}",
             id_of(resource)
         ))
     }))

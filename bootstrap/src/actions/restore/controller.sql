@@ -32,6 +32,16 @@ DO $$ BEGIN
     END IF;
 END $$;
 
+-- The data in the backup may be from any step of an operation. Only a rotation is right whatever it is.
+DO $$ BEGIN
+    IF to_regclass('operations') IS NOT NULL THEN
+        UPDATE operations SET finished_at = now(), progress = NULL, report = report || jsonb_build_object(
+                'status', 'failed', 'finished_at', now(),
+                'error', 'the cluster was restored from a backup: check the app''s resources and variables')
+            WHERE finished_at IS NULL AND request ->> 'kind' <> 'rotate';
+    END IF;
+END $$;
+
 -- The bootstrap gives the platform's own apps new releases, as if they had none.
 CREATE TEMPORARY TABLE platform AS
     SELECT id FROM apps WHERE deleted_at IS NULL AND meta ->> 'flynn-system-app' = 'true';

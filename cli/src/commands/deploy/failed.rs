@@ -13,7 +13,7 @@ use crate::error::Result;
 const LINES: usize = 10;
 
 /// Prints them to stderr. Prints nothing if the log is empty or unavailable.
-pub(super) async fn show(
+pub(in crate::commands) async fn show(
     controller: &Controller,
     app: &str,
     release: Option<&ReleaseId>,

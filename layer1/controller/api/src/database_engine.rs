@@ -1,6 +1,7 @@
 //! The names of the database engines that the platform ships.
 
-use crate::resource_variables::{Vars, password_in};
+use crate::Resource;
+use crate::resource_variables::{Vars, password_in, url_variable};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DatabaseEngine {
@@ -65,6 +66,14 @@ impl DatabaseEngine {
     /// What identifies the database that these variables describe.
     pub fn id<'a>(&self, vars: &'a Vars) -> Option<&'a str> {
         vars.get(self.id_variable).map(String::as_str).filter(|id| !id.is_empty())
+    }
+
+    /// Whether the resource is the database with this name in an app's variables, or its default one.
+    pub fn is_selected(&self, resource: &Resource, env: &Vars, name: Option<&str>) -> bool {
+        self.id(&resource.env).is_some_and(|id| match name {
+            None => self.id(env) == Some(id),
+            Some(name) => env.get(&url_variable(name)).is_some_and(|url| url.contains(id)),
+        })
     }
 
     /// Replaces every earlier password of the resource with the new one.

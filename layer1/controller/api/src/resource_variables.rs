@@ -10,7 +10,7 @@ pub type Vars = BTreeMap<String, String>;
 pub const DATABASE_URL: &str = "DATABASE_URL";
 const URL_SUFFIX: &str = "_URL";
 /// The providers' names and passwords are longer. A shorter value may be part of any other text.
-const MIN_GENERATED_LENGTH: usize = 16;
+pub const MIN_GENERATED_LENGTH: usize = 16;
 
 /// Parses the value of `--as` or `--db`: `shadow`, `SHADOW` and `SHADOW_URL` are all the name `SHADOW`.
 pub fn parse_name(text: &str) -> Result<String, String> {

@@ -17,6 +17,18 @@ pub(crate) async fn insert(db: &impl Db, provider: &Provider, config: &Value) ->
     scalar(db, query, &[&rows::text_of(provider.id.as_ref()), &Jsonb(config)]).await
 }
 
+/// Records a request that was sent with this ID, and that no task works on any more.
+pub(crate) async fn abandon(
+    change: &Change<'_>,
+    id: &str,
+    provider: &Provider,
+    config: &Value,
+) -> Result<()> {
+    let query = "INSERT INTO resource_orders (id, provider_id, config) \
+         VALUES ($1::text::uuid, $2::text::uuid, $3)";
+    execute(change.tx(), query, &[&id, &rows::text_of(provider.id.as_ref()), &Jsonb(config)]).await
+}
+
 pub(crate) async fn delete(db: &impl Db, id: &str) -> Result<()> {
     execute(db, "DELETE FROM resource_orders WHERE id = $1::text::uuid", &[&id]).await
 }

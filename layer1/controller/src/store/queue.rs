@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use controller_api::ReleaseDeletion;
 use kit_http::ApiError;
-use kit_ids::{AppId, DeploymentId};
+use kit_ids::{AppId, DeploymentId, OperationId};
 use kit_pg::{Client, Json};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,10 @@ use crate::error::{Error, Result};
 
 /// Characters that are kept of an error's text.
 const MAX_ERROR: usize = 1000;
+/// Operations share one team's slots, which leaves the others for the deployments that they and providers wait for.
+const OPERATIONS: &str = "(operations)";
+/// How many operations may copy data at a time. A copy can take hours, and must leave slots for other operations.
+const MAX_COPIES: u32 = 6;
 
 /// Something to do in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +36,8 @@ pub(crate) enum Task {
     BlobCleanup { files: Vec<String>, deletion: Option<ReleaseDeletion> },
     /// Carry out the unfinished domain migration.
     DomainMigration,
+    /// Carry out an operation on a resource.
+    Operation { id: OperationId },
 }
 
 /// A task that this worker has claimed.
@@ -41,7 +47,7 @@ pub(crate) struct Claim {
     /// Differs each time the task is claimed.
     token: String,
     pub(crate) task: Task,
-    /// Empty unless the task is a deployment of a user's app.
+    /// Empty unless the task is an operation, or a deployment of a user's app.
     pub(crate) team: String,
     /// How often the task has failed.
     pub(crate) failures: i32,
@@ -58,25 +64,47 @@ pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration)
     execute(change.tx(), query, &[&Json(task), &delay.as_secs_f64()]).await
 }
 
-/// Claims the oldest task that is due and unclaimed. The deployments of held apps wait for the release.
+/// Adds the task of an operation. Older workers cannot read it, and never find it due.
+pub(crate) async fn add_operation(change: &Change<'_>, id: &OperationId) -> Result<()> {
+    let query = "INSERT INTO worker_jobs (task, run_at, due_at) VALUES ($1, 'infinity', now())";
+    execute(change.tx(), query, &[&Json(Task::Operation { id: id.clone() })]).await
+}
+
+/// Claims the oldest task that is due and unclaimed. Operations and the deployments of held apps wait for
+/// the release of a hold.
 pub(crate) async fn claim(
     db: &impl Db,
     lease: Duration,
     busy_teams: &[String],
 ) -> Result<Option<Claim>> {
-    let team = "coalesce((SELECT team FROM deployments JOIN apps ON apps.id = app_id \
+    let team = format!(
+        "coalesce((SELECT team FROM deployments JOIN apps ON apps.id = app_id \
          WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
-         AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'), '')";
+         AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'), \
+         CASE WHEN task ->> 'kind' = 'operation' THEN '{OPERATIONS}' ELSE '' END)"
+    );
+    let is_waiting = format!(
+        "task ->> 'kind' = 'operation' AND EXISTS (SELECT 1 FROM operations \
+           WHERE operations.finished_at IS NULL AND operations.id::text = task ->> 'id' AND ( \
+             EXISTS (SELECT 1 FROM hold) \
+             OR cardinality(waits_for) > 0 AND cardinality(waits_for) = (SELECT count(*) FROM deployments \
+               WHERE deployments.id = ANY(waits_for) AND deployments.finished_at IS NULL) \
+             OR request ->> 'kind' IN ('fork', 'recover') AND progress ->> 'stage' IN ('provision', 'copy') \
+               AND {MAX_COPIES} <= (SELECT count(*) FROM operations AS other \
+                 JOIN worker_jobs AS its ON its.task ->> 'id' = other.id::text \
+                 WHERE other.finished_at IS NULL AND other.request ->> 'kind' IN ('fork', 'recover') \
+                 AND its.claimed_until > clock_timestamp())))"
+    );
     let query = format!(
         "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $1) \
-         WHERE id = (SELECT id FROM worker_jobs WHERE run_at <= clock_timestamp() \
+         WHERE id = (SELECT id FROM worker_jobs WHERE coalesce(due_at, run_at) <= clock_timestamp() \
            AND (claimed_until IS NULL OR claimed_until < clock_timestamp()) \
            AND NOT EXISTS (SELECT 1 FROM hold, deployments JOIN apps ON apps.id = app_id \
              WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
              AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true') \
-           AND {team} <> ALL($2) \
-           ORDER BY run_at, id FOR UPDATE SKIP LOCKED LIMIT 1) \
+           AND {team} <> ALL($2) AND NOT ({is_waiting}) \
+           ORDER BY coalesce(due_at, run_at), id FOR UPDATE SKIP LOCKED LIMIT 1) \
          RETURNING id, claimed_by::text AS token, task, failures, {team} AS team"
     );
     let Some(row) = optional_row(db, &query, &[&lease.as_secs_f64(), &busy_teams]).await? else {
@@ -126,6 +154,13 @@ impl Claim {
         execute(client, query, &[&self.id, &self.token]).await
     }
 
+    /// Gives an operation's task back with the commit, to be continued after `pause`.
+    pub(crate) async fn postpone(&self, change: &Change<'_>, pause: Duration) -> Result<()> {
+        let query = "UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL, failures = 0, \
+             due_at = clock_timestamp() + make_interval(secs => $2) WHERE id = $1";
+        execute(change.tx(), query, &[&self.id, &pause.as_secs_f64()]).await
+    }
+
     /// Gives the task back, to be tried again after `pause`.
     pub(crate) async fn retry_after(
         &self,
@@ -135,7 +170,8 @@ impl Claim {
     ) -> Result<()> {
         let query = "UPDATE worker_jobs SET claimed_by = NULL, claimed_until = NULL, \
              failures = failures + 1, last_error = $3, \
-             run_at = clock_timestamp() + make_interval(secs => $4) \
+             run_at = CASE WHEN due_at IS NULL THEN clock_timestamp() + make_interval(secs => $4) ELSE run_at END, \
+             due_at = CASE WHEN due_at IS NOT NULL THEN clock_timestamp() + make_interval(secs => $4) END \
              WHERE id = $1 AND claimed_by = $2::text::uuid";
         let error: String = error.chars().take(MAX_ERROR).collect();
         execute(client, query, &[&self.id, &self.token, &error, &pause.as_secs_f64()]).await

@@ -15,6 +15,7 @@ mod finish;
 mod garbage;
 mod messages;
 mod observation;
+mod operation;
 mod requests;
 mod status;
 mod traffic;
@@ -34,9 +35,9 @@ use crate::apps::certificate_orders::{Orders, keep_ordering};
 use crate::error::{Error, Result};
 use crate::integrations::schedules::runner::Runner;
 use crate::observability::alerts::Alerter;
-use crate::state::hosts::Hosts;
+use crate::state::hosts::{Hosts, http_client};
 use crate::state::team_slots::TeamSlots;
-use crate::state::{EVENTS, StartError};
+use crate::state::{Backends, EVENTS, StartError};
 use crate::store::queue::{self, Claim, Task};
 use crate::store::{self};
 
@@ -59,6 +60,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let listener = listener.map_err(|source| StartError::Listen { addr, source })?;
     let pool = Pool::new(&config.database, CONNECTIONS).map_err(StartError::Pool)?;
     let blobs = layers::client(&config.key, config.discoverd.as_ref()).map_err(StartError::Http)?;
+    let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
     let (ready, is_ready) = watch::channel(false);
     let version = config.version.clone();
     let platform = status::PlatformStatus::new(&config, &tasks);
@@ -68,6 +70,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
         config,
         pool,
         blobs,
+        http,
         rounds: Rounds::default(),
     }));
     let for_health = worker.clone();
@@ -95,8 +98,24 @@ struct Inner {
     pool: Pool,
     hosts: Hosts,
     blobs: kit_http::Client,
+    /// The client for calls to providers.
+    http: kit_http::Client,
     tasks: Tasks,
     rounds: Rounds,
+}
+
+impl Backends for Worker {
+    fn pool(&self) -> &Pool {
+        &self.0.pool
+    }
+
+    fn http(&self) -> &kit_http::Client {
+        &self.0.http
+    }
+
+    fn hosts(&self) -> &Hosts {
+        &self.0.hosts
+    }
 }
 
 impl Worker {
@@ -207,6 +226,7 @@ impl Worker {
                 cleanup::perform(self, claim, files, deletion.as_ref()).await
             }
             Task::DomainMigration => domain_migration::perform(self, claim).await,
+            Task::Operation { id } => Box::pin(operation::perform(self, claim, id)).await,
         }
     }
 

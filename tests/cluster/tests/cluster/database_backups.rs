@@ -15,7 +15,7 @@ pub(crate) async fn wait_for_restore_drill(platform: &Platform) -> anyhow::Resul
 fn databases_are_restored_and_forked() {
     on_locked_platform(async |platform| {
         let flynn = |line: &str| platform.flynn(&line.split(' ').collect::<Vec<_>>());
-        flynn("create --remote= ledger")?;
+        platform.app("ledger", &serde_json::json!({"clock": {"args": ["/bin/test-apps"]}})).await?;
         flynn("-a ledger resource add postgres")?;
         let listed = flynn("-a ledger resource")?;
         ensure!(listed.contains("MB  PostgreSQL"), "no size: {listed}");
@@ -47,7 +47,21 @@ fn databases_are_restored_and_forked() {
         flynn(&format!("-a ledger resource remove -y postgres {first}"))?;
 
         let password = flynn("-a ledger env get PGPASSWORD")?;
-        flynn("-a ledger pg credentials rotate")?;
+        let url = flynn("-a ledger env get DATABASE_URL")?;
+        flynn(&format!("-a ledger env set -t clock QUEUE_URL={}", url.trim()))?;
+        let rotate = ["-a", "ledger", "pg", "credentials", "rotate"];
+        let mut client = platform.flynn_command(&rotate)?.spawn()?;
+        let rotation_is = |status: &str| {
+            let listed = flynn("-a ledger resource operations").unwrap_or_default();
+            listed.lines().any(|line| line.contains(" rotate ") && line.contains(status))
+        };
+        let started = until("the rotation has started", async || rotation_is("")).await;
+        client.kill()?;
+        client.wait()?;
+        started?;
+        until("the rotation is complete", async || rotation_is(" complete ")).await?;
+        let copy = flynn("-a ledger env get -t clock QUEUE_URL")?;
+        ensure!(copy == flynn("-a ledger env get DATABASE_URL")?, "the process type was skipped");
         ensure!(!flynn("-a ledger env")?.contains(password.trim()), "the old password is left");
         ensure!(flynn("-a controller pg credentials rotate").is_err(), "the platform would stop");
 

@@ -17,7 +17,7 @@ use crate::apps::formations::scaling::{self, Kind};
 use crate::apps::protection;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
-use crate::state::Controller;
+use crate::state::{Backends, Controller};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::scale_requests::ScaleOrigin;
@@ -56,21 +56,21 @@ pub(crate) async fn post_start(
 }
 
 /// The app that serves a provider, if it is one of the platform's engines.
-pub(crate) async fn app_of(controller: &Controller, provider: &Provider) -> Result<Option<App>> {
+pub(crate) async fn app_of(controller: &impl Backends, provider: &Provider) -> Result<Option<App>> {
     let found =
         store::apps::with_meta(&controller.client().await?, META_PROVIDER, &provider.url).await?;
     Ok(found.into_iter().find(App::is_system))
 }
 
 /// False for an engine before its first use.
-pub(crate) async fn is_in_use(controller: &Controller, provider: &Provider) -> Result<bool> {
+pub(crate) async fn is_in_use(controller: &impl Backends, provider: &Provider) -> Result<bool> {
     match app_of(controller, provider).await? {
         Some(app) => is_started(controller, &app).await,
         None => Ok(true),
     }
 }
 
-async fn status(controller: &Controller, provider: &Provider) -> Result<ProviderStatus> {
+async fn status(controller: &impl Backends, provider: &Provider) -> Result<ProviderStatus> {
     let started = is_in_use(controller, provider).await?;
     let description = match started {
         true => provisioning::client(controller, provider).await?.describe().await,
@@ -82,7 +82,7 @@ async fn status(controller: &Controller, provider: &Provider) -> Result<Provider
 
 /// Starts the provider's engine and waits until it is ready. Returns the number of servers for a new database, or
 /// `None` if the provider is not one of the platform's engines.
-pub(crate) async fn start(controller: &Controller, provider: &Provider) -> Result<Option<u32>> {
+pub(crate) async fn start(controller: &impl Backends, provider: &Provider) -> Result<Option<u32>> {
     let Some(app) = app_of(controller, provider).await? else { return Ok(None) };
     let (client, servers) =
         (provisioning::client(controller, provider).await?, server_count(controller).await?);
@@ -98,11 +98,11 @@ pub(crate) async fn start(controller: &Controller, provider: &Provider) -> Resul
     Ok(Some(servers))
 }
 
-async fn server_count(controller: &Controller) -> Result<u32> {
+async fn server_count(controller: &impl Backends) -> Result<u32> {
     Ok(if controller.hosts().count().await? >= REPLICATED as usize { REPLICATED } else { 1 })
 }
 
-async fn is_started(controller: &Controller, app: &App) -> Result<bool> {
+async fn is_started(controller: &impl Backends, app: &App) -> Result<bool> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let (app, counts) = lock_counts(&change, app).await?;
@@ -123,7 +123,7 @@ async fn lock_counts(change: &Change<'_>, app: &App) -> Result<(App, ProcessCoun
 }
 
 /// Gives a process type its first jobs. The count of one that has jobs is left alone.
-async fn scale_up(controller: &Controller, app: &App, process: &str, count: u32) -> Result<()> {
+async fn scale_up(controller: &impl Backends, app: &App, process: &str, count: u32) -> Result<()> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let (app, counts) = lock_counts(&change, app).await?;

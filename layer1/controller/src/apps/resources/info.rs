@@ -38,6 +38,7 @@ pub(crate) async fn get(
     });
     let db = controller.client().await?;
     usage.backed_up_at = store::events::last_backup_of(&db, &[id.as_str()]).await?;
+    usage.problem = usage.problem.or(super::operations::problem(&db, &id).await?);
     let password = resource.env.get(&description.password_variable).filter(|it| !it.is_empty());
     let mut shared_with = Vec::new();
     for name in store::resources::app_names(&db, &resource, password).await? {

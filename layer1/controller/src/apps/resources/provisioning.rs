@@ -10,14 +10,14 @@ use serde_json::Value;
 
 use crate::apps::hold;
 use crate::error::Result;
-use crate::state::Controller;
+use crate::state::Backends;
 
 /// A provider may have to start a database cluster first.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(320);
 
 /// Why a call to a provider failed.
 #[derive(Debug, thiserror::Error)]
-enum ProviderError {
+pub(crate) enum ProviderError {
     /// The provider responded that it did nothing.
     #[error("provider {name}: {reason}")]
     Status { name: String, status: StatusCode, reason: String },
@@ -42,7 +42,7 @@ pub(crate) enum Outcome {
 
 /// Calls the provider to create a resource. `request_id` identifies the request.
 pub(crate) async fn provision(
-    controller: &Controller,
+    controller: &impl Backends,
     provider: &Provider,
     config: &Value,
     request_id: &str,
@@ -51,22 +51,27 @@ pub(crate) async fn provision(
         Ok(http) => http,
         Err(error) => return Outcome::Refused(ApiError::precondition_failed(error.message())),
     };
+    match create(http, provider, config, request_id).await {
+        Ok(created) => Outcome::Created(created),
+        Err(error @ ProviderError::Status { .. }) => Outcome::Refused(failed(&error)),
+        Err(error) => Outcome::Unknown(failed(&error)),
+    }
+}
+
+/// The request of [`provision`]. The platform's providers return the same resource if it is repeated, with a new password.
+pub(crate) async fn create(
+    http: &Client,
+    provider: &Provider,
+    config: &Value,
+    request_id: &str,
+) -> Result<Provisioned, ProviderError> {
     let request = Request::new(Method::POST, &provider.url).json(config);
     let key = HeaderName::from_static(IDEMPOTENCY_KEY);
     let request = request.and_then(|request| request.header(key, request_id));
-    let body = match call(http, provider, request).await {
-        Ok(body) => body,
-        Err(error @ ProviderError::Status { .. }) => return Outcome::Refused(failed(&error)),
-        Err(error) => return Outcome::Unknown(failed(&error)),
-    };
+    let body = call(http, provider, request).await?;
     let created =
         serde_json::from_slice::<Provisioned>(&body).ok().filter(|created| !created.id.is_empty());
-    match created {
-        Some(created) => Outcome::Created(created),
-        None => Outcome::Unknown(failed(&ProviderError::InvalidResponse {
-            name: provider.name.clone(),
-        })),
-    }
+    created.ok_or_else(|| ProviderError::InvalidResponse { name: provider.name.clone() })
 }
 
 /// What happens to a removed resource's data.
@@ -79,22 +84,31 @@ pub(crate) enum Data {
 
 /// Calls the provider to remove a resource.
 pub(crate) async fn deprovision(
-    controller: &Controller,
+    controller: &impl Backends,
     provider: &Provider,
     external_id: &str,
     data: Data,
 ) -> Result<()> {
     let http = http(controller, provider).await?;
+    Ok(remove(http, provider, external_id, data).await.map_err(|error| failed(&error))?)
+}
+
+/// The request of [`deprovision`].
+pub(crate) async fn remove(
+    http: &Client,
+    provider: &Provider,
+    external_id: &str,
+    data: Data,
+) -> Result<(), ProviderError> {
     let separator = if provider.url.contains('?') { '&' } else { '?' };
     let now = if data == Data::Destroy { "&now=true" } else { "" };
     let url = format!("{}{separator}id={}{now}", provider.url, encode_component(external_id));
-    let done = call(http, provider, Ok(Request::new(Method::DELETE, &url))).await;
-    Ok(done.map(drop).map_err(|error| failed(&error))?)
+    call(http, provider, Ok(Request::new(Method::DELETE, &url))).await.map(drop)
 }
 
 /// The removed resources that a provider still keeps; none if it does not support the request.
 pub(crate) async fn removed(
-    controller: &Controller,
+    controller: &impl Backends,
     provider: &Provider,
 ) -> Result<Vec<RemovedResource>> {
     let http = http(controller, provider).await?;
@@ -111,13 +125,16 @@ pub(crate) async fn removed(
     Ok(serde_json::from_slice::<Option<_>>(&body).map_err(unusable)?.unwrap_or_default())
 }
 
-pub(crate) async fn client(controller: &Controller, provider: &Provider) -> Result<ProviderClient> {
+pub(crate) async fn client(
+    controller: &impl Backends,
+    provider: &Provider,
+) -> Result<ProviderClient> {
     Ok(ProviderClient::new(http(controller, provider).await?.clone(), &provider.url))
 }
 
 /// The client for all calls to a provider. A held cluster has none for a provider outside it.
 pub(crate) async fn http<'a>(
-    controller: &'a Controller,
+    controller: &'a impl Backends,
     provider: &Provider,
 ) -> Result<&'a Client> {
     if hold::is_outside(provider) {

@@ -92,14 +92,8 @@ impl ProvisionRequest {
                 apps,
                 ..Resource::default()
             };
-            let resource = store::resources::insert(&mut change, resource).await?;
             store::provision_requests::delete(change.tx(), &self.id).await?;
-            // Earlier attempts to restore this resource have nothing left to undo.
-            store::provision_requests::delete_restores(&change, &self.provider, &external_id)
-                .await?;
-            if let Some(owner) = resource.apps.first() {
-                crate::apps::quotas::check_new_database(&change, owner).await?;
-            }
+            let resource = insert(&mut change, &self.provider, resource).await?;
             change.commit().await?;
             Ok(resource)
         };
@@ -150,6 +144,21 @@ impl ProvisionRequest {
             tracing::warn!(request = %self.id, ?error, "cannot delete the provisioning request");
         }
     }
+}
+
+/// Stores a resource that a provider has created or restored, within its owner's quota.
+pub(crate) async fn insert(
+    change: &mut Change<'_>,
+    provider: &Provider,
+    resource: Resource,
+) -> Result<Resource> {
+    let resource = store::resources::insert(change, resource).await?;
+    // Earlier attempts to restore this resource have nothing left to undo.
+    store::provision_requests::delete_restores(change, provider, &resource.external_id).await?;
+    if let Some(owner) = resource.apps.first() {
+        crate::apps::quotas::check_new_database(change, owner).await?;
+    }
+    Ok(resource)
 }
 
 /// Removes the resources of requests whose task stopped before the provider responded.

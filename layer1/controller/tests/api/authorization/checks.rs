@@ -132,6 +132,7 @@ impl<'a> Checks<'a> {
                 ("app" | "app_id", _) | ("id", "App") => "$app_id",
                 ("release", _) | ("id", "Release" | "ScaleRequest") => "$release",
                 ("artifact" | "artifacts", _) => "$artifact",
+                ("resource" | "replace", "OperationRequest") => "$resource",
                 ("id", "Route") => "$route",
                 (_, name) => panic!("the ID in {name}.{field} has no placeholder"),
             };

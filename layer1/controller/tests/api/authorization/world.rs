@@ -71,7 +71,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("member", format!("{team}-member@example.com")),
         ("event", "987654321".to_owned()),
     ]);
-    let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source token invitation channel drain";
+    let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source operation token invitation channel drain";
     objects.extend(with_ids.split(' ').map(|name| (name, uuid())));
     objects
 }
@@ -305,6 +305,12 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
         INSERT INTO runs (id, app_id, schedule_id, command, request, policy, retries, state, start_by)
             VALUES ('$run', '$app_id', '$schedule', 'SECRET-$app-cron', '{}', 'allow', 0, 'pending', now())"#;
     server.sql(&fill_with(schedule, objects)).await;
+    let operation = r#"
+        INSERT INTO operations (id, app_id, request, principal, resources, finished_at, report)
+            VALUES ('$operation', '$app_id', '{}', '{}', '{}', now(), '{"id": "$operation", "app": "$app_id",
+                "kind": "add", "provider": "postgres", "status": "complete", "author": "cluster key", "variables": [],
+                "messages": [{"text": "Done.", "is_warning": false}], "created_at": "2020-01-01T00:00:00Z"}')"#;
+    server.sql(&fill_with(operation, objects)).await;
     let client = server.database.pool().client().await.unwrap();
     let event = "SELECT max(id)::text FROM events WHERE object_type = 'release'";
     objects.insert("event", client.query_one(event, &[]).await.unwrap().get(0));

@@ -1,29 +1,20 @@
-//! The actions that change which databases an app uses, and with which credentials. Each deploys its variables.
-
-use std::time::Duration;
+//! The actions that change which databases an app uses, and with which credentials. Each is an operation of the
+//! controller, and continues if the visitor leaves.
 
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::post;
 use chrono::{NaiveDateTime, Utc};
 use controller_api::resource_variables as variables;
-use controller_api::{
-    DatabaseEngine, DatabaseRestoreRequest, Resource, ResourceReq, Role, Timestamp,
-};
+use controller_api::{Operation, OperationKind, OperationRequest, Timestamp};
 
 use super::database::Attached;
-use super::steps::{self, leaving};
-use super::title;
+use super::{steps, title};
 use crate::Routes;
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::AppPage;
-
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How many polls of a restore may fail in a row, as while the controller restarts.
-const MAX_FAILED_POLLS: u32 = 60;
-const UNUSED: &str =
-    "The database exists, but the app does not use it yet. To try again, open it on the Data page.";
+use crate::ui;
 
 pub(super) fn routes() -> Routes {
     Router::new()
@@ -35,30 +26,75 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/data/databases/{id}/remove", post(remove))
 }
 
+/// Starts an operation and waits for it. `done` describes its success.
+async fn run(
+    page: AppPage,
+    request: OperationRequest,
+    done: impl FnOnce(&Operation) -> String + Send + 'static,
+) -> Result<Done> {
+    let leaves_page = matches!(request.kind, OperationKind::Remove | OperationKind::Recover);
+    steps::run(page, |page| async move {
+        let started =
+            page.api.start_operation(&page.app.name, &request).await.map_err(|error| {
+                match error.is_not_found() && error.missing_kind().is_none() {
+                    true => {
+                        Error::invalid("The controller is being updated. Try again in a minute.")
+                    }
+                    false => error.into(),
+                }
+            })?;
+        let operation = page.api.follow_operation(started, |_| {}).await?;
+        let warnings = operation.messages.iter().filter(|message| message.is_warning);
+        let warnings = warnings.map(|message| ui::plain(&message.text));
+        if let Some(error) = &operation.error {
+            let error = format!("The operation failed: {}", ui::plain(error));
+            return Err(Error::invalid(
+                Vec::from_iter([error].into_iter().chain(warnings)).join("\n"),
+            ));
+        }
+        let done =
+            Done::notice(Vec::from_iter([done(&operation)].into_iter().chain(warnings)).join(" "));
+        Ok(if leaves_page { done.go_to(page.link("/data")) } else { done })
+    })
+    .await
+}
+
+fn where_url_is(operation: &Operation) -> String {
+    match operation.variables.as_slice() {
+        [] => "Its variables are set.".to_owned(),
+        urls => format!("Its URL is in {}.", urls.join(" and ")),
+    }
+}
+
+fn name(fields: &Fields) -> Result<Option<String>> {
+    let invalid =
+        |_| Error::field("name", "Enter a letter followed by letters, digits or underscores.");
+    fields.optional("name").map(variables::parse_name).transpose().map_err(invalid)
+}
+
+async fn about(page: &AppPage, kind: OperationKind, id: &str) -> Result<OperationRequest> {
+    let Attached { id, provider, .. } = Attached::find(page, id).await?;
+    Ok(OperationRequest::for_resource(kind, &provider, &id))
+}
+
 async fn add(
     page: AppPage,
     Path((_, provider)): Path<(String, String)>,
     fields: Fields,
 ) -> Result<Done> {
-    let name = free_name(&page, &fields).await?;
-    steps::run(page, |page| async move {
-        let resource = provision(&page, &provider).await?;
-        let set = attach(&page, &provider, &resource, name).await.map_err(leaving(UNUSED))?;
-        Ok(Done::notice(format!("{} was added. {set}", title(&provider))))
-    })
-    .await
+    let request = OperationRequest::new(OperationKind::Add, &provider);
+    let request = OperationRequest { name: name(&fields)?, ..request };
+    run(page, request, |it| format!("{} was added. {}", title(&it.provider), where_url_is(it)))
+        .await
 }
 
 async fn restore_removed(
     page: AppPage,
     Path((_, provider, id)): Path<(String, String, String)>,
 ) -> Result<Done> {
-    steps::run(page, |page| async move {
-        let resource = page.api.restore_resource(&provider, &id, &[&page.app.name]).await?;
-        let set = attach(&page, &provider, &resource, None).await.map_err(leaving(UNUSED))?;
-        Ok(Done::notice(format!("The database was restored. {set}")))
-    })
-    .await
+    let request = OperationRequest::new(OperationKind::Restore, &provider);
+    let request = OperationRequest { removed: Some(id), ..request };
+    run(page, request, |it| format!("The database was restored. {}", where_url_is(it))).await
 }
 
 async fn start_using(
@@ -66,62 +102,8 @@ async fn start_using(
     Path((_, id)): Path<(String, String)>,
     fields: Fields,
 ) -> Result<Done> {
-    let (database, name) = tokio::try_join!(Attached::find(&page, &id), free_name(&page, &fields))?;
-    steps::run(page, |page| async move {
-        Ok(Done::notice(attach(&page, &database.provider, &database.resource, name).await?))
-    })
-    .await
-}
-
-/// The field `name`, unless the app has its variable already.
-async fn free_name(page: &AppPage, fields: &Fields) -> Result<Option<String>> {
-    let Some(name) = fields.optional("name") else { return Ok(None) };
-    let invalid =
-        |_| Error::field("name", "Enter a letter followed by letters, digits or underscores.");
-    let name = variables::parse_name(name).map_err(invalid)?;
-    let variable = variables::url_variable(&name);
-    match steps::current_release(&page.api, &page.app.name).await?.env.contains_key(&variable) {
-        true => Err(Error::field(
-            "name",
-            format!("The app already has {variable}. Choose another name."),
-        )),
-        false => Ok(Some(name)),
-    }
-}
-
-/// The controller starts the engine if this is its first use.
-async fn provision(page: &AppPage, provider: &str) -> Result<Resource> {
-    let request = ResourceReq { apps: vec![page.app.name.clone()], ..ResourceReq::default() };
-    Ok(page.api.provision_resource(provider, &request).await?)
-}
-
-/// Deploys the resource's variables without displacing the app's other resources. Returns a sentence about them.
-async fn attach(
-    page: &AppPage,
-    provider: &str,
-    resource: &Resource,
-    name: Option<String>,
-) -> Result<String> {
-    let others = page.api.app_resources(&page.app.name).await?;
-    let mut sentence = String::new();
-    steps::deploy(&page.api, &page.app.name, |release| {
-        let (_, added) =
-            variables::for_app(&release.env, provider, resource, name.clone(), &others);
-        let is_replaced =
-            |key: &&String| release.env.get(*key).is_some_and(|old| added.get(*key) != Some(old));
-        let replaced: Vec<_> = added.keys().filter(is_replaced).cloned().collect();
-        sentence = match variables::url_variables(&added, resource).as_slice() {
-            [] => "Its variables are set.".to_owned(),
-            urls => format!("Its URL is in {}.", urls.join(" and ")),
-        };
-        if !replaced.is_empty() {
-            sentence += &format!(" This replaced {}; a rollback undoes that.", replaced.join(", "));
-        }
-        release.env.extend(added);
-        Ok(())
-    })
-    .await?;
-    Ok(sentence)
+    let request = about(&page, OperationKind::Attach, &id).await?;
+    run(page, OperationRequest { name: name(&fields)?, ..request }, where_url_is).await
 }
 
 async fn remove(
@@ -130,67 +112,14 @@ async fn remove(
     fields: Fields,
 ) -> Result<Done> {
     fields.confirm(&page.app.name)?;
-    let Attached { id, provider, resource, others } = Attached::find(&page, &id).await?;
-    steps::run(page, |page| async move {
-        let (api, app) = (&page.api, &page.app.name);
-        // If the app cannot run without it, it keeps running with its data.
-        let deployed = steps::deploy(api, app, |release| {
-            variables::remove(&mut release.env, &resource, &others);
-            Ok(())
-        });
-        deployed.await.map_err(leaving(
-            "The database was kept. If the app cannot run without it, scale the app to 0 first.",
-        ))?;
-        let deleted = api.delete_app_resource(&provider, &id, app).await;
-        deleted
-            .map_err(Error::from)
-            .map_err(leaving("The database was kept, but the app no longer uses it."))?;
-        Ok(Done::notice("The database was removed.").go_to(page.link("/data")))
-    })
-    .await
+    let request = about(&page, OperationKind::Remove, &id).await?;
+    run(page, request, |_| "The database was removed.".to_owned()).await
 }
 
 async fn rotate(page: AppPage, Path((_, id)): Path<(String, String)>) -> Result<Done> {
-    let Attached { id, provider, resource: old, .. } = Attached::find(&page, &id).await?;
-    let engine = DatabaseEngine::find(&provider).ok_or(Error::NotFound)?;
-    steps::run(page, |page| async move {
-        let api = &page.api;
-        // Apps with a copy of the URL are found by the old password.
-        let mut users = api.resource_info(&page.app.name, &id).await?.shared_with;
-        users.insert(0, page.app.name.clone());
-        let new = api.rotate_credentials(&provider, &id).await?;
-        let mut failures = Vec::new();
-        for app in &users {
-            let deployed = async {
-                // A viewer reads empty values, in which there would be nothing to replace.
-                if api.role_on_app(app).await? < Role::Deployer {
-                    return Err(Error::invalid("You cannot deploy it."));
-                }
-                steps::deploy(api, app, |release| {
-                    release.env = engine.with_password(&release.env, &old.env, &new.env);
-                    Ok(())
-                })
-                .await
-            };
-            if let Err(error) = deployed.await {
-                failures.push(format!(
-                    "{app} still has the old password and cannot use the database. {}",
-                    error.message()
-                ));
-            }
-        }
-        if !failures.is_empty() {
-            return Err(Error::invalid(format!(
-                "{}\nFix the cause, then rotate the password again.",
-                failures.join("\n")
-            )));
-        }
-        let limit = if page.who.cluster_admin {
-            ""
-        } else {
-            " Apps that you cannot see were not checked for copies of the old one."
-        };
-        Ok(Done::notice(format!("The new password was deployed to {}.{limit}", users.join(", "))))
+    let request = about(&page, OperationKind::Rotate, &id).await?;
+    run(page, request, |_| {
+        "The new password was deployed to the apps that had the old one.".to_owned()
     })
     .await
 }
@@ -202,7 +131,7 @@ async fn recover(
     fields: Fields,
 ) -> Result<Done> {
     fields.confirm(&page.app.name)?;
-    let Attached { provider, resource: old, mut others, .. } = Attached::find(&page, &id).await?;
+    let Attached { id, provider, resource: old } = Attached::find(&page, &id).await?;
     let text = fields.required("time")?;
     let time = ["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M"]
         .into_iter()
@@ -218,53 +147,12 @@ async fn recover(
             "This database did not exist yet. Restore the one that the app used then.",
         ));
     }
-    let database = old.env.get("PGDATABASE").cloned().ok_or(Error::NotFound)?;
-    steps::run(page, |page| async move {
-        let new = provision(&page, &provider).await?;
-        let id = new.id.clone().ok_or(Error::Internal)?;
-        let request = DatabaseRestoreRequest { database, at, into: new.env.clone(), untrusted: false };
-        let warnings = match copy_from_backup(&page, &provider, &request).await {
-            Ok(warnings) => warnings,
-            Err(error) => {
-                return Err(match page.api.destroy_resource(&provider, &id).await {
-                    Ok(_) => leaving("Nothing was restored, and the app is unchanged.")(error),
-                    Err(_) => leaving("The app is unchanged. Remove the unused database that was created for the restore.")(error),
-                });
-            }
-        };
-        others.push(old.clone());
-        let deployed = steps::deploy(&page.api, &page.app.name, |release| {
-            variables::replace_copies(&mut release.env, &old.env, &new.env);
-            if variables::url_variables(&release.env, &new).is_empty() {
-                let (_, added) = variables::for_app(&release.env, &provider, &new, None, &others);
-                release.env.extend(added);
-            }
-            Ok(())
-        });
-        deployed.await.map_err(leaving(UNUSED))?;
-        let notice = super::contents::with_warnings("The app now uses the restored copy. The previous database is kept.", &warnings);
-        Ok(Done::notice(notice).go_to(page.link("/data")))
-    })
-    .await
-}
-
-/// Returns the restore's warnings.
-async fn copy_from_backup(
-    page: &AppPage,
-    service: &str,
-    request: &DatabaseRestoreRequest,
-) -> Result<Vec<String>> {
-    let mut restore = page.api.start_database_restore(service, request).await?;
-    let mut failed_polls = 0;
-    while !restore.is_finished {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        match page.api.database_restore(service, &restore.id).await.map_err(Error::from) {
-            Ok(current) => (restore, failed_polls) = (current, 0),
-            Err(error) if error.status().is_server_error() && failed_polls < MAX_FAILED_POLLS => {
-                failed_polls += 1
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    restore.error.map_or(Ok(restore.warnings), |error| Err(Error::invalid(crate::ui::plain(error))))
+    let request = OperationRequest {
+        database: Some(old.env.get("PGDATABASE").cloned().ok_or(Error::NotFound)?),
+        at: Some(at),
+        replace: Some(id),
+        ..OperationRequest::new(OperationKind::Recover, &provider)
+    };
+    let done = "The app now uses the restored copy. The previous database is kept.";
+    run(page, request, |_| done.to_owned()).await
 }

@@ -25,18 +25,17 @@ pub(super) struct Attached {
     /// The provider's name, not its ID.
     pub(super) provider: String,
     pub(super) resource: Resource,
-    pub(super) others: Vec<Resource>,
 }
 
 impl Attached {
     pub(super) async fn find(page: &AppPage, id: &str) -> Result<Self> {
         let id: ResourceId = id.parse().map_err(|_| Error::NotFound)?;
-        let mut others = page.api.app_resources(&page.app.name).await?;
-        let index = others.iter().position(|resource| resource.id.as_ref() == Some(&id));
-        let resource = others.remove(index.ok_or(Error::NotFound)?);
+        let mut all = page.api.app_resources(&page.app.name).await?.into_iter();
+        let resource =
+            all.find(|resource| resource.id.as_ref() == Some(&id)).ok_or(Error::NotFound)?;
         let provider = resource.provider.as_ref().ok_or(Error::NotFound)?;
         let provider = page.api.provider(provider.as_str()).await?.name;
-        Ok(Self { id, provider, resource, others })
+        Ok(Self { id, provider, resource })
     }
 }
 

@@ -1,0 +1,84 @@
+//! The commands that start an operation of the controller and follow it.
+
+use controller_api::{OperationKind, OperationRequest};
+use fixture::{Call, TestCluster};
+
+use crate::invocation::TestUser;
+
+async fn resource_of(cluster: &TestCluster, app: &str) -> String {
+    cluster.api().app_resources(app).await.unwrap()[0].id.as_ref().unwrap().to_string()
+}
+
+#[tokio::test]
+async fn a_database_is_shared_rotated_and_detached() {
+    let cluster = TestCluster::start().await;
+    let (user, postgres) = (TestUser::of(&cluster), cluster.provider("postgres"));
+    for app in ["shop", "reports"] {
+        cluster.app(app).await;
+    }
+    assert_eq!(user.flynn("-a shop resource add postgres").await.status, 0);
+    let id = resource_of(&cluster, "shop").await;
+    let output = user.flynn(&format!("-a reports resource attach --as shop postgres {id}")).await;
+    assert!(
+        output.err.contains(&format!("Attached resource {id} and created release")),
+        "{output:?}"
+    );
+
+    let output = user.flynn("-a shop pg credentials rotate").await;
+    assert!(
+        output.status == 0 && output.err.contains("reports has the new password"),
+        "{output:?}"
+    );
+    assert!(postgres.connect(&cluster.env("reports").await["SHOP_URL"]).is_some());
+
+    let output = user.flynn("-a shop resource remove postgres").await;
+    assert!(
+        format!("{output:?}").contains("These apps also use it: reports. Are you sure"),
+        "{output:?}"
+    );
+
+    assert_eq!(user.flynn("-a reports resource detach postgres").await.status, 0);
+    assert!(!cluster.env("reports").await.contains_key("SHOP_URL"));
+    let output = user.flynn("-a shop resource detach postgres").await;
+    assert!(
+        output.status == 1 && output.err.contains("no other app has this resource"),
+        "{output:?}"
+    );
+}
+
+#[tokio::test]
+async fn the_command_that_a_fork_prints_returns_to_the_old_database() {
+    let cluster = TestCluster::start().await;
+    let user = TestUser::of(&cluster);
+    cluster.app("shop").await;
+    assert_eq!(user.flynn("-a shop resource add postgres").await.status, 0);
+    let before = cluster.env("shop").await;
+    let output = user.flynn("-a shop pg fork -y shop").await;
+    assert_ne!(cluster.env("shop").await, before, "{output:?}");
+    let command = output
+        .err
+        .lines()
+        .find_map(|line| line.strip_prefix("To return to the old database: flynn "));
+    assert_eq!(user.flynn(command.unwrap()).await.status, 0);
+    assert_eq!(cluster.env("shop").await, before);
+}
+
+#[tokio::test]
+async fn an_operation_without_its_client_is_listed_and_followed() {
+    let cluster = TestCluster::start().await;
+    let user = TestUser::of(&cluster);
+    cluster.app("shop").await;
+    assert_eq!(user.flynn("-a shop resource add postgres").await.status, 0);
+    let id = resource_of(&cluster, "shop").await.parse().unwrap();
+    let pause = cluster.provider("postgres").pause_after(Call::Rotate);
+    let request = OperationRequest::for_resource(OperationKind::Rotate, "postgres", &id);
+    let started = cluster.api().start_operation("shop", &request).await.unwrap();
+    pause.reached().await;
+    let output = user.flynn("-a shop pg info").await;
+    assert!(output.out.contains("an operation (rotate) is running"), "{output:?}");
+    let output = user.flynn("-a shop resource operations").await;
+    assert!(output.out.lines().nth(1).unwrap().contains("running"), "{output:?}");
+    drop(pause);
+    let output = user.flynn(&format!("-a shop resource operations {}", started.id)).await;
+    assert!(output.status == 0 && output.err.contains("shop has the new password"), "{output:?}");
+}

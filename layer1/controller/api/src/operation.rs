@@ -1,0 +1,125 @@
+//! Operations: changes of several steps to an app's resources, which continue without their client.
+
+use kit_ids::{AppId, DeploymentId, OperationId, ReleaseId, ResourceId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+crate::names::text_enum! {
+    /// What an operation does.
+    OperationKind {
+        /// Creates a resource, and deploys the app with its variables.
+        Add = "add",
+        /// The same for a removed resource.
+        Restore = "restore",
+        /// The same for an existing resource.
+        Attach = "attach",
+        /// Deploys the app without a resource's variables, and detaches the resource.
+        Detach = "detach",
+        /// Deploys the app without a resource's variables, and removes the resource.
+        Remove = "remove",
+        /// Changes a resource's password, and deploys the apps that have the old one.
+        Rotate = "rotate",
+        /// Switches the app to a new database with a copy of another one's data.
+        Fork = "fork",
+        /// Switches the app to a new database with another one's data at an earlier time.
+        Recover = "recover",
+    }
+}
+
+crate::names::text_enum! {
+    /// The state of an operation.
+    OperationStatus {
+        Running = "running",
+        Complete = "complete",
+        Failed = "failed",
+    }
+}
+
+/// A request to start an operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OperationRequest {
+    pub kind: OperationKind,
+    /// The name or ID of the provider.
+    pub provider: String,
+    /// The resource to attach, detach, remove or rotate, or the source of a fork.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource: Option<ResourceId>,
+    /// For `restore`: the provider's ID of the removed resource.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removed: Option<String>,
+    /// For `recover`: the name of the database in the continuous backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
+    /// For `recover`: the time of the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    /// The app gets the variable `NAME_URL` instead of the provider's variables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// For `attach`, `fork` and `recover`: the app's resource whose place the other one takes in the variables. The
+    /// last two replace the database in `NAME_URL` by default, or else the app's default database of that engine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace: Option<ResourceId>,
+}
+
+impl OperationRequest {
+    pub fn new(kind: OperationKind, provider: &str) -> Self {
+        Self {
+            kind,
+            provider: provider.to_owned(),
+            resource: None,
+            removed: None,
+            database: None,
+            at: None,
+            name: None,
+            replace: None,
+        }
+    }
+
+    /// A request about an existing resource.
+    pub fn for_resource(kind: OperationKind, provider: &str, resource: &ResourceId) -> Self {
+        Self { resource: Some(resource.clone()), ..Self::new(kind, provider) }
+    }
+}
+
+/// A change of several steps to an app's resources. It contains no credentials.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Operation {
+    pub id: OperationId,
+    pub app: AppId,
+    pub kind: OperationKind,
+    /// The name of the provider.
+    pub provider: String,
+    pub status: OperationStatus,
+    /// Who started the operation.
+    pub author: String,
+    /// The resource that it changes or has created.
+    pub resource: Option<ResourceId>,
+    /// The app's resource that was replaced in the variables. It stays attached.
+    pub replaced: Option<ResourceId>,
+    /// The release that it created for the app.
+    pub release: Option<ReleaseId>,
+    /// The deployment of that release.
+    pub deployment: Option<DeploymentId>,
+    /// The app's variables that got the resource's URL.
+    pub variables: Vec<String>,
+    /// What has happened so far, the oldest first.
+    pub messages: Vec<OperationMessage>,
+    /// Why the operation failed.
+    pub error: Option<String>,
+    pub created_at: Timestamp,
+    pub finished_at: Option<Timestamp>,
+}
+
+/// A line of an operation's progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperationMessage {
+    pub text: String,
+    /// Whether it still matters when the operation has finished.
+    pub is_warning: bool,
+    /// The app that it is about. Only callers with a role on that app get the message.
+    pub app: Option<AppId>,
+}

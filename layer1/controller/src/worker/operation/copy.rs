@@ -1,0 +1,98 @@
+//! The stage in which a new database gets its data: from another database, or from the continuous backup.
+
+use std::time::Duration;
+
+use controller_api::{DatabaseRestore, DatabaseRestoreRequest, Provider, Resource};
+use kit_http::{ClientError, encode_component};
+
+use super::call::{CallError, Effect};
+use super::{Failure, Next, RETRIES, Run, Step};
+use crate::apps::databases::backups;
+use crate::apps::resources::dumps;
+use crate::error::Error;
+use crate::identity::auth::Caller;
+use crate::store;
+use crate::store::operations::Stage;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Run<'_> {
+    pub(super) async fn copy(&mut self) -> Step {
+        let client = self.worker.client().await?;
+        let ((caller, _), provider) =
+            (self.authorize(&client).await?, self.provider(&client).await?);
+        let target = self.resource(&client).await?.resource;
+        let source = match &self.operation.request.resource {
+            Some(id) => Some(store::resources::find(&client, id).await?.resource),
+            None => None,
+        };
+        drop(client);
+        let id = store::rows::text_of(target.id.as_ref()).unwrap_or_default();
+        self.note(format!("Copying the data into resource {id}..."));
+        let warnings = match source {
+            Some(source) => self.copy_resource(&provider, &source, &target).await?,
+            None => self.copy_backup(&caller, &provider, target).await?,
+        };
+        for warning in warnings {
+            self.warn(format!("warning: {warning}"));
+        }
+        Ok(self.save(Next::Stage(Stage::Deploy)).await?)
+    }
+
+    /// A repeated copy replaces what an earlier one has loaded.
+    async fn copy_resource(
+        &mut self,
+        provider: &Provider,
+        source: &Resource,
+        target: &Resource,
+    ) -> Step<Vec<String>> {
+        let client = dumps::client(self.worker, provider).await?;
+        let (source, target) = (source.provisioned(), target.provisioned());
+        let copy = async { client.copy(&target, &source).await?.finish(|_| {}).await };
+        self.call(async { copy.await.map_err(|error| CallError::new(provider, &error)) }).await
+    }
+
+    /// The backup service knows a restore by its target, and forgets it when it restarts. So a restore that may have
+    /// begun is only polled: a second one would load into a database that is not empty.
+    async fn copy_backup(
+        &mut self,
+        caller: &Caller,
+        provider: &Provider,
+        target: Resource,
+    ) -> Step<Vec<String>> {
+        let (http, request) = (&self.worker.0.http, &self.operation.request);
+        let url = backups::url(caller, &provider.name, "restores")?;
+        let name = target.env.get(backups::DATABASE).ok_or(Error::NotFound)?;
+        let status_url = format!("{url}/{}", encode_component(name));
+        let request = DatabaseRestoreRequest {
+            database: request.database.clone().unwrap_or_default(),
+            at: request.at.ok_or(Error::NotFound)?,
+            into: target.env,
+            untrusted: !caller.is_cluster_admin(),
+        };
+        let cause = |error: &ClientError| backups::forwarded(caller, error).message;
+        if !self.operation.progress.is_uncertain {
+            let failed = |error| match CallError::new(provider, &error).effect {
+                // Backups are probably disabled, which waiting does not change.
+                Effect::Unavailable => CallError { effect: Effect::Refused, cause: cause(&error) },
+                effect @ (Effect::Refused | Effect::Busy | Effect::Unknown) => {
+                    CallError { effect, cause: cause(&error) }
+                }
+            };
+            let start = http.post_json::<_, DatabaseRestore>(&url, &request);
+            self.call(async { start.await.map_err(failed) }).await?;
+        }
+        loop {
+            match http.get_json::<DatabaseRestore>(&status_url).await {
+                Ok(DatabaseRestore { is_finished: false, .. }) => {}
+                Ok(DatabaseRestore { error: None, warnings, .. }) => return Ok(warnings),
+                Ok(DatabaseRestore { error: Some(error), .. }) => {
+                    return Err(Failure::Final(error));
+                }
+                Err(error) if error.is_conflict() => return Err(Failure::Final(cause(&error))),
+                Err(error) => return Err(Failure::Temporary(cause(&error), RETRIES)),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The stages in which a provider creates, removes or rotates a resource.
+
+use controller_api::resource_variables as variables;
+use controller_api::{App, EventType, OperationKind, Provider, Resource};
+use http::StatusCode;
+use kit_http::ClientError;
+use serde_json::{Value, json};
+
+use super::call::{CallError, Effect};
+use super::{Failure, Next, Run, Step};
+use crate::apps::resources::provisioning::{self, Data, ProviderError};
+use crate::apps::resources::{engines, operations, requests};
+use crate::apps::{quotas, releases};
+use crate::error::{Error, Result, optional};
+use crate::store;
+use crate::store::operations::Stage;
+
+impl Run<'_> {
+    pub(super) async fn provision(&mut self) -> Step {
+        let client = self.worker.client().await?;
+        let ((_, app), provider) = (self.authorize(&client).await?, self.provider(&client).await?);
+        drop(client);
+        let is_repeated = self.operation.progress.is_uncertain;
+        if !is_repeated {
+            if self.operation.report.kind == OperationKind::Add
+                && self.reuse(&app, &provider).await?
+            {
+                return Ok(super::Flow::Continue);
+            }
+            quotas::check_next_database(&self.worker.client().await?, &self.operation.report.app)
+                .await?;
+        }
+        let mut config = self.config();
+        match self.operation.request.removed.clone() {
+            // A provider restores a resource only once, and only that response has its password.
+            Some(id) if is_repeated => {
+                self.call(remove_unrecorded(self.worker, &provider, &id)).await?
+            }
+            Some(id) => self.require_removed(&provider, &id).await?,
+            None => {}
+        }
+        if let Some(servers) = self.start_engine(&provider).await? {
+            config["servers"] = servers.into();
+        }
+        let (http, key) = (&self.worker.0.http, self.operation.report.id.clone());
+        let request = provisioning::create(http, &provider, &config, key.as_str());
+        let created = self.call(async { Ok(request.await?) }).await?;
+        let resource = Resource {
+            provider: provider.id.clone(),
+            external_id: created.id.clone(),
+            env: created.env,
+            apps: vec![self.operation.report.app.clone()],
+            ..Resource::default()
+        };
+        match self.store_created(&provider, resource).await {
+            Err(Failure::Final(cause)) => {
+                // This fails if the claim was lost: the resource is then the other worker's.
+                self.call(remove_unrecorded(self.worker, &provider, &created.id)).await?;
+                self.operation.progress.is_uncertain = false;
+                self.save(Next::Continue).await?;
+                Err(Failure::Final(cause))
+            }
+            stored => stored,
+        }
+    }
+
+    /// What the provider is told about the new resource.
+    pub(super) fn config(&self) -> Value {
+        self.operation
+            .request
+            .removed
+            .as_ref()
+            .map_or_else(|| json!({}), |id| json!({"restore": id}))
+    }
+
+    /// Takes a resource that is attached but not in use, as older clients leave one after a failed deployment.
+    async fn reuse(&mut self, app: &App, provider: &Provider) -> Result<bool> {
+        let mut client = self.worker.client().await?;
+        let change = self.begin(&mut client).await?;
+        store::operations::lock_starts(&change).await?;
+        let release = releases::current_or_empty(change.tx(), app).await?;
+        for resource in store::resources::of_app(change.tx(), &self.operation.report.app).await? {
+            let is_used = |env| variables::is_in_use(env, &resource);
+            let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
+            if resource.provider != provider.id
+                || resource.env.is_empty()
+                || resource.apps.len() > 1
+                || is_used(&release.env)
+                || release.processes.values().any(|process| is_used(&process.env))
+                || operations::refuse_busy(change.tx(), std::slice::from_ref(&id)).await.is_err()
+            {
+                continue;
+            }
+            self.note(format!(
+                "Using resource {id}, which is attached to {} but not in use.",
+                app.name
+            ));
+            self.operation.report.resource = resource.id;
+            self.commit(change, Next::Stage(Stage::Deploy)).await?;
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// A mistyped ID must neither start an engine, nor be removed by a repeated attempt.
+    async fn require_removed(&self, provider: &Provider, id: &str) -> Result<()> {
+        if engines::is_in_use(self.worker, provider).await?
+            && provisioning::removed(self.worker, provider).await?.iter().any(|it| it.id == id)
+        {
+            return Ok(());
+        }
+        let name = &provider.name;
+        Err(Error::invalid(format!(
+            "{name} has no removed resource {id:?}: `flynn resource removed {name}` lists the IDs that can be restored"
+        )))
+    }
+
+    async fn start_engine(&mut self, provider: &Provider) -> Result<Option<u32>> {
+        if !engines::is_in_use(self.worker, provider).await? {
+            self.note(format!("Starting {} for its first use on this cluster...", provider.name));
+            self.save(Next::Continue).await?;
+        }
+        let servers = engines::start(self.worker, provider).await?;
+        // The request for the resource reports a failure of the provider.
+        let description = provisioning::client(self.worker, provider).await?.describe().await;
+        if let Some(notice) = description.ok().flatten().and_then(|it| it.notice) {
+            self.note(notice);
+        }
+        Ok(servers)
+    }
+
+    /// It changes nothing in memory unless it succeeds.
+    async fn store_created(&mut self, provider: &Provider, resource: Resource) -> Step {
+        let mut client = self.worker.client().await?;
+        let mut change = self.begin(&mut client).await?;
+        store::apps::lock(&change, &self.operation.report.app).await?;
+        let resource = requests::insert(&mut change, provider, resource).await?;
+        let stage = match self.operation.report.kind {
+            OperationKind::Fork | OperationKind::Recover => Stage::Copy,
+            OperationKind::Add
+            | OperationKind::Restore
+            | OperationKind::Attach
+            | OperationKind::Detach
+            | OperationKind::Remove
+            | OperationKind::Rotate => Stage::Deploy,
+        };
+        (self.operation.report.resource, self.operation.progress.has_created) = (resource.id, true);
+        let committed = self.commit(change, Next::Stage(stage)).await;
+        // The commit may have succeeded nevertheless, so the resource must not be removed.
+        committed.map_err(|error| Failure::Temporary(error.message().to_owned(), super::RETRIES))
+    }
+
+    pub(super) async fn deprovision(&mut self) -> Step {
+        let (provider, resource) = self.prepare_irreversible().await?;
+        let is_repeated = self.operation.progress.is_uncertain;
+        let request =
+            provisioning::remove(&self.worker.0.http, &provider, &resource.external_id, Data::Keep);
+        self.call(async {
+            match request.await {
+                Err(ProviderError::Status { status: StatusCode::NOT_FOUND, .. }) if is_repeated => {
+                    Ok(())
+                }
+                removed => Ok(removed?),
+            }
+        })
+        .await?;
+        let mut client = self.worker.client().await?;
+        let mut change = self.begin(&mut client).await?;
+        if let Some(owned) = optional(self.resource(change.tx()).await)? {
+            store::resources::delete(&change, &owned.resource).await?;
+            store::resources::announce(&mut change, EventType::ResourceDeletion, &owned.resource)?;
+        }
+        Ok(self.commit(change, Next::Stage(Stage::Propagate)).await?)
+    }
+
+    pub(super) async fn rotate(&mut self) -> Step {
+        // A running deployment's jobs have the old password, and would fail.
+        if !self.operation.progress.is_uncertain {
+            let app = &self.operation.report.app;
+            let running = store::deployments::running(&self.worker.client().await?, app).await?;
+            if let Some(running) = running {
+                let name = store::resources::app_name(&self.worker.client().await?, app).await?;
+                self.note_waiting(&name, None);
+                return Ok(self.save(Next::Wait(vec![running])).await?);
+            }
+        }
+        let (provider, resource) = self.prepare_irreversible().await?;
+        let (client, old) =
+            (provisioning::client(self.worker, &provider).await?, resource.provisioned());
+        let rotated =
+            self.call(async { rotation(&provider, &old.id, client.rotate(&old).await) }).await?;
+        let mut client = self.worker.client().await?;
+        let mut change = self.begin(&mut client).await?;
+        let current = self.resource(change.tx()).await?.resource;
+        // An app may have copied the old password during the call.
+        if let Some(caller) = self.operation.principal.caller(change.tx()).await? {
+            self.find_targets(change.tx(), &caller, &current).await?;
+            if !caller.is_cluster_admin() {
+                self.warn(
+                    "Only apps that you can see were checked for copies of the old password.",
+                );
+            }
+        }
+        let id = store::rows::text_of(current.id.as_ref()).unwrap_or_default();
+        let resource = Resource { env: rotated.env, ..current };
+        store::resources::update_env(&change, &id, &resource).await?;
+        store::resources::announce(&mut change, EventType::Resource, &resource)?;
+        Ok(self.commit(change, Next::Stage(Stage::Propagate)).await?)
+    }
+
+    /// The last check of the author's rights. It selects the apps that will follow the provider's change.
+    async fn prepare_irreversible(&mut self) -> Result<(Provider, Resource)> {
+        let client = self.worker.client().await?;
+        let provider = self.provider(&client).await?;
+        if let (true, Some(before)) =
+            (self.operation.progress.is_uncertain, &self.operation.progress.before)
+        {
+            return Ok((provider, before.clone()));
+        }
+        let (caller, _) = self.authorize(&client).await?;
+        let resource = self.resource(&client).await?.resource;
+        self.find_targets(&client, &caller, &resource).await?;
+        self.operation.progress.before = Some(resource.clone());
+        Ok((provider, resource))
+    }
+}
+
+/// Removes a resource that the provider has created or restored, unless the controller has a record of it.
+async fn remove_unrecorded(
+    worker: &super::Worker,
+    provider: &Provider,
+    external_id: &str,
+) -> Result<(), CallError> {
+    let is_stored =
+        async { store::resources::is_stored(&worker.client().await?, provider, external_id).await };
+    let unavailable =
+        |error: Error| CallError { effect: Effect::Unavailable, cause: error.message().to_owned() };
+    if !is_stored.await.map_err(unavailable)? {
+        provisioning::remove(&worker.0.http, provider, external_id, Data::Keep).await?;
+    }
+    Ok(())
+}
+
+/// Interprets the response to a rotation. A provider that fails halfway may have locked everybody out.
+fn rotation(
+    provider: &Provider,
+    id: &str,
+    response: Result<appliance_api::provider::Provisioned, ClientError>,
+) -> Result<appliance_api::provider::Provisioned, CallError> {
+    match response {
+        Ok(rotated) if rotated.id == id => Ok(rotated),
+        Err(error) if error.api().is_some_and(|it| it.status().is_server_error()) => {
+            Err(CallError { effect: Effect::Unknown, ..CallError::new(provider, &error) })
+        }
+        Err(error) if !crate::apps::resources::is_unsupported(&error) => {
+            Err(CallError::new(provider, &error))
+        }
+        Ok(_) | Err(_) => Err(CallError {
+            effect: Effect::Refused,
+            cause: crate::apps::resources::rotation_unsupported(provider),
+        }),
+    }
+}
