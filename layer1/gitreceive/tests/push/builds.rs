@@ -114,7 +114,8 @@ async fn a_build_is_deployed_like_a_push_and_stops_with_its_claim() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pushed_commit_is_built_again_from_the_stored_repository() {
-    let (world, work) = World::with_repository().await;
+    let world = World::start_with(&[], |config| config.limits.builds = 1).await;
+    let work = world.repository("work").await;
     work.push_ok(&world.url(), &["master"]).await;
     world.controller.state().plan.deploy_error = Some("it did not work");
     let commit = work.commit("two").await;

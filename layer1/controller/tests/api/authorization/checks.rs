@@ -131,6 +131,7 @@ impl<'a> Checks<'a> {
             let placeholder = match (field.as_str(), referenced_name(schema).unwrap()) {
                 ("app" | "app_id", _) | ("id", "App") => "$app_id",
                 ("release", _) | ("id", "Release" | "ScaleRequest") => "$release",
+                ("base", "NewBuildDeployment") => "$old_release",
                 ("artifact" | "artifacts", _) => "$artifact",
                 ("resource" | "replace", "OperationRequest") => "$resource",
                 ("id", "Route") => "$route",
