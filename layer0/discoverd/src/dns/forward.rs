@@ -4,13 +4,17 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
 use super::answer::Transport;
 
-/// Timeout for one recursor.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for one recursor: the default of resolv.conf(5), so that a recursor that works for the host works for jobs.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// After this time without a response, a UDP query is repeated and the next recursor is queried too.
+const RETRY_INTERVAL: Duration = Duration::from_millis(1500);
 /// Response codes (RFC 1035, 4.1.1) after which the next recursor is asked, because they say
 /// nothing about the name.
 const SERVER_FAILURE: u8 = 2;
@@ -22,25 +26,34 @@ pub(super) async fn forward(
     question: &[u8],
     transport: Transport,
 ) -> Option<Vec<u8>> {
-    let mut refusal = None;
-    for recursor in recursors {
+    let ask = |recursor: SocketAddr| async move {
         let asked = async {
             match transport {
-                Transport::Udp => ask_udp(*recursor, question).await,
-                Transport::Tcp => ask_tcp(*recursor, question).await,
+                Transport::Udp => ask_udp(recursor, question).await,
+                Transport::Tcp => ask_tcp(recursor, question).await,
             }
         };
-        match tokio::time::timeout(TIMEOUT, asked).await {
-            Ok(Ok(answer)) if !is_refusal(&answer) => return Some(answer),
-            Ok(Ok(answer)) => {
+        let response = tokio::time::timeout(TIMEOUT, asked).await;
+        (recursor, response.unwrap_or_else(|elapsed| Err(elapsed.into())))
+    };
+    let (mut unasked, mut pending) = (recursors.iter().copied(), FuturesUnordered::new());
+    let mut refusal = None;
+    loop {
+        pending.extend(unasked.next().map(ask));
+        match tokio::time::timeout(RETRY_INTERVAL, pending.next()).await {
+            Ok(Some((_, Ok(answer)))) if !is_refusal(&answer) => return Some(answer),
+            Ok(Some((recursor, Ok(answer)))) => {
                 tracing::debug!(%recursor, "recursor failed or refused the query");
                 refusal.get_or_insert(answer);
             }
-            Ok(Err(error)) => tracing::debug!(%recursor, %error, "recursor failed"),
-            Err(_) => tracing::debug!(%recursor, "recursor timed out"),
+            Ok(Some((recursor, Err(error)))) => {
+                tracing::debug!(%recursor, %error, "recursor failed")
+            }
+            Ok(None) => return refusal,
+            // A slow recursor may still respond.
+            Err(_elapsed) => {}
         }
     }
-    refusal
 }
 
 fn is_refusal(answer: &[u8]) -> bool {
@@ -58,7 +71,12 @@ async fn ask_udp(recursor: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     socket.send(question).await?;
     let mut buffer = vec![0; usize::from(u16::MAX)];
     loop {
-        let length = socket.recv(&mut buffer).await?;
+        let Ok(received) = tokio::time::timeout(RETRY_INTERVAL, socket.recv(&mut buffer)).await
+        else {
+            socket.send(question).await?;
+            continue;
+        };
+        let length = received?;
         if buffer[..length].starts_with(&question[..2]) {
             buffer.truncate(length);
             return Ok(buffer);

@@ -343,6 +343,46 @@ async fn after_a_recursors_error_the_next_one_is_asked() {
     tasks.shutdown(crate::support::TIMEOUT).await;
 }
 
+#[tokio::test]
+async fn a_slow_recursor_and_a_lost_query_do_not_fail_a_lookup() {
+    let lookup = async |lost: usize, delay: u64| {
+        let upstream = UdpSocket::bind(SocketAddr::from(LOOPBACK)).await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (server, dns) =
+            with_service(with_dns(&dir, vec![upstream.local_addr().unwrap()])).await;
+        let respond = async {
+            let mut buffer = [0; 4096];
+            for _ in 0..lost {
+                upstream.recv(&mut buffer).await.unwrap();
+            }
+            let (length, peer) = upstream.recv_from(&mut buffer).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(delay)).await;
+            let response = Message::from_vec(&buffer[..length]).unwrap().into_response();
+            upstream.send_to(&response.to_vec().unwrap(), peer).await.unwrap();
+            std::future::pending().await
+        };
+        let found = tokio::select! {
+            found = question(dns, "example.com.", RecordType::A, Over::Udp) => found,
+            never = respond => never,
+        };
+        server.stop().await;
+        found.metadata.response_code
+    };
+    let codes = tokio::join!(lookup(0, 2200), lookup(1, 0));
+    assert_eq!(codes, (ResponseCode::NoError, ResponseCode::NoError));
+}
+
+#[tokio::test]
+async fn a_silent_recursor_is_skipped() {
+    let (dir, tasks) = (tempfile::tempdir().unwrap(), kit_tasks::Tasks::root("recursors"));
+    let silent = UdpSocket::bind(SocketAddr::from(LOOPBACK)).await.unwrap();
+    let recursors = vec![silent.local_addr().unwrap(), recursor(&tasks, 7).await];
+    let (server, dns) = with_service(with_dns(&dir, recursors)).await;
+    assert_eq!(question(dns, "example.com.", RecordType::A, Over::Udp).await.answers.len(), 100);
+    server.stop().await;
+    tasks.shutdown(crate::support::TIMEOUT).await;
+}
+
 /// A host's status endpoint with name servers that the test can change.
 async fn host_status(
     tasks: &kit_tasks::Tasks,
