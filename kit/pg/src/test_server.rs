@@ -13,17 +13,32 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::{Pool, Settings};
+use parking_lot::Mutex;
+
+use crate::{Migrations, Pool, Settings};
 
 /// Time limit for the start of the server, long enough for a busy machine.
 const START: Duration = Duration::from_secs(120);
 
-/// An empty database on the test server.
+/// The databases of finished tests. Dropped early, their files are never written to the disk.
+static UNUSED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Adds its database to [`UNUSED`] when it is dropped.
+struct InUse(String);
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        UNUSED.lock().push(std::mem::take(&mut self.0));
+    }
+}
+
+/// A database on the test server.
 #[derive(Debug)]
 pub struct TestDatabase {
     settings: Settings,
     pool: Pool,
     url: String,
+    name: String,
 }
 
 impl TestDatabase {
@@ -31,15 +46,51 @@ impl TestDatabase {
     ///
     /// # Panics If PostgreSQL is not installed or does not start.
     pub async fn create() -> Self {
+        Self::create_with("").await
+    }
+
+    /// Creates a database that has these migrations, as a copy of one that is migrated once per process. It is
+    /// dropped some time after the test's runtime has ended.
+    pub async fn migrated(migrations: Migrations) -> Self {
+        static TEMPLATES: tokio::sync::Mutex<Vec<(Migrations, String)>> =
+            tokio::sync::Mutex::const_new(Vec::new());
+        let template = {
+            let mut templates = TEMPLATES.lock().await;
+            if let Some((_, name)) = templates.iter().find(|(known, _)| *known == migrations) {
+                name.clone()
+            } else {
+                let template = Self::create().await;
+                crate::migrate(&template.settings, migrations).await.expect("the migrations run");
+                templates.push((migrations, template.name.clone()));
+                template.name
+            }
+        };
+        let database = Self::create_with(&format!("TEMPLATE {template} STRATEGY file_copy")).await;
+        let in_use = InUse(database.name.clone());
+        #[expect(clippy::disallowed_methods, reason = "the task marks the end of the runtime")]
+        tokio::spawn(async move {
+            let _in_use = in_use;
+            std::future::pending::<()>().await;
+        });
+        database
+    }
+
+    async fn create_with(options: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let server = tokio::task::spawn_blocking(Server::shared).await.expect("the server starts");
         let name = format!("test_{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let admin = Pool::new(&server.settings("postgres"), 1).expect("a pool");
         let client = admin.client().await.expect("a connection to the test server");
-        client.batch_execute(&format!("CREATE DATABASE {name}")).await.expect("a database");
+        let unused = std::mem::take(&mut *UNUSED.lock());
+        for name in unused {
+            // A database that stays only takes space until the process ends.
+            drop(client.batch_execute(&format!("DROP DATABASE {name} WITH (FORCE)")).await);
+        }
+        let create = format!("CREATE DATABASE {name} {options}");
+        client.batch_execute(&create).await.expect("a database");
         let settings = server.settings(&name);
         let pool = Pool::new(&settings, 8).expect("a pool");
-        Self { settings, pool, url: server.url(&name) }
+        Self { settings, pool, url: server.url(&name), name }
     }
 
     pub fn settings(&self) -> &Settings {
@@ -110,7 +161,7 @@ fn guardian(bin: &Path, dir: &Path, owner: Option<(u32, u32)>) -> Child {
     const SCRIPT: &str = r#"
         cd "$2" && exec 3<&0 >log 2>&1 </dev/null
         "$1/initdb" -D data -U postgres -A trust -E UTF8 --locale=C --no-sync >/dev/null
-        "$1/postgres" -D data -k "$2" -c listen_addresses= -c max_connections=400 \
+        "$1/postgres" -D data -k "$2" -c listen_addresses= -c max_connections=400 -c autovacuum=off \
             -c fsync=off -c synchronous_commit=off -c full_page_writes=off -c shared_buffers=32MB &
         server=$!
         read -r _ <&3
@@ -188,6 +239,17 @@ mod tests {
         let other = two.pool().client().await.unwrap();
         assert!(other.batch_execute("SELECT * FROM t").await.is_err());
         one.pool().check().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn migrated_databases_are_separate_copies() {
+        const MIGRATIONS: Migrations = &[("V1__t", "CREATE TABLE t (n int PRIMARY KEY)")];
+        for _ in 0..2 {
+            let database = TestDatabase::migrated(MIGRATIONS).await;
+            crate::migrate(database.settings(), MIGRATIONS).await.unwrap();
+            let client = database.pool().client().await.unwrap();
+            client.batch_execute("INSERT INTO t VALUES (1)").await.unwrap();
+        }
     }
 
     #[tokio::test]

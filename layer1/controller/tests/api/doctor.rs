@@ -3,30 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use controller::Doctor;
-use controller_api::Diagnosis;
-use futures_util::future::{FutureExt as _, try_join_all};
-use serde_json::{from_value, json};
+use fixture::doctor::{DOCTOR, diagnosis};
+use futures_util::future::try_join_all;
 
 use crate::support::Server;
-
-/// Its results have every optional field.
-pub(crate) const DOCTOR: Doctor = Doctor {
-    hosts: || {
-        let capacity = json!({"total": 2000, "reserved": 100});
-        let hosts = json!([{"id": "host0", "address": "192.0.2.1", "state": "ready", "version": "1", "jobs": 3,
-            "memory": capacity, "cpu": capacity, "tags": {"disk": "ssd"}}]);
-        async { from_value(hosts).unwrap() }.boxed()
-    },
-    diagnose: || async { diagnosis() }.boxed(),
-};
-
-fn diagnosis() -> Diagnosis {
-    let finding = json!({"code": "disk-low", "severity": "warning", "host": "host0", "seen": "little space",
-        "why": "builds fail", "next": [{"when": "always", "on": "host0", "command": "flynn-host disk"}]});
-    let diagnosis = json!({"healthy": false, "summary": "not healthy", "findings": [finding],
-        "checked_at": "2026-01-01T00:00:00Z"});
-    serde_json::from_str(&diagnosis.to_string()).unwrap()
-}
 
 #[tokio::test]
 async fn concurrent_requests_share_one_check() {

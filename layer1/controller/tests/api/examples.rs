@@ -1,13 +1,12 @@
 //! Requests and answers exactly as clients of the original Flynn send and expect them.
 
+use fixture::MANIFEST;
 use http::Method;
 use kit_http::Request;
 
 use crate::support::{Redaction, Server, client, send, with_header};
 
 const RES: &str = r#"{"cpu":{"request":1000,"limit":1000},"max_fd":{"request":10000,"limit":10000},"memory":{"request":1073741824,"limit":1073741824},"temp_disk":{"request":104857600,"limit":104857600}}"#;
-
-const MANIFEST: &str = r#"{"_type":"application/vnd.flynn.image.manifest.v1+json","entrypoints":{"_default":{"args":["/bin/run"],"env":{"A":"1"}}},"rootfs":[{"platform":{"architecture":"amd64","os":"linux"},"layers":[{"id":"aa11","type":"application/vnd.flynn.image.squashfs.v1","length":4096,"hashes":{"sha512_256":"aa11"}}]}]}"#;
 
 /// An app `demo`, an artifact and a release with the types web and worker; the ids of app and release.
 pub(crate) async fn demo(server: &Server) -> (String, String) {

@@ -8,34 +8,12 @@ use controller_api::{
     DeploymentEvent, DeploymentStatus, Event, EventFilter, EventStream, EventType, EventsFrom, Job,
     JobState,
 };
+pub(crate) use fixture::worker::{LEASE, config};
 use kit_tasks::Tasks;
 
 use crate::examples::{demo, release};
 use crate::fake_scheduler::FakeScheduler;
 use crate::support::{DEADLINE, Server};
-
-const MIN_UPTIME: Duration = Duration::from_millis(200);
-/// Longer than it takes until a reason to wait is told.
-const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Short, so that the work of a killed worker is soon another's.
-pub(crate) const LEASE: Duration = Duration::from_secs(1);
-
-pub(crate) fn config(server: &Server) -> worker::Config {
-    worker::Config {
-        listen: "127.0.0.1:0".parse().unwrap(),
-        database: server.database.settings().clone(),
-        discoverd: None,
-        key: "key".to_owned(),
-        lease: LEASE,
-        min_uptime: MIN_UPTIME,
-        program_error_timeout: PROGRAM_ERROR_TIMEOUT,
-        unreleased: Duration::from_secs(24 * 3600),
-        collection: Duration::from_millis(100),
-        alert_interval: Duration::from_secs(30),
-        certificates: None,
-        version: "dev".to_owned(),
-    }
-}
 
 /// An app whose release runs, with everything that deploys another one.
 pub(crate) struct TestPlatform {

@@ -1,159 +1,12 @@
-//! A controller on a fresh database, and answers in a form that can be compared: ids become letters in
-//! the order of their first appearance, times become `<t>`.
+//! Responses in a form that can be compared: ids become letters in the order of their first appearance, times
+//! become `<t>`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use controller::Config;
-use http::Method;
-use http::header::{ACCEPT, CONTENT_TYPE, HeaderName};
-use kit_auth::Keys;
-use kit_http::{Client, Request};
+pub(crate) use fixture::server::{Answer, DEADLINE, KEY, Server, client, config, send, serve};
+use http::header::{ACCEPT, HeaderName};
+use kit_http::Request;
 use kit_pg::test_server::TestDatabase;
-use kit_tasks::{Running, Tasks};
-
-/// Far above what anything here takes.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
-
-pub(crate) const KEY: &str = "key";
-
-pub(crate) struct Server {
-    pub(crate) database: TestDatabase,
-    pub(crate) running: Running,
-    pub(crate) http: Client,
-    tasks: Tasks,
-}
-
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) content_type: String,
-    pub(crate) body: String,
-}
-
-impl Server {
-    pub(crate) async fn start() -> Self {
-        Self::start_with(|_| {}).await
-    }
-
-    pub(crate) async fn start_with(change: impl FnOnce(&mut Config)) -> Self {
-        Self::start_on(TestDatabase::create().await, change).await
-    }
-
-    /// On a database that may hold something.
-    pub(crate) async fn start_on(database: TestDatabase, change: impl FnOnce(&mut Config)) -> Self {
-        let mut config = config(&database);
-        change(&mut config);
-        let tasks = Tasks::root("test");
-        let running = controller::start(config, &tasks).await.expect("a controller");
-        let http = client(&running, KEY);
-        let server = Self { database, running, http, tasks };
-        server.wait_until_ready().await;
-        server
-    }
-
-    pub(crate) fn api(&self) -> controller_api::Client {
-        controller_api::Client::from_http(self.http.clone())
-    }
-
-    pub(crate) async fn send(&self, method: Method, path: &str, body: &str) -> Answer {
-        let mut request = Request::new(method, path);
-        if !body.is_empty() {
-            request = request.body(body.to_owned());
-        }
-        send(&self.http, request).await
-    }
-
-    pub(crate) async fn get(&self, path: &str) -> Answer {
-        self.send(Method::GET, path, "").await
-    }
-
-    pub(crate) async fn post(&self, path: &str, body: &str) -> Answer {
-        self.send(Method::POST, path, body).await
-    }
-
-    pub(crate) async fn put(&self, path: &str, body: &str) -> Answer {
-        self.send(Method::PUT, path, body).await
-    }
-
-    pub(crate) async fn delete(&self, path: &str) -> Answer {
-        self.send(Method::DELETE, path, "").await
-    }
-
-    /// Runs SQL behind the controller's back.
-    pub(crate) async fn sql(&self, text: &str) {
-        let client = self.database.pool().client().await.expect("a connection");
-        client.batch_execute(text).await.expect("the SQL runs");
-    }
-
-    pub(crate) async fn stop(self) {
-        self.tasks.shutdown(DEADLINE).await;
-    }
-
-    /// Another controller with the default settings, on the same database.
-    pub(crate) async fn restart(self) -> Self {
-        self.tasks.shutdown(DEADLINE).await;
-        Self::start_on(self.database, |_| {}).await
-    }
-
-    async fn wait_until_ready(&self) {
-        let ready = async {
-            while self.get("/apps").await.status == 503 {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(DEADLINE, ready).await.expect("ready in time");
-    }
-}
-
-impl Answer {
-    pub(crate) fn json(&self) -> serde_json::Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
-    }
-
-    /// A field of the body.
-    pub(crate) fn field(&self, name: &str) -> String {
-        self.json()[name].as_str().unwrap_or_else(|| panic!("no {name}: {self:?}")).to_owned()
-    }
-
-    /// Status and body in one line.
-    pub(crate) fn line(&self) -> String {
-        format!("{} {}", self.status, self.body)
-    }
-}
-
-pub(crate) fn config(database: &TestDatabase) -> Config {
-    Config {
-        listen: "127.0.0.1:0".parse().expect("an address"),
-        keys: Keys::parse("key,other"),
-        component_keys: Keys::parse(""),
-        database: database.settings().clone(),
-        default_route_domain: None,
-        former_domains: Vec::new(),
-        ca_cert: "-----BEGIN CERTIFICATE-----\n".to_owned(),
-        discoverd: None,
-        advertise: None,
-        history: Duration::from_secs(30 * 24 * 3600),
-        certificates: None,
-        dump_idle_timeout: DEADLINE,
-        doctor: Some(crate::doctor::DOCTOR),
-        version: "dev".to_owned(),
-    }
-}
-
-pub(crate) fn client(running: &Running, key: &str) -> Client {
-    Client::builder(&format!("http://{}", running.addr())).key(key).build().expect("a client")
-}
-
-pub(crate) async fn send(http: &Client, request: Request) -> Answer {
-    let answer = http.send_raw(request).await.expect("an answer");
-    let status = answer.status().as_u16();
-    let content_type = answer.headers().get(CONTENT_TYPE);
-    let content_type = content_type.map(|value| value.to_str().expect("text").to_owned());
-    let body = answer.bytes().await.expect("a body");
-    let body = String::from_utf8(body.to_vec()).expect("text");
-    Answer { status, content_type: content_type.unwrap_or_default(), body }
-}
 
 /// A GET with this `Accept`.
 pub(crate) fn accepting(path: &str, accept: &str) -> Request {
@@ -203,12 +56,6 @@ fn time_length(text: &str) -> Option<usize> {
     .abs()
     .lt(&3600)
     .then_some(length)
-}
-
-/// Serves a fake API on a free local port.
-pub(crate) async fn serve(tasks: &Tasks, router: axum::Router) -> std::net::SocketAddr {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr()
 }
 
 /// A database with only the first three migrations applied.
