@@ -1,30 +1,25 @@
 //! `flynn audit`: the table, and the exit status of a verification.
 
+use fixture::On;
 use serde_json::json;
 
-use crate::answers::demo;
-use crate::invocation::TestUser;
+use crate::demo::Demo;
 
 #[tokio::test]
 async fn entries_are_listed_as_text_and_a_broken_chain_fails() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    let entries = json!([{
-        "id": 7, "created_at": "2026-01-02T03:04:05Z", "actor": "dev@example.com", "address": "", "app": "demo",
-        "action": "Create a release", "request": "POST /releases", "outcome": "succeeded",
-        "detail": {"command": "\u{1b}[2Jsh"}, "hash": "ab",
-    }]);
-    controller
-        .answer("GET /audit?app=demo&count=50", &entries.to_string())
-        .answer("GET /audit/verify", r#"{"entries":7,"checkpoint":"7:ab"}"#)
-        .answer(
-            "GET /audit/verify?checkpoint=7%3Aab",
-            r#"{"entries":2,"checkpoint":"7:ab","problem":"entry 3 was modified"}"#,
-        );
-    let listed = user.flynn("audit --app demo").await;
-    assert!(listed.out.contains("2026-01-02T03:04:05Z  dev@example.com  demo"), "{listed:?}");
-    assert!(listed.out.contains(r"command=\u001b[2Jsh"), "{listed:?}");
-    assert_eq!(user.flynn("audit --verify").await.out, "7:ab\n");
-    let broken = user.flynn("audit --verify --checkpoint 7:ab").await;
-    assert!(broken.status == 1 && broken.err.contains("entry 3 was modified"), "{broken:?}");
+    let demo = Demo::start().await;
+    let dev = demo.user("dev", "deployer", On::App("demo")).await;
+    let job = json!({"release": demo.first, "args": ["\u{1b}[2Jsh"]});
+    dev.post("/apps/demo/jobs", &job.to_string()).await.ok();
+    let listed = demo.succeeds("audit --app demo").await;
+    assert!(listed.rows().concat().contains("Z dev@example.com demo "), "{listed:?}");
+    assert!(listed.out.contains(r"\u001b[2Jsh") && !listed.out.contains('\u{1b}'), "{listed:?}");
+
+    let checkpoint = demo.succeeds("audit --verify").await.out;
+    demo.succeeds(&format!("audit --verify --checkpoint {checkpoint}")).await;
+    demo.sql(
+        "SET session_replication_role = replica; UPDATE audit_entries SET actor = 'x' WHERE id = 3",
+    )
+    .await;
+    demo.fails(&format!("audit --verify --checkpoint {checkpoint}"), "entry 3 was modified").await;
 }

@@ -5,6 +5,7 @@ use sha2::{Digest as _, Sha512};
 
 use crate::answers::{A, Q};
 use crate::controller::Controller;
+use crate::demo::Demo;
 use crate::invocation::TestUser;
 
 const ARCHIVE: &str = "the archive";
@@ -157,6 +158,7 @@ async fn replacing_a_schedule_drops_neither_backups_nor_encryption_by_omission()
 
 #[tokio::test]
 async fn a_cluster_of_an_earlier_version_is_not_held() {
+    Demo::start().await.check("cluster hold", 0, &["1| not held"]).await;
     let controller = Controller::start().await;
     let user = TestUser::with(&controller);
     let shown = user.flynn("cluster hold").await;

@@ -1,6 +1,9 @@
 //! `flynn route` with managed certificates and route settings.
 
-use crate::answers::*;
+use serde_json::json;
+
+use crate::answers::D;
+use crate::demo::{Demo, text};
 use crate::invocation::TestUser;
 
 const DOMAIN: &str = "shop.flynn.test";
@@ -13,10 +16,11 @@ fn route(more: &str) -> String {
     )
 }
 
+/// The routes are scripted, because the fixture has no certificate authority.
 #[tokio::test]
 async fn route_add_reports_the_certificate_status() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
+    let demo = Demo::start().await;
+    let (controller, user) = (&demo.proxy, &demo.user);
     let path = format!("GET /apps/demo/routes/http/{D}");
     controller.answer("POST /apps/demo/routes", &route("")).answer(&path, &route(""));
     controller.answer(&path, &route(r#""problem":"DNS has no address for it","#));
@@ -33,24 +37,22 @@ async fn route_add_reports_the_certificate_status() {
 
 #[tokio::test]
 async fn settings_are_changed_one_by_one() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    let path = format!("/apps/demo/routes/http/{D}");
-    let stored = format!(
-        r#"{{"type":"http","id":"{D}","service":"demo-web","leader":false,"domain":"{DOMAIN}","path":"/",
-        "future":1,"settings":{{"hsts":300,"max_body":5}}}}"#
-    );
-    controller.answer(&format!("GET {path}"), &stored).answer(&format!("PUT {path}"), &stored);
-    let update = format!("-a demo route update http/{D}");
-    let done =
-        user.flynn(&format!("{update} --max-body 0 --allow 10.0.0.0/8 --no-https-redirect")).await;
-    assert_eq!(done.status, 0, "{done:?}");
-    let sent = &controller.changes()[0];
-    let settings = r#""settings":{"hsts":300,"https_redirect":false,"allow":["10.0.0.0/8"]}"#;
-    assert!(sent.contains(settings) && sent.contains(r#""future":1"#), "{sent}");
-    let done = user.flynn(&format!("{update} --add-user ann")).await;
-    let password = done.err.trim().strip_prefix("Password of ann: ").unwrap().to_owned();
-    assert_eq!(password.len(), 32);
-    let sent = &controller.changes()[1];
-    assert!(sent.contains(r#""users":[{"name":"ann","#) && !sent.contains(&password), "{sent}");
+    let demo = Demo::start().await;
+    let mut stored =
+        demo.add_route("demo", DOMAIN, json!({"settings": {"hsts": 300, "max_body": 5}})).await;
+    let path = format!("/apps/demo/routes/http/{}", text(&stored["id"]));
+    let update = format!("-a demo route update http/{}", text(&stored["id"]));
+    // A newer controller returns members that this client does not know.
+    stored["future"] = json!(1);
+    let read = format!("GET {path}");
+    demo.proxy.answer(&read, &stored.to_string()).forward(&read);
+    demo.succeeds(&format!("{update} --max-body 0 --allow 10.0.0.0/8 --no-https-redirect")).await;
+    assert_eq!(demo.proxy.last_body(&format!("PUT {path}"))["future"], 1);
+    let settings = json!({"hsts": 300, "https_redirect": false, "allow": ["10.0.0.0/8"]});
+    assert_eq!(demo.get(&path).await.ok()["settings"], settings);
+
+    let done = demo.succeeds(&format!("{update} --add-user ann")).await;
+    let password = done.err.trim().strip_prefix("Password of ann: ").unwrap();
+    assert!(password.len() == 32 && !demo.proxy.changes().concat().contains(password), "{done:?}");
+    assert_eq!(demo.get(&path).await.ok()["settings"]["users"][0]["name"], "ann");
 }

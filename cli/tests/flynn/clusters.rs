@@ -1,6 +1,7 @@
 //! `flynn cluster`, git remotes and the credential helper.
 
-use crate::answers::demo;
+use crate::controller::Controller;
+use crate::demo::Demo;
 use crate::invocation::TestUser;
 
 fn git(user: &TestUser, args: &[&str]) -> String {
@@ -55,7 +56,7 @@ async fn g47_g48_clusters_are_added_and_removed() {
 
 #[tokio::test]
 async fn g50_git_gets_the_key_only_for_its_cluster() {
-    let user = TestUser::with(&demo().await);
+    let user = TestUser::with(&Controller::start().await);
     let ask = |host: &str| format!("protocol=https\nhost={host}\npath=x\n\n");
     let answer =
         ["1| protocol=https", "1| username=user", "1| host=git.gold.test", "1| password=kk"];
@@ -78,9 +79,8 @@ async fn g50_git_gets_the_key_only_for_its_cluster() {
 
 #[tokio::test]
 async fn an_app_created_in_a_repository_gets_its_remote() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    controller.answer("POST /apps", r#"{"name":"shop","meta":{}}"#);
+    let demo = Demo::start().await;
+    let user = TestUser::of(&demo);
     let outside = "2| Must be executed within a git repository.";
     TestUser::check(&user.flynn("-a shop remote add").await, 0, &[outside]);
     git(&user, &["init", "-q"]);
@@ -93,11 +93,6 @@ async fn an_app_created_in_a_repository_gets_its_remote() {
     );
     let made = "2| Created remote \"\" with url https://git.gold.test/shop.git.";
     TestUser::check(&user.flynn("-a shop remote add \"\"").await, 0, &[&made.replace("\\", "")]);
-    controller.events(
-        "GET /events?app_id=shop&object_types=app_deletion",
-        &[r#"{"id":3,"object_type":"app_deletion","data":{"error":"","app_deletion":{"app":""}}}"#],
-    );
-    controller.answer("DELETE /apps/shop", "");
     assert_eq!(user.flynn("-a shop delete -y").await.status, 0);
     assert_eq!(git(&user, &["remote"]), "\"\"\n");
 }
@@ -132,29 +127,24 @@ async fn help_lists_the_commands_and_their_options() {
 
 #[tokio::test]
 async fn a_rotation_replaces_only_a_stored_cluster_key() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    // The fingerprint of the user's key "kk".
-    let key = r#"{"fingerprint":"ad370ed99b18","created_at":null,"expires_at":null}"#;
-    controller
-        .accept_any_key()
-        .answer("GET /cluster-key", &format!(r#"{{"enabled":true,"keys":[{key}]}}"#))
-        .answer("POST /cluster-key/rotate", r#"{"key":"next","grace_ends_at":null}"#);
-    let rows = [
-        "1| FINGERPRINT   CREATED        EXPIRES",
-        "1| ad370ed99b18  (in AUTH_KEY)  never  (this client)",
-    ];
-    let listed = user.flynn("cluster key").await.out;
-    assert_eq!(
-        listed.lines().map(|line| format!("1| {}", line.trim_end())).collect::<Vec<_>>(),
-        rows
-    );
+    let cluster = fixture::TestCluster::start_with(|config| {
+        config.keys = kit_auth::Keys::parse(fixture::KEY);
+        config.component_keys = kit_auth::Keys::parse("component").with_build_keys("build");
+    })
+    .await;
+    let admin = cluster.user("root", "cluster-admin", fixture::On::Cluster).await;
+    let user = TestUser::of(&cluster);
+    let rows = ["FINGERPRINT CREATED EXPIRES", "2c70e12b7a06 (in AUTH_KEY) never (this client)"];
+    let listed = user.flynn("cluster key").await;
+    assert!(listed.rows() == rows, "{listed:?}");
     assert_eq!(user.flynn("cluster key rotate --grace soon").await.status, 1);
-    let ended = "2| The former cluster key no longer works.";
-    let lines = ["1| next", "2| Saved the new key for cluster \"default\".", ended];
-    TestUser::check(&user.flynn("cluster key rotate --grace 0").await, 0, &lines);
-    assert!(user.read_rc().contains("Key = \"next\""));
-    user.write_rc(&user.read_rc().replace("next", "flynn_session"));
-    TestUser::check(&user.flynn("cluster key rotate --grace 7d").await, 0, &["1| next", ended]);
-    assert!(user.read_rc().contains("flynn_session"));
+    let rotated = user.flynn("cluster key rotate --grace 0").await;
+    let saved = "2| Saved the new key for cluster \"default\".";
+    TestUser::check(&rotated, 0, &["1| …", saved, "2| The former cluster key no longer works."]);
+    assert!(user.read_rc().contains(&format!("Key = \"{}\"", rotated.out.trim())));
+    assert_eq!((user.flynn("apps").await.status, cluster.get("/apps").await.status), (0, 401));
+    let user = TestUser::with_key(&cluster, &admin.token);
+    let rotated = user.flynn("cluster key rotate --grace 7d").await;
+    TestUser::check(&rotated, 0, &["1| …", "2| The former cluster key works until …"]);
+    assert!(user.read_rc().contains(&admin.token));
 }

@@ -1,4 +1,5 @@
-//! A fake controller that returns scripted responses and records requests.
+//! Records requests, and returns scripted responses where the real controller cannot produce them in a test: those
+//! of other versions, of lost connections, and of components that the fixture lacks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,7 +8,8 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse as _, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 /// A scripted controller, listening until the test ends.
@@ -21,10 +23,14 @@ struct Reply {
     status: StatusCode,
     headers: Vec<(&'static str, String)>,
     body: String,
+    /// The real controller responds instead.
+    is_forwarded: bool,
 }
 
 #[derive(Default)]
 struct Script {
+    /// The real controller, which gets all requests that have no scripted response.
+    upstream: Option<kit_http::Client>,
     answers: BTreeMap<String, Vec<Reply>>,
     asked: Vec<String>,
     accepts_any_key: bool,
@@ -41,6 +47,37 @@ impl Controller {
         #[expect(clippy::disallowed_methods, reason = "ends with the test's runtime")]
         tokio::spawn(async move { axum::serve(listener, app).await });
         Self { url, script }
+    }
+
+    pub(crate) async fn in_front_of(server: &fixture::Server) -> Self {
+        let controller = Self::start().await;
+        controller.script().upstream =
+            Some(kit_http::Client::new(&server.url()).expect("a client"));
+        controller
+    }
+
+    fn script(&self) -> std::sync::MutexGuard<'_, Script> {
+        self.script.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The real controller responds to `call` after the responses that are scripted so far.
+    pub(crate) fn forward(&self, call: &str) -> &Self {
+        let reply = Reply { is_forwarded: true, ..Reply::empty(StatusCode::OK) };
+        self.script().answers.entry(call.to_owned()).or_default().push(reply);
+        self
+    }
+
+    /// Responds to `call` once as an older controller that lacks its endpoint.
+    pub(crate) fn lack_once(&self, call: &str) -> &Self {
+        self.answer_status(call, 404, "").forward(call)
+    }
+
+    /// The JSON body of the last request of `call`.
+    pub(crate) fn last_body(&self, call: &str) -> serde_json::Value {
+        let (changes, start) = (self.changes(), format!("{call} "));
+        let body = changes.iter().rev().find_map(|change| change.strip_prefix(&start));
+        serde_json::from_str(body.unwrap_or_else(|| panic!("no {call} in {changes:?}")))
+            .expect("JSON")
     }
 
     /// Responds to `call`, such as `GET /apps`, with JSON. Several responses are returned in order,
@@ -62,10 +99,8 @@ impl Controller {
     ) -> &Self {
         let status = StatusCode::from_u16(status).expect("a status");
         let headers = headers.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let answer = Reply { status, headers, body: body.to_owned() };
-        let mut script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
-        script.answers.entry(call.to_owned()).or_default().push(answer);
-        drop(script);
+        let answer = Reply { status, headers, body: body.to_owned(), is_forwarded: false };
+        self.script().answers.entry(call.to_owned()).or_default().push(answer);
         self
     }
 
@@ -77,49 +112,66 @@ impl Controller {
 
     /// All requests that changed something: method, path, body.
     pub(crate) fn changes(&self) -> Vec<String> {
-        let script = self.script.lock().unwrap_or_else(PoisonError::into_inner);
-        script.asked.iter().filter(|asked| !asked.starts_with("GET ")).cloned().collect()
+        self.script().asked.iter().filter(|asked| !asked.starts_with("GET ")).cloned().collect()
     }
 
     pub(crate) fn accept_any_key(&self) -> &Self {
-        self.script.lock().unwrap_or_else(PoisonError::into_inner).accepts_any_key = true;
+        self.script().accepts_any_key = true;
         self
     }
 
     /// The key or token with which `call` was last requested.
     pub(crate) fn key_of(&self, call: &str) -> String {
-        self.script.lock().unwrap_or_else(PoisonError::into_inner).keys[call].clone()
+        self.script().keys[call].clone()
     }
 
     pub(crate) fn asked(&self) -> Vec<String> {
-        self.script.lock().unwrap_or_else(PoisonError::into_inner).asked.clone()
+        self.script().asked.clone()
     }
 }
 
 async fn answer(State(script): State<Arc<Mutex<Script>>>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
-    let key = parts.headers.get("authorization").and_then(|value| value.to_str().ok());
     let body = to_bytes(body, 1 << 20).await.unwrap_or_default();
+    let upstream =
+        match scripted(&mut script.lock().unwrap_or_else(PoisonError::into_inner), &parts, &body) {
+            Ok(reply) => return reply.into_response(),
+            Err(upstream) => upstream,
+        };
+    let mut request = kit_http::Request::new(parts.method, &parts.uri.to_string()).body(body);
+    for (name, value) in parts.headers.iter().filter(|(name, _)| *name != "host") {
+        request = request.header(name.clone(), value.to_str().expect("text")).expect("a header");
+    }
+    let real = upstream.send_raw(request).await.expect("the controller responds");
+    let (status, headers) = (real.status(), real.headers().clone());
+    (status, headers, Body::from_stream(real.into_stream(None))).into_response()
+}
+
+/// Records a request. Returns its scripted response, or else the real controller.
+fn scripted(script: &mut Script, parts: &Parts, body: &[u8]) -> Result<Reply, kit_http::Client> {
+    let key = parts.headers.get("authorization").and_then(|value| value.to_str().ok());
     let call = format!("{} {}", parts.method, parts.uri);
-    let mut script = script.lock().unwrap_or_else(PoisonError::into_inner);
-    script.asked.push(format!("{call} {}", String::from_utf8_lossy(&body)).trim_end().to_owned());
+    script.asked.push(format!("{call} {}", String::from_utf8_lossy(body)).trim_end().to_owned());
     let known = script.answers.get_mut(&call);
     let answer = known.map(|list| if list.len() > 1 { list.remove(0) } else { list[0].clone() });
     // The user name is empty, as clients have always sent it.
     let basic = key.and_then(|header| BASE64_STANDARD.decode(header.strip_prefix("Basic ")?).ok());
     let key = basic.as_ref().and_then(|pair| pair.strip_prefix(b":")).unwrap_or_default();
     script.keys.insert(call, String::from_utf8_lossy(key).into_owned());
-    let answer = if key == b"kk" || script.accepts_any_key {
-        answer.unwrap_or_else(|| Reply::empty(StatusCode::NOT_FOUND))
-    } else {
-        Reply::empty(StatusCode::UNAUTHORIZED)
-    };
-    answer.into_response()
+    match &script.upstream {
+        Some(upstream) => {
+            answer.filter(|reply| !reply.is_forwarded).ok_or_else(|| upstream.clone())
+        }
+        None if key == b"kk" || script.accepts_any_key => {
+            Ok(answer.unwrap_or_else(|| Reply::empty(StatusCode::NOT_FOUND)))
+        }
+        None => Ok(Reply::empty(StatusCode::UNAUTHORIZED)),
+    }
 }
 
 impl Reply {
     fn empty(status: StatusCode) -> Self {
-        Self { status, headers: Vec::new(), body: String::new() }
+        Self { status, headers: Vec::new(), body: String::new(), is_forwarded: false }
     }
 
     fn into_response(self) -> Response {

@@ -2,58 +2,47 @@
 
 use serde_json::{Value, json};
 
-use crate::answers::{A, R, R2, demo};
+use crate::answers::{A, R, R2};
 use crate::controller::Controller;
+use crate::demo::{Demo, text};
 use crate::invocation::TestUser;
 
-const SCHEDULE: &str = "5c000000-0000-4000-8000-000000000001";
 const RUN: &str = "12000000-0000-4000-8000-000000000001";
-
-fn body(controller: &Controller, request: &str) -> Value {
-    let changes = controller.changes();
-    let body = changes.iter().rev().find_map(|change| change.strip_prefix(request));
-    serde_json::from_str(body.expect(request)).expect("JSON")
-}
-
-fn schedule() -> Value {
-    json!({
-        "id": SCHEDULE, "schedule": "@daily", "timezone": "Europe/Berlin", "command": "report",
-        "next_run_at": "2027-01-01T23:00:00Z",
-    })
-}
 
 #[tokio::test]
 async fn schedules_are_added_and_listed() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    controller
-        .answer("POST /apps/demo/schedules", &schedule().to_string())
-        .answer("GET /apps/demo/schedules", &json!([schedule()]).to_string());
-    let added = user
-        .flynn("-a demo cron add @daily report --timezone Europe/Berlin --time-limit 1h30m")
+    let demo = Demo::start().await;
+    // No run starts, even at midnight.
+    demo.kill_worker().await;
+    let added = demo
+        .succeeds("-a demo cron add @daily report --timezone Europe/Berlin --time-limit 1h30m")
         .await;
-    assert_eq!(added.err, "Added schedule 5c000000. Its next run is at 2027-01-01 23:00 UTC.\n");
-    let sent = body(&controller, "POST /apps/demo/schedules ");
-    assert_eq!((&sent["timezone"], &sent["time_limit"]), (&json!("Europe/Berlin"), &json!(5400)));
-    user.flynn("-a demo cron add @daily -- echo -n it's $HOME").await;
-    let sent = body(&controller, "POST /apps/demo/schedules ");
-    assert_eq!(sent["command"], r"echo -n 'it'\''s' '$HOME'");
+    let stored = demo.get("/apps/demo/schedules").await.ok()[0].take();
+    assert_eq!(
+        (&stored["timezone"], &stored["time_limit"]),
+        (&json!("Europe/Berlin"), &json!(5400))
+    );
+    let (id, next) =
+        (&text(&stored["id"])[..8], text(&stored["next_run_at"])[..16].replace('T', " "));
+    assert_eq!(added.err, format!("Added schedule {id}. Its next run is at {next} UTC.\n"));
+    let row = format!("{id} @daily Europe/Berlin command {next} UTC none report");
+    assert_eq!(demo.succeeds("-a demo cron").await.rows()[1], row);
+    demo.succeeds("-a demo cron add @daily -- echo -n it's $HOME").await;
+    assert!(demo.succeeds("-a demo cron").await.out.contains(r" echo -n 'it'\''s' '$HOME'"));
 
-    let listed = user.flynn("-a demo cron").await.out;
-    let row = listed.lines().nth(1).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
-    assert_eq!(row, "5c000000 @daily Europe/Berlin command 2027-01-01 23:00 UTC none report");
-
+    let old = TestUser::with(&Controller::start().await);
     for (words, message) in [
         ("cron add 0 3 * * * report", "hint: put it in quotes"),
         ("cron add @daily report --time-limit 5x", "expected a duration"),
         ("cron add @daily report --time-limit 99999d", "expected a duration"),
         ("cron history", "does not support schedules"),
     ] {
-        let output = user.flynn(&format!("-a demo {words}")).await;
+        let output = old.flynn(&format!("-a demo {words}")).await;
         assert!(output.status != 0 && output.err.contains(message), "{words}: {output:?}");
     }
 }
 
+/// The run is scripted, because the fake host runs nothing.
 #[tokio::test]
 async fn a_job_with_retries_prints_each_attempt_and_exits_with_the_last_status() {
     let controller = Controller::start().await;
@@ -84,7 +73,7 @@ async fn a_job_with_retries_prints_each_attempt_and_exits_with_the_last_status()
     let want = "Waiting for run 12000000...\nexited with status 3; waiting for attempt 2 of 2\n\
                 error: run 12000000 failed: exited with status 4\n";
     assert_eq!(output.err, want);
-    let sent = body(&controller, "POST /apps/demo/runs ");
+    let sent = controller.last_body("POST /apps/demo/runs");
     assert_eq!(
         (&sent["retries"], &sent["time_limit"], &sent["disable_log"]),
         (&json!(1), &json!(90), &Value::Null)

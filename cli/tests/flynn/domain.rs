@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::answers::demo;
+use crate::controller::Controller;
 use crate::invocation::TestUser;
 
 #[tokio::test]
@@ -14,7 +14,7 @@ async fn a_migration_that_has_not_reached_its_domain_changes_no_configuration() 
         ),
         (json!({"domain": "old.test"}), "the cluster's domain is old.test, not new.test"),
     ] {
-        let controller = demo().await;
+        let controller = Controller::start().await;
         controller.answer("GET /domain", &status.to_string()).answer("PUT /domain", "{}");
         let user = TestUser::with(&controller);
         let before = user.read_rc();

@@ -2,39 +2,39 @@
 
 use serde_json::json;
 
-use crate::answers::demo;
+use crate::accounts::check_error;
+use crate::controller::Controller;
+use crate::demo::{Demo, text};
 use crate::invocation::TestUser;
+
+/// The fake host delivers nothing, so nothing is sent to the addresses in these tests.
+async fn start() -> Demo {
+    let demo = Demo::start().await;
+    demo.sql("INSERT INTO egress_networks (network) VALUES ('127.0.0.1/32')").await;
+    demo
+}
 
 #[tokio::test]
 async fn drains_are_added_from_stdin_listed_and_removed() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    let status = json!({
-        "sent_lines": 7, "dropped_lines": 2, "lag_lines": 30, "lag_seconds": 4, "failing": true,
-        "last_error": "h responded with 401\u{1b}[2J", "last_error_at": "2020-01-01T00:00:00Z",
-    });
-    let drain = json!({
-        "id": "D1", "token": "d.D1", "url": "https://***@h", "format": "loki", "status": status,
-        "warnings": ["host old is too old"],
-    });
-    let twin = json!({"id": "D2", "url": "https://***@h"});
-    controller
-        .answer("POST /apps/demo/drains", &drain.to_string())
-        .answer("GET /apps/demo/drains", &json!([drain, twin]).to_string())
-        .answer("DELETE /apps/demo/drains/D1", &drain.to_string());
+    let demo = start().await;
+    let input = "https://u:s3cret@127.0.0.1:1\r\n\nX-Scope: a:b\n";
+    let added =
+        demo.user.flynn_answering("-a demo drain add --format loki -H Key:1 -", input).await;
+    let sent = json!({"url": "https://u:s3cret@127.0.0.1:1", "format": "loki", "headers": {"key": "1", "x-scope": "a:b"}});
+    assert_eq!(demo.proxy.last_body("POST /apps/demo/drains"), sent);
+    let drain = demo.get("/apps/demo/drains").await.ok()[0].take();
+    let expected = format!(
+        "Added drain {}, which sends loki to https://***@127.0.0.1:1.\n",
+        text(&drain["id"])
+    );
+    assert!(
+        added.err.starts_with(&expected) && added.err.contains("warning: host host0"),
+        "{added:?}"
+    );
+    demo.succeeds("-a demo drain add https://twin:s3cret@127.0.0.1:1").await;
 
-    let input = "https://u:s3cret@h\r\n\nX-Scope: a:b\n";
-    let added = user.flynn_answering("-a demo drain add --format loki -H Key:1 -", input).await;
-    let expected =
-        "Added drain D1, which sends loki to https://***@h.\nwarning: host old is too old\n";
-    assert_eq!(added.err, expected);
-
-    let listed = user.flynn("drain -a demo").await;
-    let cells: Vec<_> = listed.out.lines().nth(1).unwrap().split_whitespace().take(8).collect();
-    assert_eq!(cells, ["D1", "https://***@h", "loki", "failing", "7", "30", "(4s)", "2"]);
-    assert!(listed.out.contains("years ago: h responded with 401 [2J\n"), "{listed:?}");
-    assert_eq!(listed.err, "warning: host old is too old\n");
-
+    let old = TestUser::with(&Controller::start().await);
+    check_error(&old.flynn("drain --all-apps").await, "does not support log drains");
     for (words, message) in [
         ("-a demo drain add https://h --header s3cret", "a header has no colon"),
         ("-a demo drain add https://h --header @-", "stdin is empty"),
@@ -45,55 +45,63 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
         ("-a demo log --since -2h", "write the age without a minus sign"),
         ("-a demo metrics --since -2h", "invalid value \"-2h\""),
         ("-a demo drain remove https://u:s3cret@h", "no drain has this ID"),
-        ("-a demo drain remove https://***@h", "several drains"),
+        ("-a demo drain remove https://***@127.0.0.1:1", "several drains"),
         ("-a demo drain --all-apps", "cannot be used with -a"),
-        ("drain --all-apps", "does not support log drains"),
         ("drains:add https://u:s3cret@h", "did you mean 'flynn drain add URL'?"),
     ] {
-        let output = user.flynn(words).await;
+        let output = demo.flynn(words).await;
         assert!(output.status == 1 && output.err.contains(message), "{words}: {output:?}");
         assert!(!output.err.contains("s3cret"), "{output:?}");
     }
-    assert_eq!(user.flynn("-a demo drain remove d.D1").await.status, 0);
-    let body =
-        r#"{"url":"https://u:s3cret@h","format":"loki","headers":{"key":"1","x-scope":"a:b"}}"#;
-    let post = format!("POST /apps/demo/drains {body}");
-    assert_eq!(controller.changes(), [post.as_str(), "DELETE /apps/demo/drains/D1"]);
-    let otlp = user.flynn("-a demo drain add https://h/v1/logs").await;
-    assert!(otlp.status == 0 && otlp.err.contains("add it with --format otlp"), "{otlp:?}");
+    demo.succeeds(&format!("-a demo drain remove {}", text(&drain["token"]))).await;
+    let rows = demo.succeeds("drain -a demo").await.rows();
+    assert!(rows.len() == 2 && !rows[1].contains(&text(&drain["id"])), "{rows:?}");
+    let otlp = demo.succeeds("-a demo drain add https://127.0.0.1:1/v1/logs").await;
+    assert!(otlp.err.contains("add it with --format otlp"), "{otlp:?}");
+}
+
+/// The status is scripted, because it comes from hosts.
+#[tokio::test]
+async fn the_status_of_a_drain_is_listed() {
+    let demo = start().await;
+    let status = json!({
+        "sent_lines": 7, "dropped_lines": 2, "lag_lines": 30, "lag_seconds": 4, "failing": true,
+        "last_error": "h responded with 401\u{1b}[2J", "last_error_at": "2020-01-01T00:00:00Z",
+    });
+    let drain = json!({
+        "id": "D1", "url": "https://***@h", "format": "loki", "status": status, "warnings": ["host old is too old"],
+    });
+    demo.proxy.answer("GET /apps/demo/drains", &json!([drain]).to_string());
+    let listed = demo.succeeds("drain -a demo").await;
+    assert!(
+        listed.rows()[1].starts_with("D1 https://***@h loki failing 7 30 (4s) 2 "),
+        "{listed:?}"
+    );
+    assert!(listed.out.contains("years ago: h responded with 401 [2J\n"), "{listed:?}");
+    assert_eq!(listed.err, "warning: host old is too old\n");
 }
 
 #[tokio::test]
 async fn sinks_have_the_texts_of_the_original_and_networks_are_allowed() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
+    let demo = Demo::start().await;
+    demo.check("cluster egress allow 10.1.0.0/16", 0, &["2| Allowed 10.1.0.0/16."]).await;
+    demo.check("cluster egress", 0, &["1| 10.1.0.0/16"]).await;
+    let removed = "2| Removed 10.1.0.0/16 from the allowed networks.";
+    demo.check("cluster egress remove 10.1.0.0/16", 0, &[removed]).await;
+    assert_eq!(demo.get("/egress/networks").await.body, "[]");
+
+    let demo = start().await;
+    let add = "cluster log-sink add syslog";
+    demo.check(&format!("{add} http://h"), 1, &["2| Invalid syslog protocol: http"]).await;
+    demo.check(&format!("{add} --format x syslog://h"), 1, &["2| Invalid syslog format: x"]).await;
+    let added = demo.succeeds(&format!("{add} --use-ids syslog+tls://127.0.0.1:1/ pre")).await;
+    let id = text(&demo.get("/sinks").await.ok()[0]["id"]);
+    assert_eq!(added.err, format!("Created sink {id}.\n"));
     let config =
-        r#"{"url":"syslog+tls://h:514/","format":"rfc6587","template":"pre","use_ids":true}"#;
-    let sink = format!(r#"{{"id":"U1","kind":"syslog","config":{config}}}"#);
-    let network = r#"{"network":"10.1.0.0/16"}"#;
-    let removal = "DELETE /egress/networks?network=10.1.0.0%2F16";
-    controller
-        .answer("POST /sinks", &sink)
-        .answer("GET /sinks", &format!("[{sink}]"))
-        .answer("DELETE /sinks/U1", &sink)
-        .answer("POST /egress/networks", network)
-        .answer("GET /egress/networks", &format!("[{network}]"))
-        .answer(removal, "");
-    for (words, status, text) in [
-        ("log-sink add syslog http://h", 1, "Invalid syslog protocol: http\n"),
-        ("log-sink add syslog --format x syslog://h", 1, "Invalid syslog format: x\n"),
-        ("log-sink add syslog --use-ids syslog+tls://h:514/ pre", 0, "Created sink U1.\n"),
-        ("log-sink remove U1", 0, "Deleted sink U1.\n"),
-        ("egress allow 10.1.0.0/16", 0, "Allowed 10.1.0.0/16.\n"),
-        ("egress remove 10.1.0.0/16", 0, "Removed 10.1.0.0/16 from the allowed networks.\n"),
-    ] {
-        let output = user.flynn(&format!("cluster {words}")).await;
-        assert_eq!((output.status, output.err.as_str()), (status, text), "{words}");
-    }
-    let table = format!("ID  KIND    CONFIG\nU1  syslog  {config}\n");
-    assert_eq!(user.flynn("cluster log-sink").await.out, table);
-    assert_eq!(user.flynn("cluster egress").await.out, "10.1.0.0/16\n");
-    let post = format!(r#"POST /sinks {{"id":"","kind":"syslog","config":{config}}}"#);
-    let allow = format!("POST /egress/networks {network}");
-    assert_eq!(controller.changes(), [post.as_str(), "DELETE /sinks/U1", allow.as_str(), removal]);
+        r#"{"url":"syslog+tls://127.0.0.1:1/","format":"rfc6587","use_ids":true,"template":"pre"}"#;
+    let rows = demo.succeeds("cluster log-sink").await.rows();
+    assert!(rows == ["ID KIND CONFIG".to_owned(), format!("{id} syslog {config}")], "{rows:?}");
+    demo.check(&format!("cluster log-sink remove {id}"), 0, &[&format!("2| Deleted sink {id}.")])
+        .await;
+    assert_eq!(demo.get("/sinks").await.body, "[]");
 }

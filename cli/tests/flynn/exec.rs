@@ -1,7 +1,5 @@
 //! `flynn cp` and `flynn exec` against a job that responds with any frames.
 
-#![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
-
 use std::fs;
 
 use host_api::frame::{ServerFrame, Stream};

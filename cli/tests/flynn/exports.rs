@@ -4,28 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 
 use axum::routing::get;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::answers::{A, D, F, Q, R, R2};
-use crate::controller::Controller;
+use crate::demo::{Demo, text};
 use crate::invocation::TestUser;
 
-/// App `demo` without code, whose objects have a member that the client does not know.
-async fn app() -> Controller {
-    let controller = Controller::start().await;
-    let app = json!({ "id": A, "name": "demo", "future": 1 }).to_string();
-    let release = json!({ "id": R, "app_id": A, "processes": { "web": { "future": 2 } } });
-    let route = json!({ "type": "http", "service": "demo-web", "domain": "x.test", "future": 3 });
-    let deployed = json!({ "id": D, "status": "complete", "finished_at": "2026-11-21T04:27:14Z" });
-    controller
-        .answer("GET /apps/demo", &app)
-        .answer("GET /apps/demo/release", &release.to_string())
-        .answer("GET /apps/demo/routes", &json!([route]).to_string())
-        .answer("POST /apps", &json!({ "id": Q, "name": "copy" }).to_string())
-        .answer("POST /releases", &json!({ "id": R2 }).to_string())
-        .answer("POST /apps/copy/deploy", &deployed.to_string())
-        .answer("POST /apps/copy/routes", &route.to_string());
-    controller
+/// The app has no code.
+async fn start() -> Demo {
+    Demo::with(json!({"artifacts": [], "processes": {"web": {}}}), json!({})).await
 }
 
 /// The entries of the user's `e.tar`.
@@ -51,35 +37,31 @@ async fn unreadable_and_truncated_volumes_fail_the_export_and_its_import() {
     files.extend(warnings.finish());
     // The scripted controller serves only text, so it redirects to this server.
     let host = axum::Router::new().route("/whole", get(files.clone())).route("/half", get(half));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    #[expect(clippy::disallowed_methods, reason = "ends with the test's runtime")]
-    tokio::spawn(async move { axum::serve(listener, host).await });
-
-    let controller = app().await;
-    let volumes = [(D, "/down"), (F, "/half"), (Q, "/whole")]
-        .map(|(id, path)| json!({ "id": id, "job_type": "web", "path": path }));
-    let request = |id: &str| format!("GET /apps/demo/volumes/{id}/files");
-    controller
-        .answer("GET /apps/demo/volumes/persistent", &json!(volumes).to_string())
-        .answer_status(&request(D), 409, r#"{"code":"conflict","message":"host1 is down"}"#)
-        .answer_headers(&request(F), 307, &[("location", &format!("{url}/half"))], "")
-        .answer_headers(&request(Q), 307, &[("location", &format!("{url}/whole"))], "");
-    let user = TestUser::with(&controller);
+    let demo = start().await;
+    let url = format!("http://{}", fixture::serve(&demo.tasks, host).await);
+    let down = demo.record_volume("demo", 1, "/down").await;
+    demo.sql(&format!("UPDATE volumes SET host_id = 'host1' WHERE id = '{down}'")).await;
+    let mut id = String::new();
+    for (number, path) in [(2, "/half"), (3, "/whole")] {
+        id = demo.record_volume("demo", number, path).await;
+        let call = format!("GET /apps/demo/volumes/{id}/files");
+        demo.proxy.answer_headers(&call, 307, &[("location", &format!("{url}{path}"))], "");
+    }
+    let (controller, user) = (&demo.proxy, &demo.user);
 
     let output = user.flynn("-a demo export -f e.tar").await;
     assert_eq!(output.status, 1, "{output:?}");
     for message in [
-        "volume web:/down of app demo is not in the export: conflict: host1 is down",
+        "volume web:/down of app demo is not in the export: service_unavailable: host host1 is unavailable",
         "volume web:/half of app demo is not in the export: the downloaded archive is truncated",
         "warning: volume web:/whole of app demo: \"log\" changed",
         "hint: use --no-volumes",
     ] {
         assert!(output.err.contains(message), "{output:?}");
     }
-    let mut saved = entries(&user);
+    let mut saved = entries(user);
     saved.retain(|name, _| name.ends_with(".tgz"));
-    assert_eq!(saved, BTreeMap::from([(format!("demo/volume-{Q}.tgz"), files)]));
+    assert_eq!(saved, BTreeMap::from([(format!("demo/volume-{id}.tgz"), files)]));
 
     let output = user.flynn("import -f e.tar -n copy").await;
     assert!(
@@ -87,50 +69,48 @@ async fn unreadable_and_truncated_volumes_fail_the_export_and_its_import() {
         "{output:?}"
     );
     assert!(!controller.changes().iter().any(|request| request.contains("/deploy")));
+    assert!(output.err.contains("To remove it: flynn -a copy delete"), "{output:?}");
+    demo.succeeds("-a copy delete -y").await;
     let output = user.flynn("import -f e.tar -n copy --no-volumes").await;
     assert_eq!(output.status, 0, "{output:?}");
 }
 
 #[tokio::test]
 async fn schedules_that_commands_added_are_exported_and_imported() {
-    let controller = app().await;
-    let added = json!({"schedule": "@daily", "command": "a", "retries": 2, "paused": false});
-    let listed =
-        json!([added, {"schedule": "@daily", "command": "b", "from_app_json": true}]).to_string();
-    controller
-        .answer("GET /apps/demo/schedules", &listed)
-        .answer("GET /apps/copy/schedules", &listed)
-        .answer("POST /apps/copy/schedules", "{}");
-    let user = TestUser::with(&controller);
-    TestUser::check(&user.flynn("-a demo export --no-volumes -f e.tar").await, 0, &[]);
-    let output = user.flynn("import -f e.tar -n copy").await;
+    let demo = Demo::start().await;
+    demo.succeeds("-a demo cron add @yearly added --retries 2").await;
+    demo.succeeds("-a demo cron add @yearly declared").await;
+    demo.sql("UPDATE schedules SET from_app_json = true WHERE command = 'declared'").await;
+    demo.check("-a demo export --no-volumes -f e.tar", 0, &[]).await;
+    let output = demo.succeeds("import -f e.tar -n copy").await;
     assert!(
         output.err.contains("warning: copy now runs the exported app's schedules"),
         "{output:?}"
     );
-    let changes = controller.changes();
-    let created = changes.iter().filter_map(|it| it.strip_prefix("POST /apps/copy/schedules "));
-    let created: Vec<Value> = created.map(|body| serde_json::from_str(body).unwrap()).collect();
-    assert_eq!(created, [added]);
+    let copies = demo.get("/apps/copy/schedules").await.ok();
+    assert!(
+        copies[0]["command"] == "added" && copies[0]["retries"] == 2 && copies[1].is_null(),
+        "{copies}"
+    );
 }
 
+/// The exported objects are scripted as a newer controller returns them.
 #[tokio::test]
 async fn unknown_json_members_survive_export_and_import() {
-    let controller = app().await;
-    let user = TestUser::with(&controller);
-    TestUser::check(&user.flynn("-a demo export --no-volumes -f e.tar").await, 0, &[]);
-    let output = user.flynn("import -r -f e.tar -n copy").await;
-    TestUser::check(&output, 0, &["1| Imported copy (added 2 routes, provisioned 0 resources)"]);
-    let changes = controller.changes();
-    let body = |request: &str| -> Value {
-        let body = changes.iter().find_map(|change| change.strip_prefix(request));
-        serde_json::from_str(body.unwrap()).unwrap()
-    };
-    assert_eq!(body("POST /apps "), json!({ "name": "copy", "future": 1 }));
-    assert_eq!(
-        body("POST /releases "),
-        json!({ "app_id": Q, "processes": { "web": { "future": 2 } } })
-    );
-    let route = body("POST /apps/copy/routes ");
-    assert_eq!((&route["service"], &route["future"]), (&json!("copy-web"), &json!(3)));
+    let demo = start().await;
+    let (mut app, mut release) = (demo.get("/apps/demo").await.ok(), demo.release("demo").await);
+    (app["future"], release["processes"]["web"]["future"]) = (json!(1), json!(2));
+    let route = json!({"type": "http", "service": "demo-web", "domain": "x.test", "drain_backends": true, "future": 3});
+    demo.proxy
+        .answer("GET /apps/demo", &app.to_string())
+        .answer("GET /apps/demo/release", &release.to_string())
+        .answer("GET /apps/demo/routes", &json!([route]).to_string());
+    demo.check("-a demo export --no-volumes -f e.tar", 0, &[]).await;
+    let imported = "1| Imported copy (added 2 routes, provisioned 0 resources)";
+    demo.check("import -r -f e.tar -n copy", 0, &[imported]).await;
+    let sent = |call| demo.proxy.last_body(call);
+    assert_eq!(sent("POST /apps")["future"], 1);
+    assert_eq!(sent("POST /releases")["processes"]["web"]["future"], 2);
+    assert_eq!(sent("POST /apps/copy/routes")["future"], 3);
+    assert_eq!(text(&demo.get("/apps/copy/routes").await.ok()[0]["service"]), "copy-web");
 }

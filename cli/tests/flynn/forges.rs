@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::answers::demo;
-use crate::invocation::TestUser;
+use crate::demo::Demo;
 
+/// The link and its previews are scripted, because the fixture has no forge.
 #[tokio::test]
 async fn forges_print_their_setup_and_previews_their_next_step() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
+    let demo = Demo::start().await;
+    let (controller, user) = (&demo.proxy, &demo.user);
     let (time, commit) = ("2020-01-01T00:00:00Z", "a".repeat(40));
     let link = json!({
         "type": "gitea", "repository": "a/b", "url": "https://h/a/b", "branch": "main", "access": "manual",
@@ -49,7 +49,6 @@ async fn forges_print_their_setup_and_previews_their_next_step() {
         listed.err,
         format!("After reviewing it: flynn -a demo preview approve 7 {commit}\n")
     );
-    // The fake controller has no response for the deletion.
     for change in ["disconnect", "update --previews 0", "update --branch next"] {
         let command = format!("-a demo forge {change}");
         let declined = user.flynn_answering(&command, "no\n").await;
@@ -65,12 +64,11 @@ async fn forges_print_their_setup_and_previews_their_next_step() {
         let updated = user.flynn(&format!("-a demo forge update {options}")).await;
         assert_eq!((updated.status, updated.err.contains("forge deploy")), (0, is_new_branch));
     }
-    controller.answer("GET /apps/demo/preview-env", r#"{"A": "1", "B": "2"}"#);
+    demo.succeeds("-a demo preview env set A=1 B=2").await;
     assert_eq!(user.flynn("-a demo preview env").await.out, "A=1\nB=2\n");
-    let info = json!({"app": {"name": "demo"}});
-    controller.answer("GET /apps/demo/info", &info.to_string());
     let declined = user.flynn_answering("-a demo delete", "no\n").await;
     assert!(declined.err.contains("\n  preview demo-pr-7, with its databases"), "{declined:?}");
+    controller.lack_once("POST /apps/demo/forge/builds");
     let old = user.flynn("-a demo forge deploy").await;
     assert!(old.status == 1 && old.err.contains("cannot deploy from a forge"), "{old:?}");
 }

@@ -1,9 +1,9 @@
 //! Deploying container images from Docker, archives and registries.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::answers::*;
 use crate::controller::Controller;
+use crate::demo::Demo;
 use crate::invocation::TestUser;
 use crate::registry::TestRegistry;
 
@@ -14,67 +14,64 @@ fn layer_of(id: &str) -> String {
     format!(r#"{{"id":"{id}","type":"application/vnd.flynn.image.squashfs.v1","length":4096}}"#)
 }
 
-/// An artifact as the cluster makes it of the image `img:1`.
-fn artifact() -> String {
-    format!(
-        r#"{{"id":"{Q}","type":"flynn","uri":"http://b/m.json","manifest":{{
-            "_type":"application/vnd.flynn.image.manifest.v1+json",
-            "meta":{{"image.entrypoint":"[\"/bin/serve\"]","image.ports":"[3000]"}}}}}}"#
-    )
+/// The user has docker. The responses of the cluster's registry are scripted, because the fixture has none.
+async fn start() -> Demo {
+    let mut demo = Demo::start().await;
+    demo.user.use_images_of(&demo.proxy);
+    demo.empty_app("new").await;
+    demo
 }
 
-/// The JSON body of the first request with this prefix.
-fn body(controller: &Controller, call: &str) -> Value {
-    let changes = controller.changes();
-    let change = changes.iter().find_map(|change| change.strip_prefix(call));
-    serde_json::from_str(change.unwrap_or_else(|| panic!("no {call}: {changes:#?}"))).expect("JSON")
+/// Stores an artifact as the cluster's registry creates it of the image `img:1`.
+async fn artifact(demo: &Demo) -> Value {
+    let mut manifest: Value = serde_json::from_str(fixture::MANIFEST).unwrap();
+    manifest["meta"] = json!({"image.entrypoint": "[\"/bin/serve\"]", "image.ports": "[3000]"});
+    let artifact = json!({
+        "type": "flynn", "uri": "http://blobstore.discoverd/m.json", "manifest": manifest,
+        "layer_url_template": "http://blobstore.discoverd/layers/{id}.squashfs",
+    });
+    demo.post("/artifacts", &artifact.to_string()).await.ok()
 }
 
 #[tokio::test]
 async fn docker_push_sends_layers_and_makes_a_release() {
-    let controller = demo().await;
-    controller
-        .answer("GET /apps/new", &format!(r#"{{"id":"{A}","name":"new"}}"#))
-        .answer(
-            "POST /apps/new/deploy",
-            r#"{"status":"complete","finished_at":"2026-11-21T04:27:14Z"}"#,
-        )
-        .answer(&format!("POST /layer/{LAYER}"), &layer_of("aa11"))
-        .answer("POST /artifact", &artifact());
-    let user = TestUser::with_images(&controller);
-    let output = user.flynn("-a new docker push img:1").await;
+    let demo = start().await;
+    let artifact = artifact(&demo).await;
+    let upload = format!("POST /layer/{LAYER}");
+    demo.proxy.answer(&upload, &layer_of("aa11")).answer("POST /artifact", &artifact.to_string());
     let lines = [
         "2| deploying Docker image: img:1",
         "2| exporting image with 'docker save img:1'",
         &format!("2| uploading layer {LAYER}"),
+        "2| Released v1: Deploy …",
         "2| Docker image deployed, scale it with 'flynn scale app=N'",
     ];
-    TestUser::check(&output, 0, &lines);
-    let sent = controller.changes();
-    assert_eq!(sent[0], format!("POST /layer/{LAYER} not a real layer"));
-    let manifest = body(&controller, "POST /artifact ");
+    demo.check("-a new docker push img:1", 0, &lines).await;
+    let manifest = demo.proxy.last_body("POST /artifact");
     let start = &manifest["entrypoints"]["_default"];
     assert_eq!((&start["cwd"], &start["user"]), (&"/srv".into(), &"web".into()));
     assert_eq!(manifest["rootfs"][0]["layers"][0]["id"], "aa11");
-    let release = body(&controller, "POST /releases ");
-    assert_eq!(release["artifacts"][0], Q);
+    let release = demo.release("new").await;
+    assert_eq!(release["artifacts"][0], artifact["id"]);
     assert_eq!((&release["env"]["FOO"], &release["env"]["TAB"]), (&"BAR".into(), &"a\tb".into()));
     let app = &release["processes"]["app"];
-    assert_eq!(app["args"], serde_json::json!(["/bin/serve", "--all"]));
+    assert_eq!(app["args"], json!(["/bin/serve", "--all"]));
     assert_eq!((&app["service"], &app["ports"][0]["port"]), (&"new-web".into(), &3000.into()));
 
     // Existing layers are not uploaded again, and user-set variables are kept.
-    controller.answer(&format!("GET /layer/{LAYER}"), &layer_of("aa11"));
-    assert_eq!(user.flynn("-a demo docker push img:1").await.status, 0);
-    let sent = &controller.changes()[sent.len()..];
-    assert!(sent[0].starts_with("POST /artifact"), "{sent:?}");
-    assert!(sent[1].contains(r#""FOO":"bar""#), "{sent:?}");
+    demo.proxy.answer(&format!("GET /layer/{LAYER}"), &layer_of("aa11"));
+    demo.succeeds("-a demo docker push img:1").await;
+    assert_eq!(demo.release("demo").await["artifacts"][0], artifact["id"]);
+    assert_eq!(demo.env("demo").await["FOO"], "bar");
+    let mut uploads = demo.proxy.changes();
+    uploads.retain(|change| change.starts_with(&upload));
+    assert_eq!(uploads, [format!("{upload} not a real layer")]);
 }
 
 #[tokio::test]
 async fn docker_push_errors_are_explained() {
-    let controller = demo().await;
-    let mut user = TestUser::with_images(&controller);
+    let mut demo = start().await;
+    let user = &mut demo.user;
     let output = user.flynn("-a demo docker push other").await;
     assert!(output.status == 1 && output.err.contains("`docker save other` failed"), "{output:?}");
     user.environment.path = None;
@@ -84,13 +81,12 @@ async fn docker_push_errors_are_explained() {
     let lines =
         ["2| deploying Docker image: img:1", "2| cluster: missing ImageURL .flynnrc config"];
     TestUser::check(&user.flynn("-a demo docker push img:1").await, 1, &lines);
-    assert_eq!(controller.changes(), [""; 0]);
+    demo.assert_unchanged();
 }
 
 #[tokio::test]
 async fn logins_go_to_the_clusters_registry() {
-    let controller = demo().await;
-    let user = TestUser::with_images(&controller);
+    let user = TestUser::with_images(&Controller::start().await);
     let output = user.flynn("docker login").await;
     assert!(output.status == 0 && output.err.starts_with("DEPRECATED"), "{output:?}");
     let output = user.flynn("docker set-push-url images.gold.test").await;
@@ -100,84 +96,68 @@ async fn logins_go_to_the_clusters_registry() {
     assert!(again.err.contains("refusing to overwrite"), "{again:?}");
 }
 
-/// Makes the fake registry accept uploads.
-fn take_pushes(controller: &Controller, app: &str) {
-    let uploads = format!("/v2/{app}/deploy/blobs/uploads/");
-    let location = [("location", "/upload/1?state=x")];
-    controller
-        .answer_headers(&format!("POST {uploads}"), 202, &location, "")
-        .answer(&format!("GET /artifacts/{Q}"), &artifact());
-}
-
 #[tokio::test]
 async fn an_image_of_a_registry_is_pinned_and_started() {
-    let controller = demo().await;
-    let registry = TestRegistry::start().await;
-    controller.answer("GET /apps/new", &format!(r#"{{"id":"{A}","name":"new"}}"#)).answer(
-        "POST /apps/new/deploy",
-        r#"{"status":"complete","finished_at":"2026-11-21T04:27:14Z"}"#,
-    );
-    take_pushes(&controller, "new");
+    let (mut demo, registry) = (start().await, TestRegistry::start().await);
+    let artifact = crate::demo::text(&artifact(&demo).await["id"]);
+    for app in ["new", "bot"] {
+        let location = [("location", "/upload/1?state=x")];
+        demo.proxy.answer_headers(
+            &format!("POST /v2/{app}/deploy/blobs/uploads/"),
+            202,
+            &location,
+            "",
+        );
+        let put = format!("PUT /v2/{app}/deploy/manifests/latest");
+        demo.proxy.answer_headers(&put, 201, &[("flynn-artifact", &artifact)], "");
+    }
     for digest in [&registry.layer, &registry.config] {
         let put = format!("PUT /upload/1?state=x&digest={}", digest.replace(':', "%3A"));
-        controller.answer_status(&put, 201, "");
+        demo.proxy.answer_status(&put, 201, "");
     }
-    let put = "PUT /v2/new/deploy/manifests/latest";
-    controller.answer_headers(put, 201, &[("flynn-artifact", Q)], "");
-
-    let mut user = TestUser::with_images(&controller);
-    user.environment.path = None;
+    demo.user.environment.path = None;
     let image = format!("{}/shop/web:1", registry.host);
     let login = format!(r#"{{"auths": {{"{}": {{"auth": "bWU6cHc="}}}}}}"#, registry.host);
-    std::fs::create_dir(user.home.path().join(".docker")).expect("a dir");
-    std::fs::write(user.home.path().join(".docker/config.json"), login).expect("a login");
-    let output = user
-        .flynn(&format!(
-            "-a new deploy --platform linux/arm64 --image {image} --process worker=work~--all"
-        ))
-        .await;
-    let lines = [
-        format!("2| Deploying {image} from {}", registry.host),
-        "2| Uploading layer 1 of 1 (10B)".to_owned(),
-        "2| Requests go to port 3000 (the image exposes 3000). For another port: flynn env set PORT=NUMBER".to_owned(),
-        format!("2| Created release {R2} with {}.", registry.manifest),
-    ];
-    TestUser::check(&output, 0, &lines.each_ref().map(String::as_str));
+    std::fs::create_dir(demo.user.home.path().join(".docker")).expect("a dir");
+    std::fs::write(demo.user.home.path().join(".docker/config.json"), login).expect("a login");
+    let deploy = async |app: &str, options: &str| {
+        demo.flynn(&format!("-a {app} deploy --platform linux/arm64 --image {image} {options}"))
+            .await
+    };
 
-    let release = body(&controller, "POST /releases ");
+    let output = deploy("new", "--process worker=work~--all").await;
+    let release = demo.release("new").await;
+    for line in [
+        format!("Deploying {image} from {}", registry.host),
+        "Uploading layer 1 of 1 (10B)".to_owned(),
+        "Requests go to port 3000 (the image exposes 3000). For another port: flynn env set PORT=NUMBER".to_owned(),
+        format!("Created release {} with {}.", crate::demo::text(&release["id"]), registry.manifest),
+    ] {
+        assert!(output.status == 0 && output.err.lines().any(|it| it == line), "{line}: {output:?}");
+    }
     assert_eq!(release["meta"]["image"], image);
+    assert_eq!(release["meta"]["image.source"], image);
     assert_eq!(release["meta"]["image.digest"], registry.manifest);
     assert_eq!(release["processes"]["web"]["ports"][0]["port"], 3000);
-    let worker = &release["processes"]["worker"]["args"];
-    assert_eq!(worker, &serde_json::json!(["/bin/serve", "work", "--all"]));
-    let deploy = body(&controller, "POST /apps/new/deploy ");
-    assert_eq!(deploy["processes"], serde_json::json!({"web": 1}));
+    assert_eq!(release["processes"]["worker"]["args"], json!(["/bin/serve", "work", "--all"]));
+    demo.check("-a new scale", 0, &["1| web=1 worker=0"]).await;
 
-    let deploy = async |options: &str| {
-        let command = format!("-a new deploy --platform linux/arm64 --image {image} {options}");
-        user.flynn(&command).await
-    };
-    let last = |start: &str| -> serde_json::Value {
-        let changes = controller.changes();
-        let body = changes.iter().rev().find_map(|change| change.strip_prefix(start));
-        serde_json::from_str(body.expect("a request")).expect("JSON")
-    };
-    assert_eq!(deploy("--port 9000").await.status, 0);
-    let release = last("POST /releases ");
+    assert_eq!(deploy("new", "--port 9000").await.status, 0);
+    let release = demo.release("new").await;
     assert_eq!(release["processes"]["web"]["ports"][0]["port"], 9000);
     assert_eq!(release["env"]["PORT"], "9000");
-    assert_eq!(deploy("--no-web").await.status, 0);
-    assert_eq!(last("POST /apps/new/deploy ")["processes"], serde_json::json!({"worker": 1}));
+    demo.empty_app("bot").await;
+    assert_eq!(deploy("bot", "--no-web").await.status, 0);
+    demo.check("-a bot scale", 0, &["1| web=0 worker=1"]).await;
     for options in ["--port 0", "--port 80 --no-web"] {
-        assert_ne!(deploy(options).await.status, 0, "{options}");
+        assert_ne!(deploy("new", options).await.status, 0, "{options}");
     }
 }
 
 #[tokio::test]
 async fn unavailable_images_are_explained() {
-    let controller = demo().await;
-    let registry = TestRegistry::start().await;
-    let user = TestUser::with_images(&controller);
+    let (demo, registry) = (start().await, TestRegistry::start().await);
+    let user = &demo.user;
     let deploy = async |image: &str| {
         let output = user.flynn(&format!("-a demo deploy --image {image}")).await;
         assert_eq!(output.status, 1, "{output:?}");
@@ -198,5 +178,5 @@ async fn unavailable_images_are_explained() {
     }
     let other = user.flynn("-a demo deploy --platform linux/s390x --image img:1").await;
     assert!(other.err.contains("the image is built for linux/amd64"), "{other:?}");
-    assert_eq!(controller.changes(), [""; 0]);
+    demo.assert_unchanged();
 }

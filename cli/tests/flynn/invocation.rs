@@ -3,6 +3,7 @@
 use std::io::Cursor;
 
 use cli::{Environment, Streams};
+use fixture::{KEY, Server};
 
 use crate::controller::Controller;
 
@@ -19,6 +20,23 @@ pub(crate) struct CommandOutput {
     pub(crate) status: u8,
 }
 
+impl CommandOutput {
+    /// The lines of stdout, with single spaces between their words.
+    pub(crate) fn rows(&self) -> Vec<String> {
+        self.out.lines().map(|row| Vec::from_iter(row.split_whitespace()).join(" ")).collect()
+    }
+}
+
+/// Whether a text equals a pattern, in which one `…` per line may stand for any text.
+fn matches(text: &str, pattern: &str) -> bool {
+    let fits = |(line, pattern): (&str, &str)| match pattern.split_once('…') {
+        Some((start, end)) => line.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => line == pattern,
+    };
+    text.split('\n').count() == pattern.split('\n').count()
+        && text.split('\n').zip(pattern.split('\n')).all(fits)
+}
+
 impl TestUser {
     /// A user without clusters.
     pub(crate) fn new() -> Self {
@@ -32,13 +50,26 @@ impl TestUser {
         Self { home, environment }
     }
 
-    /// A user whose only cluster is that controller's.
+    /// A user who has the cluster key of a real controller.
+    pub(crate) fn of(server: &Server) -> Self {
+        Self::with_key(server, KEY)
+    }
+
+    /// The same with another key or a token.
+    pub(crate) fn with_key(server: &Server, key: &str) -> Self {
+        Self::at(&server.url(), key)
+    }
+
+    /// A user whose only cluster is that of a scripted controller.
     pub(crate) fn with(controller: &Controller) -> Self {
+        Self::at(&controller.url, "kk")
+    }
+
+    pub(crate) fn at(url: &str, key: &str) -> Self {
         let user = Self::new();
         user.write_rc(&format!(
-            "default = \"default\"\n\n[[cluster]]\n  Name = \"default\"\n  Key = \"kk\"\n  ControllerURL = \"{}\"\n  \
-             GitURL = \"https://git.gold.test\"\n  ImageURL = \"http://127.0.0.1:3900\"\n",
-            controller.url
+            "default = \"default\"\n\n[[cluster]]\n  Name = \"default\"\n  Key = \"{key}\"\n  ControllerURL = \"{url}\"\n  \
+             GitURL = \"https://git.gold.test\"\n  ImageURL = \"http://127.0.0.1:3900\"\n"
         ));
         user
     }
@@ -46,9 +77,13 @@ impl TestUser {
     /// The same user with the image service of that controller, and docker installed.
     pub(crate) fn with_images(controller: &Controller) -> Self {
         let mut user = Self::with(controller);
-        user.write_rc(&user.read_rc().replace("http://127.0.0.1:3900", &controller.url));
-        user.environment.path = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/programs").into());
+        user.use_images_of(controller);
         user
+    }
+
+    pub(crate) fn use_images_of(&mut self, controller: &Controller) {
+        self.write_rc(&self.read_rc().replace("http://127.0.0.1:3900", &controller.url));
+        self.environment.path = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/programs").into());
     }
 
     pub(crate) fn write_rc(&self, text: &str) {
@@ -76,12 +111,18 @@ impl TestUser {
     }
 
     /// Compares the whole output. Expected stdout lines start with `1| `, stderr lines with `2| `.
+    /// `…` stands for any text.
     #[track_caller]
     pub(crate) fn check(output: &CommandOutput, status: u8, lines: &[&str]) {
         let part = |mark: &str| {
             let lines = lines.iter().filter_map(|line| line.strip_prefix(mark));
             lines.map(|line| format!("{line}\n")).collect::<String>()
         };
-        assert_eq!(output, &CommandOutput { out: part("1| "), err: part("2| "), status });
+        let expected = CommandOutput { out: part("1| "), err: part("2| "), status };
+        let is_equal = matches(&output.out, &expected.out) && matches(&output.err, &expected.err);
+        assert!(
+            is_equal && output.status == status,
+            "\n     got {output:?}\nexpected {expected:?}"
+        );
     }
 }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::controller::Controller;
+use crate::demo::Demo;
 use crate::invocation::TestUser;
 
 const EOF: &str = r#"{"event":"eof"}"#;
@@ -87,12 +88,10 @@ async fn an_old_controller_is_an_error() {
 
 #[tokio::test]
 async fn router_lines_are_switched() {
-    let controller = Controller::start().await;
-    let user = TestUser::with(&controller);
-    controller.answer("GET /apps/shop/log/router", r#"{"enabled":false}"#);
-    controller.answer("PUT /apps/shop/log/router", r#"{"enabled":true}"#);
-    TestUser::check(&user.flynn("-a shop log router").await, 0, &["1| off"]);
-    let shown = ["2| Router lines are on for shop. Show them with `flynn log -t router`."];
-    TestUser::check(&user.flynn("-a shop log router on").await, 0, &shown);
-    assert_eq!(controller.changes(), [r#"PUT /apps/shop/log/router {"enabled":true}"#]);
+    let demo = Demo::start().await;
+
+    demo.check("-a demo log router", 0, &["1| off"]).await;
+    let shown = ["2| Router lines are on for demo. Show them with `flynn log -t router`."];
+    demo.check("-a demo log router on", 0, &shown).await;
+    demo.check("-a demo log router", 0, &["1| on"]).await;
 }

@@ -1,4 +1,5 @@
-//! Tests the output and requests of `flynn` against a scripted controller.
+//! Tests the output of `flynn` and its effect on the real controller (`tests/fixture`).
+#![expect(clippy::unwrap_used, reason = "tests may panic, their helpers too")]
 
 mod accounts;
 mod alerts;
@@ -14,6 +15,7 @@ mod control_characters;
 mod controller;
 mod cron;
 mod databases;
+mod demo;
 mod domain;
 mod drains;
 mod engines;
@@ -28,11 +30,15 @@ mod invocation;
 mod log_search;
 mod metrics;
 mod mistakes;
+mod operations;
 mod processes;
+mod redeploy;
 mod reference;
 mod registry;
 mod releases;
+mod restores;
 mod roles;
 mod routes;
+mod variables;
 mod volumes;
 mod wrong_app;

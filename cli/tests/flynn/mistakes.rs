@@ -1,6 +1,6 @@
 //! Error messages and hints for invalid input.
 
-use crate::answers::demo;
+use crate::demo::Demo;
 use crate::invocation::TestUser;
 
 async fn stderr_of_failure(user: &TestUser, words: &str) -> String {
@@ -11,16 +11,11 @@ async fn stderr_of_failure(user: &TestUser, words: &str) -> String {
 
 #[tokio::test]
 async fn invalid_input_gets_an_error_and_a_hint() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    controller.answer("GET /providers", r#"[{"name":"postgres"}]"#);
-    let missing =
-        [("flynn-not-found", "app \"nosuch\" not found"), ("flynn-not-found-kind", "app")];
-    for call in ["GET /apps/nosuch/jobs", "GET /apps/nosuch/release"] {
-        controller.answer_headers(call, 404, &missing, "");
-    }
+    let demo = Demo::start().await;
+    let user = &demo.user;
+    demo.sql("DELETE FROM providers WHERE name <> 'postgres'").await;
     // Older controllers send no kind.
-    controller.answer_headers("GET /apps/old/jobs", 404, &[("flynn-not-found", "no app")], "");
+    demo.proxy.answer_headers("GET /apps/old/jobs", 404, &[("flynn-not-found", "no app")], "");
     for (words, want) in [
         (
             "scael",
@@ -54,7 +49,8 @@ async fn invalid_input_gets_an_error_and_a_hint() {
             "error parsing timeout \"x\": expected an integer\nhint: for example `flynn deployment timeout 120`",
         ),
     ] {
-        assert_eq!(stderr_of_failure(&user, words).await, want, "{words}");
+        let stderr = stderr_of_failure(user, words).await;
+        assert!(stderr == want, "{words}: {stderr}");
     }
     for (words, part) in [
         ("-a demo route add http https://shop.test", "flynn route add shop.test"),
@@ -62,11 +58,8 @@ async fn invalid_input_gets_an_error_and_a_hint() {
         ("-a demo pg dump --format zip", "expected one of custom, plain"),
         ("-a demo env set --file no/such/file", "no/such/file"),
     ] {
-        let stderr = stderr_of_failure(&user, words).await;
+        let stderr = stderr_of_failure(user, words).await;
         assert!(stderr.contains(part), "{words}: {stderr}");
     }
-    assert_eq!(
-        controller.changes(),
-        ["POST /providers/redis/resources {\"apps\":[\"demo\"],\"config\":null}"]
-    );
+    assert_eq!(demo.current().await, demo.first);
 }

@@ -2,91 +2,50 @@
 
 use serde_json::{Value, json};
 
-use crate::answers::*;
-use crate::controller::Controller;
-use crate::invocation::TestUser;
-
-/// The release `v2` of the app `shop`, with members that this client does not know.
-fn numbered() -> Value {
-    json!({
-        "id": R, "app_id": A, "env": { "KEY": "secret" }, "future": 1,
-        "processes": { "web": { "env": { "OWN": "secret" }, "future": 2 } },
-        "number": 2, "author": "ada", "description": "Set KEY",
-    })
-}
-
-async fn shop() -> Controller {
-    let controller = Controller::start().await;
-    let deployed = json!({ "id": D, "finished_at": "2026-11-21T04:27:14Z" });
-    controller
-        .answer("GET /apps/shop", &json!({ "id": A, "name": "shop" }).to_string())
-        .answer("GET /apps/shop/release", &numbered().to_string())
-        .answer("GET /apps/shop/releases", &json!([numbered()]).to_string())
-        .answer("GET /apps/shop/releases/v2", &numbered().to_string())
-        .answer("GET /apps/shop/releases/v1", &json!({ "id": Q, "number": 1 }).to_string())
-        .answer("POST /releases", &json!({ "id": R2 }).to_string())
-        .answer("POST /apps/shop/deploy", &deployed.to_string());
-    controller
-}
-
-fn last_release(controller: &Controller) -> Value {
-    let changes = controller.changes();
-    let body = changes.iter().rev().find_map(|change| change.strip_prefix("POST /releases "));
-    serde_json::from_str(body.expect("a release was created")).expect("JSON")
-}
-
-async fn json_of(user: &TestUser, words: &str) -> Value {
-    serde_json::from_str(&user.flynn(words).await.out).expect("JSON")
-}
+use crate::demo::{Demo, release};
 
 #[tokio::test]
 async fn release_numbers_are_listed_and_accepted() {
-    let controller = shop().await;
-    let user = TestUser::with(&controller);
-    let listed = user.flynn("-a shop release").await.out;
-    let words: Vec<_> = listed.split_whitespace().collect();
-    assert_eq!(
-        words,
-        ["ID", "Created", "Author", "Number", "Description", R, "ada", "v2", "Set", "KEY"]
-    );
-    let shown = user.flynn("-a shop release show v2").await.out;
+    let mut demo = Demo::start().await;
+    demo.log_in("admin", fixture::On::App("demo")).await;
+    demo.succeeds("-a demo env set KEY=secret").await;
+    let rows = demo.succeeds("-a demo release").await.rows();
+    assert_eq!(rows[0], "ID Created Status Author Number Description");
     assert!(
-        shown.ends_with("Number:         v2\nAuthor:         ada\nDescription:    Set KEY\n"),
-        "{shown}"
+        rows[1].starts_with(&demo.current().await)
+            && rows[1].ends_with(" current dev@example.com v2 Set KEY"),
+        "{rows:?}"
     );
+    let shown = demo.succeeds("-a demo release show v2").await.out;
+    let last = "Number:         v2\nAuthor:         dev@example.com\nDescription:    Set KEY\n";
+    assert!(shown.ends_with(last), "{shown}");
 
-    assert_eq!(user.flynn("-a shop release rollback -y v1").await.status, 0);
-    assert_eq!(
-        controller.changes(),
-        [format!(r#"POST /apps/shop/deploy {{"id":"{Q}","base":"{R}"}}"#)]
-    );
-    controller.answer(&format!("DELETE /apps/shop/releases/{Q}"), "").events(
-        &format!("GET /events?app_id=shop&object_types=release_deletion&object_id={Q}"),
-        &[r#"{"id":1,"object_type":"release_deletion","data":{}}"#],
-    );
-    let deleted = ["2| Deleted release v1 (deleted 0 files)"];
-    TestUser::check(&user.flynn("-a shop release delete -y v1").await, 0, &deleted);
-
+    demo.succeeds("-a demo release rollback -y v1").await;
+    assert_eq!(demo.current().await, demo.first);
+    demo.check("-a demo release delete -y v2", 0, &["2| Deleted release v2 (deleted 0 files)"])
+        .await;
     let missing =
-        ["2| error: shop has no release v9", "2| hint: `flynn release` lists the app's releases"];
-    for words in ["release show v9", "release rollback -y v9", "scale -r v9 web=1", "run -r v9 ls"]
+        ["2| error: demo has no release v2", "2| hint: `flynn release` lists the app's releases"];
+    for words in ["release show v2", "release rollback -y v2", "scale -r v2 web=1", "run -r v2 ls"]
     {
-        TestUser::check(&user.flynn(&format!("-a shop {words}")).await, 1, &missing);
+        demo.check(&format!("-a demo {words}"), 1, &missing).await;
     }
-    let old = TestUser::with(&demo().await).flynn("-a demo release show v1").await;
-    assert!(old.err.contains("does not number releases until it is updated"), "{old:?}");
+    demo.proxy.answer("GET /apps/demo/release", &json!({"id": demo.first}).to_string());
+    demo.proxy.lack_once("GET /apps/demo/releases/v1");
+    demo.fails("-a demo release show v1", "does not number releases until it is updated").await;
 }
 
 #[tokio::test]
 async fn variables_are_hidden_only_on_a_terminal() {
-    let controller = shop().await;
-    let mut user = TestUser::with(&controller);
-    for words in ["release show", "release show --json v2", "release --json"] {
+    let mut demo = Demo::start().await;
+    demo.succeeds("-a demo env set KEY=secret").await;
+    demo.succeeds("-a demo env set -t web OWN=secret").await;
+    for words in ["release show", "release show --json v3", "release --json"] {
         for (is_terminal, flag, is_shown) in
             [(false, "", true), (true, "", false), (true, "--reveal", true)]
         {
-            user.environment.prints_to_terminal = is_terminal;
-            let output = user.flynn(&format!("-a shop {words} {flag}")).await;
+            demo.user.environment.prints_to_terminal = is_terminal;
+            let output = demo.succeeds(&format!("-a demo {words} {flag}")).await;
             assert!(output.out.contains("KEY"), "{output:?}");
             assert_eq!(output.out.contains("secret"), is_shown, "{words} {flag}: {output:?}");
             assert_eq!(output.err.contains("--reveal"), !is_shown, "{output:?}");
@@ -96,61 +55,82 @@ async fn variables_are_hidden_only_on_a_terminal() {
 
 #[tokio::test]
 async fn listings_print_json() {
-    let controller = shop().await;
-    let user = TestUser::with(&controller);
-    assert_eq!(json_of(&user, "-a shop release --json").await, json!([numbered()]));
-    assert_eq!(
-        json_of(&user, "-a shop env --json -t web").await,
-        json!({ "KEY": "secret", "OWN": "secret" })
-    );
-    let limits = json_of(&TestUser::with(&demo().await), "-a demo limit --json -t web").await;
+    let demo = Demo::start().await;
+    assert_eq!(demo.json("-a demo release --json").await, json!([demo.release("demo").await]));
+    assert_eq!(demo.json("-a demo env --json -t web").await, json!({"FOO": "bar", "WEBVAR": "1"}));
+    let limits = demo.json("-a demo limit --json -t web").await;
     assert_eq!(limits.as_object().unwrap().len(), 1);
     assert_eq!(limits["web"]["memory"]["limit"], 1 << 30);
 }
 
+/// The release is scripted as a newer controller returns it, with members that this client does not know.
 #[tokio::test]
-async fn changes_keep_unknown_members() {
-    let controller = shop().await;
-    let user = TestUser::with(&controller);
-    let file = r#"{"processes":{"web":{"newer":3}}}"#;
-    let mut warnings = String::new();
-    for words in ["env set A=1", "env unset KEY", "limit set web cpu=500", "release update - v2"] {
-        let output = user.flynn_answering(&format!("-a shop {words}"), file).await;
-        assert_eq!(output.status, 0, "{output:?}");
-        warnings = output.err;
-        let release = last_release(&controller);
-        assert_eq!(
-            (&release["future"], &release["processes"]["web"]["future"]),
-            (&json!(1), &json!(2)),
-            "{words}"
-        );
-        assert!(release.get("id").is_none(), "{release}");
+async fn a_release_update_keeps_unknown_members() {
+    let demo = Demo::start().await;
+    let mut newer = demo.release("demo").await;
+    (newer["future"], newer["processes"]["web"]["future"]) = (json!(1), json!(2));
+    for call in ["GET /apps/demo/release", "GET /apps/demo/releases/v1"] {
+        demo.proxy.answer(call, &newer.to_string());
     }
-    assert_eq!(last_release(&controller)["processes"]["web"]["newer"], 3);
-    assert!(warnings.contains(r#"unknown member "processes.web.newer""#), "{warnings}");
-    user.flynn_answering("-a shop release update - --clean", "{}").await;
-    assert_eq!(last_release(&controller), json!({ "app_id": A }));
+    assert_eq!(demo.json("-a demo release show --json").await["future"], 1);
+    let file = r#"{"processes":{"web":{"newer":3}}}"#;
+    let output = demo.user.flynn_answering("-a demo release update - v1", file).await;
+    assert!(
+        output.status == 0 && output.err.contains(r#"unknown member "processes.web.newer""#),
+        "{output:?}"
+    );
+    let sent = demo.proxy.last_body("POST /releases");
+    let web = &sent["processes"]["web"];
+    assert_eq!([&sent["future"], &web["future"], &web["newer"]], [1, 2, 3]);
+    assert!(sent.get("id").is_none(), "{sent}");
+}
+
+#[tokio::test]
+async fn a_clean_release_update_keeps_nothing() {
+    let demo = Demo::start().await;
+    let output = demo.user.flynn_answering("-a demo release update - --clean", "{}").await;
+    let release = demo.release("demo").await;
+    assert!(release.get("env").is_none() && release.get("processes").is_none(), "{output:?}");
 }
 
 #[tokio::test]
 async fn unsetting_a_missing_variable_warns() {
-    let controller = shop().await;
-    let user = TestUser::with(&controller);
-    let created = format!("2| Created release {R2}.");
+    let demo = Demo::start().await;
+    let output = demo.succeeds("-a demo env unset NOPE WEBVAR").await;
+    let warnings =
+        "warning: NOPE is not set\nwarning: WEBVAR is not set; it is set for web, so use -t web\n";
+    assert!(output.err.contains(warnings), "{output:?}");
     let lines = [
+        "2| Released v…: Unset FOO",
         "2| warning: NOPE is not set",
-        "2| warning: OWN is not set; it is set for web, so use -t web",
-        &created,
+        "2| Created release {release}.",
     ];
-    TestUser::check(&user.flynn("-a shop env unset NOPE OWN").await, 0, &lines);
-    TestUser::check(&user.flynn("-a shop env unset NOPE KEY").await, 0, &[lines[0], &created]);
-    assert!(last_release(&controller).get("env").is_none());
+    demo.check("-a demo env unset NOPE FOO", 0, &lines).await;
+    assert!(demo.env("demo").await.is_empty());
 }
 
 #[tokio::test]
+async fn promote_deploys_the_build_of_another_app() {
+    let demo = Demo::start().await;
+    let slug = json!({
+        "type": "flynn", "uri": "http://blobstore.discoverd/slugs/s.json",
+        "manifest": {"rootfs": [{"layers": [{"id": "aa11"}]}]},
+        "layer_url_template": "http://blobstore.discoverd/slugs/layers/{id}.squashfs",
+    });
+    let mut built = release();
+    built["artifacts"] = json!([demo.post("/artifacts", &slug.to_string()).await.field("id")]);
+    built["meta"] = json!({"git": "true", "git.commit": "3f2a1c9e"});
+    demo.app_with("staging", built.clone(), json!({})).await;
+    let lines =
+        ["2| Created release v2 of demo: Promote staging v1: 3f2a1c9", "2| Deployed v2 to demo."];
+    demo.check("promote staging demo -r v1", 0, &lines).await;
+    assert_eq!(demo.release("demo").await["artifacts"], built["artifacts"]);
+}
+
+/// The events are scripted, because the fake host runs no release command.
+#[tokio::test]
 async fn promote_reports_each_step_and_a_lost_connection() {
-    let controller = shop().await;
-    let user = TestUser::with(&controller);
+    let demo = Demo::start().await;
     let events = [
         r#"{"event":"release","data":{"number":3,"description":"Promote staging v7: 3f2a1c9"}}"#,
         r#"{"event":"command"}"#,
@@ -158,59 +138,45 @@ async fn promote_reports_each_step_and_a_lost_connection() {
         r#"{"event":"output","data":"migrated\n"}"#,
         r#"{"event":"deployment","data":{"finished_at":"2026-11-21T04:27:14Z"}}"#,
     ];
-    controller
-        .events("POST /apps/shop/promote", &events)
-        .events("POST /apps/shop/promote", &events[..2]);
+    let call = "POST /apps/demo/promote";
+    demo.proxy.events(call, &events).events(call, &events[..2]).lack_once(call);
     let lines = [
-        "2| Created release v3 of shop: Promote staging v7: 3f2a1c9",
+        "2| Created release v3 of demo: Promote staging v7: 3f2a1c9",
         "2| Running release command...",
         "1| migrated",
-        "2| Deployed v3 to shop.",
+        "2| Deployed v3 to demo.",
     ];
-    TestUser::check(&user.flynn("promote staging shop -r v7").await, 0, &lines);
-    assert_eq!(
-        controller.changes(),
-        [r#"POST /apps/shop/promote {"from":"staging","release":"v7"}"#]
-    );
-    let lost = user.flynn("promote staging shop").await;
-    assert!(lost.status == 1 && lost.err.contains("was lost"), "{lost:?}");
-    let old = user.flynn("promote staging other").await;
-    assert!(old.status == 1 && old.err.contains("does not support"), "{old:?}");
+    demo.check("promote staging demo -r v7", 0, &lines).await;
+    assert_eq!(demo.proxy.last_body(call), json!({"from": "staging", "release": "v7"}));
+    demo.fails("promote staging demo", "was lost").await;
+    demo.fails("promote staging demo", "does not support").await;
 }
 
 #[tokio::test]
 async fn log_shows_sources_and_warns_about_unknown_filters() {
-    let controller = shop().await;
-    let user = TestUser::with(&controller);
-    let line = |kind: &str, job: &str, msg: &str| {
+    let demo = Demo::start().await;
+    let line = |kind: &str, job: &str, msg: &str| -> Value {
         json!({
             "host_id": "h", "job_id": job, "msg": msg, "process_type": kind, "source": "flynn",
             "stream": "stdout", "timestamp": "2021-01-01T00:00:00Z",
         })
     };
     let lines = [line("controller", "", "Released v2"), line("web", "h-1", "flynn: out of memory")];
-    let body = format!("{}\n{}\n", lines[0], lines[1]);
-    let call = |query: &str| format!("GET /apps/shop/log?{query}&stream_types=stdout%2Cstderr");
-    controller.answer(&call("source=flynn"), &body);
+    demo.start_aggregator(lines.to_vec()).await;
     let shown = [
         "1| 2021-01-01T00:00:00.000000Z flynn[controller]: Released v2",
         "1| 2021-01-01T00:00:00.000000Z flynn[web.h-1]: out of memory",
     ];
-    TestUser::check(&user.flynn("-a shop log --source flynn").await, 0, &shown);
-    assert_eq!(user.flynn("-a shop log --source flynn --json").await.out, body);
+    demo.check("-a demo log --source flynn", 0, &shown).await;
+    let body = format!("{}\n{}\n", lines[0], lines[1]);
+    assert_eq!(demo.flynn("-a demo log --source flynn --json").await.out, body);
     // An older controller ignores the source, and older abbreviations still work.
-    controller.answer(&call("source=app"), &body);
-    TestUser::check(&user.flynn("-a shop log --source app --s").await, 0, &[]);
+    demo.proxy.answer("GET /apps/demo/log?source=app&stream_types=stdout%2Cstderr", &body);
+    demo.check("-a demo log --source app --s", 0, &[]).await;
 
-    for query in ["process_type=web", "process_type=wbe", "job_id=x"] {
-        controller.answer(&call(query), "");
-    }
-    TestUser::check(&user.flynn("-a shop log -t web").await, 0, &[]);
-    let typo = [r#"2| warning: shop has no process type "wbe"; it has web"#];
-    TestUser::check(&user.flynn("-a shop log -t wbe").await, 0, &typo);
-    TestUser::check(
-        &user.flynn("-a shop log -j x").await,
-        0,
-        &[r#"2| warning: shop has no recorded job "x""#],
-    );
+    demo.check("-a demo log -t worker", 0, &[]).await;
+    let typo = r#"2| warning: demo has no process type "wbe"; it has web, worker"#;
+    demo.check("-a demo log -t wbe", 0, &[typo]).await;
+    demo.fails("-a demo log -j x", r#"unknown job "x""#).await;
+    demo.check("-a demo log -j h-2", 0, &[r#"2| warning: demo has no recorded job "h-2""#]).await;
 }

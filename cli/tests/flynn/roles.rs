@@ -1,70 +1,63 @@
 //! Existing commands for users who are not cluster admins.
 
+use fixture::On;
 use kit_artifact::LayerDigest;
 use serde_json::json;
 
 use crate::accounts::{check_error, user_with_key};
 use crate::answers::{A, D, F, Q, R, R2};
 use crate::controller::Controller;
-use crate::invocation::TestUser;
-
-async fn app_of(role: &str) -> (Controller, TestUser) {
-    let controller = Controller::start().await;
-    controller
-        .answer("GET /apps/demo", &json!({"id": A, "name": "demo", "team": "shop"}).to_string())
-        .answer("GET /apps/demo/role", &json!({"role": role}).to_string());
-    let user = user_with_key(&controller, "flynn_token");
-    (controller, user)
-}
+use crate::demo::{Demo, text};
 
 #[tokio::test]
 async fn hidden_values_are_not_printed_as_empty() {
-    let (controller, user) = app_of("viewer").await;
-    let env = json!({"FLYNN_POSTGRES": "", "PGUSER": ""});
-    let release = json!({"id": R, "app_id": A, "env": env}).to_string();
-    let info = json!({"usage": {"bytes": 1}, "variables": ["DATABASE_URL"]});
-    controller
-        .answer("GET /apps/demo/release", &release)
-        .answer(&format!("GET /apps/{A}/role"), r#"{"role":"viewer"}"#)
-        .answer("GET /apps/demo/resources", &json!([{"id": Q, "env": env}]).to_string())
-        .answer(&format!("GET /apps/demo/resources/{Q}/info"), &info.to_string());
+    let mut demo = Demo::start().await;
+    let id = text(&demo.add_database("demo", "postgres").await["id"]);
+    let names = Vec::from_iter(demo.env("demo").await.into_keys());
+    demo.log_in("viewer", On::App("demo")).await;
     let hidden =
         "the values of the variables of demo are hidden: reading them requires the role deployer";
-    let warning = format!("2| warning: {hidden}");
-    TestUser::check(
-        &user.flynn("-a demo env").await,
-        0,
-        &["1| FLYNN_POSTGRES", "1| PGUSER", &warning],
-    );
-    assert!(user.flynn("-a demo env --json").await.out.contains("\"PGUSER\": null"));
-    let output = user.flynn("-a demo release show --json --reveal").await;
+    let output = demo.succeeds("-a demo env").await;
+    assert_eq!((output.rows(), output.err), (names, format!("warning: {hidden}\n")));
+    assert!(demo.flynn("-a demo env --json").await.out.contains("\"PGUSER\": null"));
+    let output = demo.flynn("-a demo release show --json --reveal").await;
     assert!(
         output.out.contains("\"********\"") && output.err.contains("role deployer"),
         "{output:?}"
     );
     for words in ["env get PGUSER", "pg psql", "redis dump -f x"] {
-        check_error(&user.flynn(&format!("-a demo {words}")).await, hidden);
+        check_error(&demo.flynn(&format!("-a demo {words}")).await, hidden);
     }
     for words in ["export -f x", "export --oci x", "deploy --image x", "docker push x"] {
-        let output = user.flynn(&format!("-a demo {words}")).await;
+        let output = demo.flynn(&format!("-a demo {words}")).await;
         check_error(&output, "requires the role deployer on demo; your role is viewer");
     }
-    let output = user.flynn("-a demo pg info").await;
-    assert!(output.status == 0 && output.out.contains(Q), "{output:?}");
-
-    let (controller, user) = app_of("deployer").await;
-    controller.answer("GET /apps/demo/release", &release);
-    TestUser::check(&user.flynn("-a demo env").await, 0, &["1| FLYNN_POSTGRES=", "1| PGUSER="]);
-    // These would deploy a release before the controller refuses the removal.
-    for words in ["resource remove -y postgres", "volume remove -y web:/data"] {
-        check_error(&user.flynn(&format!("-a demo {words}")).await, "requires the role admin");
-    }
-    assert_eq!(controller.changes(), [""; 0]);
+    assert!(demo.succeeds("-a demo pg info").await.out.contains(&id));
 }
 
 #[tokio::test]
+async fn a_deployer_reads_empty_values_and_removes_no_data() {
+    let release =
+        json!({"env": {"EMPTY": ""}, "processes": {"web": {"volumes": [{"path": "/data"}]}}});
+    let mut demo = Demo::with(release, json!({})).await;
+    demo.log_in("deployer", On::App("demo")).await;
+    demo.check("-a demo env", 0, &["1| EMPTY="]).await;
+    demo.add_database("demo", "postgres").await;
+    let before = demo.current().await;
+    for words in ["resource remove -y postgres", "volume remove -y web:/data"] {
+        check_error(&demo.flynn(&format!("-a demo {words}")).await, "requires the role admin");
+    }
+    assert_eq!(demo.current().await, before);
+}
+
+/// The responses are scripted, because the fixture has no blob store.
+#[tokio::test]
 async fn export_and_import_use_only_endpoints_below_the_app() {
-    let (controller, user) = app_of("admin").await;
+    let controller = Controller::start().await;
+    controller
+        .answer("GET /apps/demo", &json!({"id": A, "name": "demo", "team": "shop"}).to_string())
+        .answer("GET /apps/demo/role", r#"{"role":"admin"}"#);
+    let user = user_with_key(&controller, "flynn_token");
     let mut digest = LayerDigest::new();
     digest.update(b"the slug");
     let layer = digest.finish();

@@ -1,174 +1,133 @@
 //! `flynn volume`: listing, adding, removing and restoring volumes.
 
-use crate::answers::*;
-use crate::controller::Controller;
-use crate::invocation::TestUser;
+use axum::routing::put;
+use axum::{Json, Router};
+use serde_json::{Value, json};
 
-const V: &str = "0a100000-0000-4000-8000-000000000001";
+use crate::demo::{Demo, release, uuid};
 
-/// App `demo` with a volume of web that a job uses, and extra JSON members in the volume's record.
-async fn with_volume(more: &str) -> Controller {
-    let controller = Controller::start().await;
-    let release = release().replace(
-        r#""web":{"args":["/bin/web"],"#,
-        r#""web":{"args":["/bin/web"],"volumes":[{"path":"/data"},{"path":"/new"}],"#,
-    );
-    let volume = format!(
-        r#"{{"id":"{V}","host_id":"host0","type":"data","state":"created","job_type":"web","path":"/data","size":5368709120{more}}}"#
-    );
-    let job = job(1);
-    let job = format!(
-        r#"{{"id":"host0-{job}","uuid":"{job}","host_id":"host0","type":"web","state":"up","volumes":["{V}"]}}"#
-    );
-    let done =
-        format!(r#"{{"id":"{D}","status":"complete","finished_at":"2026-11-21T04:27:14Z"}}"#);
-    controller
-        .answer("GET /apps/demo", &format!(r#"{{"id":"{A}","name":"demo"}}"#))
-        .answer("GET /apps/demo/release", &release)
-        .answer("GET /apps/demo/volumes", &format!("[{volume}]"))
-        .answer("GET /apps/demo/jobs", &format!("[{job}]"))
-        .answer("POST /releases", &format!(r#"{{"id":"{R2}"}}"#))
-        .answer("POST /apps/demo/deploy", &done);
-    controller
+/// `web` declares `/data`, whose volume has the ID `uuid(1)`, and `/new`, which no job has created yet.
+async fn with_volume() -> Demo {
+    let mut release = release();
+    release["processes"]["web"]["volumes"] = json!([{"path": "/data"}, {"path": "/new"}]);
+    let demo = Demo::with(release, json!({})).await;
+    demo.record_volume("demo", 1, "/data").await;
+    demo
+}
+
+/// The volumes that `web` declares.
+async fn declared(demo: &Demo) -> Value {
+    demo.release("demo").await["processes"]["web"]["volumes"].take()
 }
 
 #[tokio::test]
 async fn volumes_are_listed_with_their_jobs() {
-    let user = TestUser::with(&with_volume("").await);
-    let output = user.flynn("-a demo volume").await;
-    let rows: Vec<Vec<&str>> =
-        output.out.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0], ["ID", "TYPE", "PATH", "SIZE", "HOST", "IN", "USE", "BY"], "{output:?}");
-    assert_eq!(rows[1], [V, "web", "/data", "5GB", "host0", &format!("host0-{}", job(1))]);
-    assert_eq!(rows[2], ["-", "web", "/new", "-", "-", "-"]);
-    assert_eq!((output.status, output.err.as_str()), (0, ""));
+    let demo = with_volume().await;
+    demo.record_job(2, json!({"volumes": [uuid(1)]})).await;
+    let output = demo.succeeds("-a demo volume").await;
+    let rows = [
+        "ID TYPE PATH SIZE HOST IN USE BY",
+        &format!("{} web /data 5GB host0 host0-{}", uuid(1), uuid(2)),
+        "- web /new - - -",
+    ];
+    assert!(output.rows() == rows && output.err.is_empty(), "{output:?}");
+    let listed = demo.json("-a demo volume --json").await;
+    assert_eq!((&listed[0]["id"], &listed[1]["state"]), (&json!(uuid(1)), &json!("pending")));
 }
 
 #[tokio::test]
 async fn add_deploys_a_release_and_explains_the_limitations() {
-    let controller = demo().await;
-    let counts = format!(r#"{{"app":"{A}","release":"{R2}","processes":{{"web":2}}}}"#);
-    controller
-        .answer("GET /apps/demo/volumes", "[]")
-        .answer(&format!("GET /apps/demo/formations/{R2}"), &counts);
-    let user = TestUser::with(&controller);
-    let output = user.flynn("-a demo volume add --size 5GB web:/data").await;
+    let demo = Demo::with(release(), json!({"web": 2})).await;
     let lines = [
-        &format!("2| Created release {R2} with the volume web:/data."),
+        "2| Released v2: …",
+        "2| Created release {release} with the volume web:/data.",
         "2| Each of the 2 web jobs has its own volume at /data: they share no files.",
         "2| A volume is stored on one host and is not replicated. Its job always runs on that host.",
     ];
-    TestUser::check(&output, 0, &lines);
-    let release = &controller.changes()[0];
-    assert!(release.contains(r#""volumes":[{"path":"/data","size":5368709120}]"#), "{release}");
-    let output = user.flynn("-a demo volume add wbe:/data").await;
-    let error = r#"2| error: unknown process type "wbe" (available: web, worker)"#;
-    TestUser::check(&output, 1, &[error]);
+    demo.check("-a demo volume add --size 5GB web:/data", 0, &lines).await;
+    assert_eq!(declared(&demo).await, json!([{"path": "/data", "size": 5_u64 << 30}]));
+    let error = r#"unknown process type "wbe" (available: web, worker)"#;
+    demo.fails("-a demo volume add wbe:/data", error).await;
 }
 
 #[tokio::test]
-async fn remove_prints_the_restore_command() {
-    let controller = with_volume("").await;
-    let kept = format!(r#"[{{"id":"{V}","kept_until":"2026-12-28T03:30:00Z"}}]"#);
-    let delete = "DELETE /apps/demo/volumes?type=web&path=%2Fdata";
-    controller.answer(delete, &kept);
-    let user = TestUser::with(&controller);
-    let no = user.flynn_answering("-a demo volume remove web:/data", "no\n").await;
-    assert_eq!((no.status, controller.changes().len()), (0, 0));
-    let output = user.flynn("-a demo volume remove -y web:/data").await;
-    let lines = [
-        &format!("2| Created release {R2} without the volume web:/data."),
-        "2| You can restore it until 2026-12-28 03:30 UTC: flynn -a demo volume restore web:/data",
-    ];
-    TestUser::check(&output, 0, &lines);
-    let changes = controller.changes();
-    assert!(changes[0].contains(r#""volumes":[{"path":"/new"}]"#), "{}", changes[0]);
-    assert_eq!(changes[2], delete, "after the deployment");
-    let unknown = user.flynn("-a demo volume remove -y web:/other").await;
-    let lines = [
+async fn a_removed_volume_is_listed_and_restored() {
+    let demo = with_volume().await;
+    let no = demo.user.flynn_answering("-a demo volume remove web:/data", "no\n").await;
+    assert_eq!(no.status, 0);
+    let used = "2| error: cannot restore web:/data: demo already uses another volume at that path";
+    demo.check("-a demo volume restore web:/data", 1, &[used]).await;
+    let unknown = [
         "2| error: demo has no volume web:/other",
         "2| hint: list its volumes with `flynn -a demo volume`",
     ];
-    TestUser::check(&unknown, 1, &lines);
+    demo.check("-a demo volume remove -y web:/other", 1, &unknown).await;
+    demo.assert_unchanged();
+    assert_eq!(demo.json("-a demo volume removed --json").await, json!([]));
+
+    let lines = [
+        "2| Released v2: …",
+        "2| Created release {release} without the volume web:/data.",
+        "2| You can restore it until … UTC: flynn -a demo volume restore web:/data",
+    ];
+    demo.check("-a demo volume remove -y web:/data", 0, &lines).await;
+    assert_eq!(declared(&demo).await, json!([{"path": "/new"}]));
+    let until = demo.api().app_volumes("demo").await.unwrap()[0].kept_until.unwrap().0;
+    let row = format!("web /data 5GB host0 {}", until.format("%Y-%m-%d %H:%M UTC"));
+    assert_eq!(demo.succeeds("-a demo volume removed").await.rows()[1], row);
+    assert_eq!(demo.json("-a demo volume removed --json").await[0]["id"], uuid(1));
+
+    let lines =
+        ["2| Released v3: …", "2| Restored the volume web:/data and created release {release}."];
+    demo.check("-a demo volume restore web:/data", 0, &lines).await;
+    assert_eq!(declared(&demo).await[1], json!({"path": "/data", "size": 5_u64 << 30}));
+    assert_eq!(demo.json("-a demo volume removed --json").await, json!([]));
 }
 
 #[tokio::test]
-async fn a_restored_volume_is_in_the_next_release() {
-    let removed =
-        r#","decommissioned_at":"2026-12-21T03:30:00Z","kept_until":"2026-12-28T03:30:00Z""#;
-    let controller = with_volume(removed).await;
-    let user = TestUser::with(&controller);
-    let listed = user.flynn("-a demo volume removed").await;
-    let row = listed.out.lines().nth(1).unwrap_or_default().split_whitespace().collect::<Vec<_>>();
-    assert_eq!(row, ["web", "/data", "5GB", "host0", "2026-12-28", "03:30", "UTC"]);
-    let used = user.flynn("-a demo volume restore web:/data").await;
-    TestUser::check(
-        &used,
-        1,
-        &["2| error: cannot restore web:/data: demo already uses another volume at that path"],
-    );
-
-    let controller = demo().await;
-    let restored = format!(r#"[{{"id":"{V}","size":5368709120}}]"#);
-    controller.answer("POST /apps/demo/volumes/restore?type=web&path=%2Fdata", &restored);
-    let output = TestUser::with(&controller).flynn("-a demo volume restore web:/data").await;
-    let line = format!("2| Restored the volume web:/data and created release {R2}.");
-    TestUser::check(&output, 0, &[&line]);
-    let release = &controller.changes()[1];
-    assert!(release.contains(r#""volumes":[{"path":"/data","size":5368709120}]"#), "{release}");
+async fn a_volume_stays_when_the_release_without_it_fails() {
+    let demo = with_volume().await;
+    demo.succeeds("-a demo scale web=1").await;
+    demo.scheduler.set_rule(|release| match release.processes["web"].volumes.len() {
+        2 => fixture::JobBehaviour::Work,
+        _ => fixture::JobBehaviour::Crash,
+    });
+    demo.fails("-a demo volume remove -y web:/data", "web job failed to start").await;
+    assert_eq!(demo.json("-a demo volume removed --json").await, json!([]));
 }
 
 #[tokio::test]
 async fn the_volume_of_a_deleted_app_is_listed_and_restored() {
-    let controller = demo().await;
-    let user = TestUser::with(&controller);
-    let old = user.flynn("-a demo volume restore --from shop web:/data").await;
-    assert!(old.status == 1 && old.err.contains("does not keep the volumes"), "{old:?}");
-    let volume = format!(r#"{{"id":"{V}","job_type":"web","path":"/data","size":5368709120}}"#);
-    controller
-        .answer(
-            "GET /apps/demo/volumes/orphaned",
-            &format!(r#"[{{"app_name":"shop","volume":{volume}}}]"#),
-        )
-        .answer(
-            "POST /apps/demo/volumes/adopt?type=web&path=%2Fdata&from=shop",
-            &format!("[{volume}]"),
-        );
-    let listed = user.flynn("-a demo volume removed --deleted-apps").await;
-    let row = listed.out.lines().nth(1).unwrap_or_default().split_whitespace().collect::<Vec<_>>();
-    assert_eq!(row, ["shop", V, "web", "/data", "5GB"], "{listed:?}");
-    let output = user.flynn("-a demo volume restore --from shop web:/data").await;
-    let line = format!("2| Restored the volume web:/data and created release {R2}.");
-    TestUser::check(&output, 0, &[&line]);
-}
-
-#[tokio::test]
-async fn listings_print_json() {
-    let json = async |more: &str, words: &str| {
-        let output = TestUser::with(&with_volume(more).await).flynn(words).await;
-        serde_json::from_str::<Vec<serde_json::Value>>(&output.out).unwrap()
-    };
-    let current = json("", "-a demo volume --json").await;
-    assert_eq!((&current[0]["id"], &current[1]["state"]), (&V.into(), &"pending".into()));
-    assert!(json("", "-a demo volume removed --json").await.is_empty());
-    let removed = r#","kept_until":"2026-12-28T03:30:00Z""#;
-    assert_eq!(json(removed, "-a demo volume removed --json").await[0]["id"], V);
+    let demo = Demo::start().await;
+    demo.app_with("shop", release(), json!({})).await;
+    let id = demo.record_volume("shop", 1, "/data").await;
+    demo.succeeds("-a shop delete -y").await;
+    let restore = "-a demo volume restore --from shop web:/data";
+    demo.proxy.lack_once("GET /apps/demo/volumes/orphaned");
+    demo.fails(restore, "does not keep the volumes").await;
+    let listed = demo.succeeds("-a demo volume removed --deleted-apps").await;
+    assert!(listed.rows()[1].starts_with(&format!("shop {id} web /data 5GB")), "{listed:?}");
+    let lines =
+        ["2| Released v2: …", "2| Restored the volume web:/data and created release {release}."];
+    demo.check(restore, 0, &lines).await;
+    assert_eq!(demo.json("-a demo volume --json").await[0]["id"], id);
 }
 
 #[tokio::test]
 async fn resize_deploys_only_for_a_volume_that_does_not_exist_yet() {
-    let controller = with_volume("").await;
-    let call = "POST /apps/demo/volumes/resize?type=web&path=%2Fdata";
-    controller.answer(call, "[{}]").answer(call, r#"[{"needs_restart":true}]"#);
-    let user = TestUser::with(&controller);
-    let output = user.flynn("-a demo volume resize --size 6GB web:/data").await;
-    TestUser::check(&output, 0, &["2| Resized web:/data to 6GB."]);
-    assert_eq!(controller.changes(), [format!(r#"{call} {{"size":6442450944}}"#)]);
-    let output = user.flynn("-a demo volume resize --size 6GB web:/data").await;
+    let demo = with_volume().await;
+    let resize = async |Json(request): Json<Value>| {
+        Json(json!({"size": request["size"], "needs_restart": request["size"] == 7_u64 << 30}))
+    };
+    demo.host.extend(Router::new().route("/storage/volumes/{id}/size", put(resize)));
+    demo.check("-a demo volume resize --size 6GB web:/data", 0, &["2| Resized web:/data to 6GB."])
+        .await;
+    assert_eq!(demo.json("-a demo volume --json").await[0]["size"], 6_u64 << 30);
+    let output = demo.succeeds("-a demo volume resize --size 7GB web:/data").await;
     assert!(output.err.ends_with("flynn -a demo restart web\n"), "{output:?}");
-    let output = user.flynn("-a demo volume resize --size 6GB web:/new").await;
-    TestUser::check(&output, 0, &[&format!("2| Created release {R2}, in which web:/new has 6GB.")]);
-    assert!(controller.changes()[2].contains(r#"{"path":"/new","size":6442450944}"#));
-    let output = user.flynn("-a demo volume resize --size 6GB web:/other").await;
-    assert!(output.err.starts_with("error: demo has no volume web:/other"), "{output:?}");
+    assert_eq!(demo.current().await, demo.first);
+    let lines = ["2| Released v2: …", "2| Created release {release}, in which web:/new has 6GB."];
+    demo.check("-a demo volume resize --size 6GB web:/new", 0, &lines).await;
+    assert_eq!(declared(&demo).await[1], json!({"path": "/new", "size": 6_u64 << 30}));
+    demo.fails("-a demo volume resize --size 6GB web:/other", "has no volume web:/other").await;
 }

@@ -1,0 +1,127 @@
+//! A dashboard in front of a test cluster, and a visitor who has logged in to it.
+
+use std::net::SocketAddr;
+
+use fixture::{On, PASSWORD, TestCluster};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+const ORIGIN: &str = "https://dashboard.example.test";
+
+pub(crate) struct Site {
+    pub(crate) cluster: TestCluster,
+    addr: SocketAddr,
+}
+
+/// It sends its session cookie, and follows no redirects.
+pub(crate) struct Browser {
+    addr: SocketAddr,
+    session: String,
+    form_token: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) status: u16,
+    /// The target of a redirect.
+    pub(crate) location: String,
+    /// The message that the page after a redirect shows.
+    pub(crate) notice: String,
+    pub(crate) body: String,
+    session: String,
+}
+
+impl Site {
+    pub(crate) async fn start() -> Self {
+        let cluster = TestCluster::start().await;
+        let url = |name: &str| (name == "DASHBOARD_URL").then(|| ORIGIN.to_owned());
+        let mut config = dashboard::Config::from_env(url).unwrap();
+        config.listen = "127.0.0.1:0".parse().unwrap();
+        config.controller_url = cluster.url();
+        let addr = dashboard::start(config, &cluster.tasks).await.unwrap().addr();
+        Self { cluster, addr }
+    }
+
+    /// Creates the user `NAME@example.com` with one grant, who logs in with the form.
+    pub(crate) async fn login(&self, name: &str, role: &str, on: On<'_>) -> Browser {
+        let user = self.cluster.user(name, role, on).await;
+        self.cluster.set_password(&user).await;
+        let mut browser =
+            Browser { addr: self.addr, session: String::new(), form_token: String::new() };
+        browser.form_token = browser.get("/login").await.field("_token");
+        let page = browser.post("/login", &[("email", &user.email), ("password", PASSWORD)]).await;
+        assert_eq!(page.status, 303, "{page:?}");
+        browser.session = page.session;
+        browser.form_token = browser.get("/account").await.field("_token");
+        browser
+    }
+}
+
+impl Browser {
+    pub(crate) async fn get(&self, path: &str) -> Page {
+        self.send("GET", path, "").await
+    }
+
+    /// Submits a form with these fields and the session's form token.
+    pub(crate) async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Page {
+        let fields = [&[("_token", self.form_token.as_str())], fields].concat();
+        self.send("POST", path, &serde_urlencoded::to_string(fields).unwrap()).await
+    }
+
+    /// HTTP/1.0 has no chunks, so the body is all that follows the head.
+    async fn send(&self, method: &str, path: &str, body: &str) -> Page {
+        let request = format!(
+            "{method} {path} HTTP/1.0\r\nHost: dashboard.example.test\r\nOrigin: {ORIGIN}\r\n\
+             X-Forwarded-Proto: https\r\nCookie: __Host-session={}\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
+            self.session,
+            body.len()
+        );
+        let mut stream = TcpStream::connect(self.addr).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = Vec::new();
+        let read = tokio::time::timeout(fixture::DEADLINE, stream.read_to_end(&mut response)).await;
+        read.unwrap_or_else(|_| panic!("no response to {method} {path}")).unwrap();
+        let response = String::from_utf8_lossy(&response);
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        let header = |start| head.lines().find_map(|line| line.strip_prefix(start)).unwrap_or("");
+        let cookie = |start| {
+            let value = header(start).split(';').next().unwrap();
+            percent_encoding::percent_decode_str(value).decode_utf8().unwrap().into_owned()
+        };
+        Page {
+            status: head.split(' ').nth(1).unwrap().parse().unwrap(),
+            location: header("location: ").to_owned(),
+            notice: cookie("set-cookie: __Host-notice="),
+            session: cookie("set-cookie: __Host-session="),
+            body: body.to_owned(),
+        }
+    }
+}
+
+impl Page {
+    /// All values of an attribute, such as the targets of the links for `href`.
+    pub(crate) fn attributes(&self, name: &str) -> Vec<String> {
+        self.body.split(&format!(" {name}=\"")).skip(1).map(attribute_value).collect()
+    }
+
+    /// The value of the first hidden field with this name.
+    pub(crate) fn field(&self, name: &str) -> String {
+        let field = self.body.split_once(&format!("name=\"{name}\" value=\""));
+        attribute_value(field.unwrap_or_else(|| panic!("no field {name}: {self:?}")).1)
+    }
+}
+
+/// The text up to the closing quote, without the escapes of templates.
+fn attribute_value(rest: &str) -> String {
+    let escapes = [
+        ("&#34;", "\""),
+        ("&#39;", "'"),
+        ("&#60;", "<"),
+        ("&#62;", ">"),
+        ("&amp;", "&"),
+        ("&#38;", "&"),
+    ];
+    let value = rest.split('"').next().unwrap().to_owned();
+    escapes.iter().fold(value, |value, (escape, text)| value.replace(escape, text))
+}
