@@ -271,3 +271,17 @@ pub(crate) async fn holders(
     }
     Ok(holders)
 }
+
+/// The generated passwords that the releases of a resource's apps have in URLs with the database's `id`.
+pub(crate) async fn earlier_passwords(
+    db: &impl Db,
+    resource: &Resource,
+    id: &str,
+) -> Result<Vec<String>> {
+    let query = "SELECT DISTINCT found[1] AS password FROM app_resources JOIN releases USING (app_id), \
+           jsonb_each_text(nullif(releases.env, 'null')) AS variable, \
+           regexp_matches(variable.value, '://[^:@]*:([0-9a-f]{32})@') AS found \
+         WHERE resource_id = $1::text::uuid AND strpos(variable.value, $2::text) > 0";
+    let values = params! { rows::text_of(resource.id.as_ref()), id };
+    all(db, query, values, |row| rows::text(row, "password")).await
+}

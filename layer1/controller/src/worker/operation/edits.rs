@@ -80,8 +80,17 @@ pub(super) fn revert(release: &mut Release, before: &Release, after: &Release) {
 
 /// Makes the variables that refer to one database refer to another, even if they have an earlier password.
 pub(super) fn switch(release: &mut Release, provider: &str, old: &Vars, new: &Vars) {
-    rotate(release, provider, old, old);
-    environments(release).for_each(|env| variables::replace_copies(env, old, new));
+    let mut old = old.clone();
+    // The old password must never be written into a variable, because the app may not be entitled to it.
+    if let Some(engine) = DatabaseEngine::find(provider)
+        && let Some(password) = new.get(engine.password_variable)
+    {
+        let mut changed = old.clone();
+        changed.insert(engine.password_variable.to_owned(), password.clone());
+        rotate(release, provider, &old, &changed);
+        old = engine.with_password(&old, &old, &changed);
+    }
+    environments(release).for_each(|env| variables::replace_copies(env, &old, new));
 }
 
 pub(super) fn rotate(release: &mut Release, provider: &str, old: &Vars, new: &Vars) {

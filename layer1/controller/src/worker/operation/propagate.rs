@@ -1,6 +1,6 @@
 //! The stage in which a resource's apps follow its rotation or removal. Their deployments run concurrently.
 
-use controller_api::{OperationKind, Resource, Role, ScaleRequest};
+use controller_api::{DatabaseEngine, OperationKind, Resource, Role, ScaleRequest};
 use kit_ids::{AppId, DeploymentId};
 use kit_pg::GenericClient;
 
@@ -30,7 +30,15 @@ impl Run<'_> {
         resource: &Resource,
     ) -> Result<()> {
         let (is_rotation, own) = (self.is_rotation(), self.operation.report.app.clone());
-        let markers = edits::markers(&self.operation.report.provider, resource);
+        let provider = &self.operation.report.provider;
+        let mut markers = edits::markers(provider, resource);
+        // A database's ID is not secret, so only a password that it has had entitles an app to the new one.
+        if is_rotation
+            && let Some(id) = DatabaseEngine::find(provider).and_then(|it| it.id(&resource.env))
+        {
+            markers.retain(|marker| marker != id);
+            markers.extend(store::resources::earlier_passwords(db, resource, id).await?);
+        }
         let progress = &mut self.operation.progress;
         progress.messages.clear();
         for (user, has_copy) in store::resources::holders(db, resource, &markers).await? {

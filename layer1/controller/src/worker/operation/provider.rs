@@ -91,7 +91,7 @@ impl Run<'_> {
             {
                 continue;
             }
-            self.note(format!(
+            self.warn(format!(
                 "Using resource {id}, which is attached to {} but not in use.",
                 app.name
             ));

@@ -20,8 +20,10 @@ fn texts(operation: &Operation) -> String {
 async fn a_rotation_reaches_process_types_copies_and_earlier_passwords() {
     let cluster = TestCluster::start().await;
     let world = World::new(&cluster, "a").await;
-    let stale = world.url.replace(&world.resource.env["PGPASSWORD"], &"0".repeat(32));
-    cluster.app_with("stale", json!({"env": {"URL": format!("{stale}?pool=5")}}), json!({})).await;
+    let stale = json!({"env": {"URL": format!("{}?pool=5", world.url)}});
+    cluster.app_with("stale", stale, json!({})).await;
+    // An older client was interrupted before it deployed the new password.
+    cluster.post(&format!("{}/credentials", world.path()), "").await.ok();
     cluster.post("/apps", r#"{"name": "bare"}"#).await.ok();
     cluster.put(&format!("{}/apps/bare", world.path()), "").await.ok();
 
@@ -46,6 +48,53 @@ async fn a_rotation_reaches_process_types_copies_and_earlier_passwords() {
     {
         assert!(!stored.contains(password), "{stored}");
     }
+}
+
+/// Every app can list the users of a PostgreSQL server.
+#[tokio::test]
+async fn a_rotation_skips_apps_that_know_only_the_user() {
+    let cluster = TestCluster::start().await;
+    let world = World::new(&cluster, "a").await;
+    let guess = world.url.replace(&world.resource.env["PGPASSWORD"], &"0".repeat(32));
+    cluster.app_with("stranger", json!({"env": {"URL": guess}}), json!({})).await;
+    assert_eq!(world.run(&world.owner, &world.request(Rotate)).await.status, Complete);
+    world.assert_apps_connect().await;
+    assert_eq!(cluster.env("stranger").await["URL"], guess);
+}
+
+#[tokio::test]
+async fn a_fork_reveals_nothing_of_the_password_that_it_replaces() {
+    let cluster = TestCluster::start().await;
+    let world = World::new(&cluster, "a").await;
+    let [user, password] = ["PGUSER", "PGPASSWORD"].map(|name| &world.resource.env[name]);
+    // If the real password replaced the first guess, the second one would overlap its first digit.
+    let (first, prefix) = ("x".repeat(32), "z".repeat(31));
+    let env = json!({
+        "PGUSER": user,
+        "A": format!("p://{user}:{first}@h"),
+        "B": format!("p://{user}:{prefix}{}@h", &password[..1]),
+        "C": format!("{prefix}{first}"),
+    });
+    cluster.app_with("stranger", json!({"env": env}), json!({})).await;
+    let own = cluster.post("/providers/postgres/resources", r#"{"apps": ["stranger"]}"#).await;
+    let own = own.field("id").parse().unwrap();
+    let done = world.run("stranger", &OperationRequest::for_resource(Fork, "postgres", &own)).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    let release = cluster.release("stranger").await.to_string();
+    assert!(!release.contains(&password[1..]), "{release}");
+}
+
+/// The dashboard shows only warnings, and the resource may have data.
+#[tokio::test]
+async fn adding_an_unused_resource_again_is_a_warning() {
+    let cluster = TestCluster::start().await;
+    cluster.app_with("shop", json!({}), json!({})).await;
+    cluster.post("/providers/postgres/resources", r#"{"apps": ["shop"]}"#).await.ok();
+    let api = cluster.api();
+    let started = api.start_operation("shop", &OperationRequest::new(Add, "postgres")).await;
+    let done = api.follow_operation(started.unwrap(), |_| {}).await.unwrap();
+    let notice = &done.messages[0];
+    assert!(notice.is_warning && notice.text.starts_with("Using resource"), "{done:?}");
 }
 
 #[tokio::test]
