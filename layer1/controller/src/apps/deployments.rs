@@ -58,7 +58,7 @@ pub(crate) async fn create(
         None => None,
     };
     refuse_outdated_base(&app, base.as_deref())?;
-    let release = releases::rollback::prepare(&mut change, &app, release, &author).await?;
+    let release = releases::rollback::prepare(&mut change, &caller, &app, release, &author).await?;
     let requested = request.processes.unwrap_or_default();
     let deployment = start(&mut change, &app, &release, requested).await?;
     change.commit().await?;

@@ -7,13 +7,16 @@
 use controller_api::{App, Release, managed_variables};
 
 use super::Author;
+use crate::apps::{fields, sizes};
 use crate::error::Result;
+use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
 
 /// The release to deploy when a client requests `target` for a locked app.
 pub(crate) async fn prepare(
     change: &mut Change<'_>,
+    caller: &Caller,
     app: &App,
     target: Release,
     author: &Author,
@@ -41,6 +44,24 @@ pub(crate) async fn prepare(
     }
     let description = format!("Roll back to {}", target.label());
     let release = Release { id: None, author: author.name(), description, ..release };
-    // The target has passed the checks of new releases, and a deployer may return to it even if it would not today.
+    check(change, caller, app, &release, [&target, &current]).await?;
     super::record(change, &id, release, &current).await
+}
+
+/// Checks only what the variables from `current` add: a deployer may return to a target that today's rules would refuse.
+async fn check(
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    release: &Release,
+    [target, current]: [&Release; 2],
+) -> Result<()> {
+    // Variables can run code, so those that a deployer may have chosen must not get the target's access to the host.
+    if fields::release(caller, &Release { id: None, ..current.clone() }, current).is_ok() {
+        fields::release(caller, release, target)?;
+    }
+    if sizes::release(change.tx(), caller, app, release, target).await.is_err() {
+        sizes::release(change.tx(), caller, app, release, current).await?;
+    }
+    Ok(())
 }

@@ -1,10 +1,10 @@
 //! A database's variables belong to its attachment, so rollbacks and promotions keep the current ones.
 
 use controller_api::{Promotion, PromotionEvent, Release};
-use fixture::{JobBehaviour, TestCluster};
+use fixture::{JobBehaviour, On, TestCluster};
 use serde_json::{Value, json};
 
-use super::{change, change_as_old_client, deploy};
+use super::{assert_refused, change, change_as_old_client, deploy};
 
 /// Creates a database for `shop`, without setting its variables. Returns its path and its variables.
 async fn create_database(cluster: &TestCluster, provider: &str) -> (String, Value) {
@@ -158,4 +158,44 @@ async fn a_promotion_keeps_the_variables_of_the_target() {
     let release = cluster.release("shop").await;
     assert_eq!(release["processes"]["worker"]["args"], json!(["new"]));
     assert_eq!(variables(&release), variables(&before));
+}
+
+#[tokio::test]
+async fn a_deployer_cannot_bring_own_variables_into_a_release_with_host_access() {
+    let cluster = TestCluster::start().await;
+    cluster
+        .app_with("shop", json!({"processes": {"web": {"host_network": true}}}), json!({}))
+        .await;
+    let (_, env) = create_database(&cluster, "postgres").await;
+    change(&cluster, json!({"set": env})).await;
+    let ada = cluster.user("ada", "deployer", On::App("shop")).await;
+    let roll_back = async || ada.post("/apps/shop/deploy", r#"{"id": "v1"}"#).await;
+    // Only a cluster admin can have set the variables of a current release with host access.
+    roll_back().await.ok();
+
+    let mut release = cluster.release("shop").await;
+    (release["id"], release["processes"]) = (json!(null), json!({"web": {}}));
+    release["env"]["BASH_ENV"] = format!("$(id) {}", env["DATABASE_URL"].as_str().unwrap()).into();
+    let own = ada.post("/releases", &release.to_string()).await.field("id");
+    ada.post("/apps/shop/deploy", &json!({"id": own}).to_string()).await.ok();
+    assert_refused(&roll_back().await, 403, "host_network");
+}
+
+#[tokio::test]
+async fn rollbacks_do_not_accumulate_variables_beyond_the_limit() {
+    let cluster = TestCluster::start().await;
+    let many = |prefix: &str, value: &Value| {
+        Value::from_iter((0..1100).map(|number| (format!("{prefix}{number}"), value.clone())))
+    };
+    let first = many("A", &json!("1"));
+    cluster.app_with("shop", json!({"env": first}), json!({})).await;
+    let (_, env) = create_database(&cluster, "postgres").await;
+    let unset = Vec::from_iter(first.as_object().unwrap().keys());
+    change(&cluster, json!({"set": many("B", &env["DATABASE_URL"]), "unset": unset})).await;
+    let ada = cluster.user("ada", "deployer", On::App("shop")).await;
+    assert_refused(
+        &ada.post("/apps/shop/deploy", r#"{"id": "v1"}"#).await,
+        400,
+        "at most 2000 entries",
+    );
 }
