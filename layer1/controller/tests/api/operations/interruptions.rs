@@ -181,7 +181,7 @@ async fn start_and_kill(
             let was_trapped = is_trapped().await;
             cluster.kill_worker().await;
             client.batch_execute("SELECT pg_advisory_unlock(7)").await.unwrap();
-            world.start_next_worker().await;
+            cluster.start_worker().await;
             return (started, was_trapped);
         }
     };
@@ -189,7 +189,7 @@ async fn start_and_kill(
     pause.reached().await;
     cluster.kill_worker().await;
     drop(pause);
-    world.start_next_worker().await;
+    cluster.start_worker().await;
     (started, true)
 }
 

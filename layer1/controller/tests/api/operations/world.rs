@@ -84,12 +84,6 @@ impl<'a> World<'a> {
 
     pub(super) async fn replace_worker(&self) {
         self.cluster.kill_worker().await;
-        self.start_next_worker().await;
-    }
-
-    /// It does not wait until the claims of the killed one expire.
-    pub(super) async fn start_next_worker(&self) {
-        self.cluster.sql("UPDATE worker_jobs SET claimed_until = now()").await;
         self.cluster.start_worker().await;
     }
 
