@@ -50,7 +50,9 @@ async function plantMarkup(tester) {
   const { artifacts } = await tester.api("GET", `/apps/${tester.app}/release`);
   const app = await tester.api("POST", "/apps", { name: "commits", meta: { [MARKUP]: MARKUP } });
   const meta = { "git.commit": MARKUP, "git.message": MARKUP, "git.author": MARKUP };
-  const { id } = await tester.api("POST", "/releases", { app_id: app.id, artifacts, meta, env: { [MARKUP]: MARKUP } });
+  // Only an imported release, which has a date, may have such a variable name.
+  const release = { app_id: app.id, artifacts, meta, env: { [MARKUP]: MARKUP }, created_at: new Date().toISOString() };
+  const { id } = await tester.api("POST", "/releases", release);
   await tester.api("POST", `/apps/${app.id}/deploy`, { id });
   return "/apps/commits/deployments";
 }
