@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Overrides [`SLOTS`].
 const SLOTS_ENV: &str = "FLYNN_TEST_SLOTS";
-/// Four slots are faster on two cores, but then name lookups and log delivery time out in some runs.
+/// Four slots saturate two cores, and then tests that assert a latency fail.
 const SLOTS: usize = 2;
 /// Each host of a cluster runs a whole platform, and its faults have deadlines.
 const MAX_CLUSTERS: usize = 1;
