@@ -105,7 +105,8 @@ pub trait Provider: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<String>>> + Send;
 
     /// Like [`restore`](Self::restore), but in place and with no more rights than the resource's own credentials have.
-    /// The objects that are not in the dump stay, unless `clean` is set.
+    /// The objects that are not in the dump stay, unless `clean` is set. The future is dropped if the client disconnects,
+    /// which must roll the restore back.
     fn load(
         &self,
         _resource: &Provisioned,

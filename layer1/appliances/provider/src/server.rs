@@ -338,12 +338,17 @@ async fn load<P: Provider, const CLEAN: bool>(
 ) -> Result<Response> {
     let spool = Spool::receive(&server.config.spool, body).await?;
     let claim = server.claim(&resource.id)?;
-    Ok(respond(&server.tasks.clone(), |_, progress| async move {
+    Ok(respond(&server.tasks.clone(), |frames, progress| async move {
         let _claim = claim;
         progress.set("checking the dump");
         let spool = spool.decompress().await?;
         progress.set("restoring");
-        server.provider.load(&resource, spool.path(), CLEAN).await
+        // It locks the app's tables, so the user must be able to stop it.
+        tokio::select! {
+            biased;
+            () = frames.closed() => Err(disconnected()),
+            result = server.provider.load(&resource, spool.path(), CLEAN) => result,
+        }
     }))
 }
 

@@ -136,6 +136,10 @@ impl Session {
         };
         match result {
             Ok(()) => {}
+            // The statement's values are the app's data.
+            Err(error) if sql.starts_with("INSERT INTO ") => {
+                self.fail(sql.split(" VALUES").next().unwrap_or_default(), &error);
+            }
             Err(error) if starts_with(&["SELECT pg_catalog.lo", "SELECT pg_catalog.setval("]) => {
                 self.fail(sql, &error);
             }

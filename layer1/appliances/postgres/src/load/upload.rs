@@ -7,6 +7,8 @@ use std::io::{self, Read};
 
 use appliance_api::transfer::REASON_STATEMENT_FAILED;
 use appliance_provider::{ApiError, Result, empty_dump, failure};
+use tokio::sync::oneshot;
+use tokio_postgres::NoTls;
 use tokio_postgres::error::SqlState;
 
 use super::script::{Item, Script, Statement};
@@ -14,6 +16,7 @@ use super::session::Session;
 use super::statement::{Action, classify};
 use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, adapt, one_line};
 use crate::databases::Database;
+use crate::sql;
 
 /// Drops all objects in the database.
 const EMPTY: &str = "DO $$ DECLARE name text; BEGIN \
@@ -43,7 +46,8 @@ pub(crate) enum Mode {
 }
 
 impl Target<'_> {
-    /// Returns warnings. Except in [`Mode::Lenient`], a failure changes nothing.
+    /// Returns warnings. Except in [`Mode::Lenient`], a failure changes nothing, and neither does dropping the future
+    /// before the commit.
     pub(crate) async fn restore(
         self,
         into: &Database,
@@ -55,6 +59,7 @@ impl Target<'_> {
         let options = if mode == Mode::Lenient { SESSION_OPTIONS } else { &options };
         let client = self.connect(&into.name, (&into.user, &into.password), options).await;
         let client = client.map_err(|error| failure("cannot connect to the database", &error))?;
+        let (cancel, (_waiting, abandoned)) = (client.cancel_token(), oneshot::channel::<()>());
         let report = Report { database: into.name.clone(), is_long: true, ..Report::default() };
         let mut session = Session::new(client, None, (into.user.clone(), None), report);
         session.in_transaction = mode != Mode::Lenient;
@@ -63,7 +68,16 @@ impl Target<'_> {
         let restored = tokio::task::spawn_blocking(move || {
             let script = Script::new(input).map_err(|error| unreadable(&error))?;
             let upload = Upload { session, script, mode, has_settings: false, in_pg_dump: false };
-            runtime.block_on(upload.run())
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = abandoned => {}
+                    result = upload.run() => return result,
+                }
+                // The connection closes only after its running statement, which keeps its locks until then.
+                drop(sql::with_timeout(cancel.cancel_query(NoTls)).await);
+                Err(ApiError::conflict("the restore was canceled"))
+            })
         });
         restored.await.map_err(|error| failure("the restore stopped", &error))?
     }

@@ -157,6 +157,12 @@ async fn every_format_of_pg_dump_is_restored_or_changes_nothing() {
         assert_eq!(run(&other, "SELECT what FROM audit.log").await, "changed", "{kind}: {error}");
     }
 
+    // pg_restore would loop forever on a tar that ends with a member's header.
+    let tar = &dumps[1].1;
+    let header = tar.chunks(512).skip(1).position(|block| block[257..].starts_with(b"ustar"));
+    let error = server.restore(&other, &tar[..(header.unwrap() + 2) * 512], Clean).await;
+    assert!(error.as_ref().is_err_and(|error| error.contains("truncated or damaged")), "{error:?}");
+
     // Without --clean, the objects that are not in the dump stay.
     run(&shop, "CREATE TABLE kept AS SELECT 7").await;
     for dump in [dumps[0].1.clone(), dumps[1].1.clone(), pg_dump(&shop, PLAIN).await] {
@@ -374,5 +380,43 @@ async fn sql_is_read_as_psql_does_and_gets_only_the_rights_of_the_app() {
     server.provider.load(&shop, false, |request| request.body_stream(body)).await.unwrap_err();
     server.restore(&shop, b"CREATE TABLE later ()", Merge).await.unwrap();
     assert_eq!(run(&shop, rows).await, expected);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_insert_of_an_archive_changes_nothing() {
+    let server = Server::start().await;
+    let shop = server.create().await;
+    let stale = "CREATE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 9'; \
+        CREATE TABLE t (n int CHECK (n < most())); INSERT INTO t VALUES (1), (7); \
+        CREATE OR REPLACE FUNCTION most() RETURNS int LANGUAGE sql AS 'SELECT 5'";
+    run(&shop, stale).await;
+    let inserts = server.restore(&shop, &pg_dump(&shop, "-Fc --inserts").await, Replace).await;
+    assert!(inserts.as_ref().is_err_and(|error| error.contains("not loaded")), "{inserts:?}");
+    assert_eq!(run(&shop, "SELECT sum(n)::text FROM t").await, "8");
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_in_place_changes_nothing_if_its_client_disconnects() {
+    let server = Server::start().await;
+    let shop = server.create().await;
+    run(&shop, "CREATE TABLE t AS SELECT 8 AS n").await;
+    let until_sleeping = async |count: &str| {
+        let sleeping =
+            "SELECT count(*)::text FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep%'";
+        let started = std::time::Instant::now();
+        while query(&superuser(server.port), sleeping).await.unwrap() != [count] {
+            assert!(started.elapsed() < TIMEOUT, "the number of restores is not {count}");
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    let script = b"TRUNCATE t; SELECT pg_sleep(600);";
+    tokio::select! {
+        result = server.restore(&shop, script, Merge) => panic!("{result:?}"),
+        () = until_sleeping("1") => {}
+    }
+    until_sleeping("0").await;
+    assert_eq!(run(&shop, "SELECT sum(n)::text FROM t").await, "8");
     server.stop().await;
 }
