@@ -314,6 +314,20 @@ async fn a_rebuild_uses_the_remembered_source() {
 }
 
 #[tokio::test]
+async fn the_variables_of_a_build_have_valid_names_and_replace_references() {
+    let cluster = start(|_| true).await;
+    let api = cluster.api();
+    let change = json!({"set": {"HTTP_PORT": "80"}, "references": {"PORT": "${HTTP_PORT}"}});
+    api.change_env("shop", &serde_json::from_value(change).unwrap()).await.unwrap();
+    let mut request = image(&cluster, json!({"env": {"PORT": "3000"}})).await;
+    let port = step(&cluster, &mut request, "create").await.release.env.remove("PORT");
+    let request = image(&cluster, json!({"defaults": {"A=B": "1"}})).await;
+    let refusal = api.deploy_build("shop", &request).await.err().map(|error| error.to_string());
+    let is_refused = refusal.as_ref().is_some_and(|it| it.contains("invalid variable name"));
+    assert_eq!((port.as_deref(), is_refused), (Some("3000"), true), "{refusal:?}");
+}
+
+#[tokio::test]
 async fn invalid_builds_and_foreign_artifacts_are_refused() {
     let cluster = start(|_| true).await;
     let other = cluster.app("other").await;

@@ -219,3 +219,25 @@ async fn one_off_jobs_count_until_they_exit() {
     tasks.shutdown(DEADLINE).await;
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_restored_redis_needs_quota_for_its_raised_limit() {
+    let cluster = fixture::TestCluster::start().await;
+    let (api, shop) = (cluster.api(), cluster.app_with("shop", json!({}), json!({})).await);
+    let request = controller_api::ResourceReq { apps: vec![shop.clone()], config: None };
+    let redis = api.provision_resource("redis", &request).await.unwrap();
+    let servers = &redis.env["FLYNN_REDIS"];
+    let process = json!({"args": ["/bin/redis"], "resources": {"memory": {"limit": 3 * GB}}});
+    cluster.app_with(servers, json!({"processes": {"redis": process}}), json!({"redis": 1})).await;
+    let meta =
+        json!({controller_api::META_SYSTEM_APP: "true", controller_api::META_DATABASE_OF: "redis"});
+    cluster.sql(&format!("UPDATE apps SET meta = '{meta}' WHERE name = '{servers}'")).await;
+    api.delete_resource("redis", redis.id.as_ref().unwrap()).await.unwrap();
+
+    let restore = json!({"apps": [shop], "config": {"restore": redis.external_id}}).to_string();
+    for (memory, fits) in [(GB, false), (2 * GB, true)] {
+        cluster.put(QUOTA, &json!({"memory": memory}).to_string()).await.ok();
+        let answer = cluster.post("/providers/redis/resources", &restore).await;
+        assert!(if fits { answer.status == 200 } else { is_exceeded(&answer) }, "{answer:?}");
+    }
+}

@@ -61,10 +61,9 @@ async fn perform(
         store::kept_builds::delete(change, &id).await?;
         return Ok(BuildDeployment { release: current, ..BuildDeployment::default() });
     }
-    let (current, is_scaled) =
+    let (base, is_scaled) =
         (app.release.as_ref().map(|_| &current), is_scaled(change.tx(), app).await?);
-    let (mut planned, strategy) =
-        registry_api::build::plan(app, current, is_scaled, build, &artifact);
+    let (mut planned, strategy) = registry_api::build::plan(app, base, is_scaled, build, &artifact);
     let earlier = match &request.release {
         Some(earlier) => Some(find_earlier(change, app, earlier, &planned.release).await?),
         None => None,
@@ -74,6 +73,8 @@ async fn perform(
         None => {
             let mut release = std::mem::take(&mut planned.release);
             super::check_env(&release)?;
+            super::variable_names::check(change.tx(), &id, &release, &current).await?;
+            controller_api::references::forget_overwritten(&mut release, &current);
             promotion::avoid_taken_services(change, caller, app, &mut release).await?;
             super::create_in(change, caller, &id, release, author).await?
         }

@@ -152,11 +152,17 @@ pub(crate) async fn insert(
     provider: &Provider,
     resource: Resource,
 ) -> Result<Resource> {
+    // A restored Redis may have a raised memory limit.
+    let memory = match resource.apps.first() {
+        Some(owner) => crate::apps::quotas::memory_of(change, owner).await?,
+        None => None,
+    };
     let resource = store::resources::insert(change, resource).await?;
     // Earlier attempts to restore this resource have nothing left to undo.
     store::provision_requests::delete_restores(change, provider, &resource.external_id).await?;
     if let Some(owner) = resource.apps.first() {
         crate::apps::quotas::check_new_database(change, owner).await?;
+        crate::apps::quotas::check_memory(change, owner, memory).await?;
     }
     Ok(resource)
 }
