@@ -15,29 +15,13 @@ use crate::Account;
 /// The most bytes of headers before a file in a tar. They are held in memory.
 const MAX_HEADERS: u64 = 1 << 20;
 const MAX_ERROR: u64 = 2000;
-const TAR_BLOCK: u64 = 512;
 
 /// The SQL of an archive in the format `custom` or `tar`.
 pub(super) fn file(path: &Path, format: &str, drops: bool) -> io::Result<impl Read + Send + use<>> {
     if format == "tar" {
         require_complete(File::open(path)?)?;
     }
-    if format == "tar" && !is_complete(File::open(path)?)? {
-        return Err(io::Error::other("the dump is truncated or damaged"));
-    }
     convert(path, &["--format", format], drops, None)
-}
-
-/// Whether a tar has all bytes of its members. `pg_restore` loops forever if it skips one that is truncated.
-fn is_complete(file: File) -> io::Result<bool> {
-    let length = file.metadata()?.len();
-    let mut archive = tar::Archive::new(file);
-    archive.set_ignore_zeros(true);
-    let fits = |entry: tar::Entry<'_, File>| {
-        let size = entry.size().checked_next_multiple_of(TAR_BLOCK);
-        size.is_some_and(|size| size <= length.saturating_sub(entry.raw_file_position()))
-    };
-    Ok(archive.entries_with_seek()?.raw(true).all(|entry| entry.is_ok_and(fits)))
 }
 
 /// `pg_restore` never exits if a tar ends within a member that it skips.

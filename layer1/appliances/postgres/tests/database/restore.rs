@@ -161,7 +161,7 @@ async fn every_format_of_pg_dump_is_restored_or_changes_nothing() {
     let tar = &dumps[1].1;
     let header = tar.chunks(512).skip(1).position(|block| block[257..].starts_with(b"ustar"));
     let error = server.restore(&other, &tar[..(header.unwrap() + 2) * 512], Clean).await;
-    assert!(error.as_ref().is_err_and(|error| error.contains("truncated or damaged")), "{error:?}");
+    assert!(error.as_ref().is_err_and(|error| error.contains("truncated or corrupt")), "{error:?}");
 
     // Without --clean, the objects that are not in the dump stay.
     run(&shop, "CREATE TABLE kept AS SELECT 7").await;
