@@ -8,9 +8,9 @@ use crate::controller::Controller;
 use crate::invocation::TestUser;
 
 /// Creates a database for `shop` and sets its variables. Returns the resource.
-async fn add_database(cluster: &TestCluster) -> Value {
-    let resource =
-        cluster.post("/providers/postgres/resources", r#"{"apps": ["shop"]}"#).await.ok();
+async fn add_database(cluster: &TestCluster, provider: &str) -> Value {
+    let path = format!("/providers/{provider}/resources");
+    let resource = cluster.post(&path, r#"{"apps": ["shop"]}"#).await.ok();
     cluster.patch("/apps/shop/env", &json!({"set": resource["env"]}).to_string()).await.ok();
     cluster.settle("shop").await;
     resource
@@ -63,7 +63,7 @@ async fn references_are_set_and_listed() {
 async fn rollbacks_and_overwrites_report_the_variables_of_databases() {
     let cluster = TestCluster::start().await;
     cluster.app("shop").await;
-    let (user, resource) = (TestUser::of(&cluster), add_database(&cluster).await);
+    let (user, resource) = (TestUser::of(&cluster), add_database(&cluster, "postgres").await);
     let names = "DATABASE_URL, FLYNN_POSTGRES, PGDATABASE, PGHOST, PGPASSWORD, PGUSER.";
     let output = user.flynn("-a shop release rollback -y").await;
     let kept = format!("v3 is v1 with the current database variables: {names}");
@@ -103,11 +103,11 @@ async fn an_older_controller_is_told_apart_from_a_missing_app() {
 #[tokio::test]
 async fn all_variables_of_an_imported_app_follow_its_own_database() {
     let cluster = TestCluster::start().await;
-    // Without code, the export needs no blob store.
+    // Without code, the export needs no blob store. Unlike PostgreSQL, MySQL is dumped without a job.
     cluster.post("/apps", r#"{"name": "shop"}"#).await.ok();
     cluster.patch("/apps/shop/processes/worker/limits", r#"{"cpu": 500}"#).await.ok();
-    let (user, resource) = (TestUser::of(&cluster), add_database(&cluster).await);
-    let worker = json!({"set": {"QUEUE_URL": resource["env"]["DATABASE_URL"]}, "references": {"DB": "${PGDATABASE}"}});
+    let (user, resource) = (TestUser::of(&cluster), add_database(&cluster, "mysql").await);
+    let worker = json!({"set": {"QUEUE_URL": resource["env"]["DATABASE_URL"]}, "references": {"DB": "${MYSQL_DATABASE}"}});
     cluster
         .patch("/apps/shop/env", &json!({"processes": {"worker": worker}}).to_string())
         .await
@@ -125,7 +125,7 @@ async fn all_variables_of_an_imported_app_follow_its_own_database() {
     );
     assert_eq!(
         copy["processes"]["worker"]["env"],
-        json!({"QUEUE_URL": env["DATABASE_URL"], "DB": env["PGDATABASE"]})
+        json!({"QUEUE_URL": env["DATABASE_URL"], "DB": env["MYSQL_DATABASE"]})
     );
-    assert_eq!(copy["meta"]["reference:DB:worker"], "${PGDATABASE}");
+    assert_eq!(copy["meta"]["reference:DB:worker"], "${MYSQL_DATABASE}");
 }

@@ -21,7 +21,7 @@ async fn releases_that_served_are_known_from_those_that_never_did() {
     let mut events = platform.events().await;
     let (second, bad) =
         (platform.new_release(&["web"]).await, platform.new_release(&["web"]).await);
-    platform.scheduler.set_behaviour(&bad, JobBehaviour::CrashLater);
+    platform.scheduler.set_behaviour(&bad, JobBehaviour::Crash);
     for (release, status) in [
         (&second, DeploymentStatus::Complete),
         (&bad, DeploymentStatus::Failed),

@@ -87,9 +87,19 @@ async fn all_at_once_tells_its_story_in_order() {
     platform.stop().await;
 }
 
+/// Jobs that crash later must do so within the minimum uptime, however slow the machine is.
+fn config_for(server: &Server, behaviour: JobBehaviour) -> worker::Config {
+    let config = config(server);
+    let crashes_later = behaviour == JobBehaviour::CrashLater;
+    worker::Config {
+        min_uptime: if crashes_later { DEADLINE } else { config.min_uptime },
+        ..config
+    }
+}
+
 #[tokio::test]
 async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
-    let platform = TestPlatform::start(r#"{"deploy_timeout":3}"#, 2).await;
+    let platform = TestPlatform::start_without_worker("{}", 2).await;
     let types = ["web", "worker"];
     for (strategy, behaviour, why) in [
         ("all-at-once", JobBehaviour::Crash, "web job failed to start: it exited with status 3"),
@@ -106,8 +116,11 @@ async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
              the process has not started yet",
         ),
     ] {
-        let settings = format!(r#"{{"strategy":"{strategy}"}}"#);
+        let timeout = if behaviour == JobBehaviour::Hang { 3 } else { 60 };
+        let settings = format!(r#"{{"strategy":"{strategy}","deploy_timeout":{timeout}}}"#);
         assert_eq!(platform.server.post("/apps/demo", &settings).await.status, 200);
+        let config = config_for(&platform.server, behaviour);
+        let worker = worker::start(config, &platform.tasks).await.unwrap();
         let new = platform.new_release(&types).await;
         platform.scheduler.set_behaviour(&new, behaviour);
         let mut events = platform.events().await;
@@ -121,8 +134,11 @@ async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
         assert_eq!(platform.counts(&platform.old).await, wanted, "{behaviour:?}");
         let formation = format!("/apps/demo/formations/{new}");
         assert_eq!(platform.server.get(&formation).await.status, 404, "{behaviour:?}");
+        worker.tasks.shutdown(DEADLINE).await;
     }
     // Nothing of it is in the way of the next one.
+    assert_eq!(platform.server.post("/apps/demo", r#"{"deploy_timeout":60}"#).await.status, 200);
+    worker::start(config(&platform.server), &platform.tasks).await.unwrap();
     let good = platform.new_release(&["web"]).await;
     let mut events = platform.events().await;
     platform.deploy(&good).await;
@@ -137,12 +153,16 @@ pub(crate) struct Mortal(Option<tokio::runtime::Runtime>);
 
 impl Mortal {
     pub(crate) fn start(server: &Server) -> Self {
+        Self::start_with(config(server))
+    }
+
+    fn start_with(config: worker::Config) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()
             .unwrap();
-        let (config, tasks) = (config(server), Tasks::root("mortal"));
+        let tasks = Tasks::root("mortal");
         let started = runtime.handle().clone();
         std::thread::spawn(move || started.block_on(worker::start(config, &tasks)).map(drop))
             .join()
@@ -180,7 +200,7 @@ async fn whenever_a_worker_dies_another_one_goes_on() {
         // Each worker lives until it has done something, and dies in the middle of what comes next.
         let deaths = async {
             for _ in 0..4 {
-                let mut worker = Mortal::start(&platform.server);
+                let mut worker = Mortal::start_with(config_for(&platform.server, behaviour));
                 let scaled = async {
                     let filter = EventFilter::of_app("demo").types(&[EventType::Scale]);
                     let api = platform.server.api();
@@ -192,7 +212,7 @@ async fn whenever_a_worker_dies_another_one_goes_on() {
             }
         };
         deaths.await;
-        worker::start(config(&platform.server), &platform.tasks).await.unwrap();
+        worker::start(config_for(&platform.server, behaviour), &platform.tasks).await.unwrap();
         let (seen, end) = until_finished(&mut events).await;
         assert_eq!(end.status, Some(status), "{end:?}");
         if status == DeploymentStatus::Complete {

@@ -70,7 +70,7 @@ fn validate(settings: &MetricsPushSettings) -> Result<Url> {
         }
         Some(_) | None => {}
     }
-    let client = super::push::client(Egress::new(Policy::default()), &settings);
+    let client = super::push::client(Egress::new(Policy::default()), settings);
     client.map_err(|error| Error::invalid(error.to_string()))?;
     Ok(url)
 }
