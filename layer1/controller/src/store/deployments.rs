@@ -69,6 +69,15 @@ pub(crate) async fn is_running(change: &Change<'_>, app: &App) -> Result<bool> {
     exists(change.tx(), query, &[&apps::id(app)?.as_str()]).await
 }
 
+/// The app's newest release of the last day that has had no deployment. Its push may be running its release command.
+pub(crate) async fn awaited_release(db: &impl Db, app: &AppId) -> Result<Option<ReleaseId>> {
+    let query = "SELECT id::text AS id FROM releases WHERE app_id = $1::text::uuid AND deleted_at IS NULL \
+         AND created_at > now() - interval '1 day' AND NOT EXISTS (SELECT 1 FROM deployments \
+         WHERE deployments.app_id = releases.app_id AND new_release_id = releases.id) \
+         ORDER BY created_at DESC LIMIT 1";
+    first(db, query, &[&app.as_str()], |row| rows::parsed(row, "id")).await
+}
+
 /// The app's unfinished deployment.
 pub(crate) async fn running(db: &impl Db, app: &AppId) -> Result<Option<DeploymentId>> {
     let query = "SELECT id::text AS id FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";

@@ -76,8 +76,11 @@ fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> Re
 }
 
 /// Inactive releases created by a push that are older than the newest `kept` distinct slugs. The one
-/// that an app would be rolled back to stays, however many failed after it, and so does its kept build.
+/// that an app would be rolled back to stays, however many failed after it, and so do its kept build and an unfinished push.
 async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Vec<Release>> {
+    // In the order in which a push advances, so that a release is found in one of its states.
+    let releases = store::releases::of_app(db, app).await?;
+    let awaited = store::deployments::awaited_release(db, app).await?;
     let mut active: BTreeSet<ReleaseId> = store::formations::of_app(db, app)
         .await?
         .into_iter()
@@ -92,7 +95,7 @@ async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Ve
     let previous = served.into_iter().find(|id| *id != current).flatten();
     let mut slugs = BTreeSet::new();
     let mut surplus = Vec::new();
-    for release in store::releases::of_app(db, app).await? {
+    for release in releases {
         let is_active = release.id.as_ref().is_none_or(|id| active.contains(id));
         let is_git = release.meta.get(META_GIT).is_some_and(|text| text == "true");
         if is_active || release.id == current || !is_git {
@@ -103,7 +106,7 @@ async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Ve
         let Some(slug) = store::artifacts::of_release(db, id).await?.into_iter().nth(1) else {
             continue;
         };
-        if slugs.len() >= kept && release.id != previous {
+        if slugs.len() >= kept && release.id != previous && release.id != awaited {
             surplus.push(release);
         } else {
             slugs.insert(slug.uri);

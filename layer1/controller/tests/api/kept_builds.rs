@@ -218,6 +218,11 @@ async fn a_change_between_the_steps_of_a_push_is_kept() {
     step(&cluster, &mut request, "create").await;
     set(&cluster, "B", "2").await;
     assert!(succeeds(&cluster).await);
+    // The collection after that deployment spares the push's release.
+    let database = cluster.database.pool().client().await.unwrap();
+    let collections = "SELECT 1 FROM worker_jobs WHERE task ->> 'kind' = 'app_garbage_collection'";
+    let is_done = async || database.query(collections, &[]).await.unwrap().is_empty();
+    eventually("the collection runs", is_done).await;
     cluster.kill_worker().await;
     let deployed = step(&cluster, &mut request, "deploy").await;
     assert_eq!(json!(deployed.release.env), json!({"A": "1", "B": "2"}));
