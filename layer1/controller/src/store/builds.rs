@@ -9,8 +9,8 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::{Json, Row};
 
 use super::change::Change;
+use super::delegation::Principal;
 use super::{Db, all, execute, exists, first, one, rows, scalar};
-use crate::auth::Principal;
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, number, state, kind, source, commit_id, message, \

@@ -15,7 +15,8 @@ use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::text AS old_release_id, \
      new_release_id::text AS new_release_id, strategy, status, processes, tags, deploy_timeout, \
-     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart, requests";
+     deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart, requests, \
+     command_run_id::text AS command_run_id, next_deployment_id::text AS next_deployment_id";
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Deployment>> {
     let query = format!(
@@ -51,20 +52,48 @@ pub(crate) async fn in_progress(
     first(change.tx(), &query, &[&app.as_str(), &release.as_str()], from_row).await
 }
 
+/// Whether the app has changed to another release since this one was created.
+pub(crate) async fn has_completed_since(
+    db: &impl Db,
+    app: &AppId,
+    release: &Release,
+) -> Result<bool> {
+    let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND status = 'complete' \
+         AND new_release_id IS DISTINCT FROM old_release_id \
+         AND finished_at > (SELECT created_at FROM releases WHERE id = $2::text::uuid) LIMIT 1";
+    exists(db, query, params! { app.as_str(), rows::text_of(release.id.as_ref()) }).await
+}
+
 pub(crate) async fn is_running(change: &Change<'_>, app: &App) -> Result<bool> {
     let query = "SELECT 1 FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
     exists(change.tx(), query, &[&apps::id(app)?.as_str()]).await
+}
+
+/// The app's newest release of the last day that has had no deployment. Its push may be running its release command.
+pub(crate) async fn awaited_release(db: &impl Db, app: &AppId) -> Result<Option<ReleaseId>> {
+    let query = "SELECT id::text AS id FROM releases WHERE app_id = $1::text::uuid AND deleted_at IS NULL \
+         AND created_at > now() - interval '1 day' AND NOT EXISTS (SELECT 1 FROM deployments \
+         WHERE deployments.app_id = releases.app_id AND new_release_id = releases.id) \
+         ORDER BY created_at DESC LIMIT 1";
+    first(db, query, &[&app.as_str()], |row| rows::parsed(row, "id")).await
+}
+
+/// The app's unfinished deployment.
+pub(crate) async fn running(db: &impl Db, app: &AppId) -> Result<Option<DeploymentId>> {
+    let query = "SELECT id::text AS id FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
+    first(db, query, &[&app.as_str()], |row| rows::parsed(row, "id")).await
 }
 
 pub(crate) async fn refuse_concurrent(change: &Change<'_>, app: &App) -> Result<()> {
     if is_running(change, app).await? { Err(already_in_progress()) } else { Ok(()) }
 }
 
-fn already_in_progress() -> Error {
+pub(crate) fn already_in_progress() -> Error {
     let text = "Cannot create deploy, there is already one in progress for this app.";
     ApiError::validation_plain(text).with_reason(REASON_DEPLOY_IN_PROGRESS).into()
 }
 
+/// Its time is not the transaction's, because one transaction may start two deployments.
 pub(crate) async fn insert(
     change: &Change<'_>,
     app: &App,
@@ -75,9 +104,9 @@ pub(crate) async fn insert(
 ) -> Result<Deployment> {
     let query = format!(
         "INSERT INTO deployments (app_id, old_release_id, new_release_id, strategy, status, \
-           deploy_timeout, deploy_batch_size, processes, tags, from_nothing, finished_at) \
+           deploy_timeout, deploy_batch_size, processes, tags, from_nothing, created_at, finished_at) \
          VALUES ($1::text::uuid, $2::text::uuid, $3::text::uuid, $4, $5, $6, $7, $8, $9, $10, \
-           CASE WHEN $5 = 'complete' THEN clock_timestamp() END) RETURNING {COLUMNS}"
+           clock_timestamp(), CASE WHEN $5 = 'complete' THEN clock_timestamp() END) RETURNING {COLUMNS}"
     );
     let (app_id, old) = (apps::id(app)?, rows::text_of(app.release.as_ref()));
     let new = release.id.clone().ok_or(Error::NotFound)?;
@@ -181,7 +210,18 @@ fn from_row(row: &Row) -> Result<Deployment> {
         created_at: rows::maybe_time(row, "created_at")?,
         finished_at: rows::maybe_time(row, "finished_at")?,
         requests: rows::maybe_json(row, "requests")?,
+        command_run: row.try_get("command_run_id")?,
+        next_deployment: rows::maybe(row, "next_deployment_id")?,
     })
+}
+
+/// Stores the run of the release command, and the next deployment.
+pub(crate) async fn set_links(change: &Change<'_>, deployment: &Deployment) -> Result<()> {
+    let query = "UPDATE deployments SET command_run_id = $2::text::uuid, next_deployment_id = $3::text::uuid \
+         WHERE id = $1::text::uuid";
+    let [id, next] =
+        [&deployment.id, &deployment.next_deployment].map(|id| rows::text_of(id.as_ref()));
+    execute(change.tx(), query, params! { id, deployment.command_run, next }).await
 }
 
 pub(crate) async fn set_proven(

@@ -5,10 +5,10 @@ use chrono::{DateTime, Utc};
 use controller_api::Invitation;
 use kit_pg::Row;
 
+use super::access::Token;
 use super::change::Change;
 use super::grants::{self, Filter, columns};
 use super::{Db, all, execute, first, one, rows, scalar};
-use crate::auth::Token;
 use crate::error::Result;
 
 const SELECT: &str = "SELECT invitations.id::text AS id, email, invitations.team, apps.name AS app, \

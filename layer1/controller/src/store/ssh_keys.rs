@@ -4,9 +4,9 @@ use controller_api::{SshKey, Timestamp};
 use kit_ids::AppId;
 use kit_pg::Row;
 
+use super::access::User;
 use super::change::Change;
 use super::{Db, all, execute, first, rows};
-use crate::auth::User;
 use crate::error::Result;
 
 const SELECT: &str = "SELECT k.id::text AS id, email, key, fingerprint, comment, k.created_at, last_used_at \

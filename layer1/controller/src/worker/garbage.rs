@@ -10,10 +10,11 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::GenericClient;
 
 use super::Worker;
+use crate::apps::releases;
 use crate::error::{Result, optional};
+use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::queue::Claim;
-use crate::{releases, store};
 
 const META_GIT: &str = "git";
 
@@ -75,20 +76,26 @@ fn announce(change: &mut Change<'_>, app: &AppId, deleted: Vec<ReleaseId>) -> Re
 }
 
 /// Inactive releases created by a push that are older than the newest `kept` distinct slugs. The one
-/// that an app would be rolled back to stays, however many failed after it.
+/// that an app would be rolled back to stays, however many failed after it, and so do its kept build and an unfinished push.
 async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Vec<Release>> {
-    let active: BTreeSet<ReleaseId> = store::formations::of_app(db, app)
+    // In the order in which a push advances, so that a release is found in one of its states.
+    let releases = store::releases::of_app(db, app).await?;
+    let awaited = store::deployments::awaited_release(db, app).await?;
+    let mut active: BTreeSet<ReleaseId> = store::formations::of_app(db, app)
         .await?
         .into_iter()
         .filter(|formation| formation.processes.iter().flatten().any(|(_, count)| *count > 0))
         .filter_map(|formation| formation.release)
         .collect();
+    if let Some(build) = store::kept_builds::find(db, app).await? {
+        active.extend(build.base.into_iter().chain([build.release]));
+    }
     let current = store::apps::find(db, app.as_str()).await?.release;
     let served = store::releases::that_served(db, app).await?.into_iter().map(|release| release.id);
     let previous = served.into_iter().find(|id| *id != current).flatten();
     let mut slugs = BTreeSet::new();
     let mut surplus = Vec::new();
-    for release in store::releases::of_app(db, app).await? {
+    for release in releases {
         let is_active = release.id.as_ref().is_none_or(|id| active.contains(id));
         let is_git = release.meta.get(META_GIT).is_some_and(|text| text == "true");
         if is_active || release.id == current || !is_git {
@@ -99,7 +106,7 @@ async fn surplus(db: &impl GenericClient, app: &AppId, kept: usize) -> Result<Ve
         let Some(slug) = store::artifacts::of_release(db, id).await?.into_iter().nth(1) else {
             continue;
         };
-        if slugs.len() >= kept && release.id != previous {
+        if slugs.len() >= kept && release.id != previous && release.id != awaited {
             surplus.push(release);
         } else {
             slugs.insert(slug.uri);

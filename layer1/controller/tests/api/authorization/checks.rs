@@ -131,7 +131,9 @@ impl<'a> Checks<'a> {
             let placeholder = match (field.as_str(), referenced_name(schema).unwrap()) {
                 ("app" | "app_id", _) | ("id", "App") => "$app_id",
                 ("release", _) | ("id", "Release" | "ScaleRequest") => "$release",
+                ("base", "NewBuildDeployment") => "$old_release",
                 ("artifact" | "artifacts", _) => "$artifact",
+                ("resource" | "replace", "OperationRequest") => "$resource",
                 ("id", "Route") => "$route",
                 (_, name) => panic!("the ID in {name}.{field} has no placeholder"),
             };

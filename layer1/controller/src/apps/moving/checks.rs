@@ -1,0 +1,91 @@
+//! Refuses to move an app to another team while it shares a domain, a service or a resource with its current team.
+
+use controller_api::{App, Role, RouteKind};
+use kit_http::ApiError;
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+
+use crate::apps::routes::{self, ClusterDomain};
+use crate::error::{Result, optional};
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+
+/// `app` still has its current team. The caller holds the lock on routes.
+pub(super) async fn check(
+    controller: &Controller,
+    change: &Change<'_>,
+    caller: &Caller,
+    app: &App,
+    new_team: &str,
+) -> Result<()> {
+    let (db, id, team) = (change.tx(), store::apps::id(app)?, app.team_name());
+    if team == new_team {
+        return Ok(());
+    }
+    check_repository(db, app).await?;
+    let cluster = ClusterDomain::load(controller.config(), db).await?;
+    let remove_route = "remove one of the routes";
+    for (kind, shared, remedy) in [
+        ("domain", shared_domain(&cluster, db, &id, team).await?, remove_route),
+        ("service", store::sharing::shared_service(db, &id, team).await?, remove_route),
+        (
+            "resource",
+            store::sharing::shared_resource(db, &id, team).await?,
+            "detach one of the apps",
+        ),
+    ] {
+        let Some((name, other)) = shared else { continue };
+        let other = optional(store::apps::find(db, other.as_str()).await)?;
+        let other = other.filter(|other| caller.can(other, Role::Viewer));
+        let other = other.map_or("another app".to_owned(), |other| format!("app {}", other.name));
+        return Err(ApiError::conflict(format!(
+            "cannot move {} to team {new_team:?}: it shares the {kind} {name} with {other}. First {remedy}",
+            app.name
+        ))
+        .into());
+    }
+    let own = store::routes::of_app(db, &id).await?;
+    let ports = own.iter().filter(|route| route.kind == RouteKind::Tcp).count();
+    routes::check_tcp_limit(db, caller, new_team, i64::try_from(ports).unwrap_or_default()).await
+}
+
+/// Refuses to move an app whose previews or GitHub App would stay in its old team.
+async fn check_repository(db: &impl GenericClient, app: &App) -> Result<()> {
+    let name = &app.name;
+    if app.is_preview() {
+        let text = format!("cannot move {name}: a preview stays in the team of its app");
+        return Err(ApiError::conflict(text).into());
+    }
+    let Some(link) = store::forges::of_app(db, &store::apps::id(app)?).await? else {
+        return Ok(());
+    };
+    let previews = store::previews::list(db, &link.id).await?;
+    if link.github_app.is_none() && previews.iter().all(|preview| preview.request.wanted.is_none())
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "cannot move {name} while it has previews or uses a GitHub App: run `flynn -a {name} forge disconnect` first"
+    );
+    Err(ApiError::conflict(text).into())
+}
+
+/// One of the app's domains, and another app that has a path of it, a name below it or a wildcard above it.
+async fn shared_domain(
+    cluster: &ClusterDomain,
+    db: &impl GenericClient,
+    app: &AppId,
+    team: &str,
+) -> Result<Option<(String, AppId)>> {
+    let sites = store::sharing::sites_of_team(db, team).await?;
+    let (own, others): (Vec<_>, Vec<_>) =
+        sites.into_iter().partition(|site| site.app.as_ref() == Some(app));
+    let overlap =
+        |a: &str, b: &str| a == b || cluster.is_owned_by(a, b) || cluster.is_owned_by(b, a);
+    Ok(own.into_iter().find_map(|site| {
+        let other = others.iter().find(|other| overlap(&site.domain, &other.domain))?;
+        Some((site.domain, other.app.clone()?))
+    }))
+}
