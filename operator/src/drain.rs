@@ -102,7 +102,9 @@ fn left<'a>(jobs: impl Iterator<Item = &'a ActiveJob>, parts: &BTreeSet<Type>) -
         if parts.contains(&kind) {
             continue;
         }
-        if job.config.volumes.iter().any(|volume| !volume.delete_on_stop) {
+        // A one-off job with a shared volume exits by itself, like any other.
+        let has_type = !kind.1.is_empty();
+        if job.config.volumes.iter().any(|it| !it.delete_on_stop && (has_type || !it.shared)) {
             left.data.insert(kind);
         } else if (job.resurrect && !kind.0.is_empty()) || job.meta(META_FORMATION) == Some("true")
         {

@@ -333,8 +333,13 @@ async fn prepare(
     if let Some(target) = &args.volume {
         let volume = host.client.create_volume("default", &VolumeInfo::default()).await?;
         let target = target.clone();
-        let binding =
-            VolumeBinding { target, volume: volume.id, writeable: true, delete_on_stop: true };
+        let binding = VolumeBinding {
+            target,
+            volume: volume.id,
+            writeable: true,
+            delete_on_stop: true,
+            shared: false,
+        };
         job.config.volumes.push(binding);
     }
     Ok(job)

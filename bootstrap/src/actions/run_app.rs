@@ -310,6 +310,7 @@ fn build_job(plan: &Plan, planned: &PlannedJob) -> Result<Job, ActionError> {
         volume: volume.id.to_string(),
         writeable: true,
         delete_on_stop: volume.delete_on_stop,
+        shared: false,
     };
     let volumes = planned.volumes.iter().map(binding).collect();
     Ok(builder.formation_job(planned.id.clone(), &planned.process_type, volumes)?)

@@ -122,6 +122,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     let changed = changed.map_err(failed)?;
+    if verb == "Added" {
+        super::volume::warn_if_not_shared(&controller, &app, "the schedule", context).await?;
+    }
     if args.json {
         return context.json(&changed);
     }

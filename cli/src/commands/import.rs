@@ -47,9 +47,17 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let mut new: Lossless<App> =
         parts.json(archive::APP)?.ok_or_else(|| Error::verbatim("missing app.json"))?;
     let resources = Resources::read(&controller, &parts).await?;
-    let old = new.value;
+    let mut old = new.value;
+    // The copy must not deploy the original's project.
+    if old.meta.remove(controller_api::META_COMPOSE_LINK).is_some() {
+        context.stderr("warning: the app's link to its compose project is not imported")?;
+    }
     let old_names = old.names().map(str::to_owned).collect();
+    if old.private {
+        super::group::check_support(&controller, "import of a private app").await?;
+    }
     new.value = App {
+        private: old.private,
         name: args.name.unwrap_or_else(|| old.name.clone()),
         team: create::checked_team(&controller, args.team).await?,
         meta: old.meta,
@@ -71,8 +79,16 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     // The count includes the app's default route.
-    let routes = 1 + if args.routes { import.add_routes(context).await? } else { 0 };
+    let added = if args.routes { import.add_routes(context).await? } else { 0 };
+    let routes = usize::from(!import.app.private) + added;
     let name = &import.app.name;
+    if let Some(group) = old.group {
+        context.stderr(format!(
+            "warning: the exported app was in a group. To join it: flynn -a {name} group join {} {}",
+            group.name,
+            group.names.join(" ")
+        ))?;
+    }
     context.stdout(format!(
         "Imported {name} (added {routes} routes, provisioned {resources} resources)"
     ))
@@ -117,6 +133,12 @@ impl Import {
         let count = resources.import(app, release, &self.parts, quiet, context).await?;
         release.artifacts = self.artifacts(release, context).await?;
         self.rename_services(release);
+        for at in release.detach_foreign_volumes() {
+            context.stderr(format!(
+                "warning: {at} was another app's shared volume, which is not in the export: the imported app gets \
+                 an empty volume there"
+            ))?;
+        }
         let formation: Option<Formation> = self.parts.json(archive::FORMATION)?;
         let counts: ProcessCounts =
             formation.and_then(|formation| formation.processes).unwrap_or_default();

@@ -145,6 +145,17 @@ fn details(info: &AppInfo) -> String {
     if !info.app.former_names.is_empty() {
         rows("Former names:", vec![info.app.former_names.join(", ")]);
     }
+    if info.app.private {
+        rows("Private:", vec!["yes (it has no default route)".to_owned()]);
+    }
+    if let Some(group) = &info.app.group {
+        rows("Group:", vec![super::group::describe(group)]);
+    }
+    let aliases = info.release.iter().flat_map(controller_api::host_aliases::all);
+    let aliases: Vec<_> = aliases.map(|(name, variable)| format!("{name} ({variable})")).collect();
+    if !aliases.is_empty() {
+        rows("Host aliases:", aliases);
+    }
     if !info.app.team.is_empty() {
         rows("Team:", vec![info.app.team.clone()]);
     }
@@ -165,5 +176,5 @@ pub(super) fn describe_resource(resource: &ResourceSummary) -> String {
 pub(super) fn describe_volume(volume: &Volume) -> String {
     let host = volume.host_id.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
     let state = if volume.decommissioned_at.is_some() { " (removed)" } else { "" };
-    format!("{}:{}{host}{state}", volume.job_type, volume.path)
+    format!("{}{host}{state}", volume.label())
 }

@@ -16,7 +16,8 @@ use crate::error::{Error, Result};
 #[command(
     override_usage = "flynn run [-d] [-r <release>] [-e <entrypoint>] [-u <user>] [-l] [--limits <limits>] \
     [--profiles <profiles>] [--mounts-from <proc>] [--time-limit <duration>] [--retries <count>] [--] \
-    <command> [<argument>...]"
+    <command> [<argument>...]\n\
+    flynn run --process <type> [<options>] [--] [<command> [<argument>...]]"
 )]
 pub(crate) struct Args {
     /// Run in the background; output goes to the app's log
@@ -28,6 +29,9 @@ pub(crate) struct Args {
     /// Override the container image's ENTRYPOINT; '' for none
     #[arg(short, long)]
     entrypoint: Option<String>,
+    /// Use this process type's entrypoint, variables, user, directory, limits and mounts, and by default its command
+    #[arg(long, value_name = "type", conflicts_with = "entrypoint")]
+    process: Option<String>,
     /// User name or ID to run as; defaults to the image's user
     #[arg(short, long)]
     user: Option<String>,
@@ -40,7 +44,7 @@ pub(crate) struct Args {
     /// Device and capability profiles, for example kvm,loop
     #[arg(long)]
     profiles: Option<String>,
-    /// Use the mounts of this process type
+    /// Use the mounts and shared volumes of this process type
     #[arg(long)]
     mounts_from: Option<String>,
     /// Stop the job after this time, for example 90s, 15m or 2h; its exit status is then 124
@@ -51,7 +55,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "count", default_value_t = 0)]
     retries: u32,
     /// Command and arguments; a single argument with spaces or shell syntax is run through a shell
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(
+        required_unless_present = "process",
+        trailing_var_arg = true,
+        allow_hyphen_values = true
+    )]
     command: Vec<String>,
 }
 
@@ -73,6 +81,15 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     if args.entrypoint.as_ref().is_some_and(|it| !it.is_empty()) && image.is_empty() {
         context.stderr("WARN: The -e flag is deprecated, put the entrypoint before the command")?;
+    }
+    if args.process.is_some() {
+        // A controller without files would ignore the process type.
+        controller.files(&app).await.map_err(deploy::requested::explain)?;
+    }
+    if args.mounts_from.is_some()
+        && let Some(warning) = controller_api::missing_volumes_warning(&release, "the job")
+    {
+        context.stderr(format!("warning: {warning}"))?;
     }
     let limits = limit::read(&listed(args.limits.as_deref()), context)?;
     let job = new_job(&args, &limits, &release, image);
@@ -131,8 +148,11 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
         let shell = if is_slug { "bash" } else { "/bin/sh" };
         command = [shell, "-c", only].map(str::to_owned).into();
     }
-    command.splice(0..0, entrypoint);
+    // The controller adds the entrypoint of a process type.
+    let is_plain = args.process.is_none();
+    command.splice(0..0, entrypoint.into_iter().filter(|_| is_plain));
     if is_slug
+        && is_plain
         && command
             .first()
             .is_none_or(|first| Path::new(first) != Path::new(controller_api::SLUG_INIT))
@@ -148,12 +168,13 @@ fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<Str
         cmd: command.iter().skip(1).cloned().collect(),
         args: command,
         profiles: listed(args.profiles.as_deref()),
-        mounts_from: args.mounts_from.clone().unwrap_or_default(),
+        mounts_from: args.mounts_from.clone().or(args.process.clone()).unwrap_or_default(),
+        process_type: args.process.clone().unwrap_or_default(),
         user: args.user.clone().unwrap_or_default(),
         time_limit: args.time_limit,
         ..NewJob::default()
     };
-    if args.limits.is_some() {
+    if args.limits.is_some() && is_plain {
         job.resources = limit::defaults();
     }
     limit::apply(limits, &mut job.resources);

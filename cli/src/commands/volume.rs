@@ -2,8 +2,12 @@
 
 mod change;
 mod list;
+mod shared;
 
-use controller_api::{ProcessCounts, Release, Volume, VolumeError, VolumeState};
+use controller_api::{
+    ProcessCounts, Release, SharedVolume, Volume, VolumeError, VolumeState, check_volume_name,
+    parse_volume_size,
+};
 
 use crate::connection::Controller;
 use crate::context::Context;
@@ -13,10 +17,11 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn volume [--json]\n\
     flynn volume add [--size <size>] <type>:<path>\n\
-    flynn volume resize --size <size> <type>:<path>\n\
-    flynn volume remove [-y] <type>:<path>\n\
+    flynn volume add --name <name> [--from <app>] [--read-only] [--size <size>] <type>:<path>\n\
+    flynn volume resize --size <size> (<type>:<path> | <name>)\n\
+    flynn volume remove [-y] (<type>:<path> | <name>)\n\
     flynn volume removed [--deleted-apps] [--json]\n\
-    flynn volume restore [--from <app>] <type>:<path>\n\
+    flynn volume restore [--from <app>] (<type>:<path> | <name>)\n\
     flynn volume decommission <id>")]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
@@ -29,8 +34,17 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Add a volume, such as web:/data. Each job of the process type gets its own
+    /// Add a volume, such as web:/data. Each job of the process type gets its own, unless it has a name
     Add {
+        /// Share the volume with all jobs that use this name. An existing volume at the path keeps its files
+        #[arg(short, long)]
+        name: Option<String>,
+        /// Mount the shared volume of this app, which must be in the same group
+        #[arg(long, value_name = "APP", requires = "name")]
+        from: Option<String>,
+        /// Mount the shared volume read-only
+        #[arg(long, requires = "name")]
+        read_only: bool,
         /// Maximum size, such as 5GB, reserved on the host's disk (default: limited only by that disk)
         #[arg(short, long)]
         size: Option<String>,
@@ -42,15 +56,15 @@ enum Action {
         /// New size, such as 10GB; volumes cannot shrink
         #[arg(short, long)]
         size: String,
-        /// The volume as TYPE:PATH, such as web:/data
+        /// The volume as TYPE:PATH, such as web:/data, or the name of a shared volume
         volume: String,
     },
-    /// Remove a volume and its files
+    /// Remove a volume and its files. For a shared volume, TYPE:PATH only unmounts it
     Remove {
         /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
-        /// The volume as TYPE:PATH, such as web:/data
+        /// The volume as TYPE:PATH, such as web:/data, or the name of a shared volume
         volume: String,
     },
     /// List removed volumes that can be restored
@@ -67,7 +81,7 @@ enum Action {
         /// Take the volume from this deleted app. A volume's ID selects one of several
         #[arg(long, value_name = "APP")]
         from: Option<String>,
-        /// The volume as TYPE:PATH, such as web:/data
+        /// The volume as TYPE:PATH, such as web:/data, or the name of a shared volume
         volume: String,
     },
     /// Abandon one volume, for example on a lost host; its job gets an empty one
@@ -80,7 +94,23 @@ enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::current(args.json, context).await,
-        Some(Action::Add { size, volume }) => change::add(&volume, size.as_deref(), context).await,
+        Some(Action::Add { name: None, size, volume, .. }) => {
+            change::add(&volume, size.as_deref(), context).await
+        }
+        Some(Action::Add { name: Some(name), from, read_only, size, volume }) => {
+            let size = size.as_deref().map(parse_volume_size).transpose()?.unwrap_or_default();
+            let wanted = SharedVolume { name, app: from.unwrap_or_default(), size, read_only };
+            shared::add(&volume, wanted, context).await
+        }
+        Some(Action::Remove { yes, volume }) if is_name(&volume) => {
+            shared::remove(yes, &volume, context).await
+        }
+        Some(Action::Resize { size, volume }) if is_name(&volume) => {
+            shared::resize(&volume, parse_volume_size(&size)?, context).await
+        }
+        Some(Action::Restore { from, volume }) if is_name(&volume) => {
+            shared::restore(&volume, from.as_deref(), context).await
+        }
         Some(Action::Remove { yes, volume }) => change::remove(yes, &volume, context).await,
         Some(Action::Resize { size, volume }) => change::resize(&volume, &size, context).await,
         Some(Action::Removed { deleted_apps: false, json }) => list::removed(json, context).await,
@@ -90,6 +120,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Decommission { id }) => change::decommission(&id, context).await,
     }
+}
+
+fn is_name(volume: &str) -> bool {
+    check_volume_name(volume).is_ok()
 }
 
 /// The app's volumes that hold data, including removed ones that can still be restored.
@@ -117,12 +151,24 @@ impl From<VolumeError> for Error {
 pub(super) fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
     let several = counts.iter().filter(|(_, count)| **count > 1);
     let mut with_volumes = several.filter_map(|(name, _)| {
-        let volumes = &release.processes.get(name)?.volumes;
-        let kept = volumes.iter().find(|volume| !volume.delete_on_stop)?;
-        Some((name, &kept.path))
+        Some((name, release.processes.get(name)?.per_job_volumes().next()?))
     });
     let (process_type, path) = with_volumes.next()?;
     Some(format!("Each {process_type} job has its own volume at {path}: they share no files."))
+}
+
+/// Warns that a one-off job does not get the volumes that belong to single jobs. It never fails the command.
+pub(super) async fn warn_if_not_shared(
+    controller: &Controller,
+    app: &str,
+    command: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let release = super::deploy::current(controller, app).await.ok().flatten().unwrap_or_default();
+    match controller_api::missing_volumes_warning(&release, command) {
+        Some(warning) => context.stderr(format!("warning: {warning}")),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -175,6 +175,10 @@ impl Jobs {
         }
         let mut record = Record::clone(&entry.record);
         write_state(&mut record.active, &state);
+        // The files were written before the start. Only a successor needs their contents again.
+        if record.active.status != JobStatus::Starting && !record.active.job.resurrect {
+            record.active = without_file_contents(&record.active);
+        }
         self.store.put(JOBS, id.as_str(), &record).await?;
         entry.record = Arc::new(record);
         if state.status.has_ended() {
@@ -345,7 +349,11 @@ impl Jobs {
     }
 
     fn emit(&self, event: EventKind, active: &ActiveJob) {
-        let event = Event { event, job_id: active.job.id.clone(), job: Some(active.clone()) };
+        let event = Event {
+            event,
+            job_id: active.job.id.clone(),
+            job: Some(without_file_contents(active)),
+        };
         // Fails only when nobody has subscribed.
         drop(self.events.send(event));
     }
@@ -359,7 +367,10 @@ fn ended_jobs(inner: &Inner) -> Vec<EndedJob> {
         let ActiveJob { job, force_stop, ended_at, .. } = &entry.record.active;
         let at = ended_at.wall().unwrap_or_default();
         let listed_for = if *force_stop { LISTED_AFTER_STOP } else { LISTED_AFTER_EXIT };
-        let has_data = job.config.volumes.iter().any(|volume| !volume.delete_on_stop);
+        // A schedule may start a one-off job with a shared volume every minute.
+        let has_type = job.meta("flynn-controller.type").is_some();
+        let mut volumes = job.config.volumes.iter();
+        let has_data = volumes.any(|it| !it.delete_on_stop && (has_type || !it.shared));
         let expires = !job.resurrect && job.partition != "system" && !has_data;
         EndedJob {
             job: job.id.clone(),
@@ -404,7 +415,14 @@ fn without_environment(record: &Record) -> Record {
     Record { active: ActiveJob { job, ..record.active.clone() }, ..record.clone() }
 }
 
-/// The job's volumes that another job uses.
+/// The job as the API shows it. The contents of files are secret and large.
+pub(crate) fn without_file_contents(active: &ActiveJob) -> ActiveJob {
+    let mut active = active.clone();
+    active.job.config.files.iter_mut().for_each(|file| file.content = Vec::new());
+    active
+}
+
+/// The job's volumes that it needs for itself and that another job uses.
 fn volume_conflicts(inner: &Inner, job: &Job) -> Vec<String> {
     let taken = |volume: &str| {
         let mut active = inner.jobs.values().map(|entry| &entry.record.active);
@@ -413,8 +431,8 @@ fn volume_conflicts(inner: &Inner, job: &Job) -> Vec<String> {
                 && active.job.config.volumes.iter().any(|binding| binding.volume == volume)
         })
     };
-    let wanted = job.config.volumes.iter().map(|binding| &binding.volume);
-    wanted.filter(|volume| taken(volume)).cloned().collect()
+    let own = job.config.volumes.iter().filter(|binding| !binding.shared);
+    own.map(|binding| &binding.volume).filter(|volume| taken(volume)).cloned().collect()
 }
 
 fn new_job(job: Job, host: &HostId, now: Timestamp) -> ActiveJob {

@@ -134,6 +134,8 @@ impl Volumes {
         }
         known.remove(id);
         self.set_read_only(id, false);
+        // Only a shared volume has this file.
+        drop(fs::remove_file(host_container::protocol::volume_lock(&path)));
         drop(known);
         let dir = self.dir.clone();
         let removed = tokio::task::spawn_blocking(move || remove_aside(&dir)).await;

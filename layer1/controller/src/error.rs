@@ -37,6 +37,17 @@ impl Error {
         if matches!(self, Self::NotFound) { replacement } else { self }
     }
 
+    /// Puts what was attempted before the message.
+    pub(crate) fn within(self, context: &str) -> Self {
+        match self {
+            Self::NotFound => self,
+            Self::Api(mut error) => {
+                error.message = format!("{context}: {}", error.message);
+                Self::Api(error)
+            }
+        }
+    }
+
     /// The message without its code. The causes are in the log.
     pub(crate) fn message(&self) -> &str {
         match self {
@@ -99,6 +110,7 @@ fn taken(constraint: &str) -> &'static str {
         "providers_url" => "a provider with this url already exists",
         "resources_external" => "a resource with this external id already exists",
         "app_resources_pkey" => "the app already uses the resource",
+        "volumes_name" => "the app already has a shared volume with this name",
         "release_artifacts_pkey" => "the release lists an artifact twice",
         _ => "an object with this id already exists",
     }

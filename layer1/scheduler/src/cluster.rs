@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
 
-use controller_api::{DatabaseCluster, ExpandedFormation, Job, ScaleRequest, Volume};
+use controller_api::{
+    ClaimedVolumes, DatabaseCluster, ExpandedFormation, Job, ScaleRequest, Volume, VolumeClaim,
+};
 use host_api::{ActiveJob, VolumeInfo};
 use kit_ids::{AppId, HostId, JobId, ReleaseId, VolumeId};
 use placement::{FormationKey, Reservation};
@@ -118,6 +120,12 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         &self,
         volume: &Volume,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
+    /// Requests the shared volumes of a job from the controller, which creates those that are new.
+    fn claim_volumes(
+        &self,
+        app: &AppId,
+        claim: &VolumeClaim,
+    ) -> impl Future<Output = Result<ClaimedVolumes, NotAdded>> + Send;
     /// The state of the replicated database whose servers register in `service`. It has no servers before the first one starts.
     fn database(
         &self,

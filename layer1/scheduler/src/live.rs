@@ -165,6 +165,20 @@ impl Cluster for Live {
         self.controller.put_volume(volume).await.map(drop).map_err(unavailable)
     }
 
+    async fn claim_volumes(
+        &self,
+        app: &AppId,
+        claim: &controller_api::VolumeClaim,
+    ) -> Result<controller_api::ClaimedVolumes, NotAdded> {
+        self.controller.claim_volumes(app.as_str(), claim).await.map_err(|error| {
+            let codes = [ErrorCode::Conflict, ErrorCode::Validation, ErrorCode::ServiceUnavailable];
+            match error.api().filter(|response| codes.contains(&response.code)) {
+                Some(refusal) => NotAdded::Refused(refusal.message.clone()),
+                None => NotAdded::Unavailable(unavailable(error)),
+            }
+        })
+    }
+
     async fn database(&self, service: &str) -> Result<DatabaseCluster, Unavailable> {
         match self.controller.database_cluster(service).await {
             Err(error) if error.is_not_found() => Ok(DatabaseCluster::default()),

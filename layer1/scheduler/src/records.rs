@@ -203,6 +203,8 @@ fn planned_process(formation: &ExpandedFormation, name: &str, process: &ProcessT
                 delete_on_stop: volume.delete_on_stop,
             })
             .collect(),
+        // The snapshot sets this, because it depends on the volumes that exist.
+        shared: placement::SharedVolumes::None,
     }
 }
 

@@ -111,6 +111,12 @@ impl<C: Cluster> Scheduler<C> {
         self.read_databases(&view, &mut snapshot, now, wall).await;
         self.has_starting_jobs = snapshot.jobs.iter().any(|job| is_starting(job, wall));
         let plan = placement::plan(&snapshot, &self.policy, now);
+        // The controller may choose another host for new shared volumes, and then no event follows.
+        self.has_starting_jobs |= plan.starts().any(|start| {
+            let formation = snapshot.formations.get(&start.formation);
+            let process = formation.and_then(|formation| formation.processes.get(&start.process));
+            process.is_some_and(|process| process.shared == placement::SharedVolumes::New)
+        });
         self.report_lost(&mut view, &plan).await;
         for stop in plan.stops() {
             self.stop(&view, stop).await;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use controller_api::{ExpandedFormation, Job, JobState, JobUuid, RestartStep, Volume};
+use controller_api::{ExpandedFormation, Job, JobState, JobUuid, RestartStep, Volume, VolumeReq};
 use host_api::{ActiveJob, META_PREDECESSOR};
 use kit_clock::{Mono, Wall};
 use kit_ids::{AppId, HostId, JobId, VolumeId};
-use placement::{FormationKey, Policy, ProcessName, Snapshot, VolumeState};
+use placement::{FormationKey, Policy, ProcessName, SharedVolumes, Snapshot, VolumeState};
 
 use crate::cache::Cache;
 use crate::cluster::{Cluster, Lookup, Unavailable};
@@ -220,6 +220,20 @@ async fn read_services<C: Cluster>(
     Ok(())
 }
 
+/// Tells the planner about a request that is for a shared volume. A pending volume may still move to another host.
+fn set_shared(process: &mut placement::Process, request: &VolumeReq, found: Option<&Volume>) {
+    if found.is_none() && !request.is_shared() {
+        return;
+    }
+    process.volumes.retain(|need| need.path != request.path);
+    let created = found.filter(|it| it.state == Some(controller_api::VolumeState::Created));
+    if let Some((volume, host)) = created.and_then(|it| it.id.clone().zip(it.host_id.clone())) {
+        process.shared = SharedVolumes::On { volume, host };
+    } else if process.shared == SharedVolumes::None {
+        process.shared = SharedVolumes::New;
+    }
+}
+
 impl View {
     /// Adds orders sent while the controller was unavailable to the recorded jobs: such a job may run.
     pub(crate) fn add_offline_orders(&mut self, cache: &Cache) {
@@ -334,6 +348,19 @@ impl View {
             apps.filter(|app| app.is_updating()).filter_map(|app| app.id.as_ref()).collect();
         let mut formations = self.desired.clone();
         formations.retain(|key, _| !updating.contains(&key.app));
+        let shared: Vec<&Volume> =
+            self.volumes.iter().filter(|volume| volume.is_shared()).collect();
+        for (key, formation) in &mut formations {
+            let Some(expanded) = self.formations.get(key) else { continue };
+            for (name, process) in &mut formation.processes {
+                let requests = records::process_of(expanded, name).map(|process| &process.volumes);
+                for request in requests.into_iter().flatten() {
+                    let found =
+                        request.find_shared(&key.app, name.as_str(), shared.iter().copied());
+                    set_shared(process, request, found);
+                }
+            }
+        }
         formations
     }
 
@@ -438,6 +465,7 @@ impl View {
     ) -> BTreeMap<VolumeId, placement::Volume> {
         let durable = self.volumes.iter().filter(|volume| {
             !volume.delete_on_stop
+                && volume.name.is_empty()
                 && !volume.app_deleted
                 && volume.state != Some(controller_api::VolumeState::Destroyed)
         });

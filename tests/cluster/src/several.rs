@@ -170,6 +170,7 @@ async fn start_core(
         volume: volume.id,
         writeable: true,
         delete_on_stop: false,
+        shared: false,
     }];
     config.env.insert("DISCOVERD".to_owned(), "none".to_owned());
     config.env.extend(env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));

@@ -111,3 +111,32 @@ fn a_new_volume_begins_with_what_the_image_has_there() {
     assert_eq!(again.finish().exit.code, Some(0));
     assert_eq!(fs::read_dir(&volume).unwrap().count(), 1);
 }
+
+#[test]
+fn a_shared_volume_is_filled_once_and_keeps_its_first_owner() {
+    let dir = tempfile::tempdir().unwrap();
+    let volume = dir.path().join("volume");
+    // A supervisor was killed while it copied.
+    fs::create_dir_all(volume.join(".flynn-copying/partial")).unwrap();
+    let sharing = |user: &str, text: &str| {
+        let mut job = with_accounts(&["cat", "/data/199"]).with(|spec| spec.user = user.to_owned());
+        for number in 0..200 {
+            fs::write(job.dir.path().join(format!("lower/data/{number}")), text).unwrap();
+        }
+        let target = "/data".to_owned();
+        job.spec.shared_volumes = vec![target.clone()];
+        job.spec.volumes = vec![BindMount { source: volume.clone(), target, writeable: true }];
+        job
+    };
+    let mut jobs = [sharing("web", "a"), sharing("web", "b"), sharing("web", "c")];
+    jobs.iter_mut().for_each(|job| job.launch());
+    let seen = jobs.map(|mut job| job.finish().text());
+    let files = fs::read_dir(&volume).unwrap().map(|it| fs::read_to_string(it.unwrap().path()));
+    assert_eq!(files.map(Result::unwrap).collect::<Vec<_>>(), vec![seen[0].clone(); 200]);
+    assert!(seen.iter().all(|text| *text == seen[0]), "{seen:?}");
+
+    let mut other = sharing("1000", "d");
+    other.launch();
+    assert_eq!(other.finish().text(), seen[0]);
+    assert_eq!(fs::metadata(&volume).unwrap().uid(), 33);
+}

@@ -100,9 +100,15 @@ pub(super) fn not_saved(volume: &str) -> String {
     )
 }
 
-/// The scheduler places a job by its first volume only, so only that one makes it wait.
+/// Of a job's own volumes, the scheduler places it by the first only, so only that one makes it wait.
 fn not_restored(saved: &SavedVolume, cause: &str) -> String {
     let (app, id) = (&saved.app_name, saved.id());
+    if saved.volume.is_shared() {
+        return format!(
+            "{saved} was not restored: {cause}. Its jobs wait until you run `flynn -a {app} volume decommission {id}`, \
+             and then get an empty volume"
+        );
+    }
     format!(
         "{saved} was not restored: {cause}. If it is the first volume of its process type, the job waits until you \
          run `flynn -a {app} volume decommission {id}`; otherwise the job starts with an empty volume at that path"
@@ -263,6 +269,19 @@ mod tests {
             assert!(is_recorded(&restored, saved, Some("host2")));
             assert_eq!(mocks[1].lock().volumes[saved.id()], saved.volume.path);
         }
+    }
+
+    #[tokio::test]
+    async fn shared_volumes_of_a_group_go_to_one_host() {
+        let tasks = Tasks::root("test");
+        let (mocks, hosts) = two_hosts(&tasks).await;
+        let volumes = ["web", "db", "cache"].map(|app| SavedVolume {
+            app_name: app.to_owned(),
+            shared_in: "group".to_owned(),
+            ..saved("/data")
+        });
+        assert_eq!(restore_saved(&volumes, &hosts).await.errors, Vec::<String>::new());
+        assert_eq!(mocks.map(|mock| mock.lock().volumes.len()), [3, 0]);
     }
 
     #[tokio::test]

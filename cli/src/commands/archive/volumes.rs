@@ -40,8 +40,11 @@ pub(in crate::commands) async fn export(
         }
     };
     let (mut list, mut failures) = (Vec::new(), Vec::new());
+    // An import puts them on one host, because a process type may have both kinds.
+    let shared_in = if volumes.iter().any(Volume::is_shared) { app.name.as_str() } else { "" };
     for volume in volumes {
-        let mut saved = SavedVolume { volume, app_name: app.name.clone(), ..Default::default() };
+        let (app_name, shared_in) = (app.name.clone(), shared_in.to_owned());
+        let mut saved = SavedVolume { volume, app_name, shared_in, ..Default::default() };
         let downloaded = if is_supported {
             download(controller, &saved, parts).await.map_err(|error| error.description())
         } else {
@@ -118,7 +121,7 @@ pub(in crate::commands) async fn import(
             controller.upload_volume(app, &new, |request| request.body_stream(archive)).await;
         let created = created.map_err(Error::about(format!("cannot import {saved}")))?;
         hosts.extend(created.host_id.map(|host| (saved.group(), host)));
-        context.stderr(format!("Imported volume {}:{}", volume.job_type, volume.path))?;
+        context.stderr(format!("Imported volume {}", volume.label()))?;
         if created.size > volume.size {
             let (old, new) = (format_size(volume.size), format_size(created.size));
             context.stderr(format!(

@@ -47,6 +47,15 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
 pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) -> Result<()> {
     let (name, size) = (Name::parse(name)?, parse_size(size)?);
     let (controller, app) = context.controller_and_app()?;
+    let current = deploy::current(&controller, &app).await?.unwrap_or_default();
+    if let Some(request) = name.request_in(&current).filter(|request| request.is_shared()) {
+        if !request.app.is_empty() {
+            let (owner, volume) = (&request.app, &request.name);
+            return Err(Error::msg(format!("cannot resize {name}: it belongs to another app"))
+                .hint(format!("run `flynn -a {owner} volume resize --size SIZE {volume}`")));
+        }
+        return super::shared::resize(&request.name, size, context).await;
+    }
     let Name { process_type, path } = &name;
     let shown = format_size(size);
     if in_use(&name, existing(&controller, &app).await?).is_empty() {
@@ -70,7 +79,7 @@ fn adding(name: &Name, size: i64) -> VolumesChange {
 }
 
 /// Deploys a change of the volumes of the process type in `name`.
-async fn change(
+pub(super) async fn change(
     controller: &Controller,
     app: &str,
     name: &Name,
@@ -81,7 +90,7 @@ async fn change(
     deploy::request(controller, app, context, send).await.map_err(Error::plain)
 }
 
-fn unknown(app: &str, name: &Name) -> Error {
+pub(super) fn unknown(app: &str, name: impl std::fmt::Display) -> Error {
     Error::msg(format!("{app} has no volume {name}"))
         .hint(format!("list its volumes with `flynn -a {app} volume`"))
 }
@@ -95,10 +104,28 @@ fn in_use(name: &Name, volumes: Vec<Volume>) -> Vec<Volume> {
 pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> Result<()> {
     let name = Name::parse(name)?;
     let (controller, app) = context.controller_and_app()?;
+    let current = deploy::current(&controller, &app).await?.unwrap_or_default();
+    let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
+    if let Some(request) = name.request_in(&current).filter(|request| request.is_shared()) {
+        let without = change(&controller, &app, &name, &remove, context).await?;
+        let (owner, volume) =
+            (if request.app.is_empty() { &app } else { &request.app }, &request.name);
+        return context.stderr(format!(
+            "Created release {without} without {name}. The shared volume keeps its files. To remove them: \
+             flynn -a {owner} volume remove {volume}"
+        ));
+    }
     role::require(&controller, &app, Role::Admin, "removing a volume").await?;
-    let current = deploy::current(&controller, &app).await?;
-    let is_in_release = current.is_some_and(|release| name.is_in(&release));
-    if !is_in_release && in_use(&name, existing(&controller, &app).await?).is_empty() {
+    let (is_in_release, data) =
+        (name.is_in(&current), in_use(&name, existing(&controller, &app).await?));
+    if let Some(volume) = data.iter().find(|volume| volume.is_shared() && !is_in_release) {
+        return Err(Error::msg(format!(
+            "cannot remove {name}: it has become the shared volume {}",
+            volume.name
+        ))
+        .hint(format!("run `flynn -a {app} volume remove {}`", volume.name)));
+    }
+    if !is_in_release && data.is_empty() {
         return Err(unknown(&app, &name));
     }
     let question = format!("Are you sure you want to remove the volume {name} and its files?");
@@ -107,17 +134,23 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
     }
     // Deploy first: if that fails, the app keeps running with its files.
     if is_in_release {
-        let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
         let without = change(&controller, &app, &name, &remove, context).await?;
         context.stderr(format!("Created release {without} without the volume {name}."))?;
     }
     let removed = controller.remove_volumes(&app, &name.process_type, &name.path).await?;
+    match data.iter().find(|volume| volume.is_shared()) {
+        Some(kept) => context.stderr(format!("Its files stay in the shared volume {}.", kept.name)),
+        None => context.stderr(kept_notice(&app, &name, &removed)),
+    }
+}
+
+pub(super) fn kept_notice(app: &str, name: impl std::fmt::Display, removed: &[Volume]) -> String {
     match removed.iter().find_map(|volume| volume.kept_until) {
-        Some(until) => context.stderr(format!(
+        Some(until) => format!(
             "You can restore it until {}: flynn -a {app} volume restore {name}",
             until.0.format("%Y-%m-%d %H:%M UTC")
-        )),
-        None => context.stderr("The volume was never used, so there were no files."),
+        ),
+        None => "The volume was never used, so there were no files.".to_owned(),
     }
 }
 

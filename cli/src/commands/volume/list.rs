@@ -6,7 +6,8 @@ use kit_units::format_size;
 
 use super::existing;
 use crate::commands::deploy;
-use crate::connection::optional;
+use crate::connection::Controller;
+use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::Result;
 
@@ -20,23 +21,32 @@ pub(super) async fn current(json: bool, context: &mut Context<'_>) -> Result<()>
     let release = deploy::current(&controller, &app).await?.unwrap_or_default();
     let mut volumes = existing(&controller, &app).await?;
     volumes.retain(|volume| volume.decommissioned_at.is_none());
+    let (shared, mut volumes): (Vec<_>, Vec<_>) = volumes.into_iter().partition(Volume::is_shared);
     let declared = requested(&release).filter(|wanted| {
-        !volumes.iter().any(|known| known.job_type == wanted.job_type && known.path == wanted.path)
+        let is_same =
+            |known: &Volume| known.job_type == wanted.job_type && known.path == wanted.path;
+        !volumes.iter().chain(&shared).any(is_same)
     });
-    let declared: Vec<Volume> = declared.collect();
+    let unused = volumes
+        .iter()
+        .map(|volume| Name { process_type: volume.job_type.clone(), path: volume.path.clone() })
+        .find(|name| !name.is_in(&release));
+    volumes.extend(declared.collect::<Vec<_>>());
+    let mounts = shared_mounts(&controller, &release, &shared).await;
+    let mut rows: Vec<_> = volumes.into_iter().map(|volume| (volume, NONE.to_owned())).collect();
+    let has_names = !mounts.is_empty();
+    rows.extend(mounts);
     if json {
-        return context.json(&[volumes, declared].concat());
+        return context.json(&Vec::from_iter(rows.into_iter().map(|(volume, _)| volume)));
     }
     let jobs = controller.jobs(&app).await?;
-    let mut table = Table::with_header(&["ID", "TYPE", "PATH", "SIZE", "HOST", "IN USE BY"]);
-    for volume in volumes.iter().chain(&declared) {
-        table.row(row(volume, &jobs));
+    let header = ["ID", "TYPE", "PATH", "SIZE", "HOST", "IN USE BY", "SHARED AS"];
+    let mut table = Table::with_header(&header[..header.len() - usize::from(!has_names)]);
+    for (volume, name) in rows {
+        table.row(row(&volume, &jobs).into_iter().chain(has_names.then_some(name)));
     }
     context.print(&table.render())?;
-    let mut unused = volumes
-        .iter()
-        .map(|volume| Name { process_type: volume.job_type.clone(), path: volume.path.clone() });
-    match unused.find(|name| !name.is_in(&release)) {
+    match unused {
         Some(name) => context.stderr(format!(
             "The current release does not use {name}. To use it again: flynn -a {app} volume add {name}"
         )),
@@ -44,30 +54,83 @@ pub(super) async fn current(json: bool, context: &mut Context<'_>) -> Result<()>
     }
 }
 
+/// Each mount of a shared volume with its description, and then the app's shared volumes that it does not mount.
+async fn shared_mounts(
+    controller: &Controller,
+    release: &Release,
+    own: &[Volume],
+) -> Vec<(Volume, String)> {
+    let mut rows: Vec<(Volume, String)> = Vec::new();
+    for (process_type, process) in &release.processes {
+        for request in &process.volumes {
+            let (mut owner, mut theirs) = (String::new(), Vec::new());
+            // The caller may have no role on the owner.
+            if !request.app.is_empty() {
+                let name = controller.app(&request.app).await.map(|app| app.name);
+                owner = format!("{}/", name.unwrap_or_else(|_| request.app.clone()));
+                theirs = controller.app_volumes(&request.app).await.unwrap_or_default();
+            }
+            let known = own.iter().chain(&theirs);
+            let found = release
+                .app_id
+                .as_ref()
+                .and_then(|app| request.find_shared(app, process_type, known));
+            if found.is_none() && !request.is_shared() {
+                continue;
+            }
+            let volume = found.cloned().unwrap_or_else(|| Volume {
+                name: request.name.clone(),
+                size: request.size,
+                state: Some(VolumeState::Pending),
+                ..Volume::default()
+            });
+            let name =
+                format!("{owner}{}{}", volume.name, if request.read_only { ":ro" } else { "" });
+            rows.push((
+                Volume { job_type: process_type.clone(), path: request.path.clone(), ..volume },
+                name,
+            ));
+        }
+    }
+    for volume in own {
+        if rows.iter().all(|(mounted, _)| mounted.id != volume.id) {
+            let unmounted =
+                Volume { job_type: String::new(), path: String::new(), ..volume.clone() };
+            rows.push((unmounted, volume.name.clone()));
+        }
+    }
+    rows
+}
+
 fn row(volume: &Volume, jobs: &[Job]) -> [String; 6] {
-    let or_none = |text: Option<String>| text.unwrap_or_else(|| NONE.to_owned());
-    let holder = jobs.iter().find(|job| {
+    let holders = jobs.iter().filter(|job| {
         job.state.is_some_and(|state| state.is_active())
             && volume.id.as_ref().is_some_and(|id| job.volumes.contains(id))
+            && (volume.name.is_empty() || job.process_type == volume.job_type)
     });
+    let holders: Vec<&str> = holders.filter_map(|job| Some(job.id.as_ref()?.as_str())).collect();
     [
-        or_none(volume.id.as_ref().map(ToString::to_string)),
-        volume.job_type.clone(),
-        volume.path.clone(),
+        or_none(volume.id.as_ref().map_or("", |id| id.as_str())),
+        or_none(&volume.job_type),
+        or_none(&volume.path),
         size(volume),
-        or_none(volume.host_id.as_ref().map(ToString::to_string)),
-        or_none(holder.and_then(|job| job.id.as_ref()).map(ToString::to_string)),
+        or_none(volume.host_id.as_ref().map_or("", |id| id.as_str())),
+        or_none(&holders.join(",")),
     ]
+}
+
+fn or_none(text: &str) -> String {
+    if text.is_empty() { NONE } else { text }.to_owned()
 }
 
 fn size(volume: &Volume) -> String {
     if volume.size > 0 { format_size(volume.size) } else { NONE.to_owned() }
 }
 
-/// The volumes that a release declares.
+/// The volumes that a release declares for single jobs.
 fn requested(release: &Release) -> impl Iterator<Item = Volume> {
     release.processes.iter().flat_map(|(process_type, process)| {
-        let kept = process.volumes.iter().filter(|volume| !volume.delete_on_stop);
+        let kept = process.volumes.iter().filter(|it| !it.delete_on_stop && !it.is_shared());
         kept.map(|volume| Volume {
             job_type: process_type.clone(),
             path: volume.path.clone(),
@@ -109,8 +172,9 @@ pub(super) async fn orphaned(json: bool, context: &mut Context<'_>) -> Result<()
 
 fn removed_row(volume: &Volume) -> [String; 5] {
     [
-        volume.job_type.clone(),
-        volume.path.clone(),
+        // A shared volume is restored by its name.
+        if volume.name.is_empty() { volume.job_type.clone() } else { "(shared)".to_owned() },
+        if volume.name.is_empty() { volume.path.clone() } else { volume.name.clone() },
         size(volume),
         volume.host_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         volume

@@ -80,6 +80,25 @@ pub struct ContainerConfig {
     /// An extension: the signal that asks the program to end, such as `SIGQUIT`; empty means SIGTERM.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub stop_signal: String,
+    /// An extension: files that are mounted after the volumes. The host reports them without their content.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub files: Vec<crate::JobFile>,
+    /// An extension: a service that the job is registered in with port 0, for a health check without a port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<Service>,
+}
+
+impl ContainerConfig {
+    /// The services in which the host registers the job.
+    pub fn services(&self) -> impl Iterator<Item = &Service> {
+        self.ports.iter().filter_map(|port| port.service.as_ref()).chain(&self.service)
+    }
+
+    /// Whether it has a health check that needs no port, which older daemons do not know.
+    pub fn has_standalone_check(&self) -> bool {
+        let mut checks = self.services().filter_map(|service| service.check.as_ref());
+        self.service.is_some() || checks.any(|check| check.standalone)
+    }
 }
 
 /// A mount from the host.
@@ -118,6 +137,9 @@ pub struct VolumeBinding {
     /// Destroy the volume when the job ends.
     #[serde(deserialize_with = "null_as_default")]
     pub delete_on_stop: bool,
+    /// Other jobs may use the volume at the same time.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub shared: bool,
 }
 
 /// A port the program listens on.
@@ -185,6 +207,12 @@ pub struct HealthCheck {
     /// For the type `command`: nanoseconds that one run may take; 0 means 30 seconds.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub timeout: Nanoseconds,
+    /// For the type `command`: as in Docker, it does not wait for the port, and one success makes the job healthy.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub standalone: bool,
+    /// For the type `command`: nanoseconds between checks until the first success; 0 means one second.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub start_interval: Nanoseconds,
 }
 
 /// A duration in JSON: an integer of nanoseconds.

@@ -42,7 +42,8 @@ pub(crate) async fn keep(host: Arc<Host>) {
 }
 
 async fn stop_growing(host: &Host, sizes: &mut BTreeMap<String, u64>, is_in_reserve: bool) {
-    for job in jobs(host).await {
+    let jobs = jobs(host).await;
+    for job in &jobs {
         for id in job.config.volumes.iter().map(|binding| &binding.volume) {
             if host.volumes.is_read_only(id) || (!is_in_reserve && sizes.contains_key(id)) {
                 continue;
@@ -50,13 +51,20 @@ async fn stop_growing(host: &Host, sizes: &mut BTreeMap<String, u64>, is_in_rese
             let Some(size) = host.volumes.unlimited_use(id).await else { continue };
             if size > *sizes.entry(id.clone()).or_insert(size) + ALLOWANCE {
                 host.volumes.set_read_only(id, true);
-                explain(host, &job, STOPPED);
-                // With time to stop, it would fill the rest.
-                if let Err(error) =
-                    order(&host.job_dir(&job.id), Order::Signal { signal: SIGKILL }).await
-                {
-                    tracing::warn!(job = %job.id, %error, "cannot kill the job");
-                }
+                kill_writers(host, &jobs, id).await;
+            }
+        }
+    }
+}
+
+/// With time to stop, they would fill the rest of the disk.
+async fn kill_writers(host: &Host, jobs: &[Job], volume: &str) {
+    for job in jobs {
+        if job.config.volumes.iter().any(|bound| bound.volume == volume && bound.writeable) {
+            explain(host, job, STOPPED);
+            let kill = Order::Signal { signal: SIGKILL };
+            if let Err(error) = order(&host.job_dir(&job.id), kill).await {
+                tracing::warn!(job = %job.id, %error, "cannot kill the job");
             }
         }
     }

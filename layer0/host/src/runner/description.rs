@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use host_api::{ContainerConfig, Job, Port, Profile};
 use host_container::protocol::{
     BindMount, CgroupSpec, CheckKind, ConfigMount, DEFAULT_SPOOL_BYTES, Device, DeviceKind,
-    HealthCheck, JobSpec, LayerMethod, NetworkSpec, Rlimits, RouterSpec, ServiceSpec,
+    FileMount, HealthCheck, JobSpec, LayerMethod, NetworkSpec, Rlimits, RouterSpec, ServiceSpec,
     UserNamespace,
 };
 use host_job::Limits;
@@ -74,6 +74,8 @@ pub(super) enum InvalidJob {
     Check,
     #[error("host: invalid health check path {0:?}: it must begin with \"/\", for example /health")]
     CheckPath(String),
+    #[error("host: {0}")]
+    File(#[from] host_api::InvalidFile),
     #[error("host: invalid empty mount target")]
     MountTarget,
     #[error("host: mounts of the host's file system need partition \"system\"")]
@@ -91,6 +93,7 @@ pub(super) struct Prepared {
     pub(super) user_namespace: Option<UserNamespace>,
     pub(super) volumes: Vec<BindMount>,
     pub(super) bind_files: Vec<BindMount>,
+    pub(super) files: Vec<FileMount>,
     pub(super) network: NetworkSpec,
     pub(super) limits: Limits,
     pub(super) discoverd: Option<String>,
@@ -116,7 +119,9 @@ pub(super) fn id_space_of(job: &Job) -> Result<IdSpace, InvalidJob> {
         _ => return Err(InvalidJob::Profile),
     }
     check_ports(&config.ports)?;
-    let mut services = config.ports.iter().filter_map(|port| port.service.as_ref());
+    config.services().filter_map(|service| service.check.as_ref()).try_for_each(validate_check)?;
+    config.files.iter().try_for_each(host_api::JobFile::validate)?;
+    let mut services = config.services();
     if partition != Partition::System
         && let Some(service) = services.find(|it| crate::host::is_reserved_service(job, &it.name))
     {
@@ -152,6 +157,7 @@ pub(super) fn fill_in(job: &mut Job, ip: Option<Ipv4Addr>) {
     if job.partition.is_empty() {
         job.partition = Partition::User.as_str().to_owned();
     }
+    let keeps_port = job.meta(host_api::META_KEEP_PORT).is_some();
     for (index, port) in job.config.ports.iter_mut().enumerate() {
         if port.port == 0 {
             port.port = FIRST_FREE_PORT.saturating_add(u16::try_from(index).unwrap_or(u16::MAX));
@@ -160,7 +166,7 @@ pub(super) fn fill_in(job: &mut Job, ip: Option<Ipv4Addr>) {
             port.proto = "tcp".to_owned();
         }
         let number = port.port.to_string();
-        if index == 0 {
+        if index == 0 && !keeps_port {
             job.config.env.insert("PORT".to_owned(), number.clone());
         }
         job.config.env.insert(format!("PORT_{index}"), number);
@@ -200,7 +206,9 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         // The image's accounts say where that is.
         env.remove("HOME");
     }
-    let services = services(&job.config.ports, env.get("EXTERNAL_IP"))?;
+    let portless = Port { port: 0, proto: "tcp".to_owned(), service: job.config.service.clone() };
+    let services =
+        services(&[job.config.ports.as_slice(), &[portless]].concat(), env.get("EXTERNAL_IP"))?;
     let wire = &job.config;
     let limits = made.limits;
     let instance_meta = INSTANCE_META.iter().filter_map(|key| {
@@ -228,7 +236,12 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         resume_at_once: false,
         mounts: wire.mounts.iter().map(mount).collect(),
         volumes: made.volumes,
+        shared_volumes: (job.config.volumes.iter())
+            .filter(|binding| binding.shared)
+            .map(|binding| binding.target.clone())
+            .collect(),
         bind_files: made.bind_files,
+        files: made.files,
         network: made.network,
         cgroup: CgroupSpec {
             prefix: config.cgroup_prefix.clone(),
@@ -330,16 +343,17 @@ fn check_ports(ports: &[Port]) -> Result<(), InvalidJob> {
         if !matches!(port.proto.as_str(), "" | "tcp" | "udp") {
             return Err(InvalidJob::Proto(port.proto.clone()));
         }
-        let Some(check) = port.service.as_ref().and_then(|service| service.check.as_ref()) else {
-            continue;
-        };
-        let kind = check_kind(&check.kind)?;
-        if kind == CheckKind::Command && check.command.is_empty() {
-            return Err(InvalidJob::Check);
-        }
-        if kind == CheckKind::Https && !check.path.is_empty() && !check.path.starts_with('/') {
-            return Err(InvalidJob::CheckPath(check.path.clone()));
-        }
+    }
+    Ok(())
+}
+
+fn validate_check(check: &host_api::HealthCheck) -> Result<(), InvalidJob> {
+    let kind = check_kind(&check.kind)?;
+    if kind == CheckKind::Command && check.command.is_empty() {
+        return Err(InvalidJob::Check);
+    }
+    if kind == CheckKind::Https && !check.path.is_empty() && !check.path.starts_with('/') {
+        return Err(InvalidJob::CheckPath(check.path.clone()));
     }
     Ok(())
 }
@@ -393,6 +407,8 @@ fn health_check(wire: &host_api::HealthCheck) -> Result<HealthCheck, InvalidJob>
         check.timeout = wire.timeout.duration();
     }
     check.command.clone_from(&wire.command);
+    check.standalone = wire.standalone && check.kind == CheckKind::Command;
+    check.start_interval = Some(wire.start_interval.duration()).filter(|time| !time.is_zero());
     check.kill_down = wire.kill_down;
     check.host.clone_from(&wire.host);
     check.expect_text.clone_from(&wire.expect_text);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use host_api::{Job, Mountspec, Profile};
-use host_container::protocol::{BindMount, JobSpec, NetworkSpec, UserNamespace};
+use host_container::protocol::{BindMount, FileMount, JobSpec, NetworkSpec, UserNamespace};
 use host_image::{Layer, LayerError, Mounted};
 use host_network::{JobNetwork, JobRequest, NetworkError, Partition};
 use kit_ids::JobId;
@@ -96,8 +96,12 @@ pub(super) async fn prepare(
             active.internal_ip = external_ip.map(Into::into);
         })
         .await?;
+    if job.group().is_some() {
+        crate::remote_owners::exchange(host).await;
+    }
     let job_dir = host.job_dir(id);
     let bind_files = write_files(host, &job, external_ip, &job_dir)?;
+    let files = write_configuration_files(&job, &scratch_dir).await?;
     let network =
         network.map_or(NetworkSpec::Host, |network| NetworkSpec::Namespace(network.netns));
     let made = description::Prepared {
@@ -107,12 +111,16 @@ pub(super) async fn prepare(
         user_namespace,
         volumes,
         bind_files,
+        files,
         network,
         limits,
         discoverd: host.settings.now().discoverd.map(|discoverd| discoverd.url),
         registration: registration_bridge(host, &job).map(registration_proxy::url),
     };
-    let spec = description::describe(&host.config, &job, made)?;
+    let mut spec = description::describe(&host.config, &job, made)?;
+    if let Some(ip) = external_ip {
+        super::short_names::register(&job, ip, &mut spec);
+    }
     Ok((spec, permit))
 }
 
@@ -126,6 +134,7 @@ pub(crate) async fn describe_running(host: &Host, job: &Job) -> Result<JobSpec, 
             user_namespace: user_namespace(host, job, description::id_space_of(job)?).await?,
             volumes: Vec::new(),
             bind_files: Vec::new(),
+            files: Vec::new(),
             network: NetworkSpec::Host,
             limits: host.limits(job),
             discoverd: host.settings.now().discoverd.map(|discoverd| discoverd.url),
@@ -201,10 +210,15 @@ fn layer_of(spec: &Mountspec) -> Result<Layer, PrepareError> {
 
 async fn volumes(host: &Host, job: &Job) -> Result<Vec<BindMount>, PrepareError> {
     let mut mounts = Vec::new();
-    for binding in &job.config.volumes {
+    let mut bindings: Vec<_> = job.config.volumes.iter().collect();
+    // A volume inside another one is mounted after it.
+    bindings.sort_by_key(|binding| Path::new(&binding.target).components().count());
+    for binding in bindings {
         let missing =
             || PrepareError::NoVolume { job: job.id.clone(), volume: binding.volume.clone() };
         let user = (job.config.uid.unwrap_or(0), job.config.gid.unwrap_or(0));
+        // The owner of a shared volume is set only at its first use, by the supervisor.
+        let user = if binding.shared { (0, 0) } else { user };
         let is_in_use = has_other_user(host, job, &binding.volume);
         if let Err(error) = host.volumes.finish_resize(&binding.volume, is_in_use).await {
             let error = kit_diagnostics::with_causes(&error);
@@ -260,6 +274,7 @@ async fn network(host: &Host, job: &Job) -> Result<Option<JobNetwork>, PrepareEr
     request.database = is_database(job);
     request.confinement = confinement(job);
     request.team = job.team().map(str::to_owned);
+    request.app_group = job.group();
     if let Some(app) = app_of(job) {
         request = request.of_app(app);
     }
@@ -312,6 +327,26 @@ fn write_files(
         let source = job_dir.join(name);
         std::fs::write(&source, text).map_err(failed)?;
         mounts.push(BindMount { source, target: target.to_owned(), writeable: false });
+    }
+    Ok(mounts)
+}
+
+/// They are on the scratch disk, which limits the growth of writable ones and is removed with the job.
+async fn write_configuration_files(
+    job: &Job,
+    scratch_dir: &Path,
+) -> Result<Vec<FileMount>, PrepareError> {
+    let failed = |source| PrepareError::Io { action: "write the configuration files", source };
+    let (directory, mut mounts) = (scratch_dir.join("files"), Vec::new());
+    if !job.config.files.is_empty() {
+        let mut builder = tokio::fs::DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(&directory).await.map_err(failed)?;
+    }
+    for (index, file) in job.config.files.iter().enumerate() {
+        let source = directory.join(index.to_string());
+        tokio::fs::write(&source, &file.content).await.map_err(failed)?;
+        let bind = BindMount { source, target: file.path.clone(), writeable: file.writable };
+        mounts.push(FileMount { bind, mode: file.effective_mode(), uid: file.uid, gid: file.gid });
     }
     Ok(mounts)
 }

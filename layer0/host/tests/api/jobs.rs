@@ -232,6 +232,7 @@ async fn a_restarted_job_keeps_its_temporary_volumes() {
         volume: volume.id.clone(),
         writeable: true,
         delete_on_stop: true,
+        shared: false,
     }];
     let mut events = host.client.events(None).await.unwrap();
     host.client.add_job(&job).await.unwrap();

@@ -13,6 +13,7 @@ mod app;
 mod app_info;
 mod app_status;
 mod artifact;
+mod artifact_build;
 mod audit;
 mod authorize;
 mod backup;
@@ -22,6 +23,8 @@ mod build;
 mod build_deployment;
 mod client;
 mod cluster_key;
+mod compose;
+mod compose_link;
 mod dashboard;
 mod database;
 mod database_engine;
@@ -32,9 +35,12 @@ mod drain;
 pub mod env_file;
 mod event;
 mod exec;
+pub mod files;
 mod forge;
 mod formation;
+mod group;
 mod hold;
+pub mod host_aliases;
 mod job;
 mod job_builder;
 mod limit_text;
@@ -45,6 +51,7 @@ pub mod managed_variables;
 mod metrics;
 mod names;
 mod operation;
+mod port;
 mod process_settings;
 mod quota;
 pub mod references;
@@ -53,8 +60,10 @@ mod release_change;
 mod resource;
 pub mod resource_variables;
 mod restart;
+mod run_settings;
 mod schedule;
 mod service;
+mod shared_volume;
 mod ssh;
 mod transfer;
 pub mod tunnel;
@@ -88,6 +97,10 @@ pub use app_status::{
     AppProblem, AppState, AppStatus, AppStatusFilter, AppStatusList, ProblemKind,
 };
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
+pub use artifact_build::{
+    ArtifactInput, ArtifactSource, BUILD_CONTEXT_TIMEOUT, BuildContext, BuildQueue,
+    MAX_BUILD_CONTEXT, REGISTRY_AUTH,
+};
 pub use audit::{AuditEntry, AuditFilter, AuditVerification};
 pub use authorize::{Action, Authorization, AuthorizeRequest, Requester};
 pub use backup::{BackupOutcome, BackupStatus, ClusterBackup};
@@ -98,7 +111,7 @@ pub use build::{
     DeployKey, FetchedCommit, GitCredential, GitSource, MAX_BUILD_ARCHIVE, NewBuild,
 };
 pub use build_deployment::{
-    AppSource, BuildDeployment, BuildResult, BuildSettings, BuildStep, META_GIT_URL,
+    AppSource, BuildDeployment, BuildResult, BuildSettings, BuildStep, DeclaredRoute, META_GIT_URL,
     META_IMAGE_SOURCE, NewBuildDeployment, SourceKind,
 };
 pub use client::{
@@ -106,6 +119,13 @@ pub use client::{
     JsonScanner,
 };
 pub use cluster_key::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
+pub use compose::{
+    ComposeAction, ComposeChange, ComposeChangeKind, ComposeDeletion, ComposeDomain, ComposeFile,
+    ComposeMessage, ComposeOffer, ComposeOperation, ComposePlan, ComposeProject, ComposeRequest,
+    ComposeRevision, ComposeService, ComposeServiceKind, ComposeSource, ComposeStep,
+    MAX_COMPOSE_REQUEST, Template,
+};
+pub use compose_link::{ComposeLink, META_COMPOSE_LINK};
 pub use dashboard::{
     DASHBOARD_APP, DASHBOARD_URL_VARIABLE, Dashboard, FirstAdmin, REASON_ADMIN_EXISTS, SetupLink,
 };
@@ -132,7 +152,12 @@ pub use formation::{
     DeprecatedScale, ExpandedFormation, Formation, MAX_PROCESS_COUNT, ProcessCounts, ProcessTags,
     ScaleRequest, ScaleState,
 };
+pub use group::{
+    Group, GroupMember, InvalidShortName, MAX_GROUP_MEMBERS, MAX_SHORT_NAMES, Membership,
+    MembershipChange, MembershipUpdate, NewGroup, short_name,
+};
 pub use hold::{CONTINUOUS_BACKUP_APP, Hold};
+pub use host_aliases::{HostAliasesChange, MAX_HOST_ALIASES};
 pub use job::{
     Job, JobState, JobUuid, NewJob, Partition, SCHEDULER_TURN, SchedulerTurn, WaitReason,
 };
@@ -153,6 +178,7 @@ pub use names::UnknownName;
 pub use operation::{
     Operation, OperationKind, OperationMessage, OperationRequest, OperationStatus,
 };
+pub use port::{MAX_PORTS, port_service};
 pub use process_settings::{
     DEFAULT_STOP_TIMEOUT, NewHealthCheck, ProcessSettings, SettingError, StopTimeout,
     effective_stop_timeout, missing_volumes_warning,
@@ -165,10 +191,16 @@ pub use release::{
 pub use release_change::{EnvChange, LimitsChange, ProcessEnvChange, ReleaseChange, VolumesChange};
 pub use resource::{CopyRequest, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq};
 pub use restart::{Restart, RestartRequest, RestartStep};
+pub use run_settings::{
+    CommandCheck, META_RUN_SETTINGS, RunSetting, RunSettings, RunSettingsChange,
+};
 pub use schedule::{
     Concurrency, META_CRON, NewRun, NewSchedule, Run, RunState, Schedule, short_id,
 };
 pub use service::{free_service_name, service_name, taken_service};
+pub use shared_volume::{
+    ClaimedVolumes, MAX_SHARED_VOLUMES, SharedVolume, VolumeClaim, check_volume_name,
+};
 pub use ssh::{NewSshKey, SSH_PORT, SSH_SERVICE, SshKey, SshLogin, SshSecret, SshServer};
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use variable_name::check_variable_name;
@@ -182,6 +214,7 @@ pub use appliance_api::provider::{
 };
 pub use appliance_api::redis::{RedisSettings, RedisSettingsChange};
 pub use appliance_api::transfer::{Event as TransferEvent, REASON_STATEMENT_FAILED, Transfer};
+pub use host_api::JobFile as ReleaseFile;
 pub use host_api::{
     Capacity, Device, HealthCheck, LogLine, Mount, Nanoseconds, Profile, ResourceKind, Resources,
     Service, Timestamp,

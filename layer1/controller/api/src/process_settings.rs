@@ -26,6 +26,9 @@ pub struct ProcessSettings {
     pub check: Option<HealthCheck>,
     /// The stop timeout in effect, in nanoseconds.
     pub stop_timeout: Nanoseconds,
+    /// What it overrides of the image. Its `check` takes precedence. Viewers get no commands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<crate::RunSettings>,
 }
 
 /// The settings of a health check that a request can set.
@@ -85,6 +88,18 @@ pub enum SettingError {
     Interval,
     #[error("invalid stop timeout: expected 1 to {} seconds", MAX_STOP_TIMEOUT.as_secs())]
     StopTimeout,
+    #[error("a command contains a NUL character")]
+    Nul,
+    #[error("invalid user {0:?}: expected USER[:GROUP], for example www-data or 1000:1000")]
+    User(String),
+    #[error("invalid working directory {0:?}: expected an absolute path")]
+    WorkingDir(String),
+    #[error("invalid stop signal {0:?}: expected a name such as SIGQUIT, or a number")]
+    StopSignal(String),
+    #[error("invalid duration in the health check: expected at most {0} seconds")]
+    CheckTime(u64),
+    #[error("invalid number of retries: expected at most {0}")]
+    Retries(u32),
 }
 
 impl ProcessType {
@@ -179,16 +194,15 @@ fn validate_check(check: HealthCheck) -> Result<HealthCheck, SettingError> {
     }
 }
 
-/// The warning for a release command or another one-off job of a release with volumes, which it does not get.
+/// The warning for a release command or another one-off job of a release with volumes that are not shared.
 pub fn missing_volumes_warning(release: &crate::Release, command: &str) -> Option<String> {
     let volumes = release.processes.iter().flat_map(|(name, process)| {
-        process.persistent_volumes().map(move |path| format!("{name}:{path}"))
+        process.per_job_volumes().map(move |path| format!("{name}:{path}"))
     });
-    let volumes = volumes.collect::<Vec<_>>().join(", ");
-    (!volumes.is_empty()).then(|| {
-        format!(
-            "{command} runs without the app's volumes ({volumes}): what it writes there is discarded. \
-             To migrate a database in a volume, do so when the process starts: `web: MIGRATE && SERVE`"
-        )
-    })
+    let volumes: Vec<String> = volumes.collect();
+    let (first, all) = (volumes.first()?, volumes.join(", "));
+    Some(format!(
+        "{command} runs without the app's volumes ({all}): what it writes there is discarded. \
+         To share a volume with it: `flynn volume add --name NAME {first}`"
+    ))
 }

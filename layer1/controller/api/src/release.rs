@@ -199,7 +199,7 @@ impl From<Port> for host_api::Port {
     }
 }
 
-/// A volume that each job gets.
+/// A volume that each job gets: its own, or with a name one that all share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "VolumeRequest")]
@@ -213,6 +213,15 @@ pub struct VolumeReq {
     /// It is deleted when its job exits.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub delete_on_stop: bool,
+    /// The name of a shared volume. If absent, the current release's name at this path applies.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub name: String,
+    /// The app in the same group that owns the shared volume, if it is not this one. A name is stored as the ID.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub app: String,
+    /// Jobs cannot write to the shared volume.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub read_only: bool,
 }
 
 /// What the deletion of a release took away.

@@ -108,6 +108,9 @@ pub struct VolumesChange {
     /// The sizes of new volumes by path, in bytes. With 0, the host's disk is the limit.
     #[serde(skip_serializing_if = "absent")]
     pub add: BTreeMap<String, i64>,
+    /// Shared volumes by path. If the process type has its own volume at a path, that becomes the shared one.
+    #[serde(skip_serializing_if = "absent")]
+    pub share: BTreeMap<String, crate::SharedVolume>,
     /// New sizes by path, in bytes. They apply only to volumes that are created later.
     #[serde(skip_serializing_if = "absent")]
     pub resize: BTreeMap<String, i64>,

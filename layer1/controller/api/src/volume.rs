@@ -14,6 +14,9 @@ use crate::wire::{OrBlank, absent, blank_as_none, lenient, none_as_blank, texts}
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Volume {
+    /// The name of a shared volume. It has a process type and a path only if it was a job's own volume before.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub name: String,
     /// The path in the job.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub path: String,
@@ -68,6 +71,17 @@ pub struct Volume {
     pub app_deleted: bool,
 }
 
+impl Volume {
+    /// How commands refer to it: by its name, or as `TYPE:PATH`.
+    pub fn label(&self) -> String {
+        if self.name.is_empty() {
+            format!("{}:{}", self.job_type, self.path)
+        } else {
+            self.name.clone()
+        }
+    }
+}
+
 /// A volume after a resize.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -95,6 +109,9 @@ pub struct SavedVolume {
     /// The tags that the host of its job must have.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
+    /// The group or app whose jobs need it on the same host as their shared volumes.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub shared_in: String,
     /// Why its files are missing from the archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -123,13 +140,18 @@ impl SavedVolume {
 
     /// Volumes of the same group may belong to one job, so they are recreated on the same host.
     pub fn group(&self) -> (&str, &str, Option<&HostId>) {
-        (&self.app_name, &self.volume.job_type, self.volume.host_id.as_ref())
+        let host = self.volume.host_id.as_ref();
+        if self.shared_in.is_empty() {
+            (&self.app_name, &self.volume.job_type, host)
+        } else {
+            (&self.shared_in, "", host)
+        }
     }
 }
 
 impl std::fmt::Display for SavedVolume {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "volume {}:{} of app {}", self.volume.job_type, self.volume.path, self.app_name)
+        write!(f, "volume {} of app {}", self.volume.label(), self.app_name)
     }
 }
 

@@ -75,8 +75,13 @@ impl VolumeName {
 
     /// Whether the release declares this volume.
     pub fn is_in(&self, release: &Release) -> bool {
-        let process = release.processes.get(&self.process_type);
-        process.is_some_and(|process| process.volumes.iter().any(|known| known.path == self.path))
+        self.request_in(release).is_some()
+    }
+
+    /// The release's declaration of this volume.
+    pub fn request_in<'a>(&self, release: &'a Release) -> Option<&'a VolumeReq> {
+        let process = release.processes.get(&self.process_type)?;
+        process.volumes.iter().find(|known| known.path == self.path)
     }
 
     /// Declares this volume in the release. Before the first deploy, any process type is accepted.
@@ -99,7 +104,7 @@ impl VolumeName {
                     .hint(format!("to grow it: flynn volume resize --size SIZE {self}")),
             });
         }
-        volumes.push(VolumeReq { path: path.clone(), size, delete_on_stop: false });
+        volumes.push(VolumeReq { path: path.clone(), size, ..VolumeReq::default() });
         Ok(())
     }
 

@@ -61,6 +61,8 @@ pub struct DesiredState {
     /// Process types whose data both releases use: an old job ends before a new one starts, whatever the
     /// strategy.
     pub with_data: BTreeSet<String>,
+    /// Those of them that have a shared volume: all old jobs end before the first new one starts.
+    pub with_shared_data: BTreeSet<String>,
 }
 
 /// One change of one formation.
@@ -124,8 +126,8 @@ pub fn rollback_step(desired: &DesiredState, now: &Counts) -> Step {
 
 /// The next step of a rollback that replaces one job after the other, as the deployment did.
 pub fn gradual_rollback_step(desired: &DesiredState, now: &Counts) -> Step {
-    let DesiredState { old, new, with_data } = desired.clone();
-    let desired = DesiredState { old: new, new: old, with_data };
+    let desired =
+        DesiredState { old: desired.new.clone(), new: desired.old.clone(), ..desired.clone() };
     let now = Counts { old: now.new.clone(), new: now.old.clone() };
     match next_step(Strategy::OneByOne, &desired, &now) {
         Step::ScaleNew(counts) => Step::ScaleOld(counts),
@@ -190,6 +192,7 @@ fn one_type(
     let total = old.saturating_add(new);
     match (missing, old) {
         (0, 0) => None,
+        (_, 1..) if desired.with_shared_data.contains(name) => down(old),
         (0, _) => down(size),
         (_, 0) => up(),
         (..) => {
@@ -246,7 +249,7 @@ mod tests {
 
     /// The same counts for both releases.
     fn desired(wanted: &ProcessCounts) -> DesiredState {
-        DesiredState { old: wanted.clone(), new: wanted.clone(), with_data: BTreeSet::new() }
+        DesiredState { old: wanted.clone(), new: wanted.clone(), ..DesiredState::default() }
     }
 
     fn taken(step: Step, now: &Counts) -> Option<Counts> {
@@ -287,6 +290,18 @@ mod tests {
         assert_eq!(web(Strategy::OneByOne, 2), [(2, 1), (1, 1), (1, 2), (0, 2)]);
         assert_eq!(web(Strategy::OneDownOneUp, 2), [(1, 0), (1, 1), (0, 1), (0, 2)]);
         assert_eq!(web(Strategy::InBatches { size: 2 }, 3), [(3, 2), (1, 2), (1, 3), (0, 3)]);
+    }
+
+    #[test]
+    fn releases_never_use_a_shared_volume_together() {
+        let (wanted, web) = (counts(&[("web", 3)]), BTreeSet::from(["web".to_owned()]));
+        let desired =
+            DesiredState { with_data: web.clone(), with_shared_data: web, ..desired(&wanted) };
+        for strategy in [Strategy::AllAtOnce, Strategy::OneByOne, Strategy::InBatches { size: 2 }] {
+            let start = Counts { old: wanted.clone(), new: ProcessCounts::new() };
+            let seen = web_of(&run(strategy, &desired, start));
+            assert_eq!((seen[0], seen[seen.len() - 1]), ((0, 0), (0, 3)), "{strategy:?}");
+        }
     }
 
     #[test]
@@ -413,7 +428,7 @@ mod tests {
             // Process types that the new release lacks are meant to be stopped.
             let wanted: ProcessCounts =
                 old.clone().into_iter().filter(|(name, _)| !drops.contains(name)).collect();
-            let desired = DesiredState { old: old.clone(), new: wanted.clone(), with_data: BTreeSet::new() };
+            let desired = DesiredState { old: old.clone(), new: wanted.clone(), ..DesiredState::default() };
             let most = [(Strategy::AllAtOnce, u32::MAX), (Strategy::OneByOne, 1)];
             let batches = (Strategy::InBatches { size }, size.max(1));
             for (strategy, surplus) in most.into_iter().chain([batches]) {

@@ -21,6 +21,7 @@ use crate::store::scale_requests::ScaleOrigin;
 pub(crate) async fn delete(controller: Controller, Path(app): Path<String>) -> Result<()> {
     let app = store::apps::find(&controller.client().await?, &app).await?;
     protection::check_app_deletion(&app)?;
+    crate::apps::volumes::sharing::check_deletion(&controller.client().await?, &app, &[]).await?;
     let id = store::apps::id(&app)?;
     let work = {
         let controller = controller.clone();

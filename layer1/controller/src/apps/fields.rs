@@ -46,6 +46,9 @@ pub(crate) fn new_app(caller: &Caller, app: &App) -> Result<()> {
         deploy_timeout: _,
         release: _,
         former_names: _,
+        private: _,
+        // It is not stored: `groups::membership` sets it.
+        group: _,
         created_at: _,
         updated_at: _,
     } = app;
@@ -142,7 +145,10 @@ fn restricted_in_process(
         data: _,
         stop_timeout: _,
     } = process;
-    for VolumeReq { path: _, size: _, delete_on_stop: _ } in volumes {}
+    // `volumes::requests` checks the owner.
+    for VolumeReq { path: _, size: _, delete_on_stop: _, name: _, app: _, read_only: _ } in volumes
+    {
+    }
     let is_default =
         |name: &String| DEFAULT_CAPABILITIES.contains(&name.strip_prefix("CAP_").unwrap_or(name));
     first_set([
@@ -175,6 +181,8 @@ fn check_port(process: &str, port: &Port) -> Result<()> {
         // It runs inside the job.
         command: _,
         timeout: _,
+        standalone: _,
+        start_interval: _,
     } = check;
     let is_token = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
     let problem = if !is_token(path) || !(path.is_empty() || path.starts_with('/')) {
@@ -214,6 +222,8 @@ fn restricted_in_job(job: &NewJob, release: &Release) -> Option<String> {
         disable_log: _,
         data: _,
         user: _,
+        // The job gets none of the type's restricted fields.
+        process_type: _,
         time_limit: _,
     } = job;
     if let Some(partition) = partition.filter(|partition| *partition != Partition::User) {

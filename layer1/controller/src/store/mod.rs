@@ -25,12 +25,15 @@ pub(crate) mod artifacts;
 pub(crate) mod audit;
 pub(crate) mod audit_draft;
 pub(crate) mod backup_schedule;
+pub(crate) mod build_contexts;
 pub(crate) mod builds;
 pub(crate) mod certificate_orders;
 pub(crate) mod certificates;
 pub(crate) mod change;
 pub(crate) mod cluster_keys;
+pub(crate) mod compose;
 pub(crate) mod dashboard;
+pub(crate) mod declared_routes;
 pub(crate) mod delegation;
 pub(crate) mod deployments;
 pub(crate) mod desired;
@@ -44,6 +47,7 @@ pub(crate) mod forges;
 pub(crate) mod formations;
 pub(crate) mod github_apps;
 pub(crate) mod grants;
+pub(crate) mod groups;
 pub(crate) mod hold;
 pub(crate) mod invitations;
 mod job_names;
@@ -132,6 +136,11 @@ pub const MIGRATIONS: Migrations = &[
     ("V34__route_rate_limit", include_str!("../../migrations/V34__route_rate_limit.sql")),
     ("V35__operations", include_str!("../../migrations/V35__operations.sql")),
     ("V36__kept_builds", include_str!("../../migrations/V36__kept_builds.sql")),
+    ("V37__groups", include_str!("../../migrations/V37__groups.sql")),
+    ("V38__shared_volumes", include_str!("../../migrations/V38__shared_volumes.sql")),
+    ("V40__build_contexts", include_str!("../../migrations/V40__build_contexts.sql")),
+    ("V41__compose", include_str!("../../migrations/V41__compose.sql")),
+    ("V42__udp_routes", include_str!("../../migrations/V42__udp_routes.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

@@ -1,5 +1,7 @@
 //! Queries of the volumes of apps.
 
+pub(crate) mod shared;
+
 use std::collections::BTreeMap;
 
 use controller_api::{App, OrphanedVolume, SavedVolume, Volume};
@@ -11,9 +13,11 @@ use super::change::Change;
 use super::{AppFilter, Db, OF_APPS, all, execute, first, one, query_rows, rows, single_row};
 use crate::error::{Error, Result};
 
+pub(crate) use self::shared::shared_of;
+
 const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type, state, \
      app_id::text AS app_id, release_id::text AS release_id, job_id::text AS job_id, job_type, meta, created_at, \
-     updated_at, decommissioned_at, kept_until";
+     updated_at, decommissioned_at, kept_until, name";
 
 /// For the scheduler: the time of last use, and whether the volume can be destroyed. A
 /// job's row changes for the last time when the job exits.
@@ -60,8 +64,8 @@ pub(crate) async fn find_of(db: &impl Db, app: &str, id: &VolumeId) -> Result<Vo
 /// Only state and job of a known volume change.
 pub(crate) async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -> Result<Volume> {
     let query = "INSERT INTO volumes (id, host_id, type, state, app_id, release_id, job_id, job_type, path, \
-           delete_on_stop, meta, size) \
-         VALUES ($1::text::uuid, $2, $3, $4, $5::text::uuid, $6::text::uuid, $7::text::uuid, $8, $9, $10, $11, $12) \
+           delete_on_stop, meta, size, name) \
+         VALUES ($1::text::uuid, $2, $3, $4, $5::text::uuid, $6::text::uuid, $7::text::uuid, $8, $9, $10, $11, $12, $13) \
          ON CONFLICT (id) DO UPDATE SET job_id = $7::text::uuid, state = $4, updated_at = now() \
          RETURNING created_at, updated_at";
     let required = |field: &str| Error::field(field, "is required");
@@ -73,7 +77,7 @@ pub(crate) async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -
     let (job, meta) = (rows::text_of(volume.job.as_ref()), Jsonb(&volume.meta));
     let values = params! {
         id.as_str(), host, kind, state, app, release, job, volume.job_type, volume.path,
-        volume.delete_on_stop, meta, volume.size,
+        volume.delete_on_stop, meta, volume.size, volume.name,
     };
     let row = single_row(change.tx(), query, values).await?;
     let created_at = rows::maybe_time(&row, "created_at")?;
@@ -89,6 +93,7 @@ pub(crate) async fn grow(change: &Change<'_>, id: &VolumeId, size: i64) -> Resul
 
 fn from_row(row: &Row) -> Result<Volume> {
     Ok(Volume {
+        name: rows::text(row, "name")?,
         path: rows::text(row, "path")?,
         delete_on_stop: row.try_get("delete_on_stop")?,
         size: row.try_get("size")?,
@@ -146,22 +151,49 @@ pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
 /// How long the data of a removed volume or a deleted app is kept.
 const KEPT_DAYS: i32 = 7;
 
-/// Names the volumes of an app: several jobs of a type have one each.
-#[derive(Debug, Deserialize)]
+/// Names volumes of an app: a shared one, or those of which the jobs of a type have one each.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(crate) struct Name {
     #[serde(rename = "type")]
     pub(crate) job_type: String,
     pub(crate) path: String,
+    pub(crate) name: String,
 }
+
+impl Name {
+    pub(crate) fn check(&self) -> Result<()> {
+        match (self.name.is_empty(), self.job_type.is_empty(), self.path.is_empty()) {
+            (true, false, false) | (false, true, true) => Ok(()),
+            _ => Err(Error::invalid("the request must have either name, or type and path")),
+        }
+    }
+
+    pub(crate) fn matches(&self, volume: &Volume) -> bool {
+        volume.name == self.name
+            && (!self.name.is_empty()
+                || (&volume.job_type, &volume.path) == (&self.job_type, &self.path))
+    }
+}
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { job_type, path, name } = self;
+        if name.is_empty() { write!(f, "{job_type}:{path}") } else { f.write_str(name) }
+    }
+}
+
+/// The volumes that the app `$1` has under a [`Name`] (`$2` to `$4`).
+const NAMED: &str = "app_id = $1::text::uuid AND state <> 'destroyed' \
+     AND name = $4 AND ($4 <> '' OR (job_type = $2 AND path = $3))";
 
 pub(crate) async fn remove(change: &Change<'_>, app: &AppId, name: &Name) -> Result<Vec<Volume>> {
     let query = format!(
         "UPDATE volumes SET decommissioned_at = now(), \
-           kept_until = now() + make_interval(days => $4) \
-         WHERE app_id = $1::text::uuid AND job_type = $2 AND path = $3 AND NOT delete_on_stop \
-           AND decommissioned_at IS NULL AND state <> 'destroyed' RETURNING {COLUMNS}"
+           kept_until = now() + make_interval(days => $5) \
+         WHERE {NAMED} AND NOT delete_on_stop AND decommissioned_at IS NULL RETURNING {COLUMNS}"
     );
-    let values = params! { app.as_str(), name.job_type, name.path, KEPT_DAYS };
+    let values = params! { app.as_str(), name.job_type, name.path, name.name, KEPT_DAYS };
     all(change.tx(), &query, values, from_row).await
 }
 
@@ -169,12 +201,10 @@ pub(crate) async fn restore(change: &Change<'_>, app: &AppId, name: &Name) -> Re
     // Once the time is over the scheduler may be destroying them.
     let query = format!(
         "UPDATE volumes SET decommissioned_at = NULL, kept_until = NULL \
-         WHERE app_id = $1::text::uuid AND job_type = $2 AND path = $3 AND state <> 'destroyed' \
-           AND kept_until = (SELECT max(kept_until) FROM volumes WHERE app_id = $1::text::uuid \
-             AND job_type = $2 AND path = $3 AND state <> 'destroyed' AND kept_until > now()) \
+         WHERE {NAMED} AND kept_until = (SELECT max(kept_until) FROM volumes WHERE {NAMED} AND kept_until > now()) \
          RETURNING {COLUMNS}"
     );
-    let values = params! { app.as_str(), name.job_type, name.path };
+    let values = params! { app.as_str(), name.job_type, name.path, name.name };
     all(change.tx(), &query, values, from_row).await
 }
 
@@ -211,8 +241,8 @@ pub(crate) async fn adopt(
     let query = format!(
         "UPDATE volumes SET app_id = $1::text::uuid, release_id = coalesce($2::text::uuid, release_id), \
            decommissioned_at = NULL, kept_until = NULL \
-         WHERE kept_until > now() AND state <> 'destroyed' AND (app_id, job_type, path, kept_until) = ( \
-           SELECT app_id, job_type, path, kept_until FROM volumes WHERE id = $3::text::uuid) \
+         WHERE kept_until > now() AND state <> 'destroyed' AND (app_id, job_type, path, name, kept_until) = ( \
+           SELECT app_id, job_type, path, name, kept_until FROM volumes WHERE id = $3::text::uuid) \
          RETURNING {COLUMNS}"
     );
     let (id, release) = (rows::text_of(app.id.as_ref()), rows::text_of(app.release.as_ref()));

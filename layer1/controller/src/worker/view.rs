@@ -212,7 +212,11 @@ fn desired(wanted: &ProcessCounts, old: Option<&Release>, new: &Release) -> Desi
     let with_data = old.into_iter().flat_map(|old| &old.processes).filter(|(name, process)| {
         keeps_data(process) && new.processes.get(*name).is_some_and(keeps_data)
     });
+    let with_shared_data = with_data.clone().filter(|(name, process)| {
+        process.shared_volumes().count() > 0 || new.shared_volumes().any(|(kind, _)| kind == *name)
+    });
     DesiredState {
+        with_shared_data: with_shared_data.map(|(name, _)| name.clone()).collect(),
         old: old.map(of).unwrap_or_default(),
         new: of(new),
         with_data: with_data.map(|(name, _)| name.clone()).collect(),

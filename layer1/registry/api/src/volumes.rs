@@ -1,7 +1,8 @@
 //! Adds the VOLUMEs of an app's first image to its HTTP process type. Later images add none, so a volume that a user
 //! removed stays removed.
 
-use controller_api::{ProcessType, Release, VolumeReq};
+use controller_api::{Artifact, ProcessType, Release, VolumeReq};
+use kit_oci::ImageFacts;
 
 /// Temporary and kernel directories, which never become volumes.
 const TEMPORARY: [&str; 8] =
@@ -22,6 +23,21 @@ pub(crate) fn add(process: &mut ProcessType, declared: &[String]) {
             process.volumes.push(VolumeReq { path: path.to_owned(), ..VolumeReq::default() });
         }
     }
+}
+
+/// The image's volumes that lie neither in one of the process type's nor in each other.
+pub fn unmounted_volumes(image: &Artifact, process: &ProcessType) -> Vec<String> {
+    let mut declared = ImageFacts::from_manifest(&super::manifest(image)).volumes;
+    declared.sort();
+    let mut found: Vec<String> = Vec::new();
+    for path in declared.iter().map(|path| path.trim_end_matches('/')) {
+        let mounted = process.volumes.iter().map(|it| &it.path).chain(&found);
+        let is_covered = mounted.map(String::as_str).chain(TEMPORARY).any(|it| is_within(path, it));
+        if path.starts_with('/') && !is_covered {
+            found.push(path.to_owned());
+        }
+    }
+    found
 }
 
 /// Whether one path is the other or lies below it.
@@ -52,7 +68,7 @@ mod tests {
 
     #[test]
     fn declared_volumes_are_added_to_user_volumes() {
-        let own = VolumeReq { path: "/data".to_owned(), size: 5, delete_on_stop: false };
+        let own = VolumeReq { path: "/data".to_owned(), size: 5, ..VolumeReq::default() };
         let mut process = ProcessType { volumes: vec![own.clone()], ..ProcessType::default() };
         let declared = ["/data/db", "/var/lib/db/", "/", "/tmp", "/var/cache/nginx", "/tmpfiles"];
         add(&mut process, &declared.map(str::to_owned));

@@ -9,7 +9,8 @@
 //! - planning its result yields no further step (idempotent), except the stops that wait for a
 //!   replacement to run;
 //! - no start exceeds the memory that a host has left; processors are shared and only used to compare hosts;
-//! - no two jobs use one volume, and no job starts without data while there is some for it;
+//! - no two jobs use one volume unless it is shared, and no job starts without data while there is some for it;
+//! - a job with shared volumes starts on their host, and not beside a job of its type from another release;
 //! - a database server without data never replaces the one that has it;
 //! - a job stays unplaced only with a reason, and only when no host could take it;
 //! - no job is stopped to balance the load.
@@ -38,7 +39,7 @@ pub use policy::Policy;
 pub use single::{Candidate, choose};
 pub use snapshot::{
     Formation, FormationKey, Host, HostState, Job, JobState, Process, ProcessName, Refusal,
-    Reservation, Retry, Snapshot, Volume, VolumeNeed, VolumeState,
+    Reservation, Retry, SharedVolumes, Snapshot, Volume, VolumeNeed, VolumeState,
 };
 pub use surplus::{SurplusVolumes, surplus_volumes};
 

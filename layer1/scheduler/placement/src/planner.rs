@@ -9,6 +9,7 @@ use kit_ids::{AppId, HostId, JobId};
 mod data;
 mod reasons;
 mod replicas;
+mod shared;
 
 pub(crate) use self::reasons::no_host_reason;
 use self::reasons::{no_room, refused};
@@ -52,7 +53,7 @@ type TypeKey<'a> = (&'a FormationKey, &'a ProcessName);
 struct Planner<'a> {
     policy: Policy,
     now: Mono,
-    generation: u64,
+    snapshot: &'a Snapshot,
     fleet: Fleet<'a>,
     volumes: Volumes<'a>,
     /// Process types with data that an already planned formation wants, and when that formation was scaled.
@@ -99,7 +100,7 @@ impl<'a> Planner<'a> {
         Self {
             policy,
             now,
-            generation: snapshot.generation,
+            snapshot,
             volumes: Volumes::new(snapshot, &fleet),
             data_requests: BTreeMap::new(),
             ending: BTreeSet::new(),
@@ -117,7 +118,7 @@ impl<'a> Planner<'a> {
         let mut steps = self.stops;
         steps.extend(self.starts);
         Plan {
-            generation: self.generation,
+            generation: self.snapshot.generation,
             steps,
             unplaced: self.unplaced,
             protected: self.protected,
@@ -244,6 +245,7 @@ impl<'a> Planner<'a> {
             }
         }
         let later = missing - pending_starts.len();
+        let Some(pending_starts) = self.fill_shared(demand, pending_starts, later) else { return };
         let pending_starts = self.fill_pinned(demand, pending_starts, later, None);
         if pending_starts.is_empty() {
             return;

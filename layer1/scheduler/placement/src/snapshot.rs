@@ -124,14 +124,28 @@ pub struct Process {
     pub tags: BTreeMap<String, String>,
     /// What one job reserves of its host.
     pub reservation: Reservation,
-    /// Volumes that each job needs.
+    /// Volumes that each job needs for itself.
     pub volumes: Vec<VolumeNeed>,
+    /// Where the volumes are that its jobs share with each other and with other jobs.
+    pub shared: SharedVolumes,
+}
+
+/// The shared volumes of a process type, which are all on one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum SharedVolumes {
+    #[default]
+    None,
+    /// None of them exists yet. The host of a start is then only a proposal: the controller decides where they are
+    /// created, and a job that was planned for another host is planned again.
+    New,
+    /// This one exists, and so the others are on its host too.
+    On { volume: VolumeId, host: HostId },
 }
 
 impl Process {
     /// Whether its jobs leave data behind that a replacement must get.
     pub fn keeps_data(&self) -> bool {
-        self.volumes.iter().any(|need| !need.delete_on_stop)
+        self.shared != SharedVolumes::None || self.volumes.iter().any(|need| !need.delete_on_stop)
     }
 }
 

@@ -1,14 +1,14 @@
 //! Starting jobs in a round: recorded jobs whose hosts may not have got the order, and new ones with their
 //! volumes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use controller_api::{
-    ExpandedFormation, Job, JobBuilder, JobState, JobUuid, META_NAME, VolumeType,
+    ExpandedFormation, Job, JobBuilder, JobState, JobUuid, META_NAME, VolumeClaim, VolumeType,
 };
 use futures_util::StreamExt as _;
-use host_api::{VolumeBinding, VolumeInfo};
+use host_api::VolumeInfo;
 use kit_clock::Mono;
 use kit_ids::{HostId, JobId, VolumeId};
 use parking_lot::Mutex;
@@ -178,16 +178,13 @@ impl<C: Cluster> Scheduler<C> {
         let (key, process) = (&start.formation, &start.process);
         let mut job = records::intended(formation, key, process, (&uuid, &start.host));
         job.restarts = i32::try_from(start.restarts).ok().filter(|restarts| *restarts > 0);
-        for volume in &start.volumes {
-            let sized = (volume, volume_size(view, formation, process, &volume.path));
-            match self.prepare_volume(start, host, &uuid, sized, unresponsive).await {
-                Ok(volume) => job.volumes.push(volume),
-                Err(NotAdded::Unavailable(error)) => {
-                    tracing::warn!(job = %id, path = volume.path, %error, "cannot create the volume, retrying");
-                    return None;
-                }
-                Err(refused) => return Some((job, Err(refused))),
+        match self.prepare_volumes(view, start, host, &uuid, unresponsive).await {
+            Ok(volumes) => job.volumes = volumes?,
+            Err(NotAdded::Unavailable(error)) => {
+                tracing::warn!(job = %id, %error, "cannot create a volume, retrying");
+                return None;
             }
+            Err(refused) => return Some((job, Err(refused))),
         }
         let recorded = self.cluster.record(&job).await;
         job.name = recorded
@@ -201,6 +198,47 @@ impl<C: Cluster> Scheduler<C> {
         };
         let answer = self.order(host, &built, unresponsive).await;
         Some((job, answer))
+    }
+
+    /// The job's volumes in the order of its release. `None` if its shared volumes are on another host, or if the
+    /// plan is outdated: the next round plans the job again.
+    async fn prepare_volumes(
+        &self,
+        view: &View,
+        start: &Start,
+        host: &HostInfo,
+        job: &JobUuid,
+        unresponsive: &UnresponsiveHosts,
+    ) -> Result<Option<Vec<VolumeId>>, NotAdded> {
+        let (key, process) = (&start.formation, &start.process);
+        let Some(formation) = view.formations.get(key) else { return Ok(None) };
+        let requests = records::process_of(formation, process).map_or(&[][..], |it| &it.volumes);
+        let mut shared = BTreeMap::new();
+        // The plan has the volumes that are not shared.
+        if requests.len() > start.volumes.len() {
+            let (release, process_type) = (key.release.clone(), process.to_string());
+            let claim = VolumeClaim { release, process_type, host: host.id.clone() };
+            let claimed = self.cluster.claim_volumes(&key.app, &claim).await?;
+            if claimed.host != host.id
+                || requests.len() != start.volumes.len() + claimed.volumes.len()
+            {
+                return Ok(None);
+            }
+            shared = claimed.volumes;
+        }
+        let (mut own, mut volumes) = (start.volumes.iter(), Vec::new());
+        for request in requests {
+            if let Some(volume) = shared.remove(&request.path) {
+                volumes.push(volume);
+                continue;
+            }
+            let Some(wanted) = own.next().filter(|it| it.path == request.path) else {
+                return Ok(None);
+            };
+            let sized = (wanted, volume_size(view, formation, process, &wanted.path));
+            volumes.push(self.prepare_volume(start, host, job, sized, unresponsive).await?);
+        }
+        Ok(Some(volumes))
     }
 
     /// Creates and records a new volume, or records one with data as the job's. If the host has lost the
@@ -329,11 +367,11 @@ pub(super) fn build(view: &View, id: &JobId, job: &Job) -> Option<host_api::Job>
     let formation = view.formations.get(&records::key_of(job)?)?;
     let (app, release) = (formation.app.as_ref()?, formation.release.as_ref()?);
     let needs = &release.processes.get(&job.process_type)?.volumes;
-    let bindings = job.volumes.iter().zip(needs).map(|(volume, need)| VolumeBinding {
-        target: need.path.clone(),
-        volume: volume.to_string(),
-        writeable: true,
-        delete_on_stop: need.delete_on_stop,
+    let bindings = job.volumes.iter().zip(needs).map(|(volume, need)| {
+        let is_named = |known: &controller_api::Volume| {
+            known.id.as_ref() == Some(volume) && !known.name.is_empty()
+        };
+        need.binding(volume, need.is_shared() || view.volumes.iter().any(is_named))
     });
     let built = JobBuilder::new(app, release, &formation.artifacts).and_then(|builder| {
         builder.formation_job(id.clone(), &job.process_type, bindings.collect())

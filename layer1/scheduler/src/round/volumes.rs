@@ -30,7 +30,10 @@ fn changed_record(view: &View, job: &host_api::Job, binding: &VolumeBinding) -> 
     let key = records::key_of(view.recorded.get(&job.id)?)?;
     let process = records::process_type(job);
     // What runs on every host gets new volumes with each release.
-    if binding.delete_on_stop || view.desired.get(&key)?.processes.get(&process)?.omni {
+    if binding.delete_on_stop
+        || binding.shared
+        || view.desired.get(&key)?.processes.get(&process)?.omni
+    {
         return None;
     }
     let (id, user) = (Some(binding.volume.parse().ok()?), JobUuid::try_from(&job.id).ok());

@@ -135,3 +135,59 @@ async fn volumes_on_a_lost_host_do_not_keep_others_from_being_destroyed() {
     cluster.run(&mut scheduler, 15).await;
     assert!(cluster.world().host("a").volumes.is_empty());
 }
+
+/// Both releases want jobs at times, calls get lost, and schedulers die.
+#[tokio::test]
+async fn replicas_share_one_volume_and_releases_never_overlap() {
+    for seed in 0..SEEDS / 3 {
+        let cluster = Simulated::new(&["a", "b", "c"], 3, seed);
+        {
+            let mut world = cluster.world();
+            (world.names_volume, world.faults, world.stops_slowly) =
+                ([true; 2], seed % 8, seed % 2 == 1);
+        }
+        let mut scheduler = cluster.scheduler();
+        for deployment in 1..5 {
+            cluster.run(&mut scheduler, 10).await;
+            let what = cluster.world().draw() % 4;
+            match what {
+                0 => cluster.world().crash_one(),
+                1 => scheduler = cluster.scheduler(),
+                _ => {}
+            }
+            cluster.world().scale(deployment % 2, 3);
+            cluster.run(&mut scheduler, 10).await;
+            cluster.world().scale(1 - deployment % 2, 0);
+        }
+        cluster.world().faults = 0;
+        cluster.run(&mut scheduler, 60).await;
+        let world = cluster.world();
+        assert_eq!((world.running(0), world.alive()), (3, 3), "seed={seed}");
+        assert_eq!(
+            (world.volumes.len(), world.overlaps, world.forgotten),
+            (1, 0, 0),
+            "seed={seed}"
+        );
+        assert!(world.hosts.values().any(|host| host.alive() == 3), "seed={seed}");
+    }
+}
+
+#[tokio::test]
+async fn a_volume_that_became_shared_keeps_its_data_in_a_rollback() {
+    let cluster = Simulated::new(&["a", "b", "c"], 1, 25);
+    {
+        let mut world = cluster.world();
+        (world.keeps, world.names_volume) = (true, [false, true]);
+    }
+    let mut scheduler = cluster.scheduler();
+    cluster.run(&mut scheduler, 3).await;
+    // The controller names the volume when it stores the release.
+    cluster.world().volumes.values_mut().for_each(|volume| volume.name = "data".to_owned());
+    for to in [1, 0, 1] {
+        assert!(deploy(&cluster, &mut scheduler, to).await);
+        cluster.run(&mut scheduler, 5).await;
+    }
+    let world = cluster.world();
+    assert_eq!((world.alive(), world.volumes.len()), (1, 1));
+    assert_eq!((world.forgotten, world.shared, world.overlaps), (0, 0, 0));
+}

@@ -221,6 +221,15 @@ impl Cluster for Simulated {
         })
         .await
     }
+    async fn claim_volumes(
+        &self,
+        app: &kit_ids::AppId,
+        claim: &controller_api::VolumeClaim,
+    ) -> Result<controller_api::ClaimedVolumes, NotAdded> {
+        let id: VolumeId = self.fresh_name().to_string().parse().expect("a volume id");
+        let claimed = self.controller(|world| world.claim_volume(app, &claim.host, &id));
+        claimed.await.map_err(NotAdded::Unavailable)
+    }
     async fn complete(
         &self,
         _key: &FormationKey,
@@ -301,7 +310,9 @@ impl Cluster for Simulated {
             if !simulated.has_room(job) {
                 return Err(NotAdded::Refused("not enough memory".to_owned()));
             }
-            if simulated.has_volumes_of(job) {
+            if job.config.volumes.iter().any(|bound| bound.shared) {
+                world.overlaps += u32::from(simulated.runs_other_release(job));
+            } else if simulated.has_volumes_of(job) {
                 world.shared += 1;
                 return Err(NotAdded::Refused("volumes in use".to_owned()));
             }

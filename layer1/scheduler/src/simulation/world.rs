@@ -76,6 +76,13 @@ impl SimulatedHost {
         held.any(|held| job.config.volumes.iter().any(|bound| bound.volume == held.volume))
     }
 
+    /// Whether a job of another release than this job's is alive.
+    pub(super) fn runs_other_release(&self, job: &host_api::Job) -> bool {
+        let release = controller_api::META_RELEASE;
+        let mut alive = self.jobs.values().filter(|active| !active.status.has_ended());
+        alive.any(|active| active.job.meta(release) != job.meta(release))
+    }
+
     /// Whether the job's memory fits, by the real host's rules.
     pub(super) fn has_room(&self, job: &host_api::Job) -> bool {
         let alive = self.jobs.values().filter(|active| !active.status.has_ended());
@@ -101,6 +108,10 @@ pub(super) struct World {
     pub(super) tags: BTreeMap<String, String>,
     /// The formation's jobs have a volume with data.
     pub(super) keeps: bool,
+    /// Which releases request the volume by name.
+    pub(super) names_volume: [bool; 2],
+    /// How often jobs of both releases had one volume at once.
+    pub(super) overlaps: u32,
     /// The formation's jobs have a service in which none of them ever registers.
     pub(super) serves: bool,
     /// The number of the last write to each volume.
@@ -164,6 +175,8 @@ impl World {
             app: AppState::Present,
             tags: BTreeMap::new(),
             keeps: false,
+            names_volume: [false; 2],
+            overlaps: 0,
             serves: false,
             written: BTreeMap::new(),
             forgotten: 0,
@@ -250,6 +263,32 @@ impl World {
             let latest = self.written.values().copied().max().unwrap_or(0);
             let found = self.written.insert(volume, latest + 1).unwrap_or(0);
             self.forgotten += u32::from(found < latest);
+        }
+    }
+
+    /// The controller's claim: the app's only volume gets the name, or a new one is created on `host`.
+    pub(super) fn claim_volume(
+        &mut self,
+        app: &kit_ids::AppId,
+        host: &HostId,
+        new: &kit_ids::VolumeId,
+    ) -> controller_api::ClaimedVolumes {
+        if self.volumes.is_empty() {
+            self.hosts.get_mut(host).expect("a host").volumes.insert(new.to_string());
+            let volume = Volume {
+                id: Some(new.clone()),
+                app: Some(app.clone()),
+                host_id: Some(host.clone()),
+                state: Some(controller_api::VolumeState::Created),
+                ..Volume::default()
+            };
+            self.volumes.insert(new.to_string(), volume);
+        }
+        let volume = self.volumes.values_mut().next().expect("a volume");
+        "data".clone_into(&mut volume.name);
+        controller_api::ClaimedVolumes {
+            host: volume.host_id.clone().expect("a host"),
+            volumes: [("/data".to_owned(), volume.id.clone().expect("an id"))].into(),
         }
     }
 
@@ -350,7 +389,11 @@ impl World {
     }
 
     pub(super) fn formation(&self, release: usize) -> ExpandedFormation {
-        let volumes = if self.keeps { r#","volumes":[{"path":"/data"}]"# } else { "" };
+        let volumes = match (self.keeps, self.names_volume[release]) {
+            (_, true) => r#","volumes":[{"path":"/data","name":"data"}]"#,
+            (true, false) => r#","volumes":[{"path":"/data"}]"#,
+            (false, false) => "",
+        };
         let service = if self.serves { r#","service":"demo-web""# } else { "" };
         let (id, count) = (RELEASES[release], [self.wanted, self.successors][release]);
         let json = format!(

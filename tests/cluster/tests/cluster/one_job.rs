@@ -74,6 +74,7 @@ fn volumes_persist_between_jobs() {
             volume: volume.id.clone(),
             writeable: true,
             delete_on_stop: false,
+            shared: false,
         };
         let mut write = node.job(&["fill", "/data/file"]).await?;
         write.job.config.args =

@@ -1,85 +1,148 @@
-//! The first use of a volume: it begins with what the image has at its path, and belongs to the job's
-//! user. No process of the job runs yet, so nothing changes while files are copied.
+//! The first use of a volume: it begins with what the image has at its path, and belongs to the job's user.
+//!
+//! The files are copied into a directory of the volume and moved up when they are complete, so that the next job
+//! finishes or repeats an interrupted copy. Other jobs may change a shared volume meanwhile. So the copy reaches each of
+//! its directories through a descriptor, and follows no link in the volume.
 
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown, lchown, symlink};
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, chown, fchown, lchown, symlink,
+};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 use super::{IdMap, Identity, InRoot};
 use crate::error::{SetupError, Step};
-use crate::protocol::BindMount;
+use crate::protocol::{BindMount, volume_lock};
+
+/// The directory with the image's files while they are copied, and once they are complete.
+const COPYING: &str = ".flynn-copying";
+const COPIED: &str = ".flynn-copied";
 
 /// Prepares the volume of `bind` for a job of that user.
 pub(crate) fn prepare_volume(
     root: &InRoot<'_>,
-    bind: &BindMount,
+    (bind, is_shared): (&BindMount, bool),
     ids: IdMap<'_>,
     user: &Identity,
 ) -> Result<(), SetupError> {
-    if !bind.writeable {
-        return Ok(());
-    }
-    let step = || format!("preparing the volume at {}", bind.target);
-    if is_empty(&bind.source).step_with(step)?
-        && let Some(folder) = root.find_dir(&bind.target)
-    {
-        copy_all(&folder, &bind.source, ids).step_with(step)?;
-    }
-    give_to(&bind.source, user).step_with(step)
+    let prepare = || {
+        // A job that only reads waits too, so that it sees no partial copy.
+        let _lock = is_shared.then(|| lock(&bind.source)).transpose()?;
+        if !bind.writeable {
+            return Ok(());
+        }
+        let volume = &bind.source;
+        let is_new = is_unused(volume)?;
+        // Jobs of different users must not take a shared volume from each other.
+        let sets_owner = !is_shared || (is_new && fs::metadata(volume)?.uid() == 0);
+        if is_new && let Some(directory) = root.find_dir(&bind.target) {
+            let from = path_of(&directory);
+            if sets_owner {
+                take_over(&File::open(volume)?, &fs::metadata(&from)?, ids)?;
+            }
+            stage(&from, volume, ids)?;
+        }
+        if sets_owner {
+            give_to(volume, user)?;
+        }
+        publish(volume)
+    };
+    prepare().step_with(|| format!("preparing the volume at {}", bind.target))
 }
 
-fn is_empty(folder: &Path) -> io::Result<bool> {
-    Ok(fs::read_dir(folder)?.next().is_none())
+fn lock(volume: &Path) -> io::Result<File> {
+    let file = File::options().append(true).create(true).mode(0o600).open(volume_lock(volume))?;
+    rustix::io::retry_on_intr(|| flock(&file, FlockOperation::LockExclusive))?;
+    Ok(file)
+}
+
+/// Whether the volume is empty, after the remains of an interrupted copy were removed.
+fn is_unused(volume: &Path) -> io::Result<bool> {
+    if let Err(error) = fs::remove_dir_all(volume.join(COPYING))
+        && !is_absent(&error)
+    {
+        return Err(error);
+    }
+    Ok(fs::read_dir(volume)?.next().is_none())
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP))
 }
 
 /// A user other than root could not write there otherwise. What is in the volume stays as it is.
-fn give_to(folder: &Path, user: &Identity) -> io::Result<()> {
-    let owner = fs::metadata(folder)?;
+fn give_to(volume: &Path, user: &Identity) -> io::Result<()> {
+    let owner = fs::metadata(volume)?;
     if user.uid == 0 || (owner.uid(), owner.gid()) == (user.uid, user.gid) {
         return Ok(());
     }
-    chown(folder, Some(user.uid), Some(user.gid))
+    chown(volume, Some(user.uid), Some(user.gid))
 }
 
-/// Copies the content of a folder of the image, with the ids that its files have inside the job.
-fn copy_all(from: &OwnedFd, to: &Path, ids: IdMap<'_>) -> io::Result<()> {
-    let from = format!("/proc/self/fd/{}", from.as_raw_fd());
-    let folder = fs::metadata(&from)?;
-    copy_folder(Path::new(&from), to, ids)?;
-    take_over(to, &folder, ids)
+fn path_of(directory: &impl AsRawFd) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()))
 }
 
-fn copy_folder(from: &Path, to: &Path, ids: IdMap<'_>) -> io::Result<()> {
+fn open_directory(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_DIRECTORY).open(path)
+}
+
+/// Copies a directory of the image to [`COPIED`].
+fn stage(from: &Path, volume: &Path, ids: IdMap<'_>) -> io::Result<()> {
+    if fs::read_dir(from)?.next().is_none() {
+        return Ok(());
+    }
+    copy_directory(from, &volume.join(COPYING), ids)?;
+    fs::rename(volume.join(COPYING), volume.join(COPIED))
+}
+
+/// Moves the files of a complete copy to their places, unless a job has created a file there meanwhile.
+fn publish(volume: &Path) -> io::Result<()> {
+    let copied = match open_directory(&volume.join(COPIED)) {
+        Err(error) if is_absent(&error) => return Ok(()),
+        opened => opened?,
+    };
+    for entry in fs::read_dir(path_of(&copied))?.collect::<Vec<_>>() {
+        let name = entry?.file_name();
+        match renameat_with(&copied, &name, CWD, volume.join(&name), RenameFlags::NOREPLACE) {
+            Err(rustix::io::Errno::EXIST) => {}
+            moved => moved?,
+        }
+    }
+    fs::remove_dir_all(volume.join(COPIED))
+}
+
+/// Copies a directory with the ids that its files have inside the job, and returns the copy.
+fn copy_directory(from: &Path, to: &Path, ids: IdMap<'_>) -> io::Result<File> {
+    fs::DirBuilder::new().mode(0o700).create(to)?;
+    let directory = open_directory(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let (source, target) = (entry.path(), path_of(&directory).join(entry.file_name()));
         let meta = fs::symlink_metadata(&source)?;
+        // Sockets and devices are of no use in a volume.
         if meta.is_dir() {
-            fs::DirBuilder::new().mode(0o700).create(&target)?;
-            copy_folder(&source, &target, ids)?;
+            take_over(&copy_directory(&source, &target, ids)?, &meta, ids)?;
         } else if meta.is_file() {
             let flags = libc::O_NOFOLLOW;
             let mut source = File::options().read(true).custom_flags(flags).open(&source)?;
-            let new = File::options().write(true).create_new(true).mode(0o600).open(&target);
-            io::copy(&mut source, &mut new?)?;
+            let mut new = File::options().write(true).create_new(true).mode(0o600).open(&target)?;
+            io::copy(&mut source, &mut new)?;
+            take_over(&new, &meta, ids)?;
         } else if meta.is_symlink() {
             symlink(fs::read_link(&source)?, &target)?;
-        } else {
-            // Sockets and devices are of no use in a volume.
-            continue;
+            lchown(&target, Some(ids.job_id(meta.uid())), Some(ids.job_id(meta.gid())))?;
         }
-        take_over(&target, &meta, ids)?;
     }
-    Ok(())
+    Ok(directory)
 }
 
 /// Gives a copy the owner and the rights of its original.
-fn take_over(copy: &Path, original: &Metadata, ids: IdMap<'_>) -> io::Result<()> {
-    lchown(copy, Some(ids.job_id(original.uid())), Some(ids.job_id(original.gid())))?;
-    if original.is_symlink() {
-        return Ok(());
-    }
-    fs::set_permissions(copy, original.permissions())
+fn take_over(copy: &File, original: &Metadata, ids: IdMap<'_>) -> io::Result<()> {
+    fchown(copy, Some(ids.job_id(original.uid())), Some(ids.job_id(original.gid())))?;
+    copy.set_permissions(original.permissions())
 }

@@ -19,8 +19,8 @@ pub use message::{
 };
 pub use spec::{
     BindMount, CgroupSpec, CheckKind, ConfigMount, CpuQuota, DEFAULT_SPOOL_BYTES, Device,
-    DeviceKind, HealthCheck, JobSpec, LayerMethod, NetworkSpec, Rlimits, RouterSpec, ServiceSpec,
-    UserNamespace,
+    DeviceKind, FileMount, HealthCheck, JobSpec, LayerMethod, NetworkSpec, Rlimits, RouterSpec,
+    ServiceSpec, UserNamespace, volume_lock,
 };
 pub use state::{ExitRecord, KillCause, ServiceReport, State, StateReport, StreamReport};
 

@@ -56,9 +56,15 @@ pub struct JobSpec {
     /// Volumes: directories whose on-disk ids stay range independent.
     #[serde(default)]
     pub volumes: Vec<BindMount>,
+    /// The targets of the volumes that other jobs may use at the same time.
+    #[serde(default)]
+    pub shared_volumes: Vec<String>,
     /// Single files such as `resolv.conf`, `hosts` and the CA bundle.
     #[serde(default)]
     pub bind_files: Vec<BindMount>,
+    /// The job's configuration files, which are mounted after the volumes.
+    #[serde(default)]
+    pub files: Vec<FileMount>,
     pub network: NetworkSpec,
     /// Limits and the place in the cgroup trees.
     pub cgroup: CgroupSpec,
@@ -161,6 +167,11 @@ pub struct ConfigMount {
     pub flags: u64,
 }
 
+/// The file that supervisors lock while they prepare a shared volume. It is outside the volume, where no job can lock it.
+pub fn volume_lock(source: &std::path::Path) -> PathBuf {
+    source.with_extension("lock")
+}
+
 /// A host path made visible inside the job, id-mapped when the job has a user namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindMount {
@@ -169,6 +180,17 @@ pub struct BindMount {
     /// Path in the container; created when missing.
     pub target: String,
     pub writeable: bool,
+}
+
+/// A job's private copy of a configuration file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileMount {
+    pub bind: BindMount,
+    pub mode: u32,
+    /// The owner inside the job; the program's user if `None`.
+    pub uid: Option<u32>,
+    /// The group inside the job; the program's group if `None`.
+    pub gid: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -312,6 +334,12 @@ pub struct HealthCheck {
     /// Timeout of a `Command`; 30 s.
     #[serde(default)]
     pub timeout: Duration,
+    /// A `Command` does not wait for the port, and one success makes the service healthy.
+    #[serde(default)]
+    pub standalone: bool,
+    /// Between the runs of a `Command` until its first success; 1 s if `None`.
+    #[serde(default)]
+    pub start_interval: Option<Duration>,
 }
 
 impl HealthCheck {
@@ -329,6 +357,8 @@ impl HealthCheck {
             expect_status: 200,
             command: Vec::new(),
             timeout: Duration::from_secs(30),
+            standalone: false,
+            start_interval: None,
         }
     }
 }

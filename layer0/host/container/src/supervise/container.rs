@@ -18,8 +18,8 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space,
 
 use crate::cgroup::{Cgroups, JobCgroup, JoinHandle, OomWatch, rules};
 use crate::container::{
-    IdMap, Identity, InRoot, Overlay, bind_mount, config_mount, mount_overlay, populate_dev,
-    prepare_volume, write_maps,
+    IdMap, Identity, InRoot, Overlay, bind_mount, config_mount, file_mount, mount_overlay,
+    populate_dev, prepare_volume, write_maps,
 };
 use crate::error::{SetupError, Step};
 use crate::init::{Capabilities, CgroupMount, Channel, INIT, InitConfig, ToInit};
@@ -304,10 +304,13 @@ fn build_root(spec: &JobSpec, first: &FirstProcess) -> Result<(OwnedFd, Identity
     if !spec.working_dir.is_empty() {
         root.make_dir(&spec.working_dir)?;
     }
+    // Nothing is copied after a volume is mounted: other jobs could change the source of the copy.
     for volume in &spec.volumes {
-        prepare_volume(&root, volume, ids, &identity)?;
-        bind_mount(&root, volume, ids)?;
+        let is_shared = spec.shared_volumes.contains(&volume.target);
+        prepare_volume(&root, (volume, is_shared), ids, &identity)?;
     }
+    spec.volumes.iter().try_for_each(|volume| bind_mount(&root, volume, ids))?;
+    spec.files.iter().try_for_each(|file| file_mount(&root, file, ids, &identity))?;
     spec.bind_files.iter().try_for_each(|file| bind_mount(&root, file, ids))?;
     Ok((detach(&path)?, identity))
 }

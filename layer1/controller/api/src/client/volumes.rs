@@ -4,7 +4,7 @@ use kit_http::{ClientError, Request, Response};
 
 use super::path::with_query;
 use super::{Client, path};
-use crate::{OrphanedVolume, ResizedVolume, Volume};
+use crate::{ClaimedVolumes, OrphanedVolume, ResizedVolume, Volume, VolumeClaim};
 
 impl Client {
     /// The app's volumes that belong in a backup or export. Older controllers respond with 404.
@@ -28,6 +28,7 @@ impl Client {
         let mut query =
             Vec::from_iter(volume.release.as_ref().map(|id| ("release", id.to_string())));
         query.extend(name(&volume.job_type, &volume.path));
+        query.extend((!volume.name.is_empty()).then(|| ("name", volume.name.clone())));
         query.push(("size", volume.size.to_string()));
         query.extend(volume.host_id.as_ref().map(|id| ("host", id.to_string())));
         let url = with_query(&path(&["apps", app, "volumes"]), &query);
@@ -90,6 +91,54 @@ impl Client {
         let mut query = Vec::from(name(process_type, at));
         query.push(("from", from.to_owned()));
         let url = with_query(&path(&["apps", app, "volumes", "adopt"]), &query);
+        self.http.call(Request::new(http::Method::POST, &url)).await
+    }
+
+    /// The shared volumes of a job, which are created if they are new. For the scheduler.
+    pub async fn claim_volumes(
+        &self,
+        app: &str,
+        claim: &VolumeClaim,
+    ) -> Result<ClaimedVolumes, ClientError> {
+        let url = path(&["apps", app, "volumes", "claim"]);
+        self.http.call(Request::new(http::Method::POST, &url).json(claim)?).await
+    }
+
+    /// Removes a shared volume that no release mounts. Its data is kept until [`Volume::kept_until`].
+    pub async fn remove_shared_volume(
+        &self,
+        app: &str,
+        name: &str,
+    ) -> Result<Vec<Volume>, ClientError> {
+        let query = [("name", name.to_owned())];
+        self.delete_json(&with_query(&path(&["apps", app, "volumes"]), &query)).await
+    }
+
+    /// Grows a shared volume to `size` bytes.
+    pub async fn resize_shared_volume(
+        &self,
+        app: &str,
+        name: &str,
+        size: u64,
+    ) -> Result<Vec<ResizedVolume>, ClientError> {
+        let query = [("name", name.to_owned())];
+        let url = with_query(&path(&["apps", app, "volumes", "resize"]), &query);
+        let request =
+            Request::new(http::Method::POST, &url).json(&host_api::VolumeResize { size })?;
+        self.http.call(request.timeout(std::time::Duration::from_secs(600))).await
+    }
+
+    /// Restores a shared volume that was removed, or that the deleted app `from` had.
+    pub async fn restore_shared_volume(
+        &self,
+        app: &str,
+        name: &str,
+        from: Option<&str>,
+    ) -> Result<Vec<Volume>, ClientError> {
+        let mut query = vec![("name", name.to_owned())];
+        query.extend(from.map(|from| ("from", from.to_owned())));
+        let action = if from.is_some() { "adopt" } else { "restore" };
+        let url = with_query(&path(&["apps", app, "volumes", action]), &query);
         self.http.call(Request::new(http::Method::POST, &url)).await
     }
 }

@@ -39,6 +39,9 @@ pub(crate) async fn put(
     releases::rules::startable(&release)?;
     let none = || release.processes.keys().map(|kind| (kind.clone(), 0)).collect();
     let processes = processes.unwrap_or_else(none);
+    if processes.values().any(|count| *count > 0) {
+        crate::apps::volumes::requests::check_use(&client, &caller, &app, &release).await?;
+    }
     let request = ScaleRequest::pending(Some(processes.clone()), tags.clone());
     let (hosts, kind) = (controller.hosts(), scaling::Kind::Scale);
     let created = scaling::submit(hosts, &mut client, &app, &release, request, kind).await?;

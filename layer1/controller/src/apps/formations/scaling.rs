@@ -51,6 +51,9 @@ pub(crate) async fn put(
     let release = releases::find_for(&client, &caller, &app, &release).await?;
     match request.state {
         Some(ScaleState::Pending) => {
+            if request.new_processes.iter().flatten().flatten().any(|(_, count)| *count > 0) {
+                crate::apps::volumes::requests::check_use(&client, &caller, &app, &release).await?;
+            }
             submit(controller.hosts(), &mut client, &app, &release, request, Kind::Scale)
                 .await
                 .map(Json)

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use axum::extract::{FromRequest as _, Path, Request};
 use axum::response::Response;
-use controller_api::{App, CopyDirection, Job, JobBuilder, META_APP, NewCopy, NewExec, NewJob};
+use controller_api::{
+    App, CopyDirection, Job, JobBuilder, META_APP, NewCopy, NewExec, NewJob, VolumeReq, VolumeState,
+};
 use host_api::frame::{ServerFrame, Stream};
-use host_api::{ExecRequest, UPGRADE_PROTOCOL, VolumeBinding};
+use host_api::{ExecRequest, UPGRADE_PROTOCOL};
 use http::header::UPGRADE;
 use kit_http::{ApiError, Upgraded, Upgrading, accept_upgrade};
 use kit_ids::JobId;
@@ -193,20 +195,33 @@ async fn start_with_volume(
     args: Vec<String>,
 ) -> Result<Attached> {
     let client = controller.client().await?;
-    let volumes = store::volumes::persistent(&client, app.id.as_ref()).await?;
+    let (app_id, release) =
+        (store::apps::id(app)?, releases::current_or_empty(&client, app).await?);
+    let own = store::volumes::persistent(&client, Some(&app_id)).await?;
+    let peers = store::volumes::shared::peers(&client, &app_id).await?;
+    let shared = store::volumes::shared_of(&client, &peers).await?;
+    let requests = release.processes.get(process_type).into_iter().flat_map(|it| &it.volumes);
+    let shared = requests.filter_map(|request| {
+        let volume = request.find_shared(&app_id, process_type, &shared)?;
+        let binding = request.binding(volume.id.as_ref()?, true);
+        (volume.state == Some(VolumeState::Created)).then_some((volume.host_id.clone()?, binding))
+    });
+    let own = own.iter().filter(|it| it.job_type == process_type && it.name.is_empty());
+    let own = own.filter_map(|volume| {
+        let request = VolumeReq { path: volume.path.clone(), ..VolumeReq::default() };
+        Some((volume.host_id.clone()?, request.binding(volume.id.as_ref()?, false)))
+    });
     let path = FilePath::new(path);
     let is_plain = !path.components().any(|part| part == Component::ParentDir);
-    let volume = volumes.into_iter().rfind(|volume| {
-        is_plain && volume.job_type == process_type && path.starts_with(&volume.path)
-    });
-    let found = volume.and_then(|it| Some((it.id?, it.host_id?, it.path, app.release.as_ref()?)));
-    let Some((volume, host, target, release)) = found else {
+    // Of nested volumes, the innermost has the path. Of equal ones, the last is chosen.
+    let found = own.chain(shared).filter(|(_, it)| is_plain && path.starts_with(&it.target));
+    let found = found.max_by_key(|(_, binding)| binding.target.len());
+    let Some(((host, binding), release_id)) = found.zip(app.release.as_ref()) else {
         drop(client);
         let hint = "or use an absolute path in one of its volumes (`flynn volume`)";
         return Err(not_running(controller, app, process_type, hint).await?);
     };
-    let artifacts = store::artifacts::of_release(&client, release.as_str()).await?;
-    let release = store::releases::find(&client, release.as_str()).await?;
+    let artifacts = store::artifacts::of_release(&client, release_id.as_str()).await?;
     drop(client);
     let host = find_host(controller, &host).await?;
     let id = JobId::random(&host.id);
@@ -222,14 +237,10 @@ async fn start_with_volume(
     }
     // As PID 1 the command would ignore the signals that stop it.
     job.config.env.remove("FLYNN_PID1");
-    let volume = volume.to_string();
-    wait_until_unused(&host, &volume).await?;
-    job.config.volumes.push(VolumeBinding {
-        target,
-        volume,
-        writeable: true,
-        delete_on_stop: false,
-    });
+    if !binding.shared {
+        wait_until_unused(&host, &binding.volume).await?;
+    }
+    job.config.volumes.push(binding);
     let started = Attached::start(&host.client, &job, &request).await;
     started.map_err(|(NotStarted::Refused(error) | NotStarted::Failed(error))| error)
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::apps::jobs::attached::{Attached, LocalClient};
 use crate::apps::jobs::host_call::{NotStarted, add, from_host};
-use crate::apps::{fields, quotas, releases, sizes};
+use crate::apps::{fields, quotas, releases, sizes, volumes};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -70,7 +70,10 @@ async fn place(
     spec: &JobSpec,
     attach: bool,
 ) -> Result<(host_api::Job, Option<Attached>)> {
-    let hosts = controller.hosts().candidates().await?;
+    let mut hosts = controller.hosts().candidates().await?;
+    let volumes =
+        volumes::claim::for_one_off(controller.pool(), controller.hosts(), spec, &mut hosts)
+            .await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
     let mut refusal = None;
@@ -84,7 +87,8 @@ async fn place(
                 return Err(refusal.unwrap_or_else(|| full().into()));
             }
         };
-        let job = spec.build(JobId::random(id), attach)?;
+        let mut job = spec.build(JobId::random(id), attach)?;
+        job.config.volumes.extend(volumes.clone());
         let reservation =
             quotas::reserve_job(controller.pool(), &spec.app, &spec.release, &spec.request, &job)
                 .await?;
@@ -157,6 +161,7 @@ impl JobSpec {
             let release = Self::usable_part(&client, &app, release).await?;
             fields::job(caller, &request, &release)?;
             let id = store::apps::id(&app)?;
+            volumes::requests::check_use(&client, caller, &id, &release).await?;
             for artifact in &request.artifacts {
                 if !store::artifacts::is_usable_by(&client, &id, artifact).await? {
                     return Err(missing_artifact(artifact));
@@ -272,5 +277,6 @@ async fn data_volume(
         volume: created.id,
         writeable: true,
         delete_on_stop: true,
+        shared: false,
     })
 }

@@ -114,6 +114,9 @@ fn nothing_runs(target: &str) -> Error {
 fn outage(app: &App, release: &Release, name: &str, running: &[Job]) -> Option<String> {
     let volume = release.processes.get(name)?.persistent_volumes().next();
     let reason = match (volume, app.strategy) {
+        (Some(path), _) if release.shared_volumes().any(|(kind, _)| kind == name) => {
+            format!("it has a volume at {path}, so the old job stops first")
+        }
         (Some(path), _) => format!("only one job can mount its volume {path}"),
         (None, Some(strategy @ (Strategy::OneDownOneUp | Strategy::Sirenia))) => {
             format!("the strategy {strategy} stops the old job first")

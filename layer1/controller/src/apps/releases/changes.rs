@@ -153,7 +153,9 @@ pub(crate) async fn volumes(
     JsonBody(request): JsonBody<VolumesChange>,
 ) -> Result<Json<ReleaseChange>> {
     if request == VolumesChange::default() {
-        return Err(Error::invalid("the request names no volume: use add, resize or remove"));
+        return Err(Error::invalid(
+            "the request names no volume: use add, share, resize or remove",
+        ));
     }
     // The hosts are queried before the app is locked, because they may be slow.
     let id = store::apps::find_id(&controller.client().await?, &app).await?;
@@ -163,8 +165,9 @@ pub(crate) async fn volumes(
         .map(|(path, &size)| controller_api::VolumeReq {
             path: path.clone(),
             size,
-            delete_on_stop: false,
+            ..controller_api::VolumeReq::default()
         })
+        .chain(request.share.iter().map(|(path, shared)| shared_request(path, shared)))
         .collect();
     volumes::size::check_capacity(&controller, &id, &requested).await?;
 
@@ -175,6 +178,8 @@ pub(crate) async fn volumes(
         let hint = error.hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
         Error::invalid(error.message + &hint)
     })?;
+    volumes::requests::check_offered(&change, &caller, &edit.app, &edit.release, &edit.base)
+        .await?;
     deploy(change, edit, &caller, &author, warnings).await
 }
 
@@ -182,9 +187,10 @@ pub(crate) async fn volumes(
 fn change_volumes(
     Edit { app, release, .. }: &mut Edit,
     process_type: &str,
-    VolumesChange { add, resize, remove }: VolumesChange,
+    VolumesChange { add, share, resize, remove }: VolumesChange,
 ) -> Result<Vec<String>, VolumeError> {
-    for size in add.values().filter(|size| **size != 0).chain(resize.values()) {
+    let new = add.values().chain(share.values().map(|shared| &shared.size));
+    for size in new.filter(|size| **size != 0).chain(resize.values()) {
         parse_volume_size(&size.to_string())?;
     }
     let name = |path| VolumeName { process_type: process_type.to_owned(), path };
@@ -196,7 +202,28 @@ fn change_volumes(
         name.remove_from(release);
     }
     for (path, size) in add {
-        VolumeName::parse(&name(path).to_string())?.add_to(release, size)?;
+        let name = VolumeName::parse(&name(path).to_string())?;
+        warnings.extend(separate_volume_warning(release, &name));
+        name.add_to(release, size)?;
+    }
+    for (path, shared) in share {
+        controller_api::check_volume_name(&shared.name)?;
+        let name = VolumeName::parse(&name(path).to_string())?;
+        let mut request = shared_request(&name.path, &shared);
+        match name.request_in(release) {
+            Some(known) if known.is_shared() && known.name != shared.name => {
+                return Err(VolumeError {
+                    message: format!("{name} already mounts the shared volume {}", known.name),
+                    hint: Some(format!("unmount it first: flynn volume remove {name}")),
+                });
+            }
+            Some(known) => request.size = request.size.max(known.size),
+            None => name.add_to(release, 0)?,
+        }
+        let volumes = release.processes.get_mut(process_type).map(|process| &mut process.volumes);
+        if let Some(known) = volumes.into_iter().flatten().find(|it| it.path == name.path) {
+            *known = request;
+        }
     }
     for (path, size) in resize {
         let process = release.processes.get_mut(process_type);
@@ -212,7 +239,34 @@ fn change_volumes(
     Ok(warnings)
 }
 
-async fn deploy(
+pub(crate) fn shared_request(
+    path: &str,
+    shared: &controller_api::SharedVolume,
+) -> controller_api::VolumeReq {
+    let controller_api::SharedVolume { name, app, size, read_only } = shared.clone();
+    let path = path.to_owned();
+    controller_api::VolumeReq { path, size, delete_on_stop: false, name, app, read_only }
+}
+
+/// The warning for a job's own volume at a path where another process type has a volume.
+fn separate_volume_warning(release: &Release, added: &VolumeName) -> Option<String> {
+    let (other, request) = release.processes.keys().find_map(|process_type| {
+        let other = VolumeName { process_type: process_type.clone(), path: added.path.clone() };
+        let request = other.request_in(release).filter(|it| !it.delete_on_stop)?;
+        Some((other, request))
+    })?;
+    let (first, name) = if request.is_shared() {
+        (String::new(), request.name.as_str())
+    } else {
+        (format!("`flynn volume add --name NAME {other}`, "), "NAME")
+    };
+    Some(format!(
+        "{added} is a separate volume, without the files of {other}. To share those instead, run {first}\
+         `flynn volume remove {added}` and `flynn volume add --name {name} {added}`"
+    ))
+}
+
+pub(crate) async fn deploy(
     mut change: Change<'_>,
     edit: Edit,
     caller: &Caller,

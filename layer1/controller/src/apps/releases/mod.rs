@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub(crate) mod deletion;
 pub(crate) mod description;
 pub(crate) mod edit;
+pub(crate) mod files;
 pub(crate) mod from_build;
 pub(crate) mod kept;
 pub(crate) mod namespace;
@@ -12,6 +13,7 @@ pub(crate) mod promotion;
 pub(crate) mod redeploy;
 pub(crate) mod rollback;
 pub(crate) mod rules;
+mod run_settings;
 pub(crate) mod services;
 mod variable_names;
 
@@ -88,9 +90,10 @@ pub(crate) async fn create_in(
     mut release: Release,
     author: &Author,
 ) -> Result<Release> {
-    complete(change, app, &mut release).await?;
-    let app = store::apps::find(change.tx(), app.as_str()).await?;
+    let (id, app) = (app, store::apps::find(change.tx(), app.as_str()).await?);
     let current = current_or_empty(change.tx(), &app).await?;
+    run_settings::complete(&app, &mut release, &current);
+    complete(change, id, &mut release).await?;
     release.author = author.name_for(&current, &release);
     release.description = description::describe(&current, &release);
     store_checked(change, caller, &app, release, &current).await
@@ -111,7 +114,8 @@ async fn complete(change: &Change<'_>, app: &AppId, release: &mut Release) -> Re
         convert(name, process);
     }
     services::keep_names(change.tx(), app, release).await?;
-    volumes::request_returning(change, app, release).await
+    volumes::request_returning(change, app, release).await?;
+    volumes::requests::complete(change, app, release).await
 }
 
 pub(crate) fn resolve_references(release: &mut Release) -> Result<()> {
@@ -127,6 +131,7 @@ async fn store_checked(
     current: &Release,
 ) -> Result<Release> {
     rules::check(change, caller, app, &release, current).await?;
+    volumes::requests::accept(change, caller, app, &release, current).await?;
     let release = record(change, &store::apps::id(app)?, release, current).await?;
     if let Some(token) = caller.token().filter(|token| token.principal.is_some()) {
         let id = release.id.as_ref().ok_or(Error::NotFound)?;
@@ -147,7 +152,8 @@ async fn record(
     audit::note("description", &release.description);
     description::note_names("variables", &current.env, &release.env);
     let id = release.id.clone().ok_or(Error::NotFound)?;
-    change.announce(Some(app), EventType::Release, &id, Op::Create, &release)?;
+    let announced = store::releases::for_event(&release);
+    change.announce(Some(app), EventType::Release, &id, Op::Create, &announced)?;
     Ok(release)
 }
 
@@ -332,6 +338,7 @@ pub(crate) async fn named_in(
     };
     let found = find_for(change.tx(), caller, &store::apps::id(app)?, id).await.map_err(missing)?;
     audit::note("release", found.label());
+    volumes::requests::check_use(change.tx(), caller, &store::apps::id(app)?, &found).await?;
     let resolved = found.id.as_ref().map_or("", |id| id.as_str());
     store::releases::lock_shared(change, resolved).await.map_err(missing)
 }

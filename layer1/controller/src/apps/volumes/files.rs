@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use controller_api::{EventType, Volume, VolumeState, VolumeType};
+use controller_api::{EventType, MAX_SHARED_VOLUMES, Volume, VolumeState, VolumeType};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
@@ -64,9 +64,13 @@ pub(crate) async fn read(
 #[derive(Debug, Deserialize)]
 pub(crate) struct NewVolume {
     release: String,
-    #[serde(rename = "type")]
+    #[serde(rename = "type", default)]
     job_type: String,
+    #[serde(default)]
     path: String,
+    /// The name of a shared volume, which needs neither type nor path.
+    #[serde(default)]
+    name: String,
     #[serde(default)]
     size: u64,
     /// The volumes of one job must be on the same host.
@@ -83,10 +87,12 @@ pub(crate) async fn import(
     archive: Body,
 ) -> Result<Json<Volume>> {
     let size = i64::try_from(new.size).map_err(|_| Error::field("size", "is too large"))?;
-    if !new.path.starts_with('/') {
+    if !new.name.is_empty() {
+        controller_api::check_volume_name(&new.name)
+            .map_err(|error| Error::invalid(error.message))?;
+    } else if !new.path.starts_with('/') {
         return Err(Error::field("path", "must be absolute"));
-    }
-    if new.job_type.is_empty() {
+    } else if new.job_type.is_empty() {
         return Err(Error::field("type", "must not be blank"));
     }
     let client = controller.client().await?;
@@ -96,12 +102,20 @@ pub(crate) async fn import(
         return Err(Error::field("release", "must be a release of this app"));
     }
     let others = store::volumes::persistent(&client, Some(&app)).await?;
+    super::removal::refuse_taken_name(&client, &app, &new.name).await?;
+    let shared = super::inventory::Inventory::read(&client, &app).await?.shared;
+    if !new.name.is_empty()
+        && others.iter().filter(|it| it.is_shared()).count() >= MAX_SHARED_VOLUMES
+    {
+        let text = format!("an app can have at most {MAX_SHARED_VOLUMES} shared volumes");
+        return Err(Error::invalid(text));
+    }
     drop(client);
-    let host = match &new.host {
+    let of_group = shared.into_iter().next().filter(|_| !new.name.is_empty());
+    let host = match &new.host.or(of_group.and_then(|volume| volume.host_id)) {
         Some(id) => find_host(&controller, id).await?,
         None => choose_host(&controller, &others, &new.job_type).await?,
     };
-    crate::identity::audit::note("volume", format!("{}:{}", new.job_type, new.path));
     let id = VolumeId::random();
     let volume = Volume {
         id: Some(id.clone()),
@@ -112,8 +126,10 @@ pub(crate) async fn import(
         release: release.id,
         job_type: new.job_type,
         path: new.path,
+        name: new.name,
         ..Volume::default()
     };
+    crate::identity::audit::note("volume", volume.label());
     let owner = controller.clone();
     // A volume that the host has created is recorded or destroyed even if the client disconnects.
     let work = async move {

@@ -1,8 +1,12 @@
-//! Records of volumes: the scheduler writes them, users decommission them.
+//! Records of volumes: the scheduler writes those of single jobs, `claim` those of shared volumes, and users decommission them.
 
+pub(crate) mod claim;
 pub(crate) mod files;
+mod inventory;
 mod removal;
+pub(crate) mod requests;
 mod returning;
+pub(crate) mod sharing;
 pub(crate) mod size;
 
 use axum::extract::Path;
@@ -60,6 +64,13 @@ pub(crate) async fn put(controller: Controller, Json(body): Json<Value>) -> Resu
     let mut change = Change::begin(&mut client).await?;
     if volume.state == Some(VolumeState::Destroyed) {
         crate::apps::protection::data::check_volume_unused(change.tx(), &id).await?;
+    }
+    // An older scheduler ignores the name, and would start the job with an empty volume.
+    if volume.name.is_empty()
+        && store::volumes::shared::replaces_shared(change.tx(), &volume).await?
+    {
+        let text = "the release requests a shared volume at this path: update the scheduler";
+        return Err(kit_http::ApiError::conflict(text).into());
     }
     let volume = store::volumes::upsert(&change, volume, &id).await?;
     change.announce(volume.app.as_ref(), EventType::Volume, &id, Op::Other, &volume)?;

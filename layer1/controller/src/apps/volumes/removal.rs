@@ -16,14 +16,22 @@ use crate::store::change::{Change, Op};
 use crate::store::volumes::Name;
 use crate::store::{self, rows};
 
-/// `DELETE /apps/A/volumes?type=T&path=P`: returns the removed volumes, which may be none.
+/// `DELETE /apps/A/volumes?type=T&path=P`, or `?name=N`: returns the removed volumes, which may be none.
 pub(crate) async fn remove(
     controller: Controller,
     Path(app): Path<String>,
     Query(name): Query<Name>,
 ) -> Result<Json<Vec<Volume>>> {
+    name.check()?;
     let mut client = controller.client().await?;
-    let change = Change::begin(&mut client).await?;
+    let mut change = Change::begin(&mut client).await?;
+    if !name.name.is_empty() {
+        crate::identity::audit::note("volume", &name.name);
+        let app = store::apps::find(change.tx(), &app).await?;
+        let removed = super::sharing::remove(&mut change, &app, &name.name).await?;
+        change.commit().await?;
+        return Ok(Json(removed));
+    }
     let app = store::apps::find_id(change.tx(), &app).await?;
     crate::apps::protection::data::check_volume_removal(
         change.tx(),
@@ -32,7 +40,7 @@ pub(crate) async fn remove(
         &name.path,
     )
     .await?;
-    crate::identity::audit::note("volume", format!("{}:{}", name.job_type, name.path));
+    crate::identity::audit::note("volume", name.to_string());
     let removed = store::volumes::remove(&change, &app, &name).await?;
     announce(change, &app, removed).await
 }
@@ -43,17 +51,39 @@ pub(crate) async fn restore(
     Path(app): Path<String>,
     Query(name): Query<Name>,
 ) -> Result<Json<Vec<Volume>>> {
+    name.check()?;
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
-    crate::identity::audit::note("volume", format!("{}:{}", name.job_type, name.path));
+    crate::identity::audit::note("volume", name.to_string());
+    refuse_taken_name(change.tx(), &app, &name.name).await?;
     let restored = store::volumes::restore(&change, &app, &name).await?;
     if restored.is_empty() {
-        let Name { job_type, path } = name;
-        let text = format!("{job_type} has no removed volume {path} to restore");
+        let Name { job_type, path, name } = name;
+        let text = if name.is_empty() {
+            format!("{job_type} has no removed volume {path} to restore")
+        } else {
+            format!("the app has no removed volume {name} to restore")
+        };
         return Err(Error::invalid(text));
     }
+    store::volumes::shared::release_paths(&change, &app, &restored).await?;
     announce(change, &app, restored).await
+}
+
+/// Refuses a second shared volume with this name.
+pub(super) async fn refuse_taken_name(
+    db: &impl GenericClient,
+    app: &AppId,
+    name: &str,
+) -> Result<()> {
+    let shared = store::volumes::shared_of(db, std::slice::from_ref(app)).await?;
+    if shared.iter().all(|volume| volume.name != name) {
+        return Ok(());
+    }
+    let text =
+        format!("the app already has a volume {name}: remove it first with `flynn volume remove`");
+    Err(ApiError::conflict(text).into())
 }
 
 /// `GET /apps/A/volumes/orphaned`
@@ -92,39 +122,42 @@ pub(crate) async fn adopt(
     caller: Caller,
     Path(app): Path<String>,
     Query(Source { from }): Query<Source>,
-    Query(Name { job_type, path }): Query<Name>,
+    Query(name): Query<Name>,
 ) -> Result<Json<Vec<Volume>>> {
+    name.check()?;
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
     let app = store::apps::lock(&change, &id).await?;
     let missing = || {
         Error::invalid(format!(
-            "the deleted app {from} has no volume {job_type}:{path} that you can restore: this requires the role \
+            "the deleted app {from} has no volume {name} that you can restore: this requires the role \
              admin on its team, and `flynn volume removed --deleted-apps` lists the volumes"
         ))
     };
     let is_wanted = |OrphanedVolume { volume, app_name }: &OrphanedVolume| {
         let ids = [rows::text_of(volume.app.as_ref()), rows::text_of(volume.id.as_ref())];
-        (*app_name == from || ids.iter().flatten().any(|id| *id == from))
-            && (&volume.job_type, &volume.path) == (&job_type, &path)
+        (*app_name == from || ids.iter().flatten().any(|id| *id == from)) && name.matches(volume)
     };
     let found = orphaned(change.tx(), &caller, &app).await?.into_iter().find(is_wanted);
     let found = found.and_then(|it| it.volume.id).ok_or_else(missing)?;
-    let own = store::volumes::of_types(change.tx(), &id, std::slice::from_ref(&job_type)).await?;
-    if own.iter().any(|(_, own, _)| *own == path) {
+    refuse_taken_name(change.tx(), &id, &name.name).await?;
+    let types = std::slice::from_ref(&name.job_type);
+    let own = store::volumes::of_types(change.tx(), &id, types).await?;
+    if name.name.is_empty() && own.iter().any(|(_, own, _)| *own == name.path) {
         let text = format!(
-            "{} already has a volume {job_type}:{path}: remove it first with `flynn volume remove`",
+            "{} already has a volume {name}: remove it first with `flynn volume remove`",
             app.name
         );
         return Err(ApiError::conflict(text).into());
     }
-    crate::identity::audit::note("volume", format!("{job_type}:{path}"));
+    crate::identity::audit::note("volume", name.to_string());
     crate::identity::audit::note("from", &from);
     let adopted = store::volumes::adopt(&change, &app, &found).await?;
     if adopted.is_empty() {
         return Err(missing());
     }
+    store::volumes::shared::release_paths(&change, &id, &adopted).await?;
     announce(change, &id, adopted).await
 }
 

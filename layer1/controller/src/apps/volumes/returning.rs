@@ -22,10 +22,20 @@ pub(crate) async fn request(change: &Change<'_>, app: &AppId, release: &mut Rele
     if returning.is_empty() {
         return Ok(());
     }
+    let inventory = super::inventory::Inventory::read(change.tx(), app).await?;
+    for (name, process) in &mut release.processes {
+        if !inventory.shared.is_empty() && returning.contains(name) {
+            let last = store::volumes::shared::last_requested(change.tx(), app, name).await?;
+            let exists = |it: &VolumeReq| it.is_shared() && inventory.find(name, it).is_some();
+            process.volumes.extend(last.into_iter().filter(exists));
+        }
+    }
     let volumes = store::volumes::of_types(change.tx(), app, &returning).await?;
     for (name, path, size) in volumes {
-        if let Some(process) = release.processes.get_mut(&name) {
-            process.volumes.push(VolumeReq { path, size, delete_on_stop: false });
+        if let Some(process) = release.processes.get_mut(&name)
+            && process.volumes.iter().all(|known| known.path != path)
+        {
+            process.volumes.push(VolumeReq { path, size, ..VolumeReq::default() });
         }
     }
     Ok(())

@@ -26,9 +26,10 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn resize(
     controller: Controller,
     Path(app): Path<String>,
-    Query(Name { job_type, path }): Query<Name>,
+    Query(name): Query<Name>,
     JsonBody(VolumeResize { size }): JsonBody<VolumeResize>,
 ) -> Result<Json<Vec<ResizedVolume>>> {
+    name.check()?;
     let size = i64::try_from(size).map_err(|_| Error::field("size", "is too large"))?;
     let client = controller.client().await?;
     let app = store::apps::find(&client, &app).await?;
@@ -37,8 +38,8 @@ pub(crate) async fn resize(
     }
     let mut volumes = store::volumes::persistent(&client, Some(&store::apps::id(&app)?)).await?;
     drop(client);
-    volumes.retain(|volume| volume.job_type == job_type && volume.path == path);
-    let failure = format!("cannot resize {job_type}:{path}");
+    volumes.retain(|volume| name.matches(volume));
+    let failure = format!("cannot resize {name}");
     let refusal = match volumes.iter().map(|volume| volume.size).max() {
         None => Some(format!("{} has no such volume", app.name)),
         Some(0) => {
@@ -54,7 +55,7 @@ pub(crate) async fn resize(
         return Err(Error::invalid(format!("{failure}: {reason}")));
     }
     volumes.retain(|volume| volume.size > 0);
-    crate::identity::audit::note("volume", format!("{job_type}:{path}"));
+    crate::identity::audit::note("volume", name.to_string());
     crate::identity::audit::note("size", size);
     let owner = controller.clone();
     // What a host has done is recorded even if the client disconnects.
@@ -116,6 +117,8 @@ pub(crate) async fn check_capacity(
     requested.retain(|(name, volume)| {
         !current.processes.get(*name).is_some_and(|process| process.volumes.contains(volume))
             && !existing.iter().any(|it| it.job_type == **name && it.path == volume.path)
+            && volume.app.is_empty()
+            && volume.find_shared(app, name, &existing).is_none()
     });
     let Some((name, volume)) = requested.into_iter().max_by_key(|(_, volume)| volume.size) else {
         return Ok(());

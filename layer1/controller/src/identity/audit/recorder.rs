@@ -211,10 +211,9 @@ fn outcome(status: StatusCode, state: &State) -> Option<&'static str> {
 /// Whether a request is a scheduler's report or only a question, and no decision of a person.
 fn is_routine(method: &Method, route: &str, caller: &Caller) -> bool {
     match (method.as_str(), route) {
-        ("POST", "/authorize") => true,
-        ("PUT", "/apps/{app}/jobs/{id}" | "/volumes/{id}") | ("POST", "/scheduler-turns") => {
-            caller.token().is_none()
-        }
+        ("POST", "/authorize" | "/compose/{project}/plan") => true,
+        ("PUT", "/apps/{app}/jobs/{id}" | "/volumes/{id}")
+        | ("POST", "/scheduler-turns" | "/apps/{app}/volumes/claim") => caller.token().is_none(),
         ("POST", "/build-claims" | "/ssh/logins" | "/ssh/logouts")
         | ("PUT", "/build-claims/{id}") => {
             matches!(caller.identity, Identity::Component(_))

@@ -9,7 +9,7 @@ use kit_backup::{Splitter, Writer};
 use kit_diagnostics::with_causes;
 
 use super::archive::{ArchiveError, Outlet, Summary};
-use crate::apps::volumes::files;
+use crate::apps::volumes::{files, sharing};
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store;
@@ -27,7 +27,11 @@ pub(super) async fn write(
     let unlisted =
         |error: Error| io::Error::other(format!("cannot list volumes: {}", error.message()));
     let mut volumes = Vec::new();
-    let listed = async { store::volumes::list_for_backup(&controller.client().await?).await };
+    let listed = async {
+        let client = controller.client().await?;
+        let mut list = store::volumes::list_for_backup(&client).await?;
+        sharing::mark_for_restore(&client, &mut list).await.map(|()| list)
+    };
     for mut saved in listed.await.map_err(unlisted)? {
         if !with_files {
             let error = Some("the backup was made without volumes".to_owned());

@@ -4,13 +4,14 @@ use controller_api as api;
 use controller_api::Role::{Admin, Deployer, Viewer};
 
 use super::row::{Row, delete, get, post, put};
-use crate::apps::volumes::{self, files, size};
+use crate::apps::volumes::{self, claim, files, size};
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
 
 const ARCHIVE: &str = "application/gzip";
 const TYPE: &str = "The process type.";
+const NAME: &str = "The name of a shared volume, in place of `type` and `path`.";
 const PATH: &str = "The path in the job.";
 
 pub(super) fn rows() -> Vec<Row> {
@@ -27,6 +28,10 @@ pub(super) fn rows() -> Vec<Row> {
         get("/apps/{app}/volumes/persistent", App(Viewer), files::list, "List the volumes in use")
             .note("Those that an export includes, least recently used first.")
             .returns::<Vec<api::Volume>>(),
+        post("/apps/{app}/volumes/claim", ClusterAdmin, claim::for_scheduler, "Get the shared volumes of a job")
+            .note("For the scheduler. Volumes that do not exist yet are created.")
+            .takes::<api::VolumeClaim>()
+            .returns::<api::ClaimedVolumes>(),
         get("/apps/{app}/volumes/{id}", App(Viewer), volumes::get, "Get a volume")
             .returns::<api::Volume>(),
         get(
@@ -38,15 +43,17 @@ pub(super) fn rows() -> Vec<Row> {
         .downloads(ARCHIVE),
         post("/apps/{app}/volumes", App(Admin), files::import, "Create a volume from an archive")
             .required_query::<String>("release", "The release's ID or number.")
-            .required_query::<String>("type", TYPE)
-            .required_query::<String>("path", PATH)
+            .query::<String>("type", TYPE)
+            .query::<String>("path", PATH)
+            .query::<String>("name", NAME)
             .query::<u64>("size", "The size limit in bytes. It is raised if the files need more.")
             .query::<String>("host", "The host that gets the volume.")
             .uploads(ARCHIVE).limit(BodyLimit::STREAM)
             .returns::<api::Volume>(),
         delete("/apps/{app}/volumes", App(Admin), volumes::remove, "Remove volumes")
-            .required_query::<String>("type", TYPE)
-            .required_query::<String>("path", PATH)
+            .query::<String>("type", TYPE)
+            .query::<String>("path", PATH)
+            .query::<String>("name", NAME)
             .returns::<Vec<api::Volume>>(),
         post(
             "/apps/{app}/volumes/restore",
@@ -54,8 +61,9 @@ pub(super) fn rows() -> Vec<Row> {
             volumes::restore,
             "Restore removed volumes",
         )
-        .required_query::<String>("type", TYPE)
-        .required_query::<String>("path", PATH)
+        .query::<String>("type", TYPE)
+        .query::<String>("path", PATH)
+        .query::<String>("name", NAME)
         .returns::<Vec<api::Volume>>(),
         get("/apps/{app}/volumes/orphaned", App(Admin), volumes::list_orphaned, "List the volumes of deleted apps")
             .note("Those that the caller can give to this app. It is empty without the role admin on the app's team.")
@@ -63,12 +71,14 @@ pub(super) fn rows() -> Vec<Row> {
         post("/apps/{app}/volumes/adopt", App(Admin), volumes::adopt, "Restore the volumes of a deleted app")
             .note("Also requires the role admin on the team of both apps.")
             .required_query::<String>("from", "The name or ID of the deleted app, or the ID of its volume.")
-            .required_query::<String>("type", TYPE)
-            .required_query::<String>("path", PATH)
+            .query::<String>("type", TYPE)
+            .query::<String>("path", PATH)
+            .query::<String>("name", NAME)
             .returns::<Vec<api::Volume>>(),
         post("/apps/{app}/volumes/resize", App(Admin), size::resize, "Grow volumes")
-            .required_query::<String>("type", TYPE)
-            .required_query::<String>("path", PATH)
+            .query::<String>("type", TYPE)
+            .query::<String>("path", PATH)
+            .query::<String>("name", NAME)
             .takes::<host_api::VolumeResize>()
             .extension(Decoding::SyntaxErrors)
             .returns::<Vec<api::ResizedVolume>>(),

@@ -25,6 +25,13 @@ fn apps() -> Vec<Case> {
         case("GET /events/$event", Viewer),
         case("GET /apps", Viewer),
         case("POST /apps", TeamAdmin).body(r#"{"name": "new", "team": "$team"}"#),
+        case("GET /groups", Viewer),
+        case("POST /groups", TeamAdmin).body(r#"{"name": "new", "team": "$team"}"#),
+        case("GET /groups/$group", TeamViewer),
+        case("DELETE /groups/$group", TeamAdmin),
+        case("PUT /apps/$app/group", TeamDeployer).body(r#"{"group": "$group"}"#),
+        case("DELETE /apps/$app/group", TeamDeployer),
+        case("PATCH /apps/$app/host-aliases", Deployer).body(r#"{"set": {"db": "URL"}}"#),
         case("GET /apps/$app", Viewer),
         case("GET /apps/$app_id", Viewer),
         case("POST /apps/$app", Deployer).body(r#"{"strategy": "one-by-one"}"#),
@@ -88,6 +95,9 @@ fn builds() -> Vec<Case> {
         case("GET /apps/$app/builds/$build", Viewer),
         case("GET /apps/$app/builds/$build/output", Viewer),
         case("DELETE /apps/$app/builds/$build", Deployer),
+        case("PUT /teams/$team/build-contexts/invalid", TeamDeployer).body("x").status(400),
+        // The app has code.
+        case("PUT /apps/$app/compose", TeamAdmin).body(r#"{"project": "new"}"#).status(409),
         case("GET /apps/$app/deploy-key", Deployer),
         case("POST /apps/$app/deploy-key", Admin),
         case("POST /build-claims", ClusterAdmin),
@@ -121,6 +131,12 @@ fn processes() -> Vec<Case> {
         case("PUT /apps/$app/processes/web/stop-timeout", Deployer)
             .body(r#"{"stop_timeout": 5000000000}"#),
         case("DELETE /apps/$app/processes/web/stop-timeout", Deployer),
+        case("PUT /apps/$app/processes/web/ports/udp/53", Deployer),
+        case("DELETE /apps/$app/processes/web/ports/udp/53", Deployer),
+        case("PATCH /apps/$app/processes/web/run", Deployer).body(r#"{"set": {"user": "www"}}"#),
+        case("GET /apps/$app/files", Deployer),
+        case("PATCH /apps/$app/files", Deployer)
+            .body(r#"{"set": [{"path": "/a", "content": "YQ=="}]}"#),
         case("PATCH /apps/$app/env", Deployer).body(r#"{"set": {"A": "SECRET-shopapp"}}"#),
         case("PATCH /apps/$app/processes/web/limits", Deployer).body(r#"{"cpu": 500}"#),
         case("PATCH /apps/$app/processes/web/volumes", Deployer).body(r#"{"add": {"/added": 0}}"#),
@@ -249,6 +265,8 @@ fn volumes() -> Vec<Case> {
         case("PUT /volumes/$volume", ClusterAdmin).body(volume),
         case("GET /apps/$app/volumes", Viewer),
         case("GET /apps/$app/volumes/persistent", Viewer),
+        case("POST /apps/$app/volumes/claim", ClusterAdmin)
+            .body(r#"{"release": "$release", "type": "web", "host": "host0"}"#),
         case("GET /apps/$app/volumes/$volume", Viewer),
         case("GET /apps/$app/volumes/$volume/files", Deployer),
         case("POST /apps/$app/volumes?release=$release&type=web&path=/new&host=host0", Admin)

@@ -98,7 +98,7 @@ pub(super) fn list(
                 .zip(cpu)
                 .map(|(memory, cpu)| format!("{memory} and {cpu} CPU per job"))
                 .unwrap_or_default(),
-            has_volumes: process.persistent_volumes().next().is_some(),
+            has_volumes: process.per_job_volumes().next().is_some(),
             jobs,
             unlisted,
         });

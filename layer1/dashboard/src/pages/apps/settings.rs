@@ -62,11 +62,13 @@ struct Process {
     limits: Vec<Limit>,
     /// `None` without a port to check.
     check: Option<HealthCheck>,
+    /// It takes precedence over the check of the port.
+    command_check: Option<controller_api::CommandCheck>,
     stop_timeout: u64,
 }
 
 impl Process {
-    fn new(name: &str, process: &ProcessType) -> Self {
+    fn new(name: &str, process: &ProcessType, release: &controller_api::Release) -> Self {
         let limit = |(kind, label, hint): (ResourceKind, _, _)| {
             let value = process.resources.get(kind).limit.map(|value| limit_text(kind, value));
             Limit { name: kind.as_str(), label, hint, value: value.unwrap_or_default() }
@@ -76,6 +78,7 @@ impl Process {
             name: name.to_owned(),
             limits: LIMITS.map(limit).into(),
             check: has_port.then(|| process.check().cloned().unwrap_or_default()),
+            command_check: release.run_settings(name).check,
             stop_timeout: process.effective_stop_timeout().as_secs(),
         }
     }
@@ -90,10 +93,16 @@ impl Process {
     }
 
     fn check_text(&self) -> String {
+        let is_disabled = self.command_check.as_ref().map(|check| check.disable);
         match &self.check {
+            _ if is_disabled == Some(false) => {
+                "A command in the job: its own, or else the image's HEALTHCHECK".to_owned()
+            }
             None => "None: it has no port, so a job is up as soon as it runs".to_owned(),
-            Some(check) if check.kind == "command" => "A command from the image".to_owned(),
-            Some(check) if check.kind.is_empty() || check.kind == "tcp" => {
+            Some(check) if check.kind == "command" && is_disabled.is_none() => {
+                "A command from the image".to_owned()
+            }
+            Some(check) if ["", "tcp", "command"].contains(&check.kind.as_str()) => {
                 "The port accepts connections".to_owned()
             }
             Some(check) => {
@@ -154,9 +163,10 @@ impl SettingsPage {
         let mut losses = vec!["Its releases, variables, git repository and images".to_owned()];
         losses.extend(self.info.routes.iter().map(|route| format!("The route {route}")));
         let volumes = self.info.volumes.iter();
-        losses.extend(
-            volumes.map(|it| format!("The volume {} of {}, with its files", it.path, it.job_type)),
-        );
+        losses.extend(volumes.map(|it| match it.name.as_str() {
+            "" => format!("The volume {} of {}, with its files", it.path, it.job_type),
+            name => format!("The shared volume {name}, with its files"),
+        }));
         for resource in self.info.resources.iter().filter(|it| it.shared_with.is_empty()) {
             losses.push(match resource.referenced_by.join(", ").as_str() {
                 "" => format!("Its {} database, with its data", resource.provider),
@@ -188,7 +198,7 @@ async fn show(page: AppPage) -> View {
     history::add_details(&page, unapplied.as_mut_slice()).await;
     let scalable = current.processes.iter().filter(|(name, _)| info.processes.contains_key(*name));
     let mut processes: Vec<_> =
-        scalable.map(|(name, process)| Process::new(name, process)).collect();
+        scalable.map(|(name, process)| Process::new(name, process, &current)).collect();
     processes.sort_by_key(|process| process.name != "web");
     let teams = teams
         .into_iter()

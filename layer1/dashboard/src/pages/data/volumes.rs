@@ -45,6 +45,9 @@ pub(super) struct Row {
     pub(super) copies: Vec<(String, String)>,
     /// Set if it was removed.
     pub(super) kept_until: Option<Timestamp>,
+    /// Set for a shared volume: where the release mounts it, as `TYPE:PATH`.
+    pub(super) mounts: Option<Vec<String>>,
+    is_of_other_app: bool,
 }
 
 impl Row {
@@ -53,12 +56,19 @@ impl Row {
     }
 
     pub(super) fn size(&self) -> String {
-        if self.bytes > 0 { super::size(self.bytes) } else { "No limit".to_owned() }
+        if self.is_of_other_app {
+            "–".to_owned()
+        } else if self.bytes > 0 {
+            super::size(self.bytes)
+        } else {
+            "No limit".to_owned()
+        }
     }
 
     pub(super) fn state(&self) -> Badge {
         match (self.kept_until, self.is_declared, self.copies.is_empty()) {
             (Some(_), ..) => Tone::Warning.badge("Removed"),
+            (None, ..) if self.is_of_other_app => Tone::Success.badge("Owned by another app"),
             (None, false, _) => Tone::Warning.badge("Not in the release"),
             (None, true, true) => Tone::Neutral.badge("Waiting for a job"),
             (None, true, false) => Tone::Success.badge("Attached"),
@@ -75,17 +85,34 @@ pub(super) fn rows(release: &Release, mut volumes: Vec<Volume>) -> Vec<Row> {
     let mut rows = BTreeMap::<(bool, String), Row>::new();
     for (process_type, process) in &release.processes {
         for volume in process.volumes.iter().filter(|volume| !volume.delete_on_stop) {
-            let row = Row { bytes: volume.size, is_declared: true, ..Row::default() };
-            rows.insert((false, format!("{process_type}:{}", volume.path)), row);
+            let at = format!("{process_type}:{}", volume.path);
+            let found = release
+                .app_id
+                .as_ref()
+                .and_then(|app| volume.find_shared(app, process_type, &volumes));
+            let name = found.map_or(&volume.name, |found| &found.name);
+            let key = match (name.is_empty(), volume.app.is_empty()) {
+                (true, _) => at.clone(),
+                (false, true) => name.clone(),
+                (false, false) => format!("{}/{name}", controller_api::short_id(&volume.app)),
+            };
+            let row = rows.entry((false, key)).or_default();
+            (row.bytes, row.is_declared) = (row.bytes.max(volume.size), true);
+            row.is_of_other_app = !volume.app.is_empty();
+            if !name.is_empty() {
+                let mode = if volume.read_only { " (read-only)" } else { "" };
+                row.mounts.get_or_insert_default().push(at + mode);
+            }
         }
     }
     volumes.retain(|volume| {
         has_data(volume) && (volume.decommissioned_at.is_none() || volume.kept_until.is_some())
     });
     for volume in volumes {
-        let row = rows
-            .entry((volume.kept_until.is_some(), format!("{}:{}", volume.job_type, volume.path)))
-            .or_default();
+        let row = rows.entry((volume.kept_until.is_some(), volume.label())).or_default();
+        if !volume.name.is_empty() {
+            row.mounts.get_or_insert_default();
+        }
         // A resize changes the volumes, and not the release.
         (row.bytes, row.kept_until) = (volume.size, row.kept_until.max(volume.kept_until));
         row.copies.extend(

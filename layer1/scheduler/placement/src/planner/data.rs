@@ -101,7 +101,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn ends(&self, job: &Job) -> bool {
+    pub(super) fn ends(&self, job: &Job) -> bool {
         job.state == JobState::Stopping || self.ending.contains(&job.id)
     }
 
@@ -140,7 +140,12 @@ impl<'a> Planner<'a> {
         self.leave_unplaced(demand, 1, UnplacedReason::StillStopping);
     }
 
-    fn wait_for_host(&mut self, demand: ProcessDemand<'a>, volume: &'a VolumeId, host: &HostId) {
+    pub(super) fn wait_for_host(
+        &mut self,
+        demand: ProcessDemand<'a>,
+        volume: &'a VolumeId,
+        host: &HostId,
+    ) {
         self.volumes.reserve(volume);
         let reason = match self.refusal(demand, host) {
             Some(refusal) => refused(refusal),

@@ -5,4 +5,5 @@ mod behaviour;
 mod data;
 mod properties;
 mod scale;
+mod shared;
 mod world;

@@ -13,6 +13,7 @@ use timetable::{DEFAULT_TIME_LIMIT, START_WINDOW};
 use super::Runner;
 use super::due::UNAVAILABLE;
 use super::start::{Sent, build, send};
+use crate::apps::volumes::claim;
 use crate::error::{Error, Result};
 use crate::integrations::backup;
 use crate::integrations::schedules::{job, output};
@@ -75,7 +76,14 @@ async fn observe(claimed: &mut Claimed, host: &Host, active: &ActiveJob) {
 async fn resend(runner: &Runner, claimed: &mut Claimed, host: &Host, id: JobId) -> Result<()> {
     let built = async {
         let spec = job::spec(&runner.pool.client().await?, claimed).await?;
-        Ok((spec.release.id.clone(), build(&spec, id, host).await?))
+        let mut job = build(&spec, id, host).await?;
+        let (at, volumes) =
+            claim::bindings_on(&runner.pool, &runner.hosts, &spec, &host.id).await?;
+        if at != host.id {
+            return Err(Error::invalid(format!("its shared volumes are now on host {at}")));
+        }
+        job.config.volumes.extend(volumes);
+        Ok((spec.release.id.clone(), job))
     };
     let (release, job) = match built.await {
         Ok(built) => built,

@@ -17,6 +17,7 @@ use super::due::UNAVAILABLE;
 use super::{LEASE, Runner};
 use crate::apps::jobs::run::JobSpec;
 use crate::apps::quotas;
+use crate::apps::volumes::claim;
 use crate::error::{Error, Result};
 use crate::integrations::backup;
 use crate::integrations::schedules::job;
@@ -92,6 +93,7 @@ async fn place(runner: &Runner, claimed: &mut Claimed) -> Result<()> {
     if spec.app.is_system() {
         backup::job::keep_hosts_with_space(&mut hosts).await;
     }
+    let volumes = claim::for_one_off(&runner.pool, &runner.hosts, &spec, &mut hosts).await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
     let mut refusal = None;
@@ -104,7 +106,8 @@ async fn place(runner: &Runner, claimed: &mut Claimed) -> Result<()> {
                 return Ok(());
             }
         };
-        let job = build(&spec, JobId::random(&host.id), host).await?;
+        let mut job = build(&spec, JobId::random(&host.id), host).await?;
+        job.config.volumes.extend(volumes.clone());
         let reservation =
             quotas::reserve_job(&runner.pool, &spec.app, &spec.release, &spec.request, &job)
                 .await?;

@@ -1,0 +1,118 @@
+//! Queries of shared volumes, and of the releases that mount them.
+
+use controller_api::{Release, Volume, VolumeReq};
+use kit_ids::{AppId, ReleaseId, VolumeId};
+use kit_pg::Json as Jsonb;
+
+use super::{COLUMNS, from_row};
+use crate::error::Result;
+use crate::store::change::Change;
+use crate::store::{Db, all, execute, exists, first, releases, rows};
+
+/// The volumes that jobs can get.
+const LIVE: &str = "NOT delete_on_stop AND decommissioned_at IS NULL AND state <> 'destroyed'";
+
+/// The shared volumes of these apps, the oldest first.
+pub(crate) async fn shared_of(db: &impl Db, owners: &[AppId]) -> Result<Vec<Volume>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM volumes WHERE app_id = ANY($1::text[]::uuid[]) AND name <> '' AND {LIVE} \
+         ORDER BY created_at, id"
+    );
+    let owners: Vec<&str> = owners.iter().map(AppId::as_str).collect();
+    all(db, &query, &[&owners], from_row).await
+}
+
+/// The app's volumes that belong to one job each.
+pub(crate) async fn per_job(db: &impl Db, app: &AppId) -> Result<Vec<Volume>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM volumes WHERE app_id = $1::text::uuid AND name = '' AND {LIVE} \
+         ORDER BY created_at, id"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
+/// The apps that may share volumes with this one: itself and the members of its group.
+pub(crate) async fn peers(db: &impl Db, app: &AppId) -> Result<Vec<AppId>> {
+    let query = "SELECT id::text AS id FROM apps WHERE deleted_at IS NULL AND (id = $1::text::uuid \
+         OR group_id = (SELECT group_id FROM apps WHERE id = $1::text::uuid)) ORDER BY name";
+    all(db, query, &[&app.as_str()], |row| rows::parsed(row, "id")).await
+}
+
+/// Serializes the choice of a host for the new volumes of an app's group, or of an app without one.
+pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Result<()> {
+    let query = "SELECT pg_advisory_xact_lock(hashtextextended('volumes ' || coalesce(group_id, id)::text, 0)) \
+         FROM apps WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&app.as_str()]).await
+}
+
+/// Turns a job's own volume into a shared one.
+pub(crate) async fn set_name(change: &Change<'_>, id: &VolumeId, name: &str) -> Result<()> {
+    let query = "UPDATE volumes SET name = $2 WHERE id = $1::text::uuid AND name = ''";
+    execute(change.tx(), query, &[&id.as_str(), &name]).await
+}
+
+/// Requests without a name get a shared volume at its former path. It gives that path up if restored volumes would
+/// otherwise have it twice.
+pub(crate) async fn release_paths(
+    change: &Change<'_>,
+    app: &AppId,
+    restored: &[Volume],
+) -> Result<()> {
+    let query = format!(
+        "UPDATE volumes AS own SET job_type = '', path = '' WHERE app_id = $1::text::uuid AND name <> '' \
+           AND EXISTS (SELECT 1 FROM volumes WHERE {LIVE} AND id <> own.id \
+             AND (app_id, job_type, path) = (own.app_id, own.job_type, own.path) \
+             AND (name = '' OR own.id::text = ANY($2)))"
+    );
+    let ids: Vec<&str> = restored.iter().filter_map(|it| Some(it.id.as_ref()?.as_str())).collect();
+    execute(change.tx(), &query, &[&app.as_str(), &ids]).await
+}
+
+/// Records that the host has created a volume. `None` if it was abandoned or removed meanwhile.
+pub(crate) async fn set_created(change: &Change<'_>, id: &VolumeId) -> Result<Option<Volume>> {
+    let query = format!(
+        "UPDATE volumes SET state = 'created' WHERE id = $1::text::uuid AND {LIVE} RETURNING {COLUMNS}"
+    );
+    first(change.tx(), &query, &[&id.as_str()], from_row).await
+}
+
+/// Leaves a volume that no job has got to the scheduler, which destroys what its host may have created.
+pub(crate) async fn abandon(db: &impl Db, id: &VolumeId) -> Result<()> {
+    let query = "UPDATE volumes SET decommissioned_at = now(), kept_until = now() \
+         WHERE id = $1::text::uuid AND state = 'pending'";
+    execute(db, query, &[&id.as_str()]).await
+}
+
+/// The releases whose volumes an app needs: the current one, those that want jobs, and one that is being deployed.
+pub(crate) async fn releases_in_use(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
+    let query = "SELECT release_id::text AS id FROM apps WHERE id = $1::text::uuid AND release_id IS NOT NULL \
+         UNION SELECT release_id::text FROM formations WHERE app_id = $1::text::uuid AND deleted_at IS NULL \
+           AND jsonb_path_exists(processes, '$.* ? (@ > 0)') \
+         UNION SELECT new_release_id::text FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL";
+    let ids: Vec<ReleaseId> =
+        all(db, query, &[&app.as_str()], |row| rows::parsed(row, "id")).await?;
+    let ids: Vec<&str> = ids.iter().map(ReleaseId::as_str).collect();
+    Ok(releases::find_all(db, &ids).await?.into_values().collect())
+}
+
+/// The volumes of a process type in the app's latest release that has the type.
+pub(crate) async fn last_requested(
+    db: &impl Db,
+    app: &AppId,
+    process_type: &str,
+) -> Result<Vec<VolumeReq>> {
+    let query = "SELECT coalesce(processes -> $2::text -> 'volumes', '[]') FROM releases \
+         WHERE app_id = $1::text::uuid AND deleted_at IS NULL AND processes ? $2::text \
+         ORDER BY created_at DESC LIMIT 1";
+    let read = |row: &kit_pg::Row| Ok(row.try_get::<_, Jsonb<Vec<VolumeReq>>>(0)?.0);
+    Ok(first(db, query, &[&app.as_str(), &process_type], read).await?.unwrap_or_default())
+}
+
+/// Whether the scheduler would record this volume for the first time, although its release requests a shared one.
+pub(crate) async fn replaces_shared(db: &impl Db, volume: &Volume) -> Result<bool> {
+    let query = "SELECT 1 FROM releases, jsonb_array_elements(processes -> $3::text -> 'volumes') AS request \
+         WHERE releases.id = $2::text::uuid AND request ->> 'path' = $4 AND request ? 'name' \
+           AND NOT EXISTS (SELECT 1 FROM volumes WHERE id = $1::text::uuid)";
+    let (id, release) = (rows::text_of(volume.id.as_ref()), rows::text_of(volume.release.as_ref()));
+    exists(db, query, &[&id, &release, &volume.job_type, &volume.path]).await
+}
