@@ -1,0 +1,59 @@
+//! The templates in the repository's `templates` directory.
+
+/// A template that every cluster offers.
+#[derive(Debug)]
+pub struct BuiltIn {
+    pub name: &'static str,
+    pub version: &'static str,
+    pub description: &'static str,
+    pub website: &'static str,
+    /// How to log in for the first time.
+    pub login: &'static str,
+    /// The text of `docker-compose.yml`.
+    pub compose: &'static str,
+    /// The text of `template.toml`.
+    pub template: &'static str,
+}
+
+const GENERATED_LOGIN: &str = "Log in with admin_user and admin_password.";
+const FIRST_VISITOR: &str = "The first visitor becomes the administrator: open the site now.";
+
+macro_rules! built_in {
+    ($($name:literal $version:literal $description:literal $website:literal $login:expr;)*) => {
+        /// All built-in templates, sorted by name.
+        pub const BUILT_IN: &[BuiltIn] = &[$(BuiltIn {
+            name: $name,
+            version: $version,
+            description: $description,
+            website: $website,
+            login: $login,
+            compose: include_str!(concat!("../../../../../templates/", $name, "/docker-compose.yml")),
+            template: include_str!(concat!("../../../../../templates/", $name, "/template.toml")),
+        },)*];
+    };
+}
+
+built_in! {
+    "freshrss" "1.29.1" "Feed reader" "https://freshrss.org"
+        GENERATED_LOGIN;
+    "ghost" "6.47.0" "Blog and newsletter" "https://ghost.org"
+        "The first visitor of /ghost becomes the administrator: open it now.";
+    "gitea" "1.27.3" "Git hosting over HTTPS" "https://about.gitea.com"
+        "The first visitor who registers becomes the administrator: register now.";
+    "linkding" "1.47.0" "Bookmark manager" "https://linkding.link"
+        GENERATED_LOGIN;
+    "miniflux" "2.2.19" "Minimal feed reader" "https://miniflux.app"
+        GENERATED_LOGIN;
+    "n8n" "2.30.4" "Workflow automation" "https://n8n.io"
+        FIRST_VISITOR;
+    "nextcloud" "33.0.6" "Files, calendars and contacts" "https://nextcloud.com"
+        GENERATED_LOGIN;
+    "paperless-ngx" "2.20.15" "Document archive with text recognition" "https://docs.paperless-ngx.com"
+        GENERATED_LOGIN;
+    "umami" "3.5.0" "Web analytics" "https://umami.is"
+        "Log in as admin with admin_password.";
+    "uptime-kuma" "2.4.0" "Uptime monitoring and status pages" "https://uptime.kuma.pet"
+        FIRST_VISITOR;
+    "vaultwarden" "1.37.5" "Password manager for Bitwarden clients" "https://github.com/dani-garcia/vaultwarden"
+        "Open /admin with admin_token, invite your email address, then register with it.";
+}

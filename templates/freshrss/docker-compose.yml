@@ -1,0 +1,15 @@
+services:
+  web:
+    image: freshrss/freshrss:1.29.1-alpine
+    restart: always
+    environment:
+      CRON_MIN: "7,37"
+      FRESHRSS_INSTALL: --api-enabled --base-url https://${DOMAIN} --default-user ${ADMIN_USER}
+      FRESHRSS_USER: --user ${ADMIN_USER} --password ${ADMIN_PASSWORD}
+    volumes:
+      - data:/var/www/FreshRSS/data
+      - extensions:/var/www/FreshRSS/extensions
+
+volumes:
+  data:
+  extensions:

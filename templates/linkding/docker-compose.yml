@@ -1,0 +1,13 @@
+services:
+  web:
+    image: sissbruecker/linkding:1.47.0
+    restart: always
+    environment:
+      LD_SUPERUSER_NAME: ${ADMIN_USER}
+      LD_SUPERUSER_PASSWORD: ${ADMIN_PASSWORD}
+      LD_CSRF_TRUSTED_ORIGINS: https://${DOMAIN}
+    volumes:
+      - data:/etc/linkding/data
+
+volumes:
+  data:

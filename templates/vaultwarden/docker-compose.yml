@@ -1,0 +1,13 @@
+services:
+  web:
+    image: vaultwarden/server:1.37.5
+    restart: always
+    environment:
+      DOMAIN: https://${DOMAIN}
+      ADMIN_TOKEN: ${ADMIN_TOKEN}
+      SIGNUPS_ALLOWED: "false"
+    volumes:
+      - data:/data
+
+volumes:
+  data:
