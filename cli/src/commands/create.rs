@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 
 /// Create an app; a name is generated if none is given
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn create [-r <remote>] [-y] [--team <team>] [<name>]")]
+#[command(override_usage = "flynn create [-r <remote>] [-y] [--team <team>] [--private] [<name>]")]
 pub(crate) struct Args {
     /// Name of the git remote to create; empty for none
     #[arg(short, long, default_value = "flynn")]
@@ -20,6 +20,9 @@ pub(crate) struct Args {
     /// The team that owns the app (default: the only team of which you are an admin)
     #[arg(long, value_name = "team")]
     team: Option<String>,
+    /// Create no route, so that the app is not reachable from outside the cluster
+    #[arg(long)]
+    private: bool,
     /// Name of the app
     name: Option<String>,
 }
@@ -41,7 +44,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     }
     let team = checked_team(&controller, args.team).await?;
-    let app = controller.create_app(&App { team, ..App::named(&name) }).await.map_err(|error| {
+    if args.private {
+        super::group::check_support(&controller, "create --private").await?;
+    }
+    let app = App { team, private: args.private, ..App::named(&name) };
+    let app = controller.create_app(&app).await.map_err(|error| {
         // A reserved name is a conflict. The message for a name in use is the original's.
         let is_reserved = error.api_code() == Some(kit_http::ErrorCode::Conflict);
         if is_reserved { Error::from(error).plain() } else { error.into() }

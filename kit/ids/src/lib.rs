@@ -109,6 +109,8 @@ uuid_ids! {
     /// Id of an artifact: an image or a slug.
     ArtifactId,
     DeploymentId,
+    /// Id of a group of apps.
+    GroupId,
     /// Id of an operation of several steps, such as the rotation of a password.
     OperationId,
     /// Id of a provider of resources, such as the PostgreSQL appliance.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use host_api::{AllowedCallers, DEFAULT_TEAM};
+use host_api::{AllowedCallers, DEFAULT_TEAM, JobNames};
 use kit_http::{Client, ClientError};
 use kit_tasks::Tasks;
 use tokio::sync::{Notify, watch};
@@ -40,8 +40,14 @@ pub(crate) enum Purpose {
 pub(crate) enum Asker {
     /// A host or a system job, which may resolve all names.
     Platform,
-    /// A job of this team.
-    Team(String),
+    /// Another job, with its group and host aliases.
+    Job { ip: IpAddr, team: String, names: Option<JobNames> },
+}
+
+impl Asker {
+    fn of_default_team(ip: IpAddr) -> Self {
+        Self::Job { ip, team: DEFAULT_TEAM.to_owned(), names: None }
+    }
 }
 
 impl Callers {
@@ -79,7 +85,7 @@ impl Callers {
     /// as a job of the default team.
     pub(crate) async fn identify(&self, ip: IpAddr) -> Asker {
         self.wait_until(|allowed| asker(allowed.as_ref(), ip).is_some()).await;
-        self.asker(ip).unwrap_or_else(|| Asker::Team(DEFAULT_TEAM.to_owned()))
+        self.asker(ip).unwrap_or_else(|| Asker::of_default_team(ip))
     }
 
     /// Whether a condition holds, if necessary after the host was asked again.
@@ -108,9 +114,12 @@ fn asker(allowed: Option<&AllowedCallers>, ip: IpAddr) -> Option<Asker> {
         return Some(Asker::Platform);
     };
     match &allowed.teams {
-        Some(teams) => teams.get(&ip).cloned().map(Asker::Team),
+        Some(teams) => {
+            let (team, names) = (teams.get(&ip)?.clone(), allowed.names.get(&ip).cloned());
+            Some(Asker::Job { ip, team, names })
+        }
         // An older daemon runs only jobs of the default team.
-        None => Some(Asker::Team(DEFAULT_TEAM.to_owned())),
+        None => Some(Asker::of_default_team(ip)),
     }
 }
 

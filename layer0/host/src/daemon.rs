@@ -212,6 +212,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
         launcher: deps.launcher,
         attaches: Attaches::default(),
         callers: crate::credential::Callers::default(),
+        remote_owners: crate::remote_owners::RemoteOwners::default(),
         join_port: crate::join::JoinPort::default(),
         floating_ip: crate::floating_ip::State::new(&tasks),
         peers: watch::Sender::new(Vec::new()),

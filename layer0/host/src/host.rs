@@ -53,6 +53,7 @@ pub(crate) struct Host {
     pub(crate) launcher: Arc<dyn Launcher>,
     pub(crate) attaches: Attaches,
     pub(crate) callers: Callers,
+    pub(crate) remote_owners: crate::remote_owners::RemoteOwners,
     pub(crate) floating_ip: crate::floating_ip::State,
     pub(crate) join_port: crate::join::JoinPort,
     /// Base URLs of the other hosts.
@@ -93,8 +94,7 @@ impl Host {
         let records = self.jobs.list().await;
         let jobs = records.iter().map(|record| &record.active);
         let jobs = jobs.filter(|it| !it.status.has_ended() && it.job.partition != "system");
-        let owner = |job: &Job| JobOwner { team: job.team().map(str::to_owned), app: app_of(job) };
-        jobs.filter_map(|active| Some((active.internal_ip?, owner(&active.job)))).collect()
+        jobs.filter_map(|active| Some((active.internal_ip?, owner_of(&active.job)))).collect()
     }
 
     /// Keeps layers mounted for a job.
@@ -115,6 +115,10 @@ pub(crate) fn app_of(job: &Job) -> Option<AppId> {
     named.and_then(|app| app.parse().ok())
 }
 
+pub(crate) fn owner_of(job: &Job) -> JobOwner {
+    JobOwner { team: job.team().map(str::to_owned), app: app_of(job), app_group: job.group() }
+}
+
 /// The only team that may see the job's instances in discoverd. `None` if all may: for system jobs, and for jobs
 /// with neither a team nor an app.
 pub(crate) fn instance_team(job: &Job) -> Option<&str> {
@@ -127,10 +131,7 @@ pub(crate) fn instance_team(job: &Job) -> Option<&str> {
 pub(crate) fn is_reserved_service(job: &Job, name: &str) -> bool {
     let is_engine =
         matches!(name.strip_suffix("-api").unwrap_or(name), "mariadb" | "mongodb" | "redis");
-    let is_declared = || {
-        let mut services = job.config.ports.iter().filter_map(|port| port.service.as_ref());
-        services.any(|service| service.name == name)
-    };
+    let is_declared = || job.config.services().any(|service| service.name == name);
     let is_default = job.team().is_none_or(|team| team == DEFAULT_TEAM);
     let is_dashboard = job.is_confined() && name == host_api::DASHBOARD_SERVICE;
     host_api::is_platform_service(name)

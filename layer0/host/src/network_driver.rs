@@ -25,8 +25,8 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn restrict_database(&self, _job: &JobId) -> Result<(), NetworkError> {
         Ok(())
     }
-    /// Restores the team of a job that is already attached.
-    async fn restore_team(&self, _job: &JobId, _team: &str) -> Result<(), NetworkError> {
+    /// Restores the team and the app group of a job that is already attached.
+    async fn restore_owner(&self, _: &JobId, _: JobOwner) -> Result<(), NetworkError> {
         Ok(())
     }
     /// Restores the confinement of a job that is already attached.
@@ -85,8 +85,8 @@ impl NetworkDriver for Network {
     async fn restrict_database(&self, job: &JobId) -> Result<(), NetworkError> {
         Self::restrict_database(self, job).await
     }
-    async fn restore_team(&self, job: &JobId, team: &str) -> Result<(), NetworkError> {
-        Self::restore_team(self, job, team).await
+    async fn restore_owner(&self, job: &JobId, owner: JobOwner) -> Result<(), NetworkError> {
+        Self::restore_owner(self, job, owner).await
     }
     async fn restore_confinement(&self, job: &JobId, to: &Confinement) -> Result<(), NetworkError> {
         Self::restore_confinement(self, job, to).await

@@ -102,6 +102,8 @@ pub(crate) struct JobReport {
     pub(crate) process: String,
     /// The team that it started in; None for a system job.
     pub(crate) team: Option<String>,
+    /// The ID of the group that it started in, or an empty one; None for a system job or a build.
+    pub(crate) group: Option<String>,
     pub(crate) state: JobState,
     /// Whether its host restarts it.
     pub(crate) resurrect: bool,
@@ -181,6 +183,8 @@ pub(crate) struct Platform {
     pub(crate) renamed: BTreeMap<String, String>,
     /// The teams of apps, by app name.
     pub(crate) teams: BTreeMap<String, String>,
+    /// The IDs of the apps' groups, by app name. It is empty for an app outside a group.
+    pub(crate) groups: BTreeMap<String, String>,
 }
 
 /// A drain or an alert channel whose last delivery failed.

@@ -10,6 +10,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use rand::seq::SliceRandom as _;
 
 use super::name;
+use super::short_names::{self, Target};
 use super::zone::{Endpoint, FoundService, Zone};
 use crate::callers::Asker;
 
@@ -22,6 +23,9 @@ pub(super) enum Transport {
 
 /// Maximum number of addresses, and of services, in an answer over UDP.
 const UDP_RECORDS: usize = 3;
+/// The same for a short name, by which replicas may look for each other. So many IPv4 addresses fit into 512 bytes
+/// with the longest name.
+const UDP_SHORT_NAME_RECORDS: usize = 12;
 
 /// The result for a query.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(super) enum Outcome {
     Answer(Box<Message>),
     /// The query has to be forwarded.
     Forward,
+    /// The query is for a host alias, and the recursors have to resolve this name instead.
+    ForwardAlias(Box<Name>),
     /// The answer depends on who asks, which is not known yet.
     Identify,
 }
@@ -43,9 +49,7 @@ pub(super) fn answer(
     transport: Transport,
     recursion: bool,
 ) -> Outcome {
-    let mut reply = Message::new(asked.metadata.id, MessageType::Response, asked.metadata.op_code);
-    reply.metadata.recursion_desired = asked.metadata.recursion_desired;
-    reply.metadata.recursion_available = recursion;
+    let mut reply = empty_reply(asked, recursion);
     let [query] = asked.queries.as_slice() else {
         reply.metadata.response_code = ResponseCode::FormErr;
         return Outcome::Answer(Box::new(reply));
@@ -57,7 +61,19 @@ pub(super) fn answer(
         return Outcome::Answer(Box::new(reply));
     }
     let Some(wanted) = name::read(&query.name) else {
-        return router_answer(zone, query, reply, transport);
+        if let Some(router) = zone.router(&query.name) {
+            return router_answer(zone, query, router, reply, transport);
+        }
+        let Some(asker) = asker else { return Outcome::Identify };
+        return match short_names::resolve(zone, asker, &query.name) {
+            None => Outcome::Forward,
+            Some(Target::External(name)) => Outcome::ForwardAlias(Box::new(name)),
+            Some(Target::Addresses(ips)) => {
+                let exists = !ips.is_empty();
+                short_name_answer(zone, query, ips, exists, transport, &mut reply);
+                Outcome::Answer(Box::new(reply))
+            }
+        };
     };
     if asker.is_none() && zone.is_of_team(&wanted) {
         return Outcome::Identify;
@@ -69,16 +85,74 @@ pub(super) fn answer(
 
 /// The answer to a query that no recursor answered.
 pub(super) fn server_failure(asked: &Message, recursion: bool) -> Message {
-    let mut reply = Message::new(asked.metadata.id, MessageType::Response, asked.metadata.op_code);
-    reply.metadata.recursion_desired = asked.metadata.recursion_desired;
-    reply.metadata.recursion_available = recursion;
+    let mut reply = empty_reply(asked, recursion);
     reply.metadata.response_code = ResponseCode::ServFail;
     reply.queries.clone_from(&asked.queries);
     reply
 }
 
-fn router_answer(zone: &Zone, query: &Query, mut reply: Message, transport: Transport) -> Outcome {
-    let Some((domain, addrs)) = zone.router(&query.name) else { return Outcome::Forward };
+/// The answer for a host alias, with the addresses in the recursor's response about its target.
+pub(super) fn alias_answer(
+    zone: &Zone,
+    asked: &Message,
+    response: &Message,
+    transport: Transport,
+) -> Message {
+    let code = response.metadata.response_code;
+    let (Some(query), ResponseCode::NoError | ResponseCode::NXDomain) =
+        (asked.queries.first(), code)
+    else {
+        return server_failure(asked, true);
+    };
+    let mut reply = empty_reply(asked, true);
+    reply.add_query(query.clone());
+    reply.metadata.truncation = response.metadata.truncation;
+    let ips = response.answers.iter().filter_map(|record| record.data.ip_addr()).collect();
+    short_name_answer(zone, query, ips, code == ResponseCode::NoError, transport, &mut reply);
+    reply
+}
+
+fn empty_reply(asked: &Message, recursion: bool) -> Message {
+    let mut reply = Message::new(asked.metadata.id, MessageType::Response, asked.metadata.op_code);
+    reply.metadata.recursion_desired = asked.metadata.recursion_desired;
+    reply.metadata.recursion_available = recursion;
+    reply
+}
+
+fn short_name_answer(
+    zone: &Zone,
+    query: &Query,
+    ips: Vec<IpAddr>,
+    exists: bool,
+    transport: Transport,
+    reply: &mut Message,
+) {
+    reply.metadata.authoritative = true;
+    let mut ips = Vec::from_iter(BTreeSet::from_iter(ips));
+    ips.retain(|ip| asks_for(query.query_type, *ip));
+    ips.shuffle(&mut rand::rng());
+    if transport == Transport::Udp {
+        let is_ipv4 = ips.iter().all(IpAddr::is_ipv4);
+        ips.truncate(if is_ipv4 { UDP_SHORT_NAME_RECORDS } else { UDP_RECORDS });
+    }
+    reply.answers.extend(ips.into_iter().map(|ip| address(query.name.clone(), ip)));
+    // musl queries A and AAAA together, and fails if either response is NXDOMAIN.
+    if !exists && query.query_type != RecordType::AAAA {
+        reply.metadata.response_code = ResponseCode::NXDomain;
+    }
+    if reply.answers.is_empty() {
+        // Its TTL of zero keeps resolvers from caching the absence.
+        reply.authorities.push(soa(Name::root(), zone.serial()));
+    }
+}
+
+fn router_answer(
+    zone: &Zone,
+    query: &Query,
+    (domain, addrs): (&Name, &[IpAddr]),
+    mut reply: Message,
+    transport: Transport,
+) -> Outcome {
     reply.metadata.authoritative = true;
     let mut addrs = addrs.to_vec();
     addrs.shuffle(&mut rand::rng());

@@ -1,4 +1,4 @@
-//! Forwards queries about other names unchanged, to one recursor after the other.
+//! Forwards queries about other names to one recursor after the other.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use hickory_proto::op::Message;
+use hickory_proto::rr::Name;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -54,6 +56,18 @@ pub(super) async fn forward(
             Err(_elapsed) => {}
         }
     }
+}
+
+/// Forwards a query with another name, and parses the response.
+pub(super) async fn forward_renamed(
+    recursors: &[SocketAddr],
+    asked: &Message,
+    name: Name,
+    transport: Transport,
+) -> Option<Message> {
+    let mut renamed = asked.clone();
+    renamed.queries.first_mut()?.name = name;
+    Message::from_vec(&forward(recursors, &renamed.to_vec().ok()?, transport).await?).ok()
 }
 
 fn is_refusal(answer: &[u8]) -> bool {

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
 
 use super::answer::{self, Outcome, Transport};
-use super::forward::forward;
+use super::forward::{forward, forward_renamed};
 use super::limits::QueryLimits;
 use super::zone::Zone;
 use crate::callers::{Asker, Callers};
@@ -106,21 +106,12 @@ async fn serve_udp(tasks: Tasks, server: Server, socket: UdpSocket) {
         };
         match server.parse_and_answer(&buffer[..length], Transport::Udp, peer.ip()) {
             Some(Reply::Answer(answer)) => reply(&socket, &answer, peer).await,
-            Some(Reply::Forward(asked)) => {
+            Some(Reply::Pending(asked, outcome)) => {
                 let (server, socket) = (server.clone(), Arc::clone(&socket));
                 let question = buffer[..length].to_vec();
-                tasks.spawn_until_stop("forward", async move {
-                    let asker = peer.ip();
+                tasks.spawn_until_stop("query", async move {
                     let answer =
-                        server.forward_query(&asked, &question, Transport::Udp, asker).await;
-                    reply(&socket, &answer, peer).await;
-                });
-            }
-            Some(Reply::Identify(asked)) => {
-                let (server, socket) = (server.clone(), Arc::clone(&socket));
-                tasks.spawn_until_stop("identify", async move {
-                    let answer =
-                        server.identify_and_answer(&asked, Transport::Udp, peer.ip()).await;
+                        server.finish(&asked, outcome, &question, Transport::Udp, peer.ip()).await;
                     reply(&socket, &answer, peer).await;
                 });
             }
@@ -162,8 +153,8 @@ async fn serve_tcp(tasks: Tasks, server: Server, listener: TcpListener) {
 /// How to answer a query.
 enum Reply {
     Answer(Vec<u8>),
-    Forward(Box<Message>),
-    Identify(Box<Message>),
+    /// The answer needs the host or a recursor.
+    Pending(Box<Message>, Outcome),
 }
 
 impl Server {
@@ -179,11 +170,8 @@ impl Server {
             tokio::time::timeout(SILENCE, stream.read_exact(&mut question)).await??;
             let answer = match self.parse_and_answer(&question, Transport::Tcp, peer) {
                 Some(Reply::Answer(answer)) => answer,
-                Some(Reply::Forward(asked)) => {
-                    self.forward_query(&asked, &question, Transport::Tcp, peer).await
-                }
-                Some(Reply::Identify(asked)) => {
-                    self.identify_and_answer(&asked, Transport::Tcp, peer).await
+                Some(Reply::Pending(asked, outcome)) => {
+                    self.finish(&asked, outcome, &question, Transport::Tcp, peer).await
                 }
                 None => return Ok(()),
             };
@@ -206,8 +194,9 @@ impl Server {
         let asker = if is_own { Some(Asker::Platform) } else { self.callers.asker(ip) };
         match answer::answer(&self.zone, &asked, asker.as_ref(), transport, self.has_recursors()) {
             Outcome::Answer(answer) => Some(Reply::Answer(encode(&answer, &asked))),
-            Outcome::Forward => Some(Reply::Forward(Box::new(asked))),
-            Outcome::Identify => Some(Reply::Identify(Box::new(asked))),
+            pending @ (Outcome::Forward | Outcome::ForwardAlias(_) | Outcome::Identify) => {
+                Some(Reply::Pending(Box::new(asked), pending))
+            }
         }
     }
 
@@ -215,39 +204,35 @@ impl Server {
         !self.recursors.borrow().is_empty()
     }
 
-    /// Answers the query of a job that started after the host was asked last.
-    async fn identify_and_answer(
+    /// Answers a query that needs a recursor, or that comes from a job that started after the host was queried last.
+    async fn finish(
         &self,
         asked: &Message,
+        mut outcome: Outcome,
+        question: &[u8],
         transport: Transport,
         ip: IpAddr,
     ) -> Vec<u8> {
-        let recursion = self.has_recursors();
-        if let Some(_permit) = self.limits.take(ip) {
-            let asker = self.callers.identify(ip).await;
-            let outcome = answer::answer(&self.zone, asked, Some(&asker), transport, recursion);
-            if let Outcome::Answer(answer) = outcome {
-                return encode(&answer, asked);
-            }
-        }
-        encode(&answer::server_failure(asked, recursion), asked)
-    }
-
-    async fn forward_query(
-        &self,
-        asked: &Message,
-        question: &[u8],
-        transport: Transport,
-        asker: IpAddr,
-    ) -> Vec<u8> {
         let recursors = self.recursors.borrow().clone();
         let recursion = !recursors.is_empty();
-        if let Some(_permit) = self.limits.take(asker)
-            && let Some(answer) = forward(&recursors, question, transport).await
-        {
-            return answer;
+        let failure = || encode(&answer::server_failure(asked, recursion), asked);
+        let Some(_permit) = self.limits.take(ip) else { return failure() };
+        if matches!(outcome, Outcome::Identify) {
+            let asker = self.callers.identify(ip).await;
+            outcome = answer::answer(&self.zone, asked, Some(&asker), transport, recursion);
         }
-        encode(&answer::server_failure(asked, recursion), asked)
+        let answer = match outcome {
+            Outcome::Answer(answer) => Some(encode(&answer, asked)),
+            Outcome::Forward => forward(&recursors, question, transport).await,
+            Outcome::ForwardAlias(target) => {
+                let response = forward_renamed(&recursors, asked, *target, transport).await;
+                response.map(|response| {
+                    encode(&answer::alias_answer(&self.zone, asked, &response, transport), asked)
+                })
+            }
+            Outcome::Identify => None,
+        };
+        answer.unwrap_or_else(failure)
     }
 }
 

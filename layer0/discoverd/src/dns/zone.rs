@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use discoverd_registry::Instance;
 use hickory_proto::rr::Name;
-use host_api::INSTANCE_TEAM;
+use host_api::{GROUPS_SERVICE, INSTANCE_GROUP, INSTANCE_SHORT_NAMES, INSTANCE_TEAM};
 use kit_clock::Clock;
 
 use super::name::QueryName;
@@ -71,7 +71,7 @@ impl Zone {
     pub(super) fn find(&self, wanted: &QueryName, asker: Option<&Asker>) -> Option<FoundService> {
         let is_visible = |instance: &Instance| match (team(instance), asker) {
             (None, _) | (_, Some(Asker::Platform)) => true,
-            (Some(team), Some(Asker::Team(own))) => team == own,
+            (Some(team), Some(Asker::Job { team: own, .. })) => team == own,
             (Some(_), None) => false,
         };
         let one = |service: &str, instance: &Instance| FoundService {
@@ -80,6 +80,14 @@ impl Zone {
             many: false,
         };
         self.state.read(|registry| match wanted {
+            // Its instances are only found by their short names.
+            QueryName::Service { service, .. }
+            | QueryName::Leader { service }
+            | QueryName::Instance { service, .. }
+                if service == GROUPS_SERVICE =>
+            {
+                None
+            }
             QueryName::Service { service, proto } => {
                 let all: Vec<_> = registry.instances(service).filter(|it| is_visible(it)).collect();
                 if all.is_empty() {
@@ -100,6 +108,20 @@ impl Zone {
                 .filter(|it| is_visible(it))
                 .map(|found| one(service, found)),
             QueryName::Unknown => None,
+        })
+    }
+
+    /// The addresses of the jobs that have a short name in the group with this ID.
+    pub(super) fn members(&self, own_team: &str, group: &str, name: &str) -> Vec<IpAddr> {
+        let has_name = |instance: &Instance| {
+            let meta = |key| instance.registration.meta.get(key).map_or("", String::as_str);
+            meta(INSTANCE_GROUP) == group
+                && meta(INSTANCE_TEAM) == own_team
+                && meta(INSTANCE_SHORT_NAMES).split(',').any(|other| other == name)
+        };
+        self.state.read(|registry| {
+            let members = registry.instances(GROUPS_SERVICE).filter(|it| has_name(it));
+            members.filter_map(|instance| endpoint(instance)?.ip).collect()
         })
     }
 

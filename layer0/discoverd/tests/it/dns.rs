@@ -245,7 +245,7 @@ async fn names_in_the_clusters_domain_resolve_to_the_routers() {
 }
 
 /// A recursor that answers every query over UDP and TCP with this address.
-async fn recursor(tasks: &kit_tasks::Tasks, last: u8) -> SocketAddr {
+pub(crate) async fn recursor(tasks: &kit_tasks::Tasks, last: u8) -> SocketAddr {
     recursor_saying(tasks, last, ResponseCode::NoError).await
 }
 

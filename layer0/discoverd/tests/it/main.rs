@@ -7,6 +7,7 @@ mod endpoints;
 mod etcd;
 mod expiry;
 mod golden;
+mod groups;
 mod joining;
 mod linearizability;
 mod members;

@@ -17,6 +17,9 @@ pub struct AllowedCallers {
     /// The teams of this host's other jobs, by address. They may only use DNS. `None` from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub teams: Option<BTreeMap<IpAddr, String>>,
+    /// The groups, short names and host aliases of those jobs that have any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<IpAddr, crate::JobNames>,
 }
 
 impl AllowedCallers {

@@ -1,6 +1,6 @@
 //! The names of the platform's services. Components trust whoever is registered under them.
 
-const PLATFORM_SERVICES: [&str; 25] = [
+const PLATFORM_SERVICES: [&str; 26] = [
     "blobstore",
     "controller",
     "controller-scheduler",
@@ -8,6 +8,7 @@ const PLATFORM_SERVICES: [&str; 25] = [
     "discoverd",
     "flannel",
     crate::DASHBOARD_SERVICE,
+    crate::GROUPS_SERVICE,
     crate::GROWTH_SERVICE,
     "flynn-host",
     "flynn-update",

@@ -1,6 +1,6 @@
-//! Teams: groups of jobs that cannot connect to each other. ADR 25 explains how.
+//! Teams: sets of jobs that cannot connect to each other. ADR 25 explains how.
 
-use kit_ids::AppId;
+use kit_ids::{AppId, GroupId};
 use serde::{Deserialize, Serialize};
 
 use crate::Job;
@@ -22,6 +22,9 @@ pub struct JobOwner {
     pub team: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<AppId>,
+    /// The [group](Job::group) of its app.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app_group: Option<GroupId>,
 }
 
 impl Job {

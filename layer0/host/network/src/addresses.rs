@@ -8,7 +8,7 @@ use std::time::Duration;
 use host_api::JobOwner;
 use host_job::{AddressPool, AssignedAddress};
 use kit_clock::Mono;
-use kit_ids::{AppId, JobId};
+use kit_ids::{AppId, GroupId, JobId};
 use serde::{Deserialize, Serialize};
 
 use crate::groups::{Groups, NO_GROUP};
@@ -26,6 +26,8 @@ pub(crate) struct Lease {
     /// `None` for the default team and for system jobs.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub(crate) team: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub(crate) app_group: Option<GroupId>,
     /// The number of its group, set by [`Addresses::number_groups`].
     #[serde(skip)]
     pub(crate) group: u32,
@@ -122,10 +124,18 @@ impl Addresses {
         let allow = request.allow.iter().copied().collect();
         let for_builds = request.for_builds.iter().copied().collect();
         let JobRequest { partition, database, .. } = *request;
-        let (team, group) = (request.team.clone(), NO_GROUP);
-        let confinement = request.confinement.clone();
-        let lease =
-            Lease { ip, partition, app, team, group, allow, for_builds, database, confinement };
+        let lease = Lease {
+            ip,
+            partition,
+            app,
+            team: request.team.clone(),
+            app_group: request.app_group.clone(),
+            group: NO_GROUP,
+            allow,
+            for_builds,
+            database,
+            confinement: request.confinement.clone(),
+        };
         self.leases.insert(job.clone(), lease.clone());
         Ok(lease)
     }
@@ -144,10 +154,12 @@ impl Addresses {
         (!std::mem::replace(&mut lease.database, true)).then_some(lease.ip)
     }
 
-    /// Sets a job's team; true if it had another one.
-    pub(crate) fn set_team(&mut self, job: &JobId, team: &str) -> bool {
-        let lease = self.leases.get_mut(job);
-        lease.is_some_and(|lease| lease.team.replace(team.to_owned()).as_deref() != Some(team))
+    /// Sets a job's team and app group; true if it had others.
+    pub(crate) fn set_owner(&mut self, job: &JobId, owner: JobOwner) -> bool {
+        let Some(lease) = self.leases.get_mut(job) else { return false };
+        let differs = lease.team != owner.team || lease.app_group != owner.app_group;
+        (lease.team, lease.app_group) = (owner.team, owner.app_group);
+        differs
     }
 
     /// Sets a job's confinement; true if it had another one.
@@ -159,7 +171,8 @@ impl Addresses {
     /// Gives every lease the number of its group.
     pub(crate) fn number_groups(&mut self, groups: &mut Groups, policy: Policy) {
         for lease in self.leases.values_mut().filter(|it| it.partition != Partition::System) {
-            let owner = JobOwner { team: lease.team.clone(), app: lease.app.clone() };
+            let (team, app_group) = (lease.team.clone(), lease.app_group.clone());
+            let owner = JobOwner { team, app: lease.app.clone(), app_group };
             lease.group = groups.number(policy, owner);
         }
     }

@@ -1,7 +1,8 @@
 //! The groups of jobs that may connect to each other, and their numbers in rules and maps. Pure.
 //!
-//! A group is a team, or one app of a team if apps are isolated. Each host numbers the groups itself, and no
-//! number leaves the host or outlives the daemon, so two groups never have the same number.
+//! Here, a group is a team. If apps are isolated, it is one app, or one of the users' groups of apps, which this
+//! crate calls an *app group*. Each host numbers the groups itself, and no number leaves the host or outlives the
+//! daemon, so two groups never have the same number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +26,9 @@ impl Groups {
     pub(crate) fn number(&mut self, policy: Policy, owner: JobOwner) -> u32 {
         let group = match (policy.isolate_apps, &owner.team, &owner.app) {
             (true, _, None) | (false, None, _) => return NO_GROUP,
+            (true, _, Some(_)) if owner.app_group.is_some() => JobOwner { app: None, ..owner },
             (true, _, Some(_)) => owner,
-            (false, Some(_), _) => JobOwner { app: None, ..owner },
+            (false, Some(_), _) => JobOwner { team: owner.team, ..JobOwner::default() },
         };
         *self.numbers.entry(group).or_insert_with(|| {
             self.last += 1;
@@ -47,7 +49,27 @@ mod tests {
     fn owner(team: Option<&str>, app: Option<u8>) -> JobOwner {
         let app =
             app.map(|n| format!("00000000-0000-4000-8000-0000000000{n:02x}").parse().unwrap());
-        JobOwner { team: team.map(str::to_owned), app }
+        JobOwner { team: team.map(str::to_owned), app, app_group: None }
+    }
+
+    #[test]
+    fn isolated_apps_of_one_app_group_share_a_number() {
+        let member = |team, app, group: u8| JobOwner {
+            app_group: format!("00000000-0000-4000-8000-0000000001{group:02x}").parse().ok(),
+            ..owner(team, Some(app))
+        };
+        let owners = [
+            member(None, 1, 1),
+            member(None, 2, 1),
+            member(None, 3, 2),
+            owner(None, Some(4)),
+            member(Some("shop"), 5, 1),
+            owner(Some("shop"), Some(6)),
+        ];
+        for (isolate_apps, want) in [(false, [0, 0, 0, 0, 1, 1]), (true, [1, 1, 2, 3, 4, 5])] {
+            let (policy, mut groups) = (Policy { isolate_apps }, Groups::default());
+            assert_eq!(owners.clone().map(|owner| groups.number(policy, owner)), want);
+        }
     }
 
     #[test]

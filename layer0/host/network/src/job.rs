@@ -87,6 +87,8 @@ pub struct JobRequest {
     pub app: Option<AppId>,
     /// Its team; `None` for the default team. System jobs have none.
     pub team: Option<String>,
+    /// The group of its app. The jobs of such a group reach each other even if apps are isolated.
+    pub app_group: Option<kit_ids::GroupId>,
     /// What the job may reach beyond its partition's rules.
     pub allow: BTreeSet<Endpoint>,
     /// Its TCP ports that jobs of partition `background` may reach.
@@ -105,6 +107,7 @@ impl JobRequest {
             partition,
             app: None,
             team: None,
+            app_group: None,
             allow,
             for_builds,
             database: false,

@@ -373,10 +373,10 @@ impl Network {
         self.save_and_apply(&state, Some(&rules)).await
     }
 
-    /// Restores the team of a running job, which an older version drops from the stored state.
-    pub async fn restore_team(&self, job: &JobId, team: &str) -> Result<(), NetworkError> {
+    /// Restores the team and the app group of a running job, which an older version drops from the stored state.
+    pub async fn restore_owner(&self, job: &JobId, owner: JobOwner) -> Result<(), NetworkError> {
         let mut state = self.state.lock().await;
-        if !state.addresses.set_team(job, team) {
+        if !state.addresses.set_owner(job, owner) {
             return Ok(());
         }
         self.number_groups(&mut state);

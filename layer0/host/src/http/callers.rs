@@ -1,15 +1,15 @@
 //! Access control of the API. The firewall blocks apps and unknown machines; the API refuses them
 //! as well, in case another program removed the firewall's rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, Path, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use host_api::{AllowedCallers, DEFAULT_TEAM, Job, JobOwner};
+use host_api::{ActiveJob, AllowedCallers, DEFAULT_TEAM, Job, JobOwner};
 use host_network::Partition;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -18,7 +18,7 @@ use kit_http::{ApiError, Json};
 use kit_ids::AppId;
 
 use crate::host::{Host, app_of, is_database};
-use crate::{members, registration_proxy};
+use crate::{members, registration_proxy, remote_owners};
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,19 +90,29 @@ pub(super) async fn allowed(
     }
     let mut hosts = members::with_subnets(&host);
     hosts.insert(host.config.external_ip);
-    let jobs = host.jobs.list().await;
-    let jobs = jobs.iter().map(|record| &record.active).filter(|active| {
-        !active.status.has_ended() && active.job.partition.parse() == Ok(Partition::System)
-    });
-    let jobs = jobs.filter_map(|active| active.internal_ip).collect();
-    let team = |(ip, owner): (_, JobOwner)| (ip, owner.team.unwrap_or_else(|| DEFAULT_TEAM.into()));
-    let teams = Some(host.owners().await.into_iter().map(team).collect());
-    Ok(Json(AllowedCallers { hosts, jobs, teams }))
+    let (mut jobs, mut teams, mut names) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+    // One list gives all three, because discoverd concludes from a known team that it also knows the job's names.
+    for record in host.jobs.list().await {
+        let ActiveJob { job, internal_ip, status, .. } = &record.active;
+        let Some(ip) = internal_ip.filter(|_| !status.has_ended()) else { continue };
+        if job.partition.parse() == Ok(Partition::System) {
+            jobs.insert(ip);
+        } else {
+            teams.insert(ip, job.team().unwrap_or(DEFAULT_TEAM).to_owned());
+            names.extend(job.names().map(|names| (ip, names)));
+        }
+    }
+    Ok(Json(AllowedCallers { hosts, jobs, teams: Some(teams), names }))
 }
 
 /// The owners of this host's jobs, by address, for the firewalls of other hosts.
 pub(super) async fn owners(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAddr, JobOwner>> {
     Json(host.owners().await)
+}
+
+/// Requests the owners of the host at `ip` now, because it starts a job.
+pub(super) async fn refresh_owners(State(host): State<Arc<Host>>, Path(ip): Path<Ipv4Addr>) {
+    remote_owners::refresh(&host, &[ip].into()).await;
 }
 
 /// The apps of this host's jobs, by address: older daemons need them if apps are isolated.

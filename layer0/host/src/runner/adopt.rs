@@ -41,10 +41,11 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
         }
     }
     for job in stages.iter().map(|(record, _)| &record.active.job) {
-        if let Some(team) = job.team()
-            && let Err(error) = host.network.restore_team(&job.id, team).await
+        let owner = crate::host::owner_of(job);
+        if (owner.team.is_some() || owner.app_group.is_some())
+            && let Err(error) = host.network.restore_owner(&job.id, owner).await
         {
-            tracing::error!(job = %job.id, team, %error, "cannot apply a team's firewall rules");
+            tracing::error!(job = %job.id, %error, "cannot apply a team's firewall rules");
         }
         let confinement = crate::host::confinement(job);
         if let Err(error) = host.network.restore_confinement(&job.id, &confinement).await {

@@ -170,6 +170,7 @@ async fn a_job_reaches_no_service_of_the_platform_or_of_another_team() {
         ("shop", "web", "shop", 401, 401),
         ("flynn", "host", "flynn-host", 401, 401),
         ("flynn", "web", "flynn-update", 401, 401),
+        ("flynn", "groups", "flynn-groups", 401, 401),
         ("shop", "web", "postgres", 401, 200),
     ] {
         let tasks = Tasks::root("test");
@@ -194,7 +195,8 @@ async fn a_job_reaches_no_service_of_the_platform_or_of_another_team() {
         host.client.add_job(&job).await.unwrap();
         kinds_until(&mut events, EventKind::Start).await;
         assert_eq!(machine.supervisors.specs()[0].instance_meta["FLYNN_TEAM"], "retail");
-        let owner = JobOwner { team: Some("retail".to_owned()), app: APP_ID.parse().ok() };
+        let team = Some("retail".to_owned());
+        let owner = JobOwner { team, app: APP_ID.parse().ok(), app_group: None };
         assert_eq!(host.client.owners().await.unwrap(), [(JOB_IP.into(), owner)].into());
 
         let proxy = SocketAddr::from((TEAM_BRIDGE, 1111));
@@ -215,6 +217,41 @@ async fn a_job_reaches_no_service_of_the_platform_or_of_another_team() {
 }
 
 #[tokio::test]
+async fn the_host_registers_a_member_under_its_short_names() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let network = NetworkConfig { subnet: "127.77.9.1/24".to_owned(), ..NetworkConfig::default() };
+    host.client.configure_network(&network).await.unwrap();
+    let mut job = machine.job("host1-member", &["wait", ""]).await;
+    job.config.host_network = false;
+    job.partition = "user".to_owned();
+    // Without this variable, the job would wait for a discoverd.
+    job.config.env.insert("DISCOVERD".to_owned(), "none".to_owned());
+    for (key, value) in [("app", APP_ID), ("group", APP_ID), ("short_names", "db,shop_db")] {
+        job.metadata.insert(format!("flynn-controller.{key}"), value.to_owned());
+    }
+    let mut events = host.client.events(Some(&job.id)).await.unwrap();
+    host.client.add_job(&job).await.unwrap();
+    kinds_until(&mut events, EventKind::Start).await;
+
+    let spec = machine.supervisors.specs()[0].clone();
+    let want = json!([{
+        "name": "flynn-groups", "create": true, "proto": "tcp", "addr": format!("{JOB_IP}:0"), "check": null,
+    }]);
+    assert_eq!(json!(spec.services), want);
+    let meta =
+        ["FLYNN_TEAM", "FLYNN_GROUP", "FLYNN_SHORT_NAMES"].map(|key| &spec.instance_meta[key]);
+    assert_eq!(meta, ["default", APP_ID, "db,shop_db"]);
+    let owners = host.client.owners().await.unwrap();
+    assert_eq!(owners[&JOB_IP.into()].app_group, APP_ID.parse().ok());
+    let callers: host_api::AllowedCallers =
+        host.client.http().get_json("/host/callers").await.unwrap();
+    assert_eq!(callers.names.get(&JOB_IP.into()), job.names().as_ref());
+    host.client.refresh_owners(JOB_IP).await.unwrap();
+    host.stop_with_jobs().await;
+}
+
+#[tokio::test]
 async fn an_older_daemon_gets_no_job_of_a_team() {
     let tasks = Tasks::root("test");
     let old = Router::new()
@@ -230,8 +267,11 @@ async fn an_older_daemon_gets_no_job_of_a_team() {
     let refusal = client.add_job(&job).await.unwrap_err();
     assert_eq!(refusal.api_code(), Some(kit_http::ErrorCode::Conflict));
     assert!(refusal.to_string().contains("cannot isolate jobs of team \"retail\""), "{refusal}");
+    job.metadata = [(host_api::META_GROUP.to_owned(), APP_ID.to_owned())].into();
+    let refusal = client.add_job(&job).await.unwrap_err();
+    assert!(refusal.to_string().contains("cannot run the jobs of a group"), "{refusal}");
     let owners: Vec<_> = client.owners().await.unwrap().into_values().collect();
-    assert_eq!(owners, [JobOwner { team: None, app: APP_ID.parse().ok() }]);
+    assert_eq!(owners, [JobOwner { app: APP_ID.parse().ok(), ..JobOwner::default() }]);
     tasks.stop();
 }
 

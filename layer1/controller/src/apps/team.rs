@@ -1,4 +1,4 @@
-//! Chooses the team of a new app.
+//! Chooses the team of a new app or group.
 
 use controller_api::{DEFAULT_TEAM, Role};
 use kit_http::ApiError;
@@ -10,6 +10,16 @@ use crate::store;
 
 /// The requested team, else the only one in which the caller creates apps.
 pub(super) async fn choose(
+    db: &impl GenericClient,
+    caller: &Caller,
+    requested: &str,
+) -> Result<String> {
+    choose_for("an app", db, caller, requested).await
+}
+
+/// The same for another object, which `what` names in errors.
+pub(super) async fn choose_for(
+    what: &str,
     db: &impl GenericClient,
     caller: &Caller,
     requested: &str,
@@ -28,7 +38,8 @@ pub(super) async fn choose(
     match teams.as_slice() {
         [team] => Ok(team.clone()),
         [] => {
-            let error = ApiError::forbidden("creating an app requires the role admin on a team");
+            let error =
+                ApiError::forbidden(format!("creating {what} requires the role admin on a team"));
             Err(error.with_detail(serde_json::json!({ "role": Role::Admin })).into())
         }
         several => Err(Error::field(

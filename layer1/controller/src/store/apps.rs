@@ -11,7 +11,11 @@ use super::{Db, all, execute, exists, one, rows, single_row};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, name, meta, strategy, release_id::text AS release_id, \
-     deploy_timeout, created_at, updated_at, former_names, coalesce(nullif(team, 'default'), '') AS team";
+     deploy_timeout, created_at, updated_at, former_names, coalesce(nullif(team, 'default'), '') AS team, private, \
+     (SELECT jsonb_build_object('id', own.id, 'name', own.name, 'names', apps.short_names, 'dotted_names', \
+        ARRAY(SELECT short FROM apps AS peer, unnest(peer.short_names) AS short \
+          WHERE peer.group_id = own.id AND peer.deleted_at IS NULL AND short LIKE '%.%' ORDER BY short)) \
+      FROM groups AS own WHERE own.id = apps.group_id AND own.team = apps.team) AS membership";
 
 /// The parts of an app that can be changed.
 pub(crate) struct Changes {
@@ -93,19 +97,21 @@ pub(crate) fn id(app: &App) -> Result<AppId> {
 }
 
 pub(crate) async fn insert(change: &Change<'_>, app: App) -> Result<App> {
-    let query = "INSERT INTO apps (id, name, meta, strategy, deploy_timeout, team) \
-         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5, $6) \
+    let query = "INSERT INTO apps (id, name, meta, strategy, deploy_timeout, team, private) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2, $3, $4, $5, $6, $7) \
          RETURNING id::text AS id, created_at, updated_at, coalesce(nullif(team, 'default'), '') AS team";
     let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce).as_str();
     let id = rows::text_of(app.id.as_ref());
     let team = app.team_name();
-    let values = params! { id, app.name, Jsonb(&app.meta), strategy, app.deploy_timeout, team };
+    let values =
+        params! { id, app.name, Jsonb(&app.meta), strategy, app.deploy_timeout, team, app.private };
     let row = write_name(change, &app.name, query, values).await?;
     Ok(App {
         id: Some(rows::parsed(&row, "id")?),
         created_at: rows::maybe_time(&row, "created_at")?,
         updated_at: rows::maybe_time(&row, "updated_at")?,
         former_names: Vec::new(),
+        group: None,
         team: rows::text(&row, "team")?,
         ..app
     })
@@ -169,6 +175,8 @@ fn from_row(row: &Row) -> Result<App> {
         updated_at: rows::maybe_time(row, "updated_at")?,
         former_names: row.try_get("former_names")?,
         team: rows::text(row, "team")?,
+        private: row.try_get("private")?,
+        group: rows::maybe_json(row, "membership")?,
     })
 }
 
@@ -177,6 +185,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &AppId) -> Result<()> {
         "UPDATE apps SET release_id = NULL, deleted_at = now() WHERE id = $1::text::uuid",
         "DELETE FROM app_resources WHERE app_id = $1::text::uuid",
         "DELETE FROM kept_builds WHERE app_id = $1::text::uuid",
+        "DELETE FROM compose_services WHERE app_id = $1::text::uuid",
         "DELETE FROM drains WHERE app_id = $1::text::uuid",
         "DELETE FROM schedules WHERE app_id = $1::text::uuid",
         "DELETE FROM runs WHERE app_id = $1::text::uuid",

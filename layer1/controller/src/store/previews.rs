@@ -52,6 +52,7 @@ pub(crate) struct PreviewApp {
     pub(crate) id: AppId,
     pub(crate) name: String,
     pub(crate) is_fork: bool,
+    pub(crate) is_private: bool,
     pub(crate) is_deleted: bool,
     /// Somebody keeps it: it is detached, and neither built nor deleted.
     pub(crate) is_renamed: bool,
@@ -68,7 +69,7 @@ pub(crate) async fn find(db: &impl Db, link: &str, number: u32) -> Result<Option
 async fn select(db: &impl Db, link: &str, number: Option<i64>) -> Result<Vec<Stored>> {
     let query = "SELECT p.number, p.request, p.built_commit, p.error, p.notice, p.app_id::text AS app_id, a.name, \
            a.meta ? $3::text AS is_fork, a.deleted_at IS NOT NULL AS is_deleted, a.former_names <> '{}' AS is_renamed, \
-           b.id::text AS build_id, b.state, b.error AS build_error \
+           a.private, b.id::text AS build_id, b.state, b.error AS build_error \
          FROM previews p LEFT JOIN apps a ON a.id = p.app_id \
          LEFT JOIN LATERAL (SELECT id, state, error FROM builds WHERE app_id = p.app_id ORDER BY number DESC LIMIT 1) b ON true \
          WHERE p.link_id = $1::text::uuid AND ($2::bigint IS NULL OR p.number = $2) ORDER BY p.number";
@@ -158,6 +159,7 @@ fn from_row(row: &Row) -> Result<Stored> {
             id,
             name: rows::text(row, "name")?,
             is_fork: row.try_get("is_fork")?,
+            is_private: row.try_get("private")?,
             is_deleted: row.try_get("is_deleted")?,
             is_renamed: row.try_get("is_renamed")?,
         }),

@@ -138,6 +138,8 @@ fn job_report(active: &ActiveJob, now: DateTime<Utc>) -> JobReport {
         app: meta(META_APP_NAME),
         process: active.job.meta(META_IMAGE).map_or_else(|| meta(META_TYPE), str::to_owned),
         team: (active.job.partition != "system").then(|| team.to_owned()),
+        group: (active.job.partition == "user")
+            .then(|| active.job.group().map(|id| id.to_string()).unwrap_or_default()),
         state,
         resurrect: active.job.resurrect,
         kept: active.job.resurrect || active.job.meta(META_FORMATION) == Some("true"),

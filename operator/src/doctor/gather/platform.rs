@@ -220,6 +220,9 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
     report.platform.backups = backups;
     apply_renames(report, &apps);
     report.platform.teams = apps.iter().map(|app| (app.name.clone(), app.network_team())).collect();
+    let group = |app: &controller_api::App| app.group_id().map(ToString::to_string);
+    report.platform.groups =
+        apps.iter().map(|app| (app.name.clone(), group(app).unwrap_or_default())).collect();
     let services = RouteServices::new(formations.as_deref().unwrap_or_default(), &apps);
     let names: BTreeMap<_, _> =
         apps.into_iter().filter_map(|app| Some((app.id?.to_string(), app.name))).collect();

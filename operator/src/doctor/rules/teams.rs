@@ -1,4 +1,4 @@
-//! Hosts and jobs for which the isolation of teams does not hold.
+//! Hosts and jobs for which the isolation of teams does not hold, and jobs outside their app's group.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let hosts = report.responding();
     let mut all: Vec<_> = hosts.filter_map(|(host, it)| old_daemon(host, it, has_teams)).collect();
     all.extend(wrong_team(report));
+    all.extend(wrong_group(report));
     all
 }
 
@@ -51,6 +52,25 @@ fn wrong_team(report: &ClusterReport) -> Vec<Finding> {
             .why("they can connect to the jobs of the wrong team, and not to those of their own")
             .next(format!("flynn -a {app} restart"))
             .or_if("for a one-off job", format!("flynn -a {app} kill {job}"))
+    };
+    wrong.collect::<BTreeMap<_, _>>().into_iter().map(finding).collect()
+}
+
+/// Jobs that started before their app joined or left a group, or that an older scheduler started.
+fn wrong_group(report: &ClusterReport) -> Vec<Finding> {
+    let jobs = report.responding().flat_map(|(_, response)| active(response));
+    let wrong = jobs.filter_map(|(job, _)| {
+        (job.group.as_ref()? != report.platform.groups.get(&job.app)?)
+            .then_some((&job.app, &job.id))
+    });
+    let finding = |(app, job)| {
+        Finding::warning(
+            "job-wrong-group",
+            format!("app {app} has jobs from before its group changed"),
+        )
+        .why("a job keeps the group and the short names that it started with")
+        .next(format!("flynn -a {app} restart"))
+        .or_if("for a one-off job", format!("flynn -a {app} kill {job}"))
     };
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(finding).collect()
 }

@@ -294,7 +294,7 @@ fn isolated_apps_reach_their_jobs_on_other_hosts() {
             format!("00000000-0000-4000-8000-00000000000{n}").parse().unwrap()
         };
         let mut wrong = Vec::new();
-        let owner = host_api::JobOwner { team: None, app: Some(app(1)) };
+        let owner = host_api::JobOwner { app: Some(app(1)), ..Default::default() };
         network.set_remote_owners([(second.user.ip, owner)]).await.unwrap();
         for (name, of, expected) in [("own", 1, true), ("other", 2, false)] {
             let request = JobRequest::new(job(name), Partition::User).of_app(app(of));

@@ -333,7 +333,7 @@ fn isolated_apps_reach_their_own_jobs_only() {
             let system = From(Some(database.netns.clone()), None);
             wrong.extend(check("system", &system, one.ip, &[8080], true));
             // The addresses of other hosts' jobs come from their hosts.
-            let owner = |app| host_api::JobOwner { team: None, app: Some(app) };
+            let owner = |app| host_api::JobOwner { app: Some(app), ..Default::default() };
             let elsewhere = |app| [("10.77.9.2".parse().unwrap(), owner(app))];
             network.set_remote_owners(elsewhere(app(1))).await.unwrap();
             network.set_remote_owners(elsewhere(app(2))).await.unwrap();

@@ -17,7 +17,7 @@ use crate::world::{
 const PORTS: [u16; 2] = [8080, 5432];
 
 fn owner(team: &str) -> JobOwner {
-    JobOwner { team: Some(team.to_owned()), app: None }
+    JobOwner { team: Some(team.to_owned()), ..JobOwner::default() }
 }
 
 /// Attaches a job that listens on [`PORTS`].
@@ -97,7 +97,7 @@ async fn isolated_on_one_host(world: World) {
     expect(&[("shop", &shop, blog.ip, &PORTS, true)]);
     for (name, team) in [("z-blog", "blog"), ("shop", "shop"), ("till", "shop"), ("build", "shop")]
     {
-        network.restore_team(&job(name), team).await.unwrap();
+        network.restore_owner(&job(name), owner(team)).await.unwrap();
     }
     expect(cases);
 

@@ -140,3 +140,109 @@ fn platform_metadata_and_the_team_come_from_the_app_record_only() {
         }
     }
 }
+
+#[test]
+fn a_jobs_group_comes_only_from_its_app() {
+    let forged = r#"{"flynn-controller.group":"0f0e0d0c-1111-4222-8333-000000000000",
+        "flynn-controller.short_names":"db","flynn-controller.host_alias.x":"A"}"#;
+    let (mut app, mut release, images) = (app(forged), release(), images());
+    let request = NewJob { release_env: true, meta: app.meta.clone(), ..NewJob::default() };
+    let build =
+        NewJob { partition: Some(controller_api::Partition::Background), ..request.clone() };
+    let names = |app: &App, release: &Release| {
+        let builder = JobBuilder::new(app, release, &images).unwrap();
+        let id = || J.parse().unwrap();
+        let jobs = [
+            builder.formation_job(id(), "web", Vec::new()),
+            builder.one_off_job(id(), &request, false),
+            builder.one_off_job(id(), &build, false),
+        ];
+        serde_json::json!(jobs.map(|job| job.unwrap().names()))
+    };
+    assert_eq!(names(&app, &release), serde_json::json!([null, null, null]));
+
+    let group = serde_json::json!({"id": R, "name": "shop", "names": ["web", "a.b"], "dotted_names": ["a.b"]});
+    app.group = serde_json::from_value(group).unwrap();
+    controller_api::host_aliases::set(&mut release, "DB", "B");
+    let want = serde_json::json!([
+        {"group": R, "own": ["a.b", "web"], "dotted": ["a.b"], "aliases": {"db": "process"}},
+        {"group": R, "own": [], "dotted": ["a.b"], "aliases": {"db": "release"}},
+        null,
+    ]);
+    assert_eq!(names(&app, &release), want);
+}
+
+/// A release whose type `plain` has these settings, and an image with an ENTRYPOINT and a HEALTHCHECK.
+fn overridden(settings: &str) -> (Release, Vec<Artifact>) {
+    let mut release = release();
+    release.set_run_settings("plain", &serde_json::from_str(settings).unwrap());
+    let mut image = image("aa", r#"{"_default":{"args":["/entry","cmd"],"uid":5000}}"#);
+    image.manifest.as_mut().unwrap()["meta"] = serde_json::json!({
+        "image.entrypoint": r#"["/entry"]"#,
+        "image.healthcheck": r#"{"Test":["CMD","ping"],"Retries":5,"StartPeriod":100000000000}"#,
+    });
+    (release, vec![image])
+}
+
+#[test]
+fn entrypoint_and_command_combine_as_in_docker() {
+    for (settings, args, want) in [
+        ("{}", "", "/entry cmd"),
+        (r#"{"command":["x"]}"#, "/entry own", "/entry x"),
+        (r#"{"command":[]}"#, "", "/entry"),
+        (r#"{"entrypoint":["/e"]}"#, "", "/e"),
+        (r#"{"entrypoint":["/e"]}"#, "/entry own", "/e own"),
+        (r#"{"entrypoint":[],"command":["x"]}"#, "", "x"),
+    ] {
+        let (app, (mut release, images)) = (app("{}"), overridden(settings));
+        let process = release.processes.get_mut("plain").unwrap();
+        process.args = args.split_whitespace().map(str::to_owned).collect();
+        let builder = JobBuilder::new(&app, &release, &images).unwrap();
+        let job = builder.formation_job(J.parse().unwrap(), "plain", Vec::new()).unwrap();
+        assert_eq!(job.config.args.join(" "), want, "{settings}");
+    }
+}
+
+#[test]
+fn a_command_check_completes_that_of_the_image_and_needs_no_port() {
+    let (app, (mut release, images)) =
+        (app("{}"), overridden(r#"{"check":{"interval":2000000000}}"#));
+    release.processes.get_mut("plain").unwrap().service = "demo-plain".to_owned();
+    release.set_run_settings(
+        "web",
+        &serde_json::from_str(r#"{"check":{"command":["own"],"retries":1}}"#).unwrap(),
+    );
+    let builder = JobBuilder::new(&app, &release, &images).unwrap();
+    let job = |name| builder.formation_job(J.parse().unwrap(), name, Vec::new()).unwrap().config;
+    let check = job("plain").service.unwrap().check.unwrap();
+    assert_eq!(
+        (check.command.join(" "), check.threshold, check.standalone),
+        ("ping".to_owned(), 5, true)
+    );
+    let web = job("web");
+    assert_eq!(web.ports[0].service.as_ref().unwrap().check.as_ref().unwrap().command, ["own"]);
+    assert_eq!(web.service, None);
+    assert_eq!(builder.time_to_healthy().as_secs(), 130);
+}
+
+#[test]
+fn a_one_off_job_gets_the_files_and_the_settings_of_its_type() {
+    let (app, (mut release, images)) =
+        (app("{}"), overridden(r#"{"entrypoint":["/e"],"user":"www"}"#));
+    let file = controller_api::ReleaseFile { path: "/a".to_owned(), ..Default::default() };
+    controller_api::files::set(&mut release, &file);
+    let builder = JobBuilder::new(&app, &release, &images).unwrap();
+    let job = |request: &str| {
+        let request: NewJob = serde_json::from_str(request).unwrap();
+        builder.one_off_job(J.parse().unwrap(), &request, false).unwrap().config
+    };
+    let typed = job(r#"{"process_type":"plain","args":["x"]}"#);
+    assert_eq!(
+        (typed.args.join(" "), typed.user.as_str(), typed.uid),
+        ("/e x".to_owned(), "www", None)
+    );
+    assert_eq!(typed.files, [file]);
+    let web = job(r#"{"process_type":"web","release_env":true}"#);
+    assert_eq!((web.args.join(" "), web.env["B"].as_str()), ("/bin/web".to_owned(), "process"));
+    assert!(job(&format!(r#"{{"artifacts":["{R}"]}}"#)).files.is_empty(), "a build gets none");
+}

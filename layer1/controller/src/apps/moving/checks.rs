@@ -25,6 +25,13 @@ pub(super) async fn check(
         return Ok(());
     }
     check_repository(db, app).await?;
+    if let Some(group) = &app.group {
+        let (name, group) = (&app.name, &group.name);
+        let text = format!(
+            "cannot move {name} while it is in group {group}: run `flynn -a {name} group leave` first"
+        );
+        return Err(ApiError::conflict(text).into());
+    }
     let cluster = ClusterDomain::load(controller.config(), db).await?;
     let remove_route = "remove one of the routes";
     for (kind, shared, remedy) in [
@@ -47,7 +54,7 @@ pub(super) async fn check(
         .into());
     }
     let own = store::routes::of_app(db, &id).await?;
-    let ports = own.iter().filter(|route| route.kind == RouteKind::Tcp).count();
+    let ports = own.iter().filter(|route| route.kind != RouteKind::Http).count();
     routes::check_tcp_limit(db, caller, new_team, i64::try_from(ports).unwrap_or_default()).await
 }
 

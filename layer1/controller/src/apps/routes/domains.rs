@@ -36,6 +36,11 @@ impl ClusterDomain {
         self.current.iter().chain(&self.others).map(String::as_str)
     }
 
+    /// Whether the name is one of the cluster's domains, or below one.
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.all().any(|cluster| is_within(name, cluster))
+    }
+
     /// The domain of an app's default route.
     pub(super) fn of_app(&self, name: &str) -> Option<String> {
         Some(format!("{name}.{}", self.current.as_ref()?))

@@ -104,6 +104,10 @@ pub(crate) async fn delete(
         );
         return Err(ApiError::conflict(text).into());
     }
+    if store::groups::count(change.tx(), &name).await? > 0 {
+        let text = format!("team {name:?} still has groups: delete them with `flynn group delete`");
+        return Err(ApiError::conflict(text).into());
+    }
     store::teams::delete(&change, &name).await?;
     change.commit().await?;
     Ok(done())

@@ -36,7 +36,7 @@ pub(super) async fn report(controller: &Controller, link: &Link, app: &App) -> R
         link,
         app,
         dashboard,
-        domain: controller.config().default_route_domain.as_deref(),
+        domain: controller.config().default_route_domain.as_deref().filter(|_| !app.private),
     };
     let mut due: Vec<_> = builds.into_iter().filter_map(|build| reporter.of_build(build)).collect();
     due.extend(previews.iter().filter_map(|preview| reporter.of_preview(preview)));

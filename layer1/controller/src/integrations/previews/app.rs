@@ -1,4 +1,5 @@
-//! Creates the app of a preview. Of the parent it gets only the team and the preview variables.
+//! Creates the app of a preview. Of the parent it gets only the team, the preview variables and whether it is
+//! private.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,8 @@ pub(super) async fn create(
     caller.rights.limit = Some(Grant { scope: Scope::Team(team.clone()), role: Role::Admin });
     // Changes of routes take this lock before that of service names.
     store::routes::lock(change).await?;
-    let mut app = App { team, ..App::named(&name(change.tx(), &parent.name, number).await?) };
+    let name = name(change.tx(), &parent.name, number).await?;
+    let mut app = App { team, private: parent.private, ..App::named(&name) };
     app.meta.insert(META_PREVIEW_OF.to_owned(), parent_id.to_string());
     app.meta.extend(is_fork.then(|| (META_PREVIEW_FORK.to_owned(), "true".to_owned())));
     apps::fill_in(&mut app, change.tx()).await?;
@@ -49,7 +51,8 @@ pub(super) async fn create(
         store::previews::env(change.tx(), &parent_id).await?
     };
     env.insert("FLYNN_PULL_REQUEST".to_owned(), number.to_string());
-    if let Some(domain) = &controller.config().default_route_domain {
+    if let Some(domain) = controller.config().default_route_domain.as_ref().filter(|_| !app.private)
+    {
         let service = services::of_new_app(change.tx(), &app).await?;
         let mut route = Route::http(&format!("{}.{domain}", app.name), &service);
         route.drain_backends = true;

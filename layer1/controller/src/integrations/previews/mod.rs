@@ -203,8 +203,9 @@ pub(crate) async fn update_env(
 fn shown(controller: &Controller, link: &Link, stored: Stored) -> Option<Preview> {
     let state = stored.state()?;
     let Stored { number, request, app, build, error, .. } = stored;
+    let has_route = app.as_ref().is_some_and(|app| !app.is_private);
     let app = app.filter(|app| !app.is_deleted).map(|app| app.name);
-    let domain = controller.config().default_route_domain.as_ref();
+    let domain = controller.config().default_route_domain.as_ref().filter(|_| has_route);
     let (build, build_error) =
         build.filter(|_| app.is_some()).map(|(id, _, error)| (id, error)).unzip();
     Some(Preview {

@@ -24,3 +24,19 @@ fn old_daemons_and_jobs_in_the_wrong_team() {
         warning host3 host-without-teams on host3: flynn-host update --file PACKAGE";
     check(3, rolled_back, expected);
 }
+
+#[test]
+fn jobs_in_the_wrong_group() {
+    let warning = "warning job-wrong-group flynn -a shop restart";
+    for (of_app, of_job, expected) in
+        [("a", Some("a"), ""), ("a", None, ""), ("a", Some(""), warning), ("", Some("a"), warning)]
+    {
+        let change = |report: &mut ClusterReport| {
+            shop_runs_in(report, "retail");
+            report.platform.groups.insert("shop".to_owned(), of_app.to_owned());
+            let jobs = report.hosts[1].response.as_mut().unwrap().jobs.iter_mut();
+            jobs.for_each(|job| job.group = of_job.map(str::to_owned));
+        };
+        check(3, change, expected);
+    }
+}

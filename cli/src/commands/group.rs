@@ -1,0 +1,141 @@
+//! `flynn group`: groups of apps that reach each other by short names.
+
+use controller_api::{Group, Membership, MembershipChange, MembershipUpdate, NewGroup};
+use kit_terminal::Table;
+
+use super::info::needs_update;
+use crate::connection::{Controller, optional};
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+/// Manage groups of apps that reach each other by short names
+#[derive(Debug, clap::Parser)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(override_usage = "flynn group [--json]\n\
+    flynn group create [--team <team>] <group>\n\
+    flynn group show [--json] <group>\n\
+    flynn group delete <group>\n\
+    flynn group join [-a <app>] <group> [<name>...]\n\
+    flynn group leave [-a <app>]")]
+pub(crate) struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Create a group
+    Create {
+        /// The team of the group and its apps (default: the only team of which you are an admin)
+        #[arg(long, value_name = "team")]
+        team: Option<String>,
+        /// Name of the group
+        group: String,
+    },
+    /// Show a group's apps and their short names
+    Show {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        /// Name of the group
+        group: String,
+    },
+    /// Delete a group that has no apps
+    Delete {
+        /// Name of the group
+        group: String,
+    },
+    /// Add the app to a group, or replace its short names
+    Join {
+        /// Name of the group
+        group: String,
+        /// Short names of the app (default: its own name, without the prefix GROUP-)
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Remove the app from its group
+    Leave,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if context.names_app && !matches!(args.action, Some(Action::Join { .. } | Action::Leave)) {
+        return Err(Error::msg("this form of flynn group does not take -a or --app")
+            .hint("`flynn info` shows the group of an app"));
+    }
+    let controller = context.controller()?;
+    let result = dispatch(args, &controller, context).await;
+    match result {
+        Err(error) if error.is_missing() => {
+            check_support(&controller, "group").await?;
+            Err(error)
+        }
+        Err(error @ Error::Controller(_)) if !error.is_unauthorized() => Err(error.plain()),
+        other => other,
+    }
+}
+
+/// Fails if the controller is too old for groups. It would also give a private app a route.
+pub(super) async fn check_support(controller: &Controller, command: &str) -> Result<()> {
+    optional(controller.groups().await)?.map(drop).ok_or_else(|| needs_update(command))
+}
+
+async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+    match args.action {
+        None if args.json => context.json(&controller.groups().await?),
+        None => context.print(&listing(&controller.groups().await?)),
+        Some(Action::Show { json: true, group }) => context.json(&controller.group(&group).await?),
+        Some(Action::Show { group, .. }) => {
+            context.print(&details(&controller.group(&group).await?))
+        }
+        Some(Action::Create { team, group }) => {
+            let new = NewGroup { name: group, team: team.unwrap_or_default() };
+            context.stderr(format!("Created group {}.", controller.create_group(&new).await?.name))
+        }
+        Some(Action::Delete { group }) => {
+            controller.delete_group(&group).await?;
+            context.stderr(format!("Deleted group {group}."))
+        }
+        Some(Action::Join { group, names }) => {
+            let update = MembershipUpdate { group, names };
+            report(&controller.join_group(&context.target()?.app?, &update).await?, context)
+        }
+        Some(Action::Leave) => {
+            report(&controller.leave_group(&context.target()?.app?).await?, context)
+        }
+    }
+}
+
+fn report(
+    MembershipChange { app, warnings }: &MembershipChange,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    context.stderr(match &app.group {
+        Some(group) => format!("{} is in group {}.", app.name, describe(group)),
+        None => format!("{} is in no group.", app.name),
+    })?;
+    warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
+}
+
+/// The group's name with the app's short names.
+pub(super) fn describe(Membership { name, names, .. }: &Membership) -> String {
+    if names.is_empty() { name.clone() } else { format!("{name}, as {}", names.join(", ")) }
+}
+
+fn listing(groups: &[Group]) -> String {
+    let mut table = Table::with_header(&["NAME", "TEAM", "APPS"]);
+    for Group { name, team, members, .. } in groups {
+        table.row([name.clone(), team.clone(), members.len().to_string()]);
+    }
+    table.render()
+}
+
+fn details(group: &Group) -> String {
+    let mut members = Table::with_header(&["APP", "SHORT NAMES"]);
+    for member in &group.members {
+        members.row([member.app_name.clone(), member.names.join(", ")]);
+    }
+    format!("=== {}\nTeam: {}\n\n{}", group.name, group.team, members.render())
+}

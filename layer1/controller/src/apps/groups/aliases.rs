@@ -1,0 +1,79 @@
+//! Changes and validates the host aliases of a release.
+
+use axum::extract::Path;
+use controller_api::{
+    HostAliasesChange, MAX_HOST_ALIASES, Release, ReleaseChange, check_variable_name, host_aliases,
+    short_name,
+};
+use kit_http::Json;
+
+use super::membership;
+use crate::apps::releases::edit::Edit;
+use crate::apps::releases::{Author, changes};
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::request::JsonBody;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+
+/// `PATCH /apps/A/host-aliases`
+pub(crate) async fn patch(
+    controller: Controller,
+    caller: Caller,
+    Path(app): Path<String>,
+    author: Author,
+    JsonBody(HostAliasesChange { set, remove }): JsonBody<HostAliasesChange>,
+) -> Result<Json<ReleaseChange>> {
+    if set.is_empty() && remove.is_empty() {
+        return Err(Error::invalid("the request names no host alias: use set or remove"));
+    }
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    membership::check_names(&controller, change.tx(), &Vec::from_iter(set.keys().cloned())).await?;
+    let id = store::apps::find_id(change.tx(), &app).await?;
+    let mut edit = Edit::begin(&change, &id).await?;
+    if edit.app.is_system() {
+        return Err(Error::invalid("the apps of the platform cannot have host aliases"));
+    }
+    for name in remove {
+        if !host_aliases::remove(&mut edit.release, &name) {
+            return Err(Error::invalid(format!("{} has no host alias {name:?}", edit.app.name)));
+        }
+    }
+    for (name, variable) in &set {
+        check_variable(&edit.release, variable)?;
+        host_aliases::set(&mut edit.release, name, variable);
+    }
+    changes::deploy(change, edit, &caller, &author, Vec::new()).await
+}
+
+/// Only this endpoint requires a value: a later release may lose the variable, for example with its database.
+fn check_variable(release: &Release, variable: &str) -> Result<()> {
+    let of_processes = release.processes.values().map(|process| &process.env);
+    let mut values = of_processes.chain([&release.env]).filter_map(|env| env.get(variable));
+    if values.any(|value| host_api::host_in(value).is_some()) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the app has no variable {variable:?} with a host name, an address, HOST:PORT or a URL: set it with \
+         `flynn env set` first"
+    )))
+}
+
+/// Refuses invalid aliases, and too many, unless the current release already has them.
+pub(crate) fn check(release: &Release, current: &Release) -> Result<()> {
+    let (aliases, before) = (host_aliases::all(release), host_aliases::all(current));
+    if aliases.len() > MAX_HOST_ALIASES.max(before.len()) {
+        return Err(Error::invalid(format!(
+            "a release can have at most {MAX_HOST_ALIASES} host aliases, got {}",
+            aliases.len()
+        )));
+    }
+    for (name, variable) in aliases.iter().filter(|(name, it)| before.get(*name) != Some(*it)) {
+        let invalid = |why: String| Error::invalid(format!("cannot add a host alias: {why}"));
+        short_name(name).map_err(|error| invalid(error.to_string()))?;
+        check_variable_name(variable).map_err(invalid)?;
+    }
+    Ok(())
+}
