@@ -1,0 +1,364 @@
+//! Translates mounts into shared volumes and files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_file::{Content, Mount as Written, MountSource, ProjectPath, read_content};
+
+use crate::files::TOO_LARGE_HINT;
+use crate::findings::Place;
+use crate::{Context, Desired, File, Mount, Service, keys, names};
+
+/// The limit of a release.
+const MAX_VOLUMES: usize = 64;
+/// Those volumes and the 200 files of a release.
+const MAX_MOUNTS: usize = MAX_VOLUMES + 200;
+const UTC: &str = "jobs use UTC unless you set the variable TZ";
+const OWN: &str = "every job has its own";
+/// Host paths that a job can do without, and why.
+const HARMLESS_HOST_PATHS: [(&str, &str); 7] = [
+    ("/etc/localtime", UTC),
+    ("/etc/timezone", UTC),
+    ("/usr/share/zoneinfo", UTC),
+    ("/etc/resolv.conf", "jobs already use the host's name servers"),
+    ("/dev/random", OWN),
+    ("/dev/shm", OWN),
+    ("/dev/urandom", OWN),
+];
+/// Directories that are writable, and empty enough, without a mount.
+const SCRATCH_PATHS: [&str; 4] = ["/run", "/tmp", "/var/run", "/var/tmp"];
+/// A missing source with one of these extensions is a forgotten file, not a new directory.
+const FILE_EXTENSIONS: [&str; 23] = [
+    "cfg",
+    "cnf",
+    "conf",
+    "crt",
+    "db",
+    "env",
+    "ini",
+    "js",
+    "json",
+    "key",
+    "pem",
+    "php",
+    "properties",
+    "py",
+    "sh",
+    "sql",
+    "sqlite",
+    "sqlite3",
+    "toml",
+    "txt",
+    "xml",
+    "yaml",
+    "yml",
+];
+/// Files that only make git keep a directory.
+const PLACEHOLDERS: [&str; 4] = [".DS_Store", ".gitignore", ".gitkeep", ".keep"];
+
+/// A mount of a service, and the service that declares it.
+type Declared<'a> = (&'a str, Written);
+
+pub(crate) fn is_below(inner: &str, outer: &str) -> bool {
+    match outer {
+        "." => inner != "." && !inner.starts_with(".."),
+        _ => inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/')),
+    }
+}
+
+/// Makes a mount's target absolute, or refuses it.
+pub(crate) fn container_path(target: &str, place: &Place<'_>) -> Option<String> {
+    let path = ProjectPath::new(&format!("/{target}")).to_string();
+    let is_in = |outer: &str| path == outer || is_below(&path, outer);
+    if path == "/" || ["/dev", "/proc", "/sys"].into_iter().any(is_in) {
+        place.refuse(format!("nothing can be mounted at {path}"), "choose another path");
+        return None;
+    }
+    Some(path)
+}
+
+pub(crate) fn assign_mounts(context: &Context<'_>, desired: &mut Desired) {
+    let declared = collect(context, &desired.order);
+    let mut contents = BTreeMap::new();
+    let mut written = BTreeSet::new();
+    for (_, mount) in declared.values().flatten() {
+        if let MountSource::Bind(path) = &mount.source {
+            if !contents.contains_key(path) {
+                let content = read_content(context.source, path);
+                if !context.admit(content.as_ref().map_or(0, size)) {
+                    return;
+                }
+                contents.insert(path, content);
+            }
+            written.extend((!mount.read_only).then_some(path));
+        }
+    }
+    for (name, planned) in &mut desired.services {
+        let mounts = declared.get(name.as_str()).into_iter().flatten();
+        for (origin, mount) in mounts {
+            let place = context.findings.at(name, &mount.location, "volumes");
+            if !context.admit(0) {
+                return;
+            }
+            if is_settled(mount, &place) {
+                continue;
+            }
+            let Some(target) = container_path(&mount.target, &place) else { continue };
+            // The mounts are sorted, so this one hides the files of an outer directory.
+            planned.files.retain(|path, _| *path != target && !is_below(path, &target));
+            let volume = match &mount.source {
+                MountSource::Volume { name, subpath, nocopy } => {
+                    if subpath.as_ref().is_some_and(|subpath| !subpath.is_empty()) {
+                        place.refuse("a subpath cannot be mounted", "use a separate volume");
+                    }
+                    if *nocopy {
+                        place.note("despite nocopy, an empty volume is filled from the image");
+                    }
+                    Some(named_volume(context, name))
+                }
+                MountSource::Anonymous => {
+                    if planned.replicas > 1 {
+                        let hint = "use a named volume to share it, or tmpfs";
+                        place.refuse("replicas cannot each have their own volume", hint);
+                    }
+                    Some(names::anonymous_volume(origin, &target))
+                }
+                MountSource::Bind(path) => {
+                    let (read_only, is_written) = (mount.read_only, written.contains(path));
+                    let (target, place) = (&target, &place);
+                    let bind = Bind { context, path, target, read_only, is_written, place };
+                    bind.check_nesting(&declared[name.as_str()], &written, &contents);
+                    let is_volume = bind.translate(&contents[path], planned);
+                    is_volume.then(|| names::directory_volume(path.as_str()))
+                }
+                MountSource::Tmpfs { .. } => {
+                    planned.temporary_mounts.insert(target.clone());
+                    place.note(format!(
+                        "{target} is on disk, not in memory, and deleted with its job"
+                    ));
+                    None
+                }
+                MountSource::Other { kind, .. } => {
+                    let message = format!("mounts of type {kind} are not supported");
+                    place.refuse(message, "use a named volume");
+                    None
+                }
+            };
+            if let Some(volume) = volume {
+                planned.mounts.insert(target, Mount { volume, read_only: mount.read_only });
+            }
+        }
+        if planned.mounts.len() > MAX_VOLUMES {
+            let place = context.findings.key(&context.project.services[name], "volumes");
+            place.refuse(format!("a service can mount {MAX_VOLUMES} volumes"), "combine some");
+        }
+    }
+}
+
+/// Each service's mounts by target, with those of `volumes_from`. That key implies a dependency, so `order` has its
+/// services first.
+fn collect<'a>(context: &Context<'a>, order: &[String]) -> BTreeMap<&'a str, Vec<Declared<'a>>> {
+    let mut all = BTreeMap::<&str, Vec<Declared<'_>>>::new();
+    for service in order.iter().map(|name| &context.project.services[name]) {
+        let mut mounts = BTreeMap::new();
+        let inherited = service.other.iter().filter(|key| key.path == "volumes_from");
+        for entry in BTreeSet::from_iter(inherited.flat_map(|key| keys::entries(&key.value))) {
+            let (from, mode) = entry.split_once(':').unwrap_or((&entry, ""));
+            let Some(theirs) = all.get(from).filter(|_| ["", "ro", "rw"].contains(&mode)) else {
+                let place = context.findings.key(service, "volumes_from");
+                place.refuse(format!("{entry:?} is not a service"), "use SERVICE or SERVICE:ro");
+                continue;
+            };
+            if theirs.is_empty() {
+                let message = format!("{from} declares no volumes, and its image's are not shared");
+                let hint = "mount a named volume in both services";
+                context.findings.key(service, "volumes_from").refuse(message, hint);
+            }
+            for (origin, mount) in theirs {
+                let read_only = mount.read_only || mode == "ro";
+                if !matches!(mount.source, MountSource::Tmpfs { .. }) {
+                    let shared = Written { read_only, ..mount.clone() };
+                    mounts.insert(mount.target.clone(), (*origin, shared));
+                }
+            }
+        }
+        let own = service.mounts.iter();
+        mounts.extend(own.map(|it| (it.target.clone(), (service.name.as_str(), it.clone()))));
+        if mounts.len() > MAX_MOUNTS {
+            let message = format!("a service can have at most {MAX_MOUNTS} mounts");
+            context.findings.key(service, "volumes").refuse(message, "combine some");
+            mounts.clear();
+        }
+        all.insert(&service.name, mounts.into_values().collect());
+    }
+    all
+}
+
+/// Reports the mounts that become neither a volume nor files.
+fn is_settled(mount: &Written, place: &Place<'_>) -> bool {
+    let target = mount.target.as_str();
+    if let MountSource::Bind(path) = &mount.source
+        && path.is_host_path()
+    {
+        let text = path.as_str();
+        let is_known = |known: &str| text == known || is_below(text, known);
+        if let Some((_, why)) = HARMLESS_HOST_PATHS.iter().find(|(known, _)| is_known(known)) {
+            place.note(format!("{path} is not mounted: {why}"));
+        } else if ["docker.sock", "podman.sock", "docker_engine"]
+            .iter()
+            .any(|it| text.ends_with(it))
+        {
+            let hint = "remove the mount if the app runs without it, or else the service";
+            place.refuse("the cluster has no Docker socket", hint);
+        } else {
+            let hint = "use a named volume for data, or a path in the project for configuration";
+            place.refuse(format!("the host path {path} cannot be mounted"), hint);
+        }
+        return true;
+    }
+    let is_tmpfs = matches!(mount.source, MountSource::Tmpfs { .. });
+    if is_tmpfs && target == "/dev/shm" {
+        place.note("/dev/shm has half of the memory limit");
+    } else if is_tmpfs && SCRATCH_PATHS.contains(&target) {
+        place.note(format!("{target} is on the job's temporary disk, not in memory"));
+    } else {
+        return false;
+    }
+    true
+}
+
+/// As in Docker, `name` identifies a volume if it is set.
+pub(crate) fn named_volume(context: &Context<'_>, key: &str) -> String {
+    let name = context.project.volumes.get(key).and_then(|volume| volume.name.as_deref());
+    names::named_volume(name.filter(|name| !name.is_empty()).unwrap_or(key))
+}
+
+/// A mount of a path in the project.
+struct Bind<'a> {
+    context: &'a Context<'a>,
+    path: &'a ProjectPath,
+    target: &'a str,
+    read_only: bool,
+    /// Whether any service mounts the path writable.
+    is_written: bool,
+    place: &'a Place<'a>,
+}
+
+impl Bind<'_> {
+    /// Adds the files, and returns whether the mount also needs a volume.
+    fn translate(&self, content: &Result<Content, String>, service: &mut Service) -> bool {
+        let Self { path, target, place, .. } = self;
+        match content {
+            Err(error) => {
+                place.refuse(format!("cannot read {path}: {error}"), "copy it into the project");
+            }
+            Ok(Content::TooLarge) => {
+                let message = format!("{path} exceeds the limit of 200 files and 1 MiB");
+                place.refuse(message, TOO_LARGE_HINT);
+            }
+            Ok(Content::Missing) if is_file_name(path.as_str()) && is_file_name(target) => {
+                let hint = "create the file, or mount its directory if the app writes it";
+                place.refuse(format!("the file {path} does not exist"), hint);
+            }
+            Ok(Content::Missing) => {
+                place.note(format!("{path} does not exist, so it becomes a volume"));
+                return true;
+            }
+            Ok(Content::File(file)) => {
+                if !self.read_only {
+                    place.note(format!("changes that a job makes to {target} are not kept"));
+                }
+                self.add_file(path.as_str(), target, file, service);
+            }
+            Ok(Content::Directory(files)) => return self.add_directory(files, service),
+        }
+        false
+    }
+
+    fn add_directory(
+        &self,
+        files: &BTreeMap<String, compose_file::File>,
+        service: &mut Service,
+    ) -> bool {
+        let Self { path, target, place, .. } = self;
+        let mut has_files = false;
+        for (name, file) in files {
+            if !PLACEHOLDERS.contains(&base_name(name)) {
+                has_files = true;
+                let source = path.join(&format!("./{name}"));
+                self.add_file(source.as_str(), &format!("{target}/{name}"), file, service);
+            }
+        }
+        let added = format!("the files of {path} are added to the image's files in {target}");
+        place.note(match (has_files, self.is_written) {
+            (false, _) => format!("{path} is empty, so it becomes a volume"),
+            (true, false) => added,
+            (true, true) => {
+                format!("{added}, in a volume: new files are kept, but not changes to these")
+            }
+        });
+        self.is_written || !has_files
+    }
+
+    fn add_file(&self, source: &str, target: &str, file: &compose_file::File, to: &mut Service) {
+        if !self.context.admit(file.bytes.len()) {
+            return;
+        }
+        let is_binary = file.bytes.contains(&0);
+        let is_empty = file.bytes.is_empty() && base_name(source) != "__init__.py";
+        if !self.read_only && (is_binary || is_empty) {
+            let kind = if is_binary { "binary" } else { "empty" };
+            let message = format!(
+                "{source} looks like data ({kind} and writable), and changes would be lost"
+            );
+            let hint = "add :ro if the app only reads it, or keep its directory in a named volume";
+            return self.place.refuse(message, hint);
+        }
+        // Images often change to another user than the one that owns the file.
+        let mode = if self.read_only { 0o644 } else { 0o666 };
+        let mode = if file.executable { mode | 0o111 } else { mode };
+        let (content, writable) = (file.bytes.clone(), !self.read_only);
+        to.files.insert(target.to_owned(), File { content, mode, writable, ..File::default() });
+    }
+
+    /// A directory below this one is a separate volume, so its files do not appear in this one.
+    fn check_nesting(
+        &self,
+        mounts: &[Declared<'_>],
+        written: &BTreeSet<&ProjectPath>,
+        contents: &BTreeMap<&ProjectPath, Result<Content, String>>,
+    ) {
+        let outer = self.path;
+        for inner in written.iter().filter(|inner| is_below(inner.as_str(), outer.as_str())) {
+            if !matches!(contents[inner], Ok(Content::Missing | Content::Directory(_))) {
+                continue;
+            }
+            let source = MountSource::Bind((*inner).clone());
+            let rest = inner.as_str().strip_prefix(&format!("{outer}/")).unwrap_or(inner.as_str());
+            let expected = format!("{}/{rest}", self.target);
+            let own = Vec::from_iter(mounts.iter().filter(|(_, mount)| mount.source == source));
+            let message = format!("{inner} is a separate volume, and does not appear in {outer}");
+            if own.is_empty() {
+                return self.place.refuse(message, format!("also mount {inner} at {expected}"));
+            } else if own.iter().all(|(_, mount)| mount.target != expected) {
+                self.place.note(message);
+            }
+        }
+    }
+}
+
+fn size(content: &Content) -> usize {
+    match content {
+        Content::File(file) => file.bytes.len(),
+        Content::Directory(files) => files.values().map(|file| file.bytes.len()).sum(),
+        Content::Missing | Content::TooLarge => 0,
+    }
+}
+
+fn base_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+fn is_file_name(path: &str) -> bool {
+    let extension = base_name(path).rsplit_once('.').map(|(_, extension)| extension);
+    extension.is_some_and(|it| FILE_EXTENSIONS.contains(&it)) || base_name(path) == "Caddyfile"
+}

@@ -1,0 +1,60 @@
+//! Which ports become public.
+
+use super::Case;
+use crate::difference::join;
+use crate::{Desired, Domain, difference};
+
+fn routes(case: &Case, services: &str) -> String {
+    let changes = difference(&Desired::default(), &case.accept(services).desired);
+    join(changes.iter().flat_map(|it| &it.details).filter_map(|line| line.strip_prefix("route ")))
+}
+
+#[test]
+fn published_ports_get_routes() {
+    let mut case = Case::new();
+    case.facts.taken_ports.insert(3001);
+    for (keys, expected) in [
+        ("image: a, expose: [80]", ""),
+        ("image: a, ports: ['8080:80', '8081:80']", "shop-a.flynn.example to port 80"),
+        (
+            "image: a, ports: ['3022:22', '80']",
+            "shop-a.flynn.example to port 80, TCP port 3022 to port 22",
+        ),
+        (
+            "image: a, ports: ['80', '3001:81']",
+            "shop-a.flynn.example to port 80, a free TCP port to port 81",
+        ),
+        (
+            "image: a, ports: ['3053:53', '3053:53/udp']",
+            "TCP port 3053 to port 53, UDP port 3053 to port 53",
+        ),
+        ("image: a, ports: ['127.0.0.1:80:80', '6379:6379']", ""),
+        ("image: 'postgres:17', ports: ['5433:5433']", ""),
+        ("image: postgres, x-flynn: {ports: {5432: tcp}}", "a free TCP port to port 5432"),
+        ("image: a, ports: ['80:80'], x-flynn: {ports: {80: private}}", ""),
+        (
+            "image: a, expose: [81], x-flynn: {domains: [A.example/docs/]}",
+            "a.example/docs to port 81",
+        ),
+    ] {
+        assert_eq!(routes(&case, &format!("a: {{{keys}}}")), expected, "{keys}");
+    }
+    let two = "a: {image: a, ports: ['3022:22']}\nb: {image: a, ports: ['3022:22']}";
+    assert_eq!(routes(&case, two), "TCP port 3022 to port 22, a free TCP port to port 22");
+    case.refuse("a: {image: a, ports: ['4000-4020:4000-4020/udp']}", "at most 20");
+}
+
+#[test]
+fn requested_domains_replace_the_default() {
+    let mut case = Case::new();
+    let domain = Domain { service: "a".into(), domain: "a.example".into(), ..Domain::default() };
+    case.options.domains.push(domain);
+    let services = "a: {image: a, ports: ['80:80']}\nb: {image: a, ports: ['9000']}";
+    assert_eq!(routes(&case, services), "a.example to port 80");
+    case.refuse("a: {image: a}", "has no HTTP port");
+    case.refuse("b: {image: a}", "no such service");
+    case.refuse(
+        "a: {image: a, expose: [80]}\nb: {image: a, expose: [80], x-flynn: {domains: [a.example]}}",
+        "a.example/ already has a route to a",
+    );
+}

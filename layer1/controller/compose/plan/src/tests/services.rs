@@ -1,0 +1,95 @@
+//! Names, order, services that run once, and limits.
+
+use super::{Case, assert_has};
+use crate::difference::join;
+use crate::{Condition, Limit, app_name};
+
+#[test]
+fn app_names_are_valid_unique_and_stable() {
+    let mut case = Case::new();
+    assert_eq!(case.deploy("my_App: {image: a}").desired.services["my_App"].app, "shop-my-app");
+    let plan =
+        case.accept("my_App: {image: a}\nmy-app: {image: a}\na: {image: a}\na-web: {image: a}");
+    let app = |name: &str| plan.desired.services[name].app.as_str();
+    assert_eq!((app("my_App"), app("a")), ("shop-my-app", "shop-a"));
+    assert!(app("my-app").starts_with("shop-my-app-") && app("a-web").starts_with("shop-a-web-"));
+    let long = |end: &str| app_name("shop", &format!("{}{end}", "x".repeat(70)));
+    assert!(long("a").len() == 59 && long("a") != long("b"));
+}
+
+#[test]
+fn a_short_name_belongs_to_one_service() {
+    let plan = Case::new().accept(
+        "a: {image: a, container_name: My_A, hostname: b, networks: {default: {aliases: [a.local]}}}
+         b: {image: b, links: ['a:first'], hostname: x.flynn.example}",
+    );
+    assert_eq!(join(&plan.desired.services["a"].names), "a, a.local, first, my_a");
+    assert_eq!(join(&plan.desired.services["b"].names), "b");
+    assert_has(&plan.notes, "the name b already resolves to b");
+    Case::new()
+        .refuse("a: {image: a, container_name: bb}\nbb: {image: b}", "already resolves to bb");
+}
+
+#[test]
+fn services_follow_their_dependencies() {
+    let plan = Case::new().accept(
+        "a: {image: a, depends_on: {m: {condition: service_completed_successfully}, off: {condition: service_started}}}
+         m: {image: a, depends_on: {z: {condition: service_healthy, required: false}}}
+         off: {image: a, scale: 0}
+         z: {image: a}",
+    );
+    let services = &plan.desired.services;
+    assert_eq!(plan.desired.order, ["off", "z", "m", "a"]);
+    assert!(services["m"].once && join(services["a"].depends_on.keys()) == "m");
+    let dependency = services["m"].depends_on["z"];
+    assert_eq!((dependency.condition, dependency.required), (Condition::Healthy, false));
+    Case::new().refuse(
+        "a: {image: a, depends_on: {b: {condition: service_healthy}}}
+         b: {image: a, healthcheck: {disable: true}}",
+        "b never becomes healthy",
+    );
+}
+
+#[test]
+fn only_clear_signs_make_a_service_run_once() {
+    for (service, once) in [
+        ("fix: {image: a, restart: 'no', command: chown}", true),
+        ("db-migrate: {image: a, restart: on-failure}", true),
+        ("x: {image: a, x-flynn: {once: true}}", true),
+        ("tika: {image: a, restart: 'no'}", false),
+        ("worker: {image: a, restart: 'no', command: work}", false),
+        ("worker-migrations: {image: a}", false),
+        ("db: {image: redis, restart: 'no', command: redis-server}", false),
+        ("web: {image: a, restart: 'no', command: serve, ports: ['80:80']}", false),
+        ("setup: {image: a, restart: always}", false),
+        ("setup: {image: a, x-flynn: {once: false}}", false),
+    ] {
+        let plan = Case::new().accept(service);
+        assert_eq!(plan.desired.services.values().any(|it| it.once), once, "{service}");
+    }
+}
+
+#[test]
+fn limits_leave_space_for_what_the_file_requests() {
+    let limits = |keys: &str, name: &str| {
+        let plan = Case::new().accept(&format!("a: {{image: a, {keys}}}"));
+        let Limit { limit, request } = plan.desired.services["a"].limits[name];
+        (limit, request)
+    };
+    assert_eq!(limits("", "memory"), (2 << 30, None));
+    assert_eq!(limits("shm_size: 2g", "memory"), (4 << 30, None));
+    assert_eq!(
+        limits("mem_limit: 1g, mem_reservation: 1g", "memory"),
+        (1 << 30, Some((1 << 30) - 1))
+    );
+    assert_eq!(limits("cpus: 0.5", "cpu"), (500, None));
+    assert_eq!(limits("ulimits: {nofile: {soft: 10, hard: -1}}", "max_fd"), (1 << 20, Some(10)));
+    assert_eq!(limits("x-flynn: {temp_disk: 10GB}", "temp_disk"), (10 << 30, None));
+    Case::new().refuse("a: {image: a, mem_limit: 512}", "below 6 MB");
+}
+
+#[test]
+fn an_invalid_variable_name_is_refused_without_its_value() {
+    let plan = Case::new().plan("a: {image: a, environment: {'KEY secret': x}}");
+    assert_has(&plan.refusals, "starts with \"KEY\" (");
+}

@@ -1,0 +1,122 @@
+//! Volumes, their owners, and files.
+
+use super::{Case, assert_has};
+use crate::Plan;
+use crate::difference::join;
+
+fn mounts(plan: &Plan, service: &str) -> String {
+    let mounts = plan.desired.services[service].mounts.iter();
+    join(mounts.map(|(path, it)| {
+        format!("{}:{path}{}", it.volume, ["", ":ro"][usize::from(it.read_only)])
+    }))
+}
+
+#[test]
+fn a_volume_keeps_its_owner() {
+    let mut case = Case::new();
+    let plan = case.deploy(
+        "a: {image: a, volumes: ['data:/v:ro']}
+         web: {image: a, volumes: ['data:/v']}
+         ^volumes: {data: {x-flynn: {size: 1GB}}}",
+    );
+    assert_eq!(
+        (&*plan.desired.volumes["data"].owner, plan.desired.volumes["data"].size),
+        ("web", Some(1 << 30))
+    );
+    let plan = case.deploy("a: {image: a}");
+    assert_has(&plan.notes, "service web: volumes: the volume data is no longer mounted");
+    let plan = case.deploy("a: {image: a, volumes: ['data:/v']}\n^volumes: {data: {}}");
+    assert_eq!(plan.desired.volumes["data"].owner, "web");
+}
+
+#[test]
+fn missing_directories_and_anonymous_volumes_are_shared() {
+    let plan = Case::new().accept(
+        "a: {image: a, volumes: ['./data:/data', /cache, '/etc/localtime:/etc/localtime:ro'], tmpfs: [/tmp, /t]}
+         b: {image: a, volumes: ['./data/:/srv']}
+         c: {image: a, volumes_from: ['a:ro']}",
+    );
+    assert_eq!(mounts(&plan, "a"), "anonymous.a.cache:/cache, dir.data:/data");
+    assert_eq!(mounts(&plan, "b"), "dir.data:/srv");
+    assert_eq!(mounts(&plan, "c"), "anonymous.a.cache:/cache:ro, dir.data:/data:ro");
+    assert_eq!(join(&plan.desired.services["a"].temporary_mounts), "/t");
+    assert_has(&plan.notes, "/etc/localtime is not mounted");
+    let plan = Case::new().accept("a: {image: a, volumes: ['./a/b:/1', './a.b:/2', '../a/b:/3']}");
+    assert_eq!(plan.desired.volumes.len(), 3);
+}
+
+#[test]
+fn a_nested_directory_must_be_mounted_where_it_is_expected() {
+    let inner = "b: {image: a, volumes: ['./d/logs:/logs']}";
+    let alone = format!("a: {{image: a, volumes: ['./d:/d']}}\n{inner}");
+    Case::new().refuse(&alone, "also mount d/logs at /d/logs");
+    let both = format!("a: {{image: a, volumes: ['./d:/d', './d/logs:/d/logs']}}\n{inner}");
+    assert_eq!(mounts(&Case::new().accept(&both), "a"), "dir.d:/d, dir.d.logs:/d/logs");
+    let case = Case::new().file("d/a.conf", "x");
+    case.refuse(&alone.replace("./d:/d", "./d:/d:ro"), "also mount d/logs at /d/logs");
+}
+
+#[test]
+fn existing_files_become_files_of_the_release() {
+    let case = Case::new().file("a.conf", "a").file("conf/b", "b").file("conf/.gitkeep", "");
+    let plan = case.accept(
+        "a: {image: a, volumes: ['./a.conf:/a.conf', './conf:/conf']}
+         b: {image: a, volumes: ['./a.conf:/a.conf:ro']}",
+    );
+    let (a, b) = (&plan.desired.services["a"].files, &plan.desired.services["b"].files);
+    assert_eq!(
+        (join(a.keys()), mounts(&plan, "a")),
+        ("/a.conf, /conf/b".into(), "dir.conf:/conf".into())
+    );
+    assert!(a["/a.conf"].writable && !b["/a.conf"].writable && b["/a.conf"].content == b"a");
+    assert_has(&plan.notes, "changes that a job makes to /a.conf are not kept");
+    let plan = case.accept("a: {image: a, volumes: ['./conf:/conf:ro']}");
+    assert!(plan.desired.volumes.is_empty() && plan.desired.services["a"].files.len() == 1);
+}
+
+#[test]
+fn mounts_that_would_lose_data_are_refused() {
+    let mut case = Case::new().file("acme.json", "").file("db/main", "\0");
+    case.files.too_large.insert("big".to_owned());
+    for (mount, message) in [
+        ("./acme.json:/acme.json", "acme.json looks like data (empty"),
+        ("./db:/db", "db/main looks like data (binary"),
+        ("./big:/big:ro", "exceeds the limit"),
+        ("./nginx.conf:/etc/nginx.conf", "the file nginx.conf does not exist"),
+        ("/srv:/srv", "the host path /srv cannot be mounted"),
+        ("./x:/proc/x", "nothing can be mounted at /proc/x"),
+        ("./acme.json:/etc/hosts:ro", "the platform writes /etc/hosts"),
+    ] {
+        case.refuse(&format!("a: {{image: a, volumes: ['{mount}']}}"), message);
+    }
+    case.accept("a: {image: a, volumes: ['./db:/db:ro']}");
+}
+
+#[test]
+fn secrets_and_configs_are_read_only_files() {
+    let mut case = Case::new().file("key", "k");
+    let project = "a: {image: a, secrets: [key, token], configs: [{source: c, target: /c, uid: '7', mode: '0400'}]}
+        ^secrets: {key: {file: ./key}, token: {environment: TOKEN}}
+        ^configs: {c: {content: text}}";
+    case.refuse(project, "token needs the variable TOKEN");
+    case.files.variables.insert("TOKEN".to_owned(), "t".to_owned());
+    let plan = case.accept(project);
+    let files = plan.desired.services["a"].files.iter();
+    let files = files.map(|(path, it)| (&**path, &*it.content, it.mode, it.uid, it.writable));
+    let expected = [
+        ("/c", &b"text"[..], 0o400, Some(7), false),
+        ("/run/secrets/key", b"k", 0o444, None, false),
+        ("/run/secrets/token", b"t", 0o444, None, false),
+    ];
+    assert_eq!(Vec::from_iter(files), expected);
+}
+
+#[test]
+fn copies_of_a_file_are_bounded() {
+    let case = Case::new().file("big", &"x".repeat(1 << 20));
+    let mounts = |count| join((0..count).map(|index| format!("'./big:/f{index}:ro'")));
+    let plan = case.plan(&format!("a: {{image: a, volumes: [{}]}}", mounts(100)));
+    assert_has(&plan.refusals, "exceed the limit of 32 MiB");
+    assert!(plan.desired.services["a"].files.len() < 32);
+    case.refuse(&format!("a: {{image: a, volumes: [{}]}}", mounts(300)), "at most 264 mounts");
+}
