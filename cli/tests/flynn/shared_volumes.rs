@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use axum::routing::post;
+use axum::routing::{get, post};
 use axum::{Json, Router};
-use controller_api::{ClaimedVolumes, VolumeClaim};
-use fixture::On;
+use controller_api::{ClaimedVolumes, Volume, VolumeClaim};
+use fixture::{On, eventually};
 use futures_util::future::join_all;
 use kit_http::{ApiError, ClientError};
 use serde_json::{Value, json};
@@ -89,6 +89,35 @@ async fn concurrent_jobs_get_one_volume_and_its_host() {
     assert_eq!(created.lock().unwrap().len(), 2);
     demo.sql("UPDATE volumes SET host_id = 'lost', state = 'created'").await;
     demo.fails("-a demo run -d true", "are on host lost, which is unavailable").await;
+}
+
+#[tokio::test]
+async fn a_schedule_creates_the_volume_of_its_process_type() {
+    let demo = in_group().await;
+    let created = serve_volumes(&demo);
+    demo.succeeds("-a demo volume add --name reports worker:/media").await;
+    let schedule = demo.json("-a demo cron --json add @yearly worker").await;
+    demo.succeeds(&format!("-a demo cron run -d {}", text(&schedule["id"]))).await;
+    eventually("the job is sent", async || !demo.host.jobs().is_empty()).await;
+    let [volume] = &demo.api().app_volumes("demo").await.unwrap()[..] else {
+        panic!("{created:?}")
+    };
+    assert_eq!(volume.name, "reports");
+    assert_eq!(demo.host.jobs()[0]["config"]["volumes"][0]["volume"], json!(volume.id));
+}
+
+#[tokio::test]
+async fn an_imported_volume_is_shared_again() {
+    let demo = in_group().await;
+    let missing = async || ApiError::object_not_found("no such volume");
+    let files = get(missing).put(async |_: String| "{}");
+    demo.host.extend(Router::new().route("/storage/volumes/{id}/files", files));
+    let release = demo.current().await.parse().ok();
+    let saved = Volume { name: "media".to_owned(), release, ..Volume::default() };
+    let upload = async || demo.api().upload_volume("demo", &saved, |it| it.body("files")).await;
+    let imported = upload().await.unwrap();
+    assert_eq!(one_off(&demo, "demo").await[0]["volume"], json!(imported.id));
+    assert!(upload().await.unwrap_err().to_string().contains("already has a volume media"));
 }
 
 #[tokio::test]

@@ -6,7 +6,6 @@ use kit_units::format_size;
 
 use super::existing;
 use crate::commands::deploy;
-use crate::connection::Controller;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::Result;

@@ -182,6 +182,18 @@ async fn an_unreadable_volume_is_reported_as_missing_and_the_rest_is_saved() {
 }
 
 #[tokio::test]
+async fn a_shared_volume_is_saved_with_the_volumes_that_need_its_host() {
+    let platform = Platform::start(&[], &[UNREADABLE, READABLE], DEADLINE).await;
+    let change = r#"{"add": {"/bad": 0}, "share": {"/good": {"name": "data"}}}"#;
+    platform.server.patch("/apps/demo/processes/web/volumes", change).await.ok();
+    let (backup, _) = platform.back_up("/backup").await;
+    let [(shared, files), (own, _)] = [READABLE, UNREADABLE].map(|id| saved(&backup, id));
+    assert_eq!((shared.to_string().as_str(), files.is_some()), ("volume data of app demo", true));
+    assert!(!shared.shared_in.is_empty() && shared.group() == own.group(), "{shared:?} {own:?}");
+    platform.stop().await;
+}
+
+#[tokio::test]
 async fn a_backup_without_volumes_lists_them_and_reads_none() {
     let platform = Platform::start(&["shop"], &[UNREADABLE, READABLE], DEADLINE).await;
     let (backup, report) = platform.back_up("/backup?volumes=false").await;
