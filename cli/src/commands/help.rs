@@ -4,11 +4,14 @@ use crate::commands::Command;
 
 /// The headings of the list, each with the names of its commands. The rest is listed under "Client".
 const GROUPS: [(&str, &str); 7] = [
-    ("Apps", "apps create info open rename delete meta export import"),
-    ("Deploying", "remote deploy redeploy build docker forge preview release promote deployment"),
+    ("Apps", "apps create info open rename group delete meta export import"),
+    (
+        "Deploying",
+        "remote deploy redeploy build docker compose template forge preview release promote deployment",
+    ),
     ("Processes", "ps scale restart kill log drain alert top metrics run exec cp"),
-    ("Settings", "env limit check stop-timeout"),
-    ("Routing", "route maintenance"),
+    ("Settings", "env file process limit check stop-timeout"),
+    ("Routing", "route host-alias maintenance"),
     ("Data", "resource provider pg mysql mongodb redis volume"),
     ("Accounts", "login logout whoami user team access token key quota audit"),
 ];

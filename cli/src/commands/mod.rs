@@ -10,6 +10,7 @@ mod build;
 mod check;
 pub(crate) mod cluster;
 mod completion;
+mod compose;
 mod cp;
 mod create;
 mod cron;
@@ -24,10 +25,13 @@ mod drain;
 mod env;
 mod exec;
 mod export;
+mod file;
 mod forge;
 mod git_credentials;
+mod group;
 pub(crate) mod help;
 mod help_command;
+mod host_alias;
 mod import;
 mod info;
 pub(crate) mod install;
@@ -44,7 +48,9 @@ mod mongodb;
 mod mysql;
 mod open;
 mod pg;
+mod port;
 mod preview;
+mod process;
 mod promote;
 mod provider;
 mod ps;
@@ -61,6 +67,7 @@ mod run;
 mod scale;
 mod stop_timeout;
 mod team;
+mod template;
 mod token;
 mod top;
 mod user;
@@ -145,6 +152,7 @@ commands! {
     Info info "info" "show app information" true;
     Open open "open" "open the app in a browser" true;
     Rename rename "rename" "rename an app" true;
+    Group group "group" "manage groups of apps and their short names" true;
     Ps ps "ps" "list jobs" true;
     Restart restart "restart" "replace jobs without downtime" true;
     Kill kill "kill" "kill jobs" true;
@@ -159,12 +167,16 @@ commands! {
     Cp cp "cp" "copy files from or to a job" true;
     Scale scale "scale" "change formation" true;
     Env env "env" "manage env variables" true;
+    File file "file" "manage configuration files" true;
+    Process process "process" "manage entrypoints, commands and users" true;
     Limit limit "limit" "manage resource limits" true;
     Quota quota "quota" "manage the quotas of teams" true;
     Check check "check" "manage health checks" true;
+    Port port "port" "manage the ports of process types" true;
     StopTimeout stop_timeout "stop-timeout" "manage how long jobs may take to stop" true;
     Meta meta "meta" "manage app metadata" true;
     Route route "route" "manage routes" true;
+    HostAlias host_alias "host-alias" "resolve a name to the host in a variable" true;
     Maintenance maintenance "maintenance" "turn maintenance mode on or off" true;
     Provider provider "provider" "manage resource providers" true;
     Remote remote "remote" "manage git remotes" true;
@@ -182,6 +194,8 @@ commands! {
     Redeploy redeploy "redeploy" "deploy the latest build again, or rebuild it" true;
     Build build "build" "list, follow and cancel builds" true;
     Docker docker "docker" "deploy Docker images" true;
+    Compose compose "compose" "deploy and manage a compose project" true;
+    Template template "template" "deploy ready-made apps from templates" true;
     Deployment deployment "deployment" "list deployments" true;
     Export export "export" "export app data" true;
     Import import "import" "create app from exported data" true;
@@ -210,7 +224,7 @@ impl Command {
 
     /// Whether it acts on the app that `-a` selects.
     pub(crate) fn takes_app(self) -> bool {
-        let others = "apps cluster completion create git-credentials help import install login logout promote provider version whoami";
+        let others = "apps cluster completion compose create git-credentials help import install login logout promote provider template version whoami";
         others.split(' ').all(|name| name != self.name())
     }
 }

@@ -41,7 +41,7 @@ enum Action {
         /// Name of the team
         team: String,
     },
-    /// Delete a team that has no apps and no members
+    /// Delete a team that has no apps, groups or members
     Delete {
         /// Name of the team
         team: String,

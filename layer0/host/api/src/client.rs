@@ -73,13 +73,16 @@ impl HostClient {
     /// Adds a job. A `conflict` whose detail reads as [`Refusal`](crate::Refusal) says that the host has
     /// no room for it.
     ///
-    /// A job with a [team](Job::team) or a [time limit](Job::time_limit) is sent to a path that older daemons do not
-    /// have, because they would ignore both. Their response is reported as a `conflict`.
+    /// A job with a [team](Job::team), a [time limit](Job::time_limit) or a newer feature is sent to a path that older
+    /// daemons do not have, because they would ignore it. Their response is reported as a `conflict`.
     pub async fn add_job(&self, job: &Job) -> Result<(), ClientError> {
-        let (collection, feature) = match (job.time_limit(), job.team()) {
-            (Some(_), _) => ("timed-jobs", Some("enforce time limits".to_owned())),
-            (None, Some(team)) => ("team-jobs", Some(format!("isolate jobs of team {team:?}"))),
-            (None, None) => ("jobs", None),
+        let (collection, feature) = match (job.required_feature(), job.time_limit(), job.team()) {
+            (Some(feature), _, _) => ("v2/jobs", Some(feature.to_owned())),
+            (None, Some(_), _) => ("timed-jobs", Some("enforce time limits".to_owned())),
+            (None, None, Some(team)) => {
+                ("team-jobs", Some(format!("isolate jobs of team {team:?}")))
+            }
+            (None, None, None) => ("jobs", None),
         };
         let path = format!("/host/{collection}/{}", job.id);
         match (self.http.put_json::<_, Ignored>(&path, job).await, feature) {
@@ -265,11 +268,17 @@ impl HostClient {
     pub async fn owners(&self) -> Result<BTreeMap<IpAddr, JobOwner>, ClientError> {
         match self.http.get_json("/host/owners").await {
             Err(ClientError::NotFound { .. }) => {
-                let owner = |(ip, app)| (ip, JobOwner { team: None, app: Some(app) });
+                let owner = |(ip, app)| (ip, JobOwner { app: Some(app), ..JobOwner::default() });
                 Ok(self.apps().await?.into_iter().map(owner).collect())
             }
             owners => owners,
         }
+    }
+
+    /// Makes the host request the [owners](Self::owners) of the host at `ip` now, and waits until its firewall has them.
+    pub async fn refresh_owners(&self, ip: std::net::Ipv4Addr) -> Result<(), ClientError> {
+        let request = Request::new(http::Method::POST, &format!("/host/owners/{ip}/refresh"));
+        self.http.send(request).await.map(drop)
     }
 
     /// Which credential the host has.

@@ -16,8 +16,11 @@ mod conflict;
 mod credential;
 mod drain;
 mod exec;
+mod features;
+mod file;
 mod floating_ip;
 pub mod frame;
+mod groups;
 mod health;
 mod job;
 mod join;
@@ -55,11 +58,16 @@ pub use credential::{
 };
 pub use drain::{Drain, DrainFormat, DrainSet, DrainStatus, SinkFraming, SinkOptions};
 pub use exec::{DOWNLOAD_COMMAND, ExecRequest, UPLOAD_COMMAND};
+pub use file::{InvalidFile, JobFile};
 pub use floating_ip::{FloatingIp, FloatingIpSetting, FloatingIpStatus, HEALTH_CHECK_PATH};
+pub use groups::{
+    GROUPS_SERVICE, INSTANCE_GROUP, INSTANCE_SHORT_NAMES, JobNames, META_DOTTED_NAMES, META_GROUP,
+    META_HOST_ALIAS_PREFIX, META_SHORT_NAMES, host_in,
+};
 pub use health::{HostHealth, Space};
 pub use job::{
-    Job, META_PREDECESSOR, META_RESTARTS, META_TIME_LIMIT, Mountspec, Profile, Resource,
-    ResourceKind, Resources, TIME_LIMIT_STATUS,
+    Job, META_KEEP_PORT, META_PREDECESSOR, META_RESTARTS, META_TIME_LIMIT, Mountspec, Profile,
+    Resource, ResourceKind, Resources, TIME_LIMIT_STATUS,
 };
 pub use join::{
     GROWTH_SERVICE, InvalidJoinToken, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken,

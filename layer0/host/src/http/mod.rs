@@ -41,6 +41,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
         .route("/host/team-jobs/{id}", put(jobs::add))
         .route("/host/timed-jobs/{id}", put(jobs::add))
+        .route("/host/v2/jobs/{id}", put(jobs::add))
         .route("/host/jobs/{id}/discoverd-deregister", put(jobs::deregister))
         .route("/host/jobs/{id}/signal/{signal}", put(jobs::signal))
         .route("/host/jobs/{id}/exec", post(exec::exec))
@@ -56,6 +57,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/callers", get(callers::allowed))
         .route("/host/apps", get(callers::apps))
         .route("/host/owners", get(callers::owners))
+        .route("/host/owners/{ip}/refresh", post(callers::refresh_owners))
         .route(
             "/host/credential",
             get(credential::status).put(credential::take).post(credential::change),

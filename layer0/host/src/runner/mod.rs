@@ -13,6 +13,7 @@ mod memory;
 mod prepare;
 mod pump;
 mod restart;
+mod short_names;
 mod stop;
 mod time_limit;
 

@@ -74,9 +74,19 @@ pub struct App {
     /// Absent for the team `default`.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub team: String,
+    /// Whether it was created without a route. It only gets the routes that are added explicitly.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub private: bool,
+    /// The group that it belongs to. Set by the controller.
+    #[serde(skip_serializing_if = "absent")]
+    pub group: Option<crate::Membership>,
 }
 
 impl App {
+    pub fn group_id(&self) -> Option<&kit_ids::GroupId> {
+        self.group.as_ref().map(|group| &group.id)
+    }
+
     /// The name of the team that owns it.
     pub fn team_name(&self) -> &str {
         if self.team.is_empty() { DEFAULT_TEAM } else { &self.team }

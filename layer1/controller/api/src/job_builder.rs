@@ -4,14 +4,19 @@
 //!
 //! Nothing is chosen here: the host is part of the job's id, volumes were made by the caller.
 
+mod overrides;
+
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use host_api::{
     ContainerConfig, Job, META_CONFINED, META_TEAM, Mountspec, Profile, ResourceKind, VolumeBinding,
 };
 use kit_artifact::{Entrypoint, ImageManifest, Layer, entrypoint_for};
 use kit_ids::{AppId, JobId, ReleaseId};
+use kit_oci::ImageFacts;
 
+use self::overrides::Overrides;
 use crate::{App, Artifact, META_SYSTEM_IMAGE, NewJob, Partition, ProcessType, Release, Resources};
 
 /// Metadata of a job: its app's id.
@@ -85,6 +90,8 @@ pub enum BuildJobError {
     /// A limit under which nothing can start.
     #[error("resources: {0}")]
     Limit(#[from] crate::LimitTooLow),
+    #[error(transparent)]
+    File(#[from] crate::files::FileError),
 }
 
 impl<'a> JobBuilder<'a> {
@@ -116,13 +123,12 @@ impl<'a> JobBuilder<'a> {
         process_type: &str,
         volumes: Vec<VolumeBinding>,
     ) -> Result<Job, BuildJobError> {
-        let process = self.release.processes.get(process_type);
-        let process = process.ok_or_else(|| BuildJobError::UnknownType {
-            release: self.release_id.clone(),
-            process_type: process_type.to_owned(),
-        })?;
-        let entrypoint = self.entrypoint(process_type);
+        let overrides = self.overrides(process_type)?;
+        let (process, entrypoint) = (overrides.process, self.entrypoint(process_type));
         let mut config = process_config(process, &entrypoint);
+        overrides.apply(&mut config);
+        overrides.apply_check(&mut config);
+        config.files = crate::files::all(self.release)?;
         config.volumes = volumes;
         config.env = self.formation_env(&id, process_type, process, entrypoint.env);
         let mut metadata = self.app.meta.clone();
@@ -130,6 +136,10 @@ impl<'a> JobBuilder<'a> {
         metadata.extend(self.metadata());
         metadata.insert(META_FORMATION.to_owned(), "true".to_owned());
         metadata.insert(META_TYPE.to_owned(), process_type.to_owned());
+        metadata.extend(self.names_metadata(true));
+        if process.ports.first().is_some_and(|port| port.is_additional(self.app, process_type)) {
+            metadata.insert(host_api::META_KEEP_PORT.to_owned(), "true".to_owned());
+        }
         let partition = if self.app.is_confined() {
             metadata.insert(META_CONFINED.to_owned(), "true".to_owned());
             Partition::Background.as_str()
@@ -164,9 +174,9 @@ impl<'a> JobBuilder<'a> {
         if let Some(too_low) = crate::limits_too_low(&request.resources).next() {
             return Err(too_low.into());
         }
-        let entrypoint = self.entrypoint("");
+        let entrypoint = self.entrypoint(&request.process_type);
         let mounts = self.release.processes.get(&request.mounts_from);
-        let config = ContainerConfig {
+        let mut config = ContainerConfig {
             args: one_off_args(request, &entrypoint),
             env: self.one_off_env(&id, request, entrypoint.env),
             tty: request.tty,
@@ -180,6 +190,14 @@ impl<'a> JobBuilder<'a> {
             mounts: mounts.map(|process| process.mounts.clone()).unwrap_or_default(),
             ..ContainerConfig::default()
         };
+        let mut resources = request.resources.clone();
+        if !request.process_type.is_empty() {
+            self.run_as_type(request, &mut config, &mut resources)?;
+        }
+        // Builds run other images on the app's release.
+        if request.artifacts.is_empty() {
+            config.files = crate::files::all(self.release)?;
+        }
         // Only cluster admins and components may choose this partition.
         let is_build = request.partition == Some(Partition::Background);
         let mut metadata = request.meta.clone();
@@ -187,15 +205,69 @@ impl<'a> JobBuilder<'a> {
         let limit = request.time_limit.map(|seconds| seconds.to_string());
         metadata.extend(limit.map(|limit| (host_api::META_TIME_LIMIT.to_owned(), limit)));
         metadata.extend(self.metadata());
+        metadata.extend(self.names_metadata(false).into_iter().filter(|_| !is_build));
         Ok(Job {
             mountspecs: self.mountspecs()?,
             metadata,
-            resources: with_defaults(request.resources.clone()),
+            resources: with_defaults(resources),
             partition: request.partition.map(|p| p.as_str().to_owned()).unwrap_or_default(),
             config,
             profiles: self.one_off_profiles(&request.profiles)?,
             ..Job::new(id)
         })
+    }
+
+    /// How long a deployment has to wait for the slowest command check of the release's settings.
+    pub fn time_to_healthy(&self) -> Duration {
+        let image = self.image_facts();
+        let names = self.release.processes.keys();
+        let checks =
+            names.filter_map(|name| self.release.run_settings(name).check?.resolve(&image));
+        checks.map(|check| check.time_to_healthy()).max().unwrap_or_default()
+    }
+
+    /// Gives a one-off job those settings of its process type that the request does not state.
+    fn run_as_type(
+        &self,
+        request: &NewJob,
+        config: &mut ContainerConfig,
+        resources: &mut Resources,
+    ) -> Result<(), BuildJobError> {
+        let mut overrides = self.overrides(&request.process_type)?;
+        let process = overrides.process;
+        let command = one_off_args(request, &Entrypoint::default());
+        if !command.is_empty() {
+            overrides.settings.command = Some(command);
+        }
+        if !request.user.is_empty() {
+            overrides.settings.user.clone_from(&request.user);
+        }
+        config.args = process_args(process, &self.entrypoint(&request.process_type));
+        config.stop_timeout = process.stop_timeout;
+        overrides.apply(config);
+        for (name, limit) in &process.resources.0 {
+            resources.0.entry(name.clone()).or_insert(*limit);
+        }
+        Ok(())
+    }
+
+    fn overrides(&self, process_type: &str) -> Result<Overrides<'a>, BuildJobError> {
+        let process = self.release.processes.get(process_type);
+        let process = process.ok_or_else(|| BuildJobError::UnknownType {
+            release: self.release_id.clone(),
+            process_type: process_type.to_owned(),
+        })?;
+        let settings = self.release.run_settings(process_type);
+        Ok(Overrides {
+            settings,
+            process,
+            image: self.image_facts(),
+            is_slug: self.release.is_slug(),
+        })
+    }
+
+    fn image_facts(&self) -> ImageFacts {
+        self.images.last().map(|(_, image)| ImageFacts::from_manifest(image)).unwrap_or_default()
     }
 
     /// Jobs in images of the platform itself may have the profile of its builds. No app can ask for it.
@@ -239,6 +311,29 @@ impl<'a> JobBuilder<'a> {
         .chain(team.map(|team| (META_TEAM.to_owned(), team)))
     }
 
+    /// The job's group and host aliases. The app's short names resolve to the job if `is_target`.
+    fn names_metadata(&self, is_target: bool) -> BTreeMap<String, String> {
+        // Releases of earlier versions can have any metadata.
+        let aliases = crate::host_aliases::all(self.release).into_iter();
+        let aliases = aliases.filter(|(name, _)| crate::short_name(name).is_ok());
+        let mut metadata: BTreeMap<_, _> = aliases
+            .take(crate::MAX_HOST_ALIASES)
+            .map(|(name, variable)| ([host_api::META_HOST_ALIAS_PREFIX, &name].concat(), variable))
+            .collect();
+        if let Some(group) = &self.app.group {
+            let values = [
+                (host_api::META_GROUP, group.id.to_string()),
+                (host_api::META_SHORT_NAMES, group.names.join(",")),
+                (host_api::META_DOTTED_NAMES, group.dotted_names.join(",")),
+            ];
+            let values = values.into_iter().filter(|(key, value)| {
+                !value.is_empty() && (is_target || *key != host_api::META_SHORT_NAMES)
+            });
+            metadata.extend(values.map(|(key, value)| (key.to_owned(), value)));
+        }
+        metadata
+    }
+
     /// Image, release, process; what Flynn states wins always.
     fn formation_env(
         &self,
@@ -265,6 +360,8 @@ impl<'a> JobBuilder<'a> {
         env.extend(image);
         if request.release_env {
             env.extend(self.release.env.clone());
+            let process = self.release.processes.get(&request.process_type);
+            env.extend(process.into_iter().flat_map(|process| process.env.clone()));
         }
         env.extend(request.env.clone());
         env

@@ -13,6 +13,7 @@ pub(crate) mod egress;
 pub(crate) mod events;
 pub(crate) mod fields;
 pub(crate) mod formations;
+pub(crate) mod groups;
 pub(crate) mod hold;
 pub(crate) mod info;
 pub(crate) mod jobs;
@@ -94,10 +95,30 @@ pub(crate) async fn insert(
     caller: &Caller,
     app: App,
 ) -> Result<App> {
+    let app = insert_row(change, caller, app).await?;
+    routes::check_default_domain(controller, change.tx(), caller, &app).await?;
+    Ok(app)
+}
+
+/// Creates a private app in a team of which the caller is an admin. Its default domain is checked only if a route
+/// for it is added.
+pub(crate) async fn insert_private(
+    change: &mut Change<'_>,
+    caller: &Caller,
+    name: &str,
+    team: &str,
+) -> Result<App> {
+    check::name_for_app(name)?;
+    let team = team::choose(change.tx(), caller, team).await?;
+    let mut app = App { team, private: true, ..App::named(name) };
+    fill_in(&mut app, change.tx()).await?;
+    insert_row(change, caller, app).await
+}
+
+async fn insert_row(change: &mut Change<'_>, caller: &Caller, app: App) -> Result<App> {
     let name = app.name.clone();
     let app = store::apps::insert(change, app).await.map_err(hide_owner(caller, &name))?;
     namespace::check_app_name(change, caller, &app).await?;
-    routes::check_default_domain(controller, change.tx(), caller, &app).await?;
     change.announce(app.id.as_ref(), EventType::App, store::apps::id(&app)?, Op::Create, &app)?;
     crate::apps::quotas::check_new_app(change, &app).await?;
     Ok(app)
@@ -161,10 +182,10 @@ pub(crate) async fn fill_in(app: &mut App, db: &impl GenericClient) -> Result<()
     Ok(())
 }
 
-/// Adds the route `NAME.DOMAIN`. A failure is only logged: the route can be added by hand.
+/// Adds the route `NAME.DOMAIN`, unless the app is private. A failure is only logged: the route can be added by hand.
 async fn add_default_route(controller: &Controller, app: &App) {
     let Some(domain) = controller.config().default_route_domain.as_deref() else { return };
-    let (Some(id), false) = (&app.id, app.is_system()) else { return };
+    let (Some(id), false) = (&app.id, app.is_system() || app.private) else { return };
     let added = async {
         let service = services::of_new_app(&controller.client().await?, app).await?;
         let mut route = Route::http(&format!("{}.{domain}", app.name), &service);

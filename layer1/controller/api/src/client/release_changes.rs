@@ -16,6 +16,14 @@ impl Client {
         self.patch_release(&["apps", app, "env"], change).await
     }
 
+    pub async fn change_host_aliases(
+        &self,
+        app: &str,
+        change: &crate::HostAliasesChange,
+    ) -> Result<ReleaseChange> {
+        self.patch_release(&["apps", app, "host-aliases"], change).await
+    }
+
     pub async fn change_limits(
         &self,
         app: &str,
@@ -32,6 +40,30 @@ impl Client {
         change: &VolumesChange,
     ) -> Result<ReleaseChange> {
         self.patch_release(&["apps", app, "processes", process_type, "volumes"], change).await
+    }
+
+    /// The files of the current release, with their contents.
+    pub async fn files(&self, app: &str) -> Result<Vec<crate::ReleaseFile>> {
+        self.http.get_json(&path(&["apps", app, "files"])).await
+    }
+
+    pub async fn change_files(
+        &self,
+        app: &str,
+        change: &crate::files::FilesChange,
+    ) -> Result<ReleaseChange> {
+        self.patch_release(&["apps", app, "files"], change).await
+    }
+
+    /// Returns `None` if the process type already has these settings.
+    pub async fn change_run_settings(
+        &self,
+        app: &str,
+        process_type: &str,
+        change: &crate::RunSettingsChange,
+    ) -> Result<Option<crate::Deployment>> {
+        let path = path(&["apps", app, "processes", process_type, "run"]);
+        self.http.call(Request::new(http::Method::PATCH, &path).json(change)?).await
     }
 
     async fn patch_release(&self, parts: &[&str], body: &impl Serialize) -> Result<ReleaseChange> {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_api::{ProcessType, Release};
+use controller_api::{ProcessType, Release, RunSettings, files};
 use registry_api::{META_DIGEST, META_IMAGE};
 use serde_json::Value;
 
@@ -25,6 +25,9 @@ pub(crate) fn describe(old: &Release, new: &Release) -> String {
         parts.push(format!("Deploy {}", build_name(old, new)));
     }
     parts.extend(variables(&old.env, &new.env));
+    let aliases = controller_api::host_aliases::all;
+    parts.extend((aliases(old) != aliases(new)).then(|| "Change host aliases".to_owned()));
+    parts.extend(files(old, new));
     if !is_deploy {
         parts.extend((old.artifacts != new.artifacts).then(|| "Remove the image".to_owned()));
         parts.extend(process_types(old, new));
@@ -78,7 +81,17 @@ fn variables(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> 
     list("Set", set).into_iter().chain(list("Unset", unset)).collect()
 }
 
+fn files(old: &Release, new: &Release) -> Vec<String> {
+    let path = |(key, _): (&String, &String)| key.replacen(files::META_PREFIX, "", 1);
+    let set = super::files::entries(new).filter(|(key, text)| old.meta.get(*key) != Some(text));
+    let removed = super::files::entries(old).filter(|(key, _)| !new.meta.contains_key(*key));
+    let (set, removed) = (Vec::from_iter(set.map(path)), Vec::from_iter(removed.map(path)));
+    list("Set file", set.iter()).into_iter().chain(list("Remove file", removed.iter())).collect()
+}
+
 fn process_types(old: &Release, new: &Release) -> Vec<String> {
+    let overrides =
+        |name: &str| changed_overrides(&old.run_settings(name), &new.run_settings(name));
     let (old, new) = (&old.processes, &new.processes);
     let added = list("Add process type", new.keys().filter(|name| !old.contains_key(*name)));
     let removed = list("Remove process type", old.keys().filter(|name| !new.contains_key(*name)));
@@ -87,10 +100,25 @@ fn process_types(old: &Release, new: &Release) -> Vec<String> {
         let Some(before) = old.get(name) else { continue };
         let variables = variables(&before.env, &after.env);
         parts.extend(variables.iter().map(|part| format!("{part} for {name}")));
-        let settings = list("Change", changed_settings(before, after).iter());
+        let (mut changed, overrides) = (changed_settings(before, after), overrides(name));
+        // A command check brings its service.
+        changed.retain(|setting| setting != "service" || !overrides.contains("health check"));
+        let settings = list("Change", changed.union(&overrides));
         parts.extend(settings.map(|part| format!("{part} of {name}")));
     }
     parts
+}
+
+fn changed_overrides(old: &RunSettings, new: &RunSettings) -> BTreeSet<String> {
+    let changes = [
+        ("entrypoint", old.entrypoint != new.entrypoint),
+        ("command", old.command != new.command),
+        ("user", old.user != new.user),
+        ("working directory", old.working_dir != new.working_dir),
+        ("stop signal", old.stop_signal != new.stop_signal),
+        ("health check", old.check != new.check),
+    ];
+    changes.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()).collect()
 }
 
 /// Compares the wire form, so that a new field needs no code here.

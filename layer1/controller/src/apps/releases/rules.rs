@@ -25,6 +25,11 @@ pub(crate) async fn check(
     fields::release(caller, release, current)?;
     sizes::release(change.tx(), caller, app, release, current).await?;
     check::names::release(release, current)?;
+    super::files::check(release, current)?;
+    super::files::check_volumes(release)?;
+    super::run_settings::check(release, current)?;
+    super::run_settings::refuse_during_update(change, release, current).await?;
+    crate::apps::groups::aliases::check(release, current)?;
     if !caller.is_cluster_admin() {
         let id = store::apps::id(app)?;
         for artifact in &release.artifacts {

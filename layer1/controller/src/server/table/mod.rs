@@ -14,10 +14,12 @@ mod blob_storage;
 mod builds;
 mod cluster;
 mod cluster_key;
+mod compose;
 mod databases;
 mod domain;
 mod drains;
 mod forges;
+mod groups;
 mod hosts;
 mod jobs;
 mod logs;
@@ -45,9 +47,11 @@ pub(super) struct Topic {
 pub(super) fn topics() -> Vec<Topic> {
     let topics = [
         ("Apps", apps::rows()),
+        ("Groups", groups::rows()),
         ("Releases", releases::rows()),
         ("Builds and SSH keys", builds::rows()),
         ("Forges and previews", forges::rows()),
+        ("Compose and templates", compose::rows()),
         ("Processes", scaling::rows()),
         ("Jobs", jobs::rows()),
         ("Schedules", schedules::rows()),

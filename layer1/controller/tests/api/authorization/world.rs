@@ -62,6 +62,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("app_id", id.clone()),
         ("job", id),
         ("team", team.to_owned()),
+        ("group", format!("{app}-group")),
         ("domain", format!("{app}.example.com")),
         ("service", format!("{app}-web")),
         ("database", format!("{app}_db")),
@@ -144,7 +145,7 @@ impl World {
             create_build(&world.server, objects).await;
         }
         // The team of system apps is not hidden.
-        for name in ["team", "member"] {
+        for name in ["team", "member", "group"] {
             world.system.insert(name, world.missing[name].clone());
         }
         world
@@ -235,6 +236,19 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
     let meta = if is_system { json!({"flynn-system-app": "true"}) } else { json!({}) };
     call("POST /apps", json!({"id": "$app_id", "name": "$app", "team": "$team", "meta": meta}))
         .await;
+    if !is_system {
+        call("POST /groups", json!({"name": "$group", "team": "$team"})).await;
+        let project = r#"
+            INSERT INTO compose_projects SELECT id, '{"template_variables": {"password": "SECRET-$app-template"}}'
+                FROM groups WHERE name = '$group';
+            INSERT INTO compose_operations (id, group_id, team, principal, request, progress, report)
+                SELECT '$operation', id, team, '{}',
+                    '{"action": "down", "target": {}, "delete": [], "pull": false, "origin": ""}', '{}',
+                    '{"id": "$operation", "project": "$group", "action": "down", "status": "running", "steps": [],
+                        "author": "cluster key", "created_at": "2020-01-01T00:00:00Z"}'
+                FROM groups WHERE name = '$group'"#;
+        server.sql(&fill_with(project, objects)).await;
+    }
     let layer = json!({
         "id": "$layer", "type": controller_api::LAYER_TYPE, "length": 1, "hashes": {"sha512_256": "$layer"},
     });
@@ -251,7 +265,7 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
     let service = json!({"name": "$service", "create": true, "check": {"type": "tcp"}});
     let web = json!({
         "args": ["web"], "env": {"KEY": "SECRET-$app-process"}, "service": "$service",
-        "ports": [{"port": 8080, "proto": "tcp", "service": service}], "volumes": [{"path": "/data"}],
+        "ports": [{"port": 8080, "proto": "tcp", "service": service}, {"port": 54, "proto": "udp"}], "volumes": [{"path": "/data"}],
     });
     for id in ["$old_release", "$release"] {
         let release = json!({
