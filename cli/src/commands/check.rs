@@ -2,20 +2,25 @@
 
 use std::time::Duration;
 
-use controller_api::HealthCheck;
+use controller_api::{CommandCheck, HealthCheck, RunSettingsChange};
 use kit_terminal::Table;
 
 use super::deploy::requested;
+use super::process;
 use crate::context::Context;
 use crate::error::Result;
 use crate::render::{go_duration, parse_seconds};
+
+const HTTP_OPTIONS: [&str; 3] = ["host", "status", "text"];
 
 /// List or change the health checks that jobs must pass to get requests
 #[derive(Debug, clap::Parser)]
 #[command(
     args_conflicts_with_subcommands = true,
     override_usage = "flynn check [--json]\n\
-    flynn check set <type> --path <path> [<options>]\nflynn check unset <type>"
+    flynn check set <type> --path <path> [<options>]\n\
+    flynn check set <type> --command <command> [<options>]\n\
+    flynn check set <type> --image | --no-image\nflynn check unset <type>"
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -27,9 +32,9 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Set an HTTP health check and deploy a release with it
+    /// Set a health check and deploy a release with it
     Set(SetArgs),
-    /// Return to the default check, which only connects to the port
+    /// Return to the default check of the port
     Unset {
         /// Process type
         #[arg(value_name = "TYPE")]
@@ -38,13 +43,23 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("kind").required(true))]
 struct SetArgs {
     /// Process type
     #[arg(value_name = "TYPE")]
     process_type: String,
     /// Path to request, such as /up
-    #[arg(long)]
-    path: String,
+    #[arg(long, group = "kind")]
+    path: Option<String>,
+    /// Command that must exit with status 0 in the job, which needs no port: words, a JSON list, or a shell command
+    #[arg(long, group = "kind", conflicts_with_all = HTTP_OPTIONS, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    command: Option<String>,
+    /// Use the image's HEALTHCHECK as the command
+    #[arg(long, group = "kind", conflicts_with_all = HTTP_OPTIONS)]
+    image: bool,
+    /// Do not run the image's HEALTHCHECK
+    #[arg(long, group = "kind", conflicts_with_all = ["host", "status", "text", "interval", "threshold", "timeout", "start_period"])]
+    no_image: bool,
     /// Host header; defaults to the job's address
     #[arg(long)]
     host: Option<String>,
@@ -54,22 +69,29 @@ struct SetArgs {
     /// Text that the first 5 KiB of the response must contain
     #[arg(long = "match", value_name = "TEXT")]
     text: Option<String>,
-    /// Time between checks, such as 10s; defaults to 2s
+    /// Time between checks, such as 10s; defaults to 2s, or 30s for a command
     #[arg(long, value_parser = parse_seconds)]
     interval: Option<Duration>,
-    /// Consecutive results that change a job's state; defaults to 2
+    /// Consecutive results that change a job's state; defaults to 2, or 3 failures for a command
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     threshold: Option<u32>,
+    /// Time that a command may take; defaults to 30s
+    #[arg(long, conflicts_with = "path", value_parser = parse_seconds)]
+    timeout: Option<Duration>,
+    /// Time that the process may need before a command succeeds; deployments wait at least this long
+    #[arg(long, conflicts_with = "path", value_parser = parse_seconds)]
+    start_period: Option<Duration>,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (name, check) = match args.action {
         None => return list(args.json, context).await,
         Some(Action::Unset { process_type }) => (process_type, None),
+        Some(Action::Set(set)) if set.path.is_none() => return set_command(set, context).await,
         Some(Action::Set(set)) => {
             let check = HealthCheck {
                 kind: "http".to_owned(),
-                path: set.path,
+                path: set.path.unwrap_or_default(),
                 host: set.host.unwrap_or_default(),
                 status: set.status.unwrap_or_default(),
                 expect_text: set.text.unwrap_or_default(),
@@ -83,8 +105,47 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let request = || controller.set_check(&app, &name, check.as_ref());
     let deployment = requested::send(&controller, &app, context, request).await?;
-    let state = format!("the health check of {name} is {}", describe(&check.unwrap_or_default()));
+    let check = check.as_ref().map_or_else(|| "the default".to_owned(), describe);
+    let state = format!("the health check of {name} is {check}");
     requested::finish_change(&controller, &app, deployment, &state, context).await
+}
+
+async fn set_command(set: SetArgs, context: &mut Context<'_>) -> Result<()> {
+    let check = CommandCheck {
+        disable: set.no_image,
+        command: set.command.as_deref().map(process::parse_command).unwrap_or_default(),
+        interval: set.interval.unwrap_or_default().into(),
+        timeout: set.timeout.unwrap_or_default().into(),
+        start_period: set.start_period.unwrap_or_default().into(),
+        retries: set.threshold.unwrap_or_default(),
+        ..CommandCheck::default()
+    };
+    let name = set.process_type;
+    let state = match describe_command(&check) {
+        Some(check) => format!("the health check of {name} is {check}"),
+        None => format!("{name} does not run the image's HEALTHCHECK"),
+    };
+    let mut change = RunSettingsChange::default();
+    change.set.check = Some(check);
+    process::deploy(&name, &change, &state, context).await
+}
+
+/// `None` if the check is disabled.
+fn describe_command(check: &CommandCheck) -> Option<String> {
+    let time = |name, time: controller_api::Nanoseconds| {
+        (time.0 > 0).then(|| format!("{name} {}", go_duration(time.duration())))
+    };
+    let parts = [
+        Some(match check.command.as_slice() {
+            [] => "the image's HEALTHCHECK".to_owned(),
+            words => format!("the command {:?}", words.join(" ")),
+        }),
+        time("interval", check.interval),
+        time("timeout", check.timeout),
+        time("start period", check.start_period),
+        (check.retries != 0).then(|| format!("threshold {}", check.retries)),
+    ];
+    (!check.disable).then(|| Vec::from_iter(parts.into_iter().flatten()).join(", "))
 }
 
 async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -95,7 +156,13 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     }
     let mut table = Table::with_header(&["TYPE", "CHECK"]);
     for process in settings {
-        let check = process.check.as_ref().map_or_else(|| "none".to_owned(), describe);
+        let check = match process.run.and_then(|run| run.check).as_ref().map(describe_command) {
+            Some(Some(command)) => command,
+            Some(None) if process.check.as_ref().is_some_and(|check| check.kind == "command") => {
+                describe(&HealthCheck::default())
+            }
+            Some(None) | None => process.check.as_ref().map_or_else(|| "none".to_owned(), describe),
+        };
         table.row([process.process_type, check]);
     }
     context.print(&table.render())

@@ -23,11 +23,11 @@ use crate::role;
 /// the cluster build a git repository or an archive
 #[derive(Debug, clap::Parser)]
 #[command(
-    override_usage = "flynn deploy --image <image> [--port <port> | --no-web] [--process <type>=<command>]... [--platform <platform>]\n\
+    override_usage = "flynn deploy --image <image> [--port <port> | --no-web] [--process <type>=<command>]... [--entrypoint <entrypoint>] [--platform <platform>]\n\
         flynn deploy --git <url>[#<ref>] [--detach]\n\
         flynn deploy --pull <image> [--port <port>] [--detach]\n\
         flynn deploy --archive <file> [--detach]",
-    group = clap::ArgGroup::new("queued").conflicts_with_all(["image", "no_web", "processes", "platform"])
+    group = clap::ArgGroup::new("queued").conflicts_with_all(["image", "no_web", "processes", "entrypoint", "platform"])
 )]
 pub(crate) struct Args {
     /// Image to deploy: nginx:1.27, ghcr.io/me/app@sha256:…, docker-archive:FILE, oci-archive:FILE
@@ -58,6 +58,10 @@ pub(crate) struct Args {
     /// prepended to the command
     #[arg(long = "process", value_name = "TYPE=COMMAND")]
     processes: Vec<String>,
+    /// Replace the image's ENTRYPOINT and discard its CMD, for the --process types if there are any: words, a JSON
+    /// list, or '' for none. Later images keep it
+    #[arg(long)]
+    entrypoint: Option<String>,
     /// Platform to select from a multi-platform image, for example linux/arm64; must match the
     /// cluster's hosts
     #[arg(long)]
@@ -115,6 +119,8 @@ pub(super) async fn follow_queued(
 async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Result<()> {
     let processes: Vec<_> =
         args.processes.iter().map(|text| process(text)).collect::<Result<_, _>>()?;
+    let entrypoint =
+        args.entrypoint.as_deref().map(super::process::parse_entrypoint).transpose()?;
     let platform = args.platform.as_deref().map_or_else(|| Ok(default_platform()), platform)?;
     let target = context.target()?;
     let (cluster, name) = (target.cluster, target.app?);
@@ -135,7 +141,7 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
     context.stderr(format!("Deploying {reference} from {place}"))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;
     let digest = image.digest().to_string();
-    let mut build = args.build_result(&processes, &artifact);
+    let mut build = BuildResult { entrypoint, ..args.build_result(&processes, &artifact) };
     build.meta.insert(META_IMAGE.to_owned(), reference.to_owned());
     build.meta.insert(META_DIGEST.to_owned(), digest.clone());
     if image.is_from_registry() {

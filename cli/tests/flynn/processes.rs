@@ -120,3 +120,62 @@ async fn deployments_and_their_strategy_are_listed() {
     let listed = demo.succeeds("-a demo deployment").await;
     assert!(listed.rows()[1].ends_with(" restart"), "{listed:?}");
 }
+
+#[tokio::test]
+async fn further_ports_get_services_and_routes() {
+    let demo = Demo::running().await;
+    demo.fails("-a demo route add udp", "error: app demo has no UDP port").await;
+    demo.fails("-a demo port add web 53/sctp", "error: ").await;
+    let added = demo.succeeds("-a demo port add web 53/udp").await;
+    assert!(added.err.contains("route add udp -s demo-web-53-udp\n"), "{added:?}");
+    demo.succeeds("-a demo port add web 53").await;
+    let ports = demo.json("-a demo port --json").await;
+    for (proto, service) in [("udp", "demo-web-53-udp"), ("tcp", "demo-web-53")] {
+        let port = json!({"type": "web", "port": 53, "proto": proto, "service": service});
+        assert!(ports.as_array().unwrap().contains(&port), "{ports}");
+    }
+
+    // Each protocol has its own port numbers.
+    for command in ["udp", "tcp -s demo-web-53"] {
+        let route = demo.succeeds(&format!("-a demo route add {command}")).await;
+        assert!(route.out.ends_with(" listening on port 3000\n"), "{route:?}");
+    }
+    let refused = ["route add udp -p 3000", "port remove web 53/udp", "port remove web 54"];
+    for (command, cause) in refused.iter().zip(["Duplicate", "remove the route", "no port 54/tcp"])
+    {
+        let output = demo.flynn(&format!("-a demo {command}")).await;
+        assert!(output.status == 1 && output.err.contains(cause), "{output:?}");
+    }
+    demo.succeeds("-a demo route remove udp:3000").await;
+    demo.succeeds("-a demo port remove web 53/udp").await;
+    let listed = demo.succeeds("-a demo port").await.out;
+    assert!(listed.contains("53/tcp") && !listed.contains("53/udp"), "{listed}");
+}
+
+#[tokio::test]
+async fn files_are_added_shown_and_removed() {
+    let demo = Demo::running().await;
+    std::fs::write(demo.user.environment.directory.join("local.conf"), "key = 1\n").unwrap();
+    demo.succeeds("-a demo file add local.conf /etc/app.conf --mode 600 --owner 33").await;
+    let listed = json!([{"path": "/etc/app.conf", "mode": 0o600, "uid": 33}]);
+    assert_eq!(demo.json("-a demo file --json").await, listed);
+    assert_eq!(demo.succeeds("-a demo file show /etc/app.conf").await.out, "key = 1\n");
+    demo.fails("-a demo file add local.conf app.conf", "expected an absolute path").await;
+    demo.succeeds("-a demo file remove /etc/app.conf").await;
+    demo.fails("-a demo file show /etc/app.conf", "demo has no file").await;
+}
+
+#[tokio::test]
+async fn process_settings_and_command_checks_are_set_and_unset() {
+    let demo = Demo::running().await;
+    demo.succeeds("-a demo process set worker --entrypoint '' --command a~&&~b --user www").await;
+    demo.succeeds("-a demo check set worker --command ping~-q --threshold 5").await;
+    demo.succeeds("-a demo process unset worker user").await;
+    let run = json!({"entrypoint": [], "command": ["/bin/sh", "-c", "a && b"],
+        "check": {"command": ["ping", "-q"], "retries": 5}});
+    assert_eq!(demo.json("-a demo process --json").await[1]["run"], run);
+    assert!(
+        demo.succeeds("-a demo check").await.out.contains("the command \"ping -q\", threshold 5")
+    );
+    demo.fails("-a demo process set worker --entrypoint a|b", "use a JSON list").await;
+}

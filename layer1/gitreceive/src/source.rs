@@ -92,7 +92,8 @@ impl Source {
         };
         let path = folder.0.join(name);
         let is_file = std::fs::symlink_metadata(&path).is_ok_and(|found| found.is_file());
-        if !is_file || !folder.0.starts_with(&folder.1) {
+        // A directory in the name may be a link that leaves the repository.
+        if !is_file || !path.canonicalize()?.starts_with(&folder.1) {
             return Ok(None);
         }
         let mut bytes = Vec::new();

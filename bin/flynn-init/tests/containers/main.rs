@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod exec;
+mod files;
 mod host;
 mod identity;
 mod images;

@@ -172,6 +172,20 @@ fn a_command_in_the_job_decides_when_a_service_is_up() {
 }
 
 #[test]
+fn a_standalone_command_needs_no_port() {
+    let discoverd = Discoverd::start(TcpListener::bind("127.0.0.1:0").unwrap());
+    let command = ["jobprobe", "exit", "0"].map(str::to_owned).into();
+    let check = HealthCheck { command, standalone: true, ..fast(CheckKind::Command) };
+    let mut job = Job::new(&["wait"]).with(|spec| {
+        spec.services = vec![service("127.0.0.1:0", Some(check))];
+        spec.discoverd = Some(discoverd.url());
+    });
+    let mut client = job.launch_and_connect();
+    until(&mut client, |frame| matches!(frame, SupervisorFrame::Notice(Notice::ServiceUp { .. })));
+    client.call(Order::Signal { signal: 9 }, drop).unwrap().unwrap();
+}
+
+#[test]
 fn a_job_that_fails_its_health_check_is_killed_if_configured() {
     let discoverd = Discoverd::start(TcpListener::bind("127.0.0.1:0").unwrap());
     let addr = free_addr();

@@ -110,17 +110,23 @@ async fn pack(
 ) -> Result<LayerFile> {
     context.stderr("Packing the app's file system")?;
     let file = directory.path().join("layer");
-    let job = NewJob {
+    let ends = Ends { input: Source::Nothing, output: Some(file.clone()) };
+    attached::run(controller, app, &pack_job(release), ends, context).await?;
+    LayerFile::of_gzip(file).map_err(Error::io("cannot read the packed file system"))
+}
+
+fn pack_job(release: &Release) -> NewJob {
+    let has_mounts = controller_api::files::paths(release).next().is_some();
+    NewJob {
         release: release.id.clone(),
+        // A job that names its artifacts gets neither configuration files nor shared volumes, which hide the build's files.
+        artifacts: if has_mounts { release.artifacts.clone() } else { Vec::new() },
         disable_log: true,
         args: PACK.map(str::to_owned).into(),
         // The app's user may be unable to read some files.
         user: "root".to_owned(),
         ..NewJob::default()
-    };
-    let ends = Ends { input: Source::Nothing, output: Some(file.clone()) };
-    attached::run(controller, app, &job, ends, context).await?;
-    LayerFile::of_gzip(file).map_err(Error::io("cannot read the packed file system"))
+    }
 }
 
 /// The image configuration for the process type's entrypoint.
@@ -172,6 +178,15 @@ mod tests {
         let json = r#"{"env":{"A":"release"},"processes":{"worker":{"args":["work"]},
             "web":{"args":["/runner/init","start","web"],"env":{"B":"1"},"ports":[{"port":8080,"proto":"tcp"}]}}}"#;
         serde_json::from_str(json).unwrap()
+    }
+
+    #[test]
+    fn the_build_is_packed_without_shared_volumes() {
+        let mut release = Release { artifacts: vec![kit_ids::ArtifactId::random()], ..release() };
+        assert_eq!(pack_job(&release).artifacts, []);
+        let volumes = serde_json::from_str(r#"[{"path": "/app/public", "name": "public"}]"#);
+        release.processes.get_mut("web").unwrap().volumes = volumes.unwrap();
+        assert_eq!(pack_job(&release).artifacts, release.artifacts);
     }
 
     #[test]

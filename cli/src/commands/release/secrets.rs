@@ -1,6 +1,6 @@
 //! Hides the values of variables on a terminal, where others may see them. Any variable may hold a secret.
 
-use controller_api::{Release, references};
+use controller_api::{Release, files, references};
 
 use crate::connection::Controller;
 use crate::context::Context;
@@ -22,9 +22,11 @@ pub(super) async fn hide(
     for release in &mut releases {
         let of_types = release.processes.values_mut().flat_map(|process| process.env.values_mut());
         values.extend(release.env.values_mut().chain(of_types));
-        let templates =
-            release.meta.iter_mut().filter(|(key, _)| key.starts_with(references::META_PREFIX));
-        values.extend(templates.map(|(_, template)| template));
+        let prefixes = [references::META_PREFIX, files::META_PREFIX];
+        let is_secret = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        values.extend(
+            release.meta.iter_mut().filter_map(|(key, text)| is_secret(key).then_some(text)),
+        );
     }
     let are_removed = match app {
         Some(app) => {

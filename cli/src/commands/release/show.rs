@@ -64,7 +64,10 @@ async fn table(controller: &Controller, release: &Release) -> Result<Table> {
         table.row([format!("ENV[{key}]"), value.clone()]);
     }
     for (key, value) in &release.meta {
-        table.row([format!("META[{key}]"), value.clone()]);
+        table.row(match key.strip_prefix(controller_api::files::META_PREFIX) {
+            Some(path) => ["File:".to_owned(), path.to_owned()],
+            None => [format!("META[{key}]"), value.clone()],
+        });
     }
     let number = if release.number == 0 { String::new() } else { release.label() };
     let rows = [

@@ -252,6 +252,16 @@ pub(crate) fn use_all_capabilities() -> io::Result<()> {
     Ok(rustix::thread::set_capabilities(None, sets)?)
 }
 
+/// Calls `action` with `id` as the effective user and group and with all capabilities, then becomes root again.
+pub(crate) fn with_effective_ids<T>(id: u32, action: impl FnOnce() -> T) -> io::Result<T> {
+    set_thread_res_gid(None::<Gid>, Gid::from_raw(id), None::<Gid>)?;
+    set_effective_uid(id)?;
+    let result = use_all_capabilities().map(|()| action());
+    set_effective_uid(0)?;
+    set_thread_res_gid(None::<Gid>, Gid::ROOT, None::<Gid>)?;
+    result
+}
+
 /// Becomes `uid`:`gid` with these supplementary groups. Applies to this thread, the only one.
 pub(crate) fn become_user(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
     let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));

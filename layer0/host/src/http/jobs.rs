@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::health::disk;
 use super::{event_stream, job_id, store_error, unknown_job};
 use crate::host::Host;
-use crate::jobs::AddError;
+use crate::jobs::{AddError, without_file_contents};
 use crate::runner::{self, JobStage, StopError};
 use crate::supervisor::{OrderError, order};
 
@@ -39,7 +39,8 @@ pub(super) async fn list(
     let records = host.jobs.list().await;
     let jobs = records.iter().map(|record| &record.active);
     let jobs = jobs.filter(|active| !only_active || !active.status.has_ended());
-    Json(jobs.map(|active| (&active.job.id, active)).collect::<BTreeMap<_, _>>()).into_response()
+    let jobs = jobs.map(|active| (&active.job.id, without_file_contents(active)));
+    Json(jobs.collect::<BTreeMap<_, _>>()).into_response()
 }
 
 pub(super) async fn get(
@@ -52,7 +53,7 @@ pub(super) async fn get(
         return Ok(event_stream(host.jobs.events(), move |event| event.job_id == id));
     }
     let found = host.jobs.get(&id).await.map_err(|error| ApiError::internal(&error))?;
-    Ok(Json(found.ok_or_else(unknown_job)?.active).into_response())
+    Ok(Json(without_file_contents(&found.ok_or_else(unknown_job)?.active)).into_response())
 }
 
 pub(super) async fn add(

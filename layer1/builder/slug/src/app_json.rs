@@ -8,6 +8,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::cron::{self, CronEntry};
+use crate::declarations::{FileEntry, RouteEntry, VolumeEntry};
 use crate::healthchecks::{self, HttpCheck};
 
 /// Each add-on may be a database server.
@@ -36,6 +37,13 @@ pub struct AppJson {
     pub checks: BTreeMap<String, HttpCheck>,
     /// The stop timeouts of process types, in seconds.
     pub stop_timeouts: BTreeMap<String, u32>,
+    /// The limits of process types, as `KIND=VALUE`.
+    pub limits: BTreeMap<String, Vec<String>>,
+    pub routes: Vec<RouteEntry>,
+    /// Volumes by `TYPE:PATH`.
+    pub volumes: BTreeMap<String, VolumeEntry>,
+    /// Files of the repository, by their paths in jobs.
+    pub files: BTreeMap<String, FileEntry>,
     /// The name of the deployment strategy.
     pub strategy: Option<String>,
     /// A command that runs once, after the first deployment.
@@ -161,6 +169,13 @@ impl AppJson {
             formation: by_type(|raw| raw.quantity),
             checks,
             stop_timeouts: by_type(|raw| raw.stop_timeout.map(|seconds| seconds.0)),
+            limits: formation
+                .into_iter()
+                .filter_map(|(name, raw)| Some((name, raw.limits()?)))
+                .collect(),
+            routes: raw.routes.unwrap_or_default(),
+            volumes: raw.volumes.unwrap_or_default(),
+            files: raw.files.unwrap_or_default(),
             strategy: raw.deployment_strategy,
             postdeploy,
             release,
@@ -209,6 +224,9 @@ struct Raw<'a> {
     healthchecks: Value,
     deployment_strategy: Option<String>,
     cron: Option<Vec<cron::RawEntry>>,
+    routes: Option<Vec<RouteEntry>>,
+    volumes: Option<BTreeMap<String, VolumeEntry>>,
+    files: Option<BTreeMap<String, FileEntry>>,
     #[serde(flatten)]
     rest: BTreeMap<String, IgnoredAny>,
 }
@@ -255,7 +273,7 @@ enum Generator {
 
 /// Also accepts unquoted numbers and booleans.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a string or a number")]
 enum Scalar {
     Text(String),
     Bool(bool),
@@ -294,8 +312,16 @@ impl From<RawVariable> for Variable {
 struct RawCount {
     quantity: Option<u32>,
     stop_timeout: Option<Seconds>,
+    limits: Option<BTreeMap<String, Scalar>>,
     #[serde(flatten)]
     rest: BTreeMap<String, IgnoredAny>,
+}
+
+impl RawCount {
+    fn limits(self) -> Option<Vec<String>> {
+        let limits = self.limits?.into_iter();
+        Some(limits.map(|(kind, value)| format!("{kind}={}", value.text())).collect())
+    }
 }
 
 #[derive(Clone, Copy, Deserialize)]

@@ -5,6 +5,7 @@
 
 mod app_json;
 mod cron;
+mod declarations;
 mod fetch;
 mod healthchecks;
 mod heroku_yml;
@@ -17,6 +18,7 @@ mod text;
 
 pub use app_json::{Addon, AppJson, AppJsonError, Variable};
 pub use cron::CronEntry;
+pub use declarations::{FileEntry, RouteEntry, VolumeEntry};
 pub use fetch::{FETCH_VARIABLE, FetchRequest, FetchResult};
 pub use healthchecks::HttpCheck;
 pub use heroku_yml::{HerokuYml, HerokuYmlError};
@@ -38,3 +40,8 @@ pub const META_RUNTIMES_VERIFIED: &str = "slugbuilder.runtimes_verified";
 pub const RUNTIMES_READ_BACK: &str = "read-back";
 /// The variable of a build job that lists the IDs of its mounted runtime and tool layers, separated by commas.
 pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";
+
+/// The build job's variable with the cluster's CA certificate.
+pub const CLUSTER_CA_VARIABLE: &str = "CLUSTER_CA_CERT";
+/// The prefix of an app variable that is only a Dockerfile's argument, and never a setting of the build.
+pub const ARGUMENT_PREFIX: &str = "FLYNN_BUILD_ARG_";

@@ -31,6 +31,10 @@ pub struct BuildResult {
     pub procfile: Option<BTreeMap<String, Vec<String>>>,
     /// The commands of further process types of an image. Later builds keep them.
     pub processes: BTreeMap<String, Vec<String>>,
+    /// Replaces the image's ENTRYPOINT for the types in `processes`, or without any for the type that runs the image's
+    /// command. Later builds keep it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entrypoint: Option<Vec<String>>,
     /// The image's command, for `flynn docker push`: it names a new app's process type `app`, and starts no jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub docker_command: Option<Vec<String>>,
@@ -67,6 +71,39 @@ pub struct BuildSettings {
     pub stop_timeouts: BTreeMap<String, u32>,
     /// The app gets it when the deployment succeeds.
     pub strategy: Option<Strategy>,
+    /// Limits by process type.
+    #[serde(skip_serializing_if = "absent")]
+    pub limits: BTreeMap<String, crate::LimitsChange>,
+    /// Volumes by process type.
+    #[serde(skip_serializing_if = "absent")]
+    pub volumes: BTreeMap<String, Vec<crate::VolumeReq>>,
+    /// Files from the repository.
+    #[serde(skip_serializing_if = "absent")]
+    pub files: Vec<crate::ReleaseFile>,
+    /// Changing them requires the admin role on the app. Previews ignore them.
+    #[serde(skip_serializing_if = "absent")]
+    pub routes: Vec<DeclaredRoute>,
+}
+
+/// A route in `app.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeclaredRoute {
+    #[serde(rename = "type")]
+    pub kind: crate::RouteKind,
+    /// The domain of an HTTP route.
+    #[serde(default, skip_serializing_if = "absent")]
+    pub domain: String,
+    /// HTTP: the path prefix.
+    #[serde(default, skip_serializing_if = "absent")]
+    pub path: String,
+    /// TCP and UDP: the public port.
+    #[serde(default, skip_serializing_if = "absent")]
+    pub port: u16,
+    /// The process type that gets the traffic.
+    pub process: String,
+    /// The port on which the process listens; by default its first one.
+    #[serde(default, skip_serializing_if = "absent")]
+    pub process_port: Option<u16>,
 }
 
 text_enum! {

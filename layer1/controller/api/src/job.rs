@@ -228,6 +228,10 @@ pub struct NewJob {
     /// The process type whose mounts the job gets.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub mounts_from: String,
+    /// The process type whose command, variables, user, directory and limits the job gets. `args` then follow the
+    /// type's entrypoint.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub process_type: String,
     /// `NAME[:GROUP]`, in place of the image's user.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub user: String,

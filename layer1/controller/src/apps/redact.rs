@@ -1,4 +1,5 @@
-//! Removes what viewers must not see: the values of variables, and commands, which often contain passwords.
+//! Removes what viewers must not see: the values of variables, the contents of files, and commands, which often contain
+//! passwords.
 
 use controller_api::{
     Artifact, ExpandedFormation, HealthCheck, Job, META_RELEASE_COMMAND, Release,
@@ -16,6 +17,12 @@ pub(crate) fn release(release: &mut Release) {
     release.meta.remove(controller_api::META_CRON);
     release.meta.remove(META_APP_JSON_SETTINGS);
     release.meta.retain(|key, _| !key.starts_with(controller_api::references::META_PREFIX));
+    controller_api::files::redact(release);
+    for name in release.types_with_run_settings() {
+        let mut settings = release.run_settings(&name);
+        settings.redact();
+        release.set_run_settings(&name, &settings);
+    }
     for process in release.processes.values_mut() {
         process.env.values_mut().for_each(String::clear);
         for command in [&mut process.args, &mut process.cmd, &mut process.entrypoint] {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{App, Artifact, NewJob, ProcessTags, Release};
+use controller_api::{App, Artifact, NewJob, ProcessTags, Release, files};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 use serde::Serialize;
@@ -78,7 +78,10 @@ pub(crate) async fn release(
     let artifacts = |release: &Release| Size::of_list(&release.artifacts);
     artifacts(release).check("artifacts", ARTIFACTS, artifacts(current))?;
     let sizes = |release: &Release| {
-        [Size::of_map(&release.env), Size::of_map(&release.meta), Size::of_map(&release.processes)]
+        // Files have a limit of their own.
+        let meta = release.meta.iter().filter(|(key, _)| !key.starts_with(files::META_PREFIX));
+        let meta = BTreeMap::from_iter(meta);
+        [Size::of_map(&release.env), Size::new(meta.len(), &meta), Size::of_map(&release.processes)]
     };
     let limits = [("env", VARIABLES), ("meta", RELEASE_META), ("processes", PROCESS_TYPES)];
     let parts = sizes(release).into_iter().zip(sizes(current)).zip(limits);

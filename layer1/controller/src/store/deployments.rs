@@ -115,8 +115,9 @@ pub(crate) async fn insert(
         app.meta.get(META_DEPLOY_BATCH_SIZE).and_then(|size| size.parse().ok());
     let processes = wanted.map(|wanted| Jsonb(&wanted.processes));
     let tags = wanted.map(|wanted| Jsonb(&wanted.tags));
+    let timeout = timeout(change, app, release).await?;
     let values = params! {
-        app_id.as_str(), old, new.as_str(), strategy, status.as_str(), app.deploy_timeout, batch,
+        app_id.as_str(), old, new.as_str(), strategy, status.as_str(), timeout, batch,
         processes, tags, from_nothing,
     };
     match single_row(change.tx(), &query, values).await {
@@ -126,6 +127,20 @@ pub(crate) async fn insert(
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// The app's timeout in seconds, or more if a command check of the release allows its process more time to start.
+async fn timeout(change: &Change<'_>, app: &App, release: &Release) -> Result<i32> {
+    /// Seconds for starting the job before its first check.
+    const MARGIN: u64 = 30;
+    let image = release.artifacts.last().filter(|_| !release.types_with_run_settings().is_empty());
+    let Some(image) = image else { return Ok(app.deploy_timeout) };
+    let image =
+        Vec::from_iter(crate::error::optional(super::artifacts::find(change.tx(), image).await)?);
+    let needed = controller_api::JobBuilder::new(app, release, &image)
+        .map_or(0, |builder| builder.time_to_healthy().as_secs());
+    let needed = if needed == 0 { 0 } else { needed + MARGIN };
+    Ok(app.deploy_timeout.max(needed.try_into().unwrap_or(i32::MAX)))
 }
 
 /// The current desired counts of an app that is being deployed.

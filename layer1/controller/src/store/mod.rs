@@ -138,6 +138,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V36__kept_builds", include_str!("../../migrations/V36__kept_builds.sql")),
     ("V37__groups", include_str!("../../migrations/V37__groups.sql")),
     ("V38__shared_volumes", include_str!("../../migrations/V38__shared_volumes.sql")),
+    ("V39__declared_routes", include_str!("../../migrations/V39__declared_routes.sql")),
     ("V40__build_contexts", include_str!("../../migrations/V40__build_contexts.sql")),
     ("V41__compose", include_str!("../../migrations/V41__compose.sql")),
     ("V42__udp_routes", include_str!("../../migrations/V42__udp_routes.sql")),

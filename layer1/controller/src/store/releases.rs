@@ -147,8 +147,16 @@ pub(crate) async fn update_current(
         Some(previous) => find(change.tx(), previous.as_str()).await.ok(),
         None => None,
     };
-    let data = AppRelease { prev_release, release: Some(release.clone()) };
+    let prev_release = prev_release.as_ref().map(for_event);
+    let data = AppRelease { prev_release, release: Some(for_event(release)) };
     change.announce(Some(&app_id), EventType::AppRelease, &id, Op::Other, &data)
+}
+
+/// The release without the contents of its files, which would make events large.
+pub(crate) fn for_event(release: &Release) -> Release {
+    let mut release = release.clone();
+    controller_api::files::redact(&mut release);
+    release
 }
 
 /// Stores a release. A trigger assigns its number. Its time orders it among the releases of one transaction.

@@ -42,7 +42,13 @@ pub(super) fn exit_reason(end: &JobExit<'_>) -> String {
 
 /// What each process type's jobs have to do before they are up.
 pub(super) fn readiness_checks(release: &Release) -> BTreeMap<String, String> {
-    release.processes.iter().map(|(name, process)| (name.clone(), unmet_check(process))).collect()
+    let unmet = |name: &str, process| match release.run_settings(name).check {
+        Some(check) if !check.command.is_empty() && !check.disable => {
+            "its health check command has not succeeded".to_owned()
+        }
+        Some(_) | None => unmet_check(process),
+    };
+    release.processes.iter().map(|(name, process)| (name.clone(), unmet(name, process))).collect()
 }
 
 fn unmet_check(process: &ProcessType) -> String {

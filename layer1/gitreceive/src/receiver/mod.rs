@@ -4,9 +4,12 @@
 mod access;
 mod addons;
 mod app_json;
+pub(crate) mod artifact;
 mod attached;
 mod build;
+mod compose;
 mod cron;
+mod declarations;
 mod deploy;
 pub(crate) mod fetch_job;
 mod fetching;
@@ -107,6 +110,14 @@ pub(crate) enum ReceiveError {
     Image { image: &'static str, reason: String },
     #[error("cannot fetch {url}: {reason}")]
     Fetch { url: String, reason: String },
+    #[error("cannot download the build context: {0}")]
+    Context(String),
+    #[error(transparent)]
+    Compose(#[from] compose_client::Error),
+    #[error("{0}")]
+    Project(String),
+    #[error("stopped. A compose operation that has started continues: see `flynn compose ps`")]
+    ProjectStopped,
     #[error("Build failed")]
     Build(#[from] BuildError),
     #[error("Error getting slug image")]
@@ -177,7 +188,8 @@ impl Push<'_> {
     async fn store(&self, slug: &ArtifactId) -> Result<(), ReceiveError> {
         let (slug, updates) = (slug.clone(), self.updates.to_vec());
         let record = Record { slug, time: SystemTime::now(), updates };
-        self.repositories.store(self.staged, &record).await.map_err(ReceiveError::Store)
+        let stored = self.repositories.store(self.staged, self.updates, Some(&record)).await;
+        stored.map_err(ReceiveError::Store)
     }
 
     async fn forget(&self) {
@@ -226,24 +238,45 @@ async fn stages(
     push: Option<Push<'_>>,
     terminal: &mut Terminal,
 ) -> Result<(), ReceiveError> {
-    let mut shutdown = std::pin::pin!(async {
-        tokio::select! {
-            () = shutdown() => {}
-            () = access.lost() => {}
-        }
-    });
-    let preparing = prepare(settings, access, order, &source, terminal);
+    let mut shutdown = std::pin::pin!(interrupted(access));
+    let target = unless(shutdown.as_mut(), target(&access.controller, &order.app)).await?;
+    if target.app.is_project_app() {
+        let origin = (&target, order.revision.as_str());
+        return tokio::select! {
+            () = shutdown => Err(ReceiveError::ProjectStopped),
+            done = compose::deploy(&access.controller, origin, source, push, terminal) => done,
+        };
+    }
+    let preparing = prepare(settings, access, (order, target), &source, terminal);
     let context = unless(shutdown.as_mut(), preparing).await?;
+    let slug = build_checked(&context, source, terminal, shutdown.as_mut()).await?;
+    rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await
+}
+
+/// Runs the build job, and returns the artifact once its layers are checked.
+async fn build_checked(
+    context: &StageContext<'_>,
+    source: Source,
+    terminal: &mut Terminal,
+    mut shutdown: Pin<&mut impl Future<Output = ()>>,
+) -> Result<ArtifactId, ReceiveError> {
     let slug = ArtifactId::random();
-    let built = build::run(&context, &slug, source, terminal, shutdown.as_mut()).await;
+    let built = build::run(context, &slug, source, terminal, shutdown.as_mut()).await;
     terminal.end_line().await;
     let checked = match built {
-        Ok(()) => unless(shutdown.as_mut(), token::check_layers(&context, &slug)).await,
+        Ok(()) => unless(shutdown, token::check_layers(context, &slug)).await,
         Err(error) => Err(error.into()),
     };
-    token::revoke(&context, &slug).await;
-    checked?;
-    rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await
+    token::revoke(context, &slug).await;
+    checked.map(|()| slug)
+}
+
+/// Completes when this process is asked to end, or its requester loses access.
+async fn interrupted(access: &Access) {
+    tokio::select! {
+        () = shutdown() => {}
+        () = access.lost() => {}
+    }
 }
 
 pub(crate) async fn shutdown() {
@@ -267,18 +300,18 @@ async fn unless<T>(
 async fn prepare<'a>(
     settings: &'a Settings,
     access: &Access,
-    mut order: Order,
+    (mut order, target): (Order, Target),
     source: &Source,
     terminal: &mut Terminal,
 ) -> Result<StageContext<'a>, ReceiveError> {
     let (controller, platform) = (access.controller.clone(), access.platform.clone());
-    let target = target(&controller, &order.app).await?;
     let release = target.release.as_ref();
     let stack = Stack::of(release)?;
     let is_buildpack_app = release.is_some_and(release::is_of_slug);
     let is_possible = settings.dockerfile_image().is_ok();
     let app_json = app_json::read(source, &order.env_on(release))?;
-    let process_settings = process_settings::read(&app_json)?;
+    let mut process_settings = process_settings::read(&app_json)?;
+    declarations::read(&app_json, source, &order.env_on(release), &mut process_settings)?;
     let schedules = cron::apply(&app_json, &mut order)?;
     addons::create(access, &app_json.addons, &target, &mut order, terminal).await?;
     let lines = app_json::apply(&app_json, &mut order, release, &target.app.name);

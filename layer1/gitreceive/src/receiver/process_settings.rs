@@ -31,7 +31,12 @@ pub(super) fn read(file: &AppJson) -> Result<BuildSettings, ReceiveError> {
     }
     let strategy = file.strategy.as_deref().map(Strategy::for_apps).transpose();
     let strategy = strategy.map_err(ReceiveError::Setting)?;
-    Ok(BuildSettings { checks, stop_timeouts: file.stop_timeouts.clone(), strategy })
+    Ok(BuildSettings {
+        checks,
+        stop_timeouts: file.stop_timeouts.clone(),
+        strategy,
+        ..BuildSettings::default()
+    })
 }
 
 #[cfg(test)]

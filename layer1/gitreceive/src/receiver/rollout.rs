@@ -35,7 +35,8 @@ pub(super) async fn run(
     terminal.print_line("-----> Creating release...").await;
     let build = release::build_result(context, &artifact)?;
     let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
-    let mut steps = Steps { context, request, deadline: Instant::now() + TIMEOUT };
+    let mut steps =
+        Steps { context, request, deadline: Instant::now() + TIMEOUT, shown: Vec::new() };
     let mut made = unless(shutdown.as_mut(), steps.send(BuildStep::Create, terminal)).await?;
     let mut to_store = push;
     let deployed = loop {
@@ -113,10 +114,12 @@ struct Steps<'a> {
     request: NewBuildDeployment,
     /// Until when other deployments are waited for.
     deadline: Instant,
+    /// The notes and warnings that were printed. Each response repeats them, and the last one adds those about routes.
+    shown: Vec<String>,
 }
 
 impl Steps<'_> {
-    /// Sends the request after any other deployment has finished, and prints the notes about a new release.
+    /// Sends the request after any other deployment has finished, and prints its new notes.
     async fn send(
         &mut self,
         step: BuildStep,
@@ -139,18 +142,18 @@ impl Steps<'_> {
                 Err(error) => return Err(ReceiveError::Deploy(outage::explain(&error))),
             }
         };
-        if request.release != made.release.id {
-            if request.release.is_some() {
-                let line = "       The app changed during the push: recreating the release";
-                terminal.print_line(line).await;
-            }
-            for warning in &made.warnings {
-                terminal.print_line(&format!("-----> WARN: {warning}")).await;
-            }
-            for note in made.notes.iter().chain(&made.server_note).chain(&made.volumes_note) {
-                terminal.print_line(&format!("       {note}")).await;
-            }
+        if request.release.is_some() && request.release != made.release.id {
+            let line = "       The app changed during the push: recreating the release";
+            terminal.print_line(line).await;
+            self.shown.clear();
         }
+        let warnings = made.warnings.iter().map(|warning| format!("-----> WARN: {warning}"));
+        let notes = made.notes.iter().chain(&made.server_note).chain(&made.volumes_note);
+        let lines = Vec::from_iter(warnings.chain(notes.map(|note| format!("       {note}"))));
+        for line in lines.iter().filter(|line| !self.shown.contains(line)) {
+            terminal.print_line(line).await;
+        }
+        self.shown = lines;
         (request.release, request.base) = (made.release.id.clone(), made.base.clone());
         Ok(made)
     }

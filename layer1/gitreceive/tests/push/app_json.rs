@@ -128,3 +128,41 @@ async fn add_ons_are_created_once_even_if_a_push_fails() {
     assert_eq!(world.controller.state().resources.len(), 1);
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_limits_and_volumes_come_from_the_repository() {
+    let (world, work) = World::with_repository().await;
+    work.write("app.conf", "key = 1");
+    let outside = tempfile::NamedTempFile::new().unwrap();
+    let outside = format!(r#""files": {{"/a": {{"source": {}}}}}"#, json!(outside.path()));
+    for (entry, want) in [
+        (outside.as_str(), "is not a regular file in the repository"),
+        (r#""files": {"/proc/a": {"source": "app.conf"}}"#, "the platform provides /proc"),
+        (r#""volumes": {"web:/data": {"sise": "1GB"}}"#, "line 1: unknown field `sise`"),
+        (r#""routes": [{"type": "tcp"}]"#, "routes[0]: a tcp route needs a port"),
+        (
+            r#""formation": {"web": {"limits": {"ram": 1}}}"#,
+            "formation.web.limits: invalid resource limit type",
+        ),
+    ] {
+        work.write("app.json", &format!("{{{entry}}}"));
+        work.commit("invalid").await;
+        let (accepted, said) = work.push(&world.url(), &["master"]).await;
+        assert!(!accepted && said.contains(want), "{said}");
+    }
+    work.write(
+        "app.json",
+        r#"{"files": {"/etc/app.conf": {"source": "app.conf", "mode": "600"}},
+            "volumes": {"web:/data": {"size": "1GB"}}, "formation": {"web": {"limits": {"cpu": 0.5}}}}"#,
+    );
+    work.commit("valid").await;
+    work.push_ok(&world.url(), &["master"]).await;
+    let release = world.controller.state().releases.last().unwrap().clone();
+    assert_eq!(release["meta"]["file:/etc/app.conf"], r#"{"content":"a2V5ID0gMQ==","mode":384}"#);
+    let web = &release["processes"]["web"];
+    assert_eq!(
+        (&web["volumes"][0]["size"], &web["resources"]["cpu"]["limit"]),
+        (&json!(1 << 30), &json!(500))
+    );
+    world.stop().await;
+}

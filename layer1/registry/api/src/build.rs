@@ -1,15 +1,17 @@
 //! The release of a build: what the app had before, with the new slug or image and the process types that it brings.
 
+mod declarations;
 mod settings;
 
 use std::collections::BTreeMap;
 
 use controller_api::{
     App, Artifact, BuildDeployment, BuildResult, HealthCheck, META_CRON, META_GIT_URL,
-    META_IMAGE_SOURCE, META_RELEASE_COMMAND, Port, ProcessCounts, ProcessType, Release, SLUG_INIT,
-    Service, Strategy, service_name,
+    META_IMAGE_SOURCE, META_RELEASE_COMMAND, Port, ProcessCounts, ProcessType, Release,
+    RunSettings, SLUG_INIT, Service, Strategy, service_name,
 };
 
+pub use self::declarations::route_service;
 use crate::{
     BUILDER, META_DIGEST, META_IMAGE, META_SERVER, META_WEB_COMMAND, OLD_CLIENTS, WEB, main_type,
 };
@@ -43,8 +45,7 @@ pub fn plan(
         Some(command) => of_docker_push(app, current, build, artifact, command),
         None => of_image(app, current, build, artifact),
     };
-    let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce);
-    let applied = build.settings.as_ref().map(|it| settings::apply(it, &mut release, strategy));
+    let applied = build.settings.as_ref().map(|it| settings::apply(it, &mut release, app));
     let applied = applied.unwrap_or_default();
     let counts = (!is_scaled).then(|| first_counts(build, &release, artifact));
     let planned = BuildDeployment {
@@ -137,7 +138,31 @@ fn of_image(
             // A type without a command runs the image's.
             release.processes.entry("worker".to_owned()).or_default();
         }
+        set_entrypoint(build, image, release);
     })
+}
+
+/// The commands of the build replace those that were set separately, and follow the build's entrypoint if it has one.
+fn set_entrypoint(build: &BuildResult, image: &Artifact, release: &mut Release) {
+    let of_image = crate::entrypoint(image);
+    for (name, args) in &build.processes {
+        let mut settings = RunSettings { command: None, ..release.run_settings(name) };
+        if let Some(entrypoint) = &build.entrypoint {
+            let command = args.strip_prefix(of_image.as_slice()).unwrap_or(args);
+            // A release command runs with the plain arguments.
+            let process = release.processes.entry(name.clone()).or_default();
+            process.args = [entrypoint.as_slice(), command].concat();
+            (settings.entrypoint, settings.command) =
+                (Some(entrypoint.clone()), Some(command.to_vec()));
+        }
+        release.set_run_settings(name, &settings);
+    }
+    if build.entrypoint.is_some() && build.processes.is_empty() {
+        let is_worker = build.meta.get(META_SERVER).is_some_and(|it| it == "false");
+        let name = if is_worker { "worker" } else { main_type(&release.processes) };
+        let entrypoint = build.entrypoint.clone();
+        release.set_run_settings(name, &RunSettings { entrypoint, ..release.run_settings(name) });
+    }
 }
 
 fn of_docker_push(

@@ -15,7 +15,7 @@ use kit_artifact::ImageManifest;
 use kit_oci::{Digest, ImageFacts};
 
 pub use server::{META_SERVER, apply_port, explain_server, first_counts, port_hint};
-pub use volumes::explain_new_volumes;
+pub use volumes::{explain_new_volumes, unmounted_volumes};
 
 /// The default process type for images.
 pub const WEB: &str = "web";
@@ -53,27 +53,14 @@ pub fn release_with(
     image: &Artifact,
     edit: impl FnOnce(&mut Release),
 ) -> Release {
-    let old = current.cloned().unwrap_or_default();
-    let manifest = manifest(image);
+    let empty = Release::default();
+    let (old, manifest) = (current.unwrap_or(&empty), manifest(image));
     let mut processes = processes(&manifest, &app.name, &old.processes);
     if old.meta.contains_key(META_WEB_COMMAND) {
         processes.entry(main_type(&old.processes).to_owned()).or_default().args.clear();
     }
-    let is_first_image = volumes::is_first_image(&old);
-    let mut meta = old.meta;
-    let of_old = [META_IMAGE, META_DIGEST, META_SERVER, controller_api::META_IMAGE_SOURCE];
-    meta.retain(|name, _| !is_slug_metadata(name) && !of_old.contains(&name.as_str()));
-    let of_image =
-        image.meta.iter().filter(|(name, _)| [META_IMAGE, META_DIGEST].contains(&name.as_str()));
-    meta.extend(of_image.map(|(name, value)| (name.clone(), value.clone())));
-    let mut release = Release {
-        app_id: app.id.clone(),
-        artifacts: image.id.iter().cloned().collect(),
-        env: old.env,
-        meta,
-        processes,
-        ..Release::default()
-    };
+    let is_first_image = volumes::is_first_image(old);
+    let mut release = Release { processes, ..bare_release(app, old, image) };
     edit(&mut release);
     server::apply_port(&mut release);
     let first = server::first_type(&release, &manifest);
@@ -82,6 +69,23 @@ pub fn release_with(
         volumes::add(process, &ImageFacts::from_manifest(&manifest).volumes);
     }
     release
+}
+
+/// A release of `image` with the variables and the app's own metadata of `old`, but without process types.
+pub fn bare_release(app: &App, old: &Release, image: &Artifact) -> Release {
+    let mut meta = old.meta.clone();
+    let of_old = [META_IMAGE, META_DIGEST, META_SERVER, controller_api::META_IMAGE_SOURCE];
+    meta.retain(|name, _| !is_slug_metadata(name) && !of_old.contains(&name.as_str()));
+    let of_image =
+        image.meta.iter().filter(|(name, _)| [META_IMAGE, META_DIGEST].contains(&name.as_str()));
+    meta.extend(of_image.map(|(name, value)| (name.clone(), value.clone())));
+    Release {
+        app_id: app.id.clone(),
+        artifacts: image.id.iter().cloned().collect(),
+        env: old.env.clone(),
+        meta,
+        ..Release::default()
+    }
 }
 
 /// The process types for the image, based on the old ones. `web` serves HTTP, or `app` if an older client created it.

@@ -2,14 +2,17 @@
 
 use std::ffi::CString;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::Path;
 
+use rustix::fs::FileType;
 use rustix::mount::{MountFlags, MoveMountFlags, move_mount};
 
+use super::identity::Identity;
 use super::idmap::{IdMap, mapped_tree};
 use super::rootfs::{InRoot, Kind};
 use crate::error::{SetupError, Step};
-use crate::protocol::{BindMount, ConfigMount};
+use crate::protocol::{BindMount, ConfigMount, FileMount};
 use crate::sys::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY};
 
 /// File systems that may be mounted for a job with a user namespace.
@@ -25,6 +28,27 @@ pub(crate) fn bind_mount(
     let tree = mapped_tree(&bind.source, ids, attributes, false)?;
     let place = root.place(&bind.target, kind_of(&bind.source)?)?;
     attach(tree.as_fd(), place.as_fd()).step_with(|| format!("mounting {}", bind.target))
+}
+
+/// Attaches a configuration file. Its source has the ids that the job sees, because the mount is id-mapped.
+pub(crate) fn file_mount(
+    root: &InRoot<'_>,
+    file: &FileMount,
+    ids: IdMap<'_>,
+    user: &Identity,
+) -> Result<(), SetupError> {
+    let BindMount { source, target, writeable } = &file.bind;
+    let step = || format!("mounting the file {target}");
+    chown(source, file.uid.or(Some(user.uid)), file.gid.or(Some(user.gid))).step_with(step)?;
+    std::fs::set_permissions(source, std::fs::Permissions::from_mode(file.mode)).step_with(step)?;
+    let place = root.place(target, Kind::File)?;
+    let mode = rustix::fs::fstat(&place).step_with(step)?.st_mode;
+    if FileType::from_raw_mode(mode) == FileType::Directory {
+        let reason = "the path is a directory in the image or a volume: add the file's name to it";
+        return Err(SetupError::because(step(), reason));
+    }
+    let tree = mapped_tree(source, ids, attributes(*writeable), false)?;
+    attach(tree.as_fd(), place.as_fd()).step_with(step)
 }
 
 /// Attaches a mount of the job's configuration.

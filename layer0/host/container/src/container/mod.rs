@@ -11,7 +11,7 @@ mod rootfs;
 mod userns;
 mod volume;
 
-pub(crate) use bind::{bind_mount, config_mount};
+pub(crate) use bind::{bind_mount, config_mount, file_mount};
 pub(crate) use devices::{STANDARD_DEVICES, populate_dev};
 pub(crate) use identity::Identity;
 pub(crate) use idmap::{IdMap, mapped_tree};

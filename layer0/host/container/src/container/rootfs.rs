@@ -94,6 +94,10 @@ impl<'a> InRoot<'a> {
         match self.find(place, kind) {
             Ok(found) => return Ok(found),
             Err(Errno::NOENT) if depth > 0 => {}
+            Err(Errno::NOTDIR) if kind == Kind::Dir => {
+                let reason = "not a directory. To mount a single file, use `flynn file add`";
+                return Err(SetupError::because(step(), reason));
+            }
             Err(error) => return Err(SetupError::new(step(), error.into())),
         }
         let name = match place.components().next_back() {
@@ -129,15 +133,21 @@ impl<'a> InRoot<'a> {
         kind: Kind,
     ) -> Result<OwnedFd, SetupError> {
         let step = || format!("creating {} in the root", name.display());
-        let made = self.make_once(parent, name, kind);
-        let made = match made {
+        let make = || match self.make_once(parent, name, kind) {
             Err(Errno::EXIST) if is_link(parent, name) => {
-                rustix::fs::unlinkat(parent, name, AtFlags::empty()).step_with(step)?;
+                rustix::fs::unlinkat(parent, name, AtFlags::empty())?;
                 self.make_once(parent, name, kind)
             }
             other => other,
         };
-        made.step_with(step)
+        match make() {
+            // The parent is in an id-mapped volume, where the host's root is not a valid owner.
+            Err(Errno::OVERFLOW) => {
+                crate::sys::with_effective_ids(self.ids.host_id(0), make).step_with(step)?
+            }
+            other => other,
+        }
+        .step_with(step)
     }
 
     fn make_once(
@@ -177,4 +187,29 @@ impl<'a> InRoot<'a> {
 fn is_link(parent: BorrowedFd<'_>, name: &OsStr) -> bool {
     rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)
         .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Symlink)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As replicas do that start at once with files in a shared volume.
+    #[test]
+    fn concurrent_jobs_create_the_same_mount_points() {
+        let volume = tempfile::tempdir().unwrap();
+        let together = std::sync::Barrier::new(4);
+        let start = || {
+            let root = InRoot::open(volume.path(), IdMap::HOST).unwrap();
+            let place = |at| {
+                together.wait();
+                root.place(&format!("/{at}/a/b/file"), Kind::File).err().map(|it| it.to_string())
+            };
+            Vec::from_iter((0..200).filter_map(place))
+        };
+        std::thread::scope(|scope| {
+            for job in [(); 4].map(|()| scope.spawn(start)) {
+                assert_eq!(job.join().unwrap(), Vec::<String>::new());
+            }
+        });
+    }
 }

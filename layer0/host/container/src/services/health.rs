@@ -51,11 +51,13 @@ pub(super) struct Monitor {
     status: Option<Health>,
     threshold: u32,
     against: u32,
+    /// One success is always enough, as in Docker.
+    recovers_at_once: bool,
 }
 
 impl Monitor {
     pub(super) fn new(threshold: u32) -> Self {
-        Self { status: None, threshold: threshold.max(1), against: 0 }
+        Self { status: None, threshold: threshold.max(1), against: 0, recovers_at_once: false }
     }
 
     /// Adds a result, and returns the new state if it changed.
@@ -68,6 +70,7 @@ impl Monitor {
                 self.against = 0;
                 None
             }
+            Some(_) if healthy && self.recovers_at_once => self.change(seen),
             Some(_) => {
                 self.against += 1;
                 if self.against >= self.threshold { self.change(seen) } else { None }
@@ -103,7 +106,10 @@ impl Checker {
         Self {
             number,
             addr: addr.to_owned(),
-            monitor: Monitor::new(check.threshold),
+            monitor: Monitor {
+                recovers_at_once: check.standalone,
+                ..Monitor::new(check.threshold)
+            },
             kill_after: now + check.start_timeout,
             check: check.clone(),
             next: now,
@@ -123,6 +129,10 @@ impl Checker {
             return self.take_result(result.err(), now);
         }
         if self.running.is_none() && now >= self.next {
+            if self.check.standalone {
+                self.run_command(now, events);
+                return None;
+            }
             self.next = now + self.interval();
             if let Err(failure) = self.begin(now, events) {
                 return self.take_result(Some(failure), now);
@@ -135,12 +145,16 @@ impl Checker {
             Err(error) => Some(Failure::of(&error)),
         };
         if failure.is_none() && self.check.kind == CheckKind::Command {
-            events.push(ServiceEvent::RunCommand(self.command()));
-            // The result comes before, or the process that runs commands is gone.
-            self.next = now + self.check.timeout + CHECK_TIMEOUT;
+            self.run_command(now, events);
             return None;
         }
         self.take_result(failure, now)
+    }
+
+    fn run_command(&mut self, now: Instant, events: &mut Vec<ServiceEvent>) {
+        events.push(ServiceEvent::RunCommand(self.command()));
+        // The result comes before, or the process that runs commands is gone.
+        self.next = now + self.check.timeout + CHECK_TIMEOUT;
     }
 
     /// Why the last check failed, if the service is not up.
@@ -185,7 +199,9 @@ impl Checker {
     fn interval(&self) -> Duration {
         match (self.monitor.status, self.check.kind) {
             (Some(_), _) => self.check.interval,
-            (None, CheckKind::Command) => COMMAND_START_INTERVAL,
+            (None, CheckKind::Command) => {
+                self.check.start_interval.unwrap_or(COMMAND_START_INTERVAL)
+            }
             (None, CheckKind::Tcp | CheckKind::Http | CheckKind::Https) => START_INTERVAL,
         }
     }

@@ -67,6 +67,7 @@ fn problem_of(
         CheckKind::Command => format!("its health check `{}`", check.command.join(" ")),
         CheckKind::Http | CheckKind::Https => format!("its health check GET {}", check.path),
     };
+    let place = if check.standalone { String::new() } else { format!(" on port {port}") };
     match failure {
         Failure::Refused => nearest_miss(&listeners(), wanted, &variable(spec, port)),
         Failure::Silent => Some(format!("{request} on port {port} timed out")),
@@ -79,16 +80,16 @@ fn problem_of(
             check.expect_text
         )),
         Failure::Command(failure) if failure.status == 128 + libc::SIGALRM => {
-            Some(format!("{request} on port {port} timed out"))
+            Some(format!("{request}{place} timed out"))
         }
         Failure::Command(failure) => {
             // The output is the job's own, and ends up in terminals and the controller's records.
             let output = failure.output.chars().filter(|c| !c.is_control());
             let output: String = output.take(MAX_OUTPUT_SHOWN).collect();
             let (status, colon) = (failure.status, if output.is_empty() { "" } else { ": " });
-            Some(format!("{request} on port {port} fails with status {status}{colon}{output}"))
+            Some(format!("{request}{place} fails with status {status}{colon}{output}"))
         }
-        Failure::Other => Some(format!("{request} on port {port} fails")),
+        Failure::Other => Some(format!("{request}{place} fails")),
     }
 }
 

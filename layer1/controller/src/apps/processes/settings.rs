@@ -1,10 +1,10 @@
-//! The health check and stop timeout of process types. They are part of the release, so a change creates and deploys
-//! one.
+//! The health check and stop timeout of process types, and what they override of the image. They are part of the
+//! release, so a change creates and deploys one.
 
 use axum::extract::Path;
 use controller_api::{
-    Deployment, HealthCheck, NewHealthCheck, ProcessSettings, ProcessType, Role, SettingError,
-    StopTimeout,
+    App, Deployment, HealthCheck, NewHealthCheck, ProcessSettings, ProcessType, Role, RunSettings,
+    RunSettingsChange, SettingError, StopTimeout,
 };
 use kit_http::Json;
 
@@ -19,7 +19,7 @@ use crate::store;
 use crate::store::change::Change;
 
 /// `null` if nothing changes.
-type Changed = Result<Json<Option<Deployment>>>;
+pub(super) type Changed = Result<Json<Option<Deployment>>>;
 
 /// `GET /apps/A/processes`
 pub(crate) async fn list(
@@ -38,6 +38,7 @@ pub(crate) async fn list(
         process_type: name.clone(),
         check: process.check().cloned(),
         stop_timeout: process.effective_stop_timeout().into(),
+        run: Some(release.run_settings(name)).filter(|run| *run != RunSettings::default()),
     });
     Ok(Json(settings.collect()))
 }
@@ -51,7 +52,11 @@ pub(crate) async fn put_check(
     JsonBody(check): JsonBody<NewHealthCheck>,
 ) -> Changed {
     let check = HealthCheck::from(check);
-    change(&controller, &caller, path, &author, |process| process.set_check(Some(check))).await
+    change(&controller, &caller, path, &author, |process, run| {
+        run.check = None;
+        process.set_check(Some(check))
+    })
+    .await
 }
 
 /// `DELETE /apps/A/processes/:type/check`
@@ -61,7 +66,31 @@ pub(crate) async fn delete_check(
     Path(path): Path<(String, String)>,
     author: Author,
 ) -> Changed {
-    change(&controller, &caller, path, &author, |process| process.set_check(None)).await
+    change(&controller, &caller, path, &author, |process, run| {
+        // Without its command check, the type returns to the default check of its port, if it has one.
+        let is_http = process.check().is_some_and(|check| check.kind == "http");
+        if run.check.take().is_some() && !is_http { Ok(()) } else { process.set_check(None) }
+    })
+    .await
+}
+
+/// `PATCH /apps/A/processes/:type/run`
+pub(crate) async fn patch_run(
+    controller: Controller,
+    caller: Caller,
+    Path(path): Path<(String, String)>,
+    author: Author,
+    JsonBody(request): JsonBody<RunSettingsChange>,
+) -> Changed {
+    change(&controller, &caller, path, &author, |process, run| {
+        let replaces_check = request.set.check.as_ref().is_some_and(|check| !check.disable);
+        if replaces_check && process.check().is_some_and(|check| check.kind == "http") {
+            process.set_check(None)?;
+        }
+        request.apply(run);
+        run.validate()
+    })
+    .await
 }
 
 /// `PUT /apps/A/processes/:type/stop-timeout`
@@ -73,8 +102,10 @@ pub(crate) async fn put_stop_timeout(
     JsonBody(StopTimeout { stop_timeout }): JsonBody<StopTimeout>,
 ) -> Changed {
     let timeout = stop_timeout.duration();
-    change(&controller, &caller, path, &author, |process| process.set_stop_timeout(Some(timeout)))
-        .await
+    change(&controller, &caller, path, &author, |process, _| {
+        process.set_stop_timeout(Some(timeout))
+    })
+    .await
 }
 
 /// `DELETE /apps/A/processes/:type/stop-timeout`
@@ -84,7 +115,7 @@ pub(crate) async fn delete_stop_timeout(
     Path(path): Path<(String, String)>,
     author: Author,
 ) -> Changed {
-    change(&controller, &caller, path, &author, |process| process.set_stop_timeout(None)).await
+    change(&controller, &caller, path, &author, |process, _| process.set_stop_timeout(None)).await
 }
 
 async fn change(
@@ -92,7 +123,21 @@ async fn change(
     caller: &Caller,
     (app, name): (String, String),
     author: &Author,
-    set: impl FnOnce(&mut ProcessType) -> Result<(), SettingError>,
+    set: impl FnOnce(&mut ProcessType, &mut RunSettings) -> Result<(), SettingError>,
+) -> Changed {
+    edit_process(controller, caller, (app, name.clone()), author, |_, process, run| {
+        set(process, run).map_err(|error| Error::invalid(format!("cannot change {name}: {error}")))
+    })
+    .await
+}
+
+/// Changes a long-running process type of an app, and deploys the result.
+pub(super) async fn edit_process(
+    controller: &Controller,
+    caller: &Caller,
+    (app, name): (String, String),
+    author: &Author,
+    set: impl FnOnce(&App, &mut ProcessType, &mut RunSettings) -> Result<()>,
 ) -> Changed {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
@@ -104,7 +149,9 @@ async fn change(
     }
     let process = edit.release.processes.get_mut(&name).filter(|_| super::is_long_running(&name));
     let process = process.ok_or_else(|| super::unknown("process type", &name, &edit.base))?;
-    set(process).map_err(|error| Error::invalid(format!("cannot change {name}: {error}")))?;
+    let mut run = edit.base.run_settings(&name);
+    set(&edit.app, process, &mut run)?;
+    edit.release.set_run_settings(&name, &run);
     if !edit.is_changed() {
         return Ok(Json(None));
     }

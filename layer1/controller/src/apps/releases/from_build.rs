@@ -10,6 +10,7 @@ use kit_ids::ReleaseId;
 use kit_pg::GenericClient;
 
 use super::{Author, promotion};
+use crate::apps::routes::app_json::Declared;
 use crate::apps::{deployments, fields};
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -35,10 +36,14 @@ pub(crate) async fn deploy(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
+    let routes = Declared::lock(&change, &id, &request.build).await?;
     let app = store::apps::lock(&change, &id).await?;
     fields::strategy(&caller, app.strategy)?;
     store::deployments::refuse_concurrent(&change, &app).await?;
-    let response = perform(&mut change, &caller, &app, request, &author).await?;
+    let mut response = perform(&mut change, &caller, &app, request, &author).await?;
+    if let Some(routes) = routes.filter(|_| response.deployment.is_some()) {
+        Box::pin(routes.apply(&controller, &mut change, &caller, &app, &mut response)).await?;
+    }
     change.commit().await?;
     Ok(Json(response))
 }
@@ -50,6 +55,7 @@ async fn perform(
     request: NewBuildDeployment,
     author: &Author,
 ) -> Result<BuildDeployment> {
+    refuse_project_app(app)?;
     let (id, build) = (store::apps::id(app)?, &request.build);
     let missing = || Error::invalid("an artifact does not exist");
     let artifact =
@@ -103,6 +109,17 @@ async fn perform(
         planned.deployment = Some(deployments::start(change, &app, release, kept.counts).await?);
     }
     Ok(planned)
+}
+
+/// A project app runs nothing. An older gitreceive does not know that, and would deploy its repository to it.
+pub(crate) fn refuse_project_app(app: &App) -> Result<()> {
+    if app.is_project_app() {
+        return Err(Error::invalid(format!(
+            "cannot deploy an image or slug to {}: it deploys a compose project from its repository",
+            app.name
+        )));
+    }
+    Ok(())
 }
 
 /// Whether anybody has set the counts of the app's current release.

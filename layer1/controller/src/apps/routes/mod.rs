@@ -1,11 +1,13 @@
 //! Routes of apps: the domains, paths and ports that point to services. `router_api` checks a route by itself;
 //! this module checks it against other routes and the caller's rights, and stores it.
 
+pub(crate) mod app_json;
 pub(crate) mod certificates;
 mod domains;
 mod limits;
 pub(crate) mod maintenance;
 mod managed;
+pub(crate) mod managing;
 pub(crate) mod migration;
 mod redirects;
 mod rights;
@@ -256,7 +258,7 @@ fn is_whole_domain(route: &Route) -> bool {
 fn label(route: &Route) -> String {
     match route.kind {
         RouteKind::Http => format!("{}{}", route.domain, route.path.trim_end_matches('/')),
-        RouteKind::Tcp => format!("tcp:{}", route.port),
+        RouteKind::Tcp | RouteKind::Udp => format!("{}:{}", route.kind, route.port),
     }
 }
 
@@ -309,7 +311,7 @@ async fn replace(
         rate_limit: wanted.rate_limit.clone().or_else(|| stored.rate_limit.clone()),
         ..wanted
     };
-    if route.kind == RouteKind::Tcp && route.port == 0 {
+    if route.kind != RouteKind::Http && route.port == 0 {
         route.port = stored.port;
     }
     route.normalize().map_err(|refusal| refuse(&refusal, &requested))?;

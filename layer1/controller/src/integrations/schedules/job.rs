@@ -50,12 +50,17 @@ pub(super) async fn spec(db: &impl GenericClient, claimed: &Claimed) -> Result<J
     Ok(JobSpec { app, release, artifacts, request })
 }
 
-/// A process type's name stands for its command, variables, limits and shared volumes. Its other settings do not apply.
+/// A process type's name stands for its command, variables, limits, shared volumes and what it overrides of the image.
+/// Its other settings do not apply.
 fn set_command(request: &mut NewJob, command: &str, release: &Release, image: Option<&Artifact>) {
     let process = release.processes.get(command);
     // In a slug's release, a type without a command only holds settings.
     if let Some(process) = process.filter(|process| !process.args.is_empty() || !is_slug(release)) {
-        request.args.clone_from(&process.args);
+        if release.run_settings(command) == controller_api::RunSettings::default() {
+            request.args.clone_from(&process.args);
+        } else {
+            command.clone_into(&mut request.process_type);
+        }
         request.env.clone_from(&process.env);
         // This selects its shared volumes. Mounts of the host do not apply to schedules.
         if process.mounts.is_empty() && process.shared_volumes().next().is_some() {

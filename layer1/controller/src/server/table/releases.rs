@@ -5,7 +5,7 @@ use controller_api::Role::{Deployer, Viewer};
 
 use super::bodies;
 use super::row::{Row, delete, get, patch, post, put};
-use crate::apps::releases::{self, changes, deletion, promotion};
+use crate::apps::releases::{self, changes, deletion, files, promotion};
 use crate::apps::{artifacts, deployments};
 use crate::identity::auth::Rule::{App, Authenticated, Build};
 use crate::request::Decoding;
@@ -54,6 +54,13 @@ pub(super) fn rows() -> Vec<Row> {
         patch("/apps/{app}/env", App(Deployer), changes::env, "Change variables")
             .note(DEPLOYS)
             .takes::<api::EnvChange>()
+            .limit(BodyLimit::LARGE)
+            .returns::<api::ReleaseChange>(),
+        get("/apps/{app}/files", App(Deployer), files::list, "List files with their contents")
+            .returns::<Vec<api::ReleaseFile>>(),
+        patch("/apps/{app}/files", App(Deployer), files::change, "Change files")
+            .note(DEPLOYS)
+            .takes::<api::files::FilesChange>()
             .limit(BodyLimit::LARGE)
             .returns::<api::ReleaseChange>(),
         patch(LIMITS, App(Deployer), changes::limits, "Change a process type's limits")

@@ -3,16 +3,18 @@
 use controller_api as api;
 use controller_api::Role::{Deployer, Viewer};
 
-use super::row::{Row, delete, get, post, put};
+use super::row::{Row, delete, get, patch, post, put};
 use crate::apps::formations::{self, scaling};
-use crate::apps::processes::{restart, settings};
+use crate::apps::processes::{ports, restart, settings};
 use crate::identity::auth::Rule::{App, Authenticated};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
 
 const FORMATION: &str = "/apps/{app}/formations/{release}";
 const CHECK: &str = "/apps/{app}/processes/{type}/check";
+const RUN: &str = "/apps/{app}/processes/{type}/run";
 const STOP_TIMEOUT: &str = "/apps/{app}/processes/{type}/stop-timeout";
+const PORT: &str = "/apps/{app}/processes/{type}/ports/{protocol}/{port}";
 const DEPLOYS: &str = "Deploys a new release, or returns null if nothing changes.";
 
 pub(super) fn rows() -> Vec<Row> {
@@ -57,6 +59,16 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<Option<api::Deployment>>(),
         delete(CHECK, App(Deployer), settings::delete_check, "Remove a health check")
             .note(DEPLOYS)
+            .returns::<Option<api::Deployment>>(),
+        put(PORT, App(Deployer), ports::put, "Add a port")
+            .note(DEPLOYS)
+            .returns::<Option<api::Deployment>>(),
+        delete(PORT, App(Deployer), ports::delete, "Remove a port")
+            .note("Deploys a new release. It is refused while a route points to the port.")
+            .returns::<Option<api::Deployment>>(),
+        patch(RUN, App(Deployer), settings::patch_run, "Override the image's settings")
+            .note(DEPLOYS)
+            .takes::<api::RunSettingsChange>()
             .returns::<Option<api::Deployment>>(),
         put(STOP_TIMEOUT, App(Deployer), settings::put_stop_timeout, "Set the stop timeout")
             .note(DEPLOYS)

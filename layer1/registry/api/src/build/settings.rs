@@ -1,4 +1,4 @@
-//! Applies the health checks, stop timeouts and deployment strategy of `app.json`.
+//! Applies the settings of `app.json` to a release.
 //!
 //! Commands change the same settings, and the later change wins. So the release's metadata records what the file said,
 //! and a push applies a setting only if the file now says something else.
@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use controller_api::{BuildSettings, Release, Strategy};
+use controller_api::{App, BuildSettings, Release, Strategy};
+
+use super::declarations;
 
 /// Metadata of releases: the [`BuildSettings`] that the last push applied, as JSON.
 const META_APPLIED: &str = "app.json.settings";
@@ -22,12 +24,15 @@ pub(super) struct Applied {
     pub(super) notes: Vec<String>,
 }
 
-/// Changes a new release of an app that has the strategy `strategy`.
-pub(super) fn apply(file: &BuildSettings, release: &mut Release, strategy: Strategy) -> Applied {
+/// Changes a new release of the app.
+pub(super) fn apply(file: &BuildSettings, release: &mut Release, app: &App) -> Applied {
+    let strategy = app.strategy.unwrap_or(Strategy::AllAtOnce);
     let before = release.meta.remove(META_APPLIED).unwrap_or_default();
     let before: BuildSettings = serde_json::from_str(&before).unwrap_or_default();
     let (mut now, mut applied) = (BuildSettings::default(), Applied::default());
-    let names: BTreeSet<&String> = file.checks.keys().chain(file.stop_timeouts.keys()).collect();
+    let names = file.checks.keys().chain(file.stop_timeouts.keys());
+    let names: BTreeSet<&String> =
+        names.chain(file.limits.keys()).chain(file.volumes.keys()).collect();
     for name in names.into_iter().filter(|name| !release.processes.contains_key(*name)) {
         let name: String = name.chars().filter(|c| !c.is_control()).take(MAX_NAME).collect();
         let text = format!("app.json has settings for {name}, which is not a process type");
@@ -53,6 +58,10 @@ pub(super) fn apply(file: &BuildSettings, release: &mut Release, strategy: Strat
         }
         now.stop_timeouts.extend(new.map(|timeout| (name.clone(), *timeout)));
     }
+    now.limits = declarations::limits(&before, file, release, &mut applied);
+    now.volumes = declarations::volumes(&before, file, release, app, &mut applied);
+    now.files = declarations::files(&before, file, release, &mut applied);
+    declarations::expose_ports(file, release, app);
     let (old, new) = (before.strategy.as_ref(), file.strategy.as_ref());
     let new = applied.decide("deployment strategy", old, new, Some(&strategy));
     applied.strategy = new.map(|new| new.unwrap_or(Strategy::AllAtOnce));
@@ -66,7 +75,7 @@ pub(super) fn apply(file: &BuildSettings, release: &mut Release, strategy: Strat
 impl Applied {
     /// The value to set, if any, given the file's `old` and `new` value. `Some(None)` restores the default of a setting
     /// that was removed from the file, unless a command has changed it since.
-    fn decide<T: Clone + PartialEq>(
+    pub(super) fn decide<T: Clone + PartialEq>(
         &mut self,
         what: &str,
         old: Option<&T>,
@@ -100,7 +109,11 @@ mod tests {
     }
 
     fn push(file: &str, release: &mut Release, strategy: Strategy) -> Applied {
-        apply(&serde_json::from_str(file).unwrap(), release, strategy)
+        apply(
+            &serde_json::from_str(file).unwrap(),
+            release,
+            &App { strategy: Some(strategy), ..App::default() },
+        )
     }
 
     fn state(release: &Release) -> (&str, u64) {

@@ -175,6 +175,13 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("PUT", "/apps/{app}/access/{user}", Safe("only cluster admins have a role on system apps")),
     ("DELETE", "/apps/{app}/access/{user}", Safe("it only removes a grant")),
     ("PUT", "/apps/{app}/team", Safe("it refuses every system app")),
+    ("POST", "/compose/{project}/plan", Safe("it changes nothing")),
+    (
+        "POST",
+        "/compose/{project}/operations",
+        Safe("a project changes only the apps it has created"),
+    ),
+    ("DELETE", "/compose/{project}/operations/{id}", Safe("system apps are in no project")),
     ("POST", "/groups", CREATES),
     ("DELETE", "/groups/{group}", Safe("system apps are in no group")),
     ("PUT", "/apps/{app}/group", Safe("it refuses every system app")),

@@ -1,0 +1,164 @@
+//! `flynn process`: shows and sets what process types override of their image.
+
+use controller_api::{RunSetting, RunSettings, RunSettingsChange};
+use kit_terminal::Table;
+
+use super::deploy::requested;
+use super::run::needs_shell;
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+/// List or change the entrypoint, command, user, working directory and stop signal of process types. They override the
+/// image's, and later images keep them
+#[derive(Debug, clap::Parser)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    override_usage = "flynn process [--json]\n\
+    flynn process set <type> <options>\nflynn process unset <type> <setting>..."
+)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Option<Action>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Change settings and deploy a release with them
+    Set {
+        /// Process type
+        #[arg(value_name = "TYPE")]
+        process_type: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Return to the image's settings
+    Unset {
+        /// Process type
+        #[arg(value_name = "TYPE")]
+        process_type: String,
+        /// Settings to remove
+        #[arg(required = true, value_name = "SETTING")]
+        settings: Vec<Setting>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[group(required = true)]
+struct Options {
+    /// Replace the image's ENTRYPOINT and discard its CMD: words, a JSON list, or '' for none
+    #[arg(long)]
+    entrypoint: Option<String>,
+    /// Replace the command that follows the entrypoint: words, a JSON list, or a shell command
+    #[arg(long, allow_hyphen_values = true)]
+    command: Option<String>,
+    /// User to run as, by name or ID
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    user: Option<String>,
+    /// Directory in which the process starts
+    #[arg(long, value_name = "DIRECTORY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    workdir: Option<String>,
+    /// Signal that stops the process, such as SIGQUIT
+    #[arg(long, value_name = "SIGNAL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    stop_signal: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Setting {
+    Entrypoint,
+    Command,
+    User,
+    Workdir,
+    StopSignal,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let mut change = RunSettingsChange::default();
+    let (name, state) = match args.action {
+        None => return list(args.json, context).await,
+        Some(Action::Set { process_type, options }) => {
+            change.set = RunSettings {
+                entrypoint: options.entrypoint.as_deref().map(parse_entrypoint).transpose()?,
+                command: options.command.as_deref().map(parse_command),
+                user: options.user.unwrap_or_default(),
+                working_dir: options.workdir.unwrap_or_default(),
+                stop_signal: options.stop_signal.unwrap_or_default(),
+                check: None,
+            };
+            let state = format!("{process_type} has {}", describe(&change.set));
+            (process_type, state)
+        }
+        Some(Action::Unset { process_type, settings }) => {
+            change.unset.extend(settings.into_iter().map(|setting| match setting {
+                Setting::Entrypoint => RunSetting::Entrypoint,
+                Setting::Command => RunSetting::Command,
+                Setting::User => RunSetting::User,
+                Setting::Workdir => RunSetting::WorkingDir,
+                Setting::StopSignal => RunSetting::StopSignal,
+            }));
+            let state = format!("{process_type} has the image's values for these settings");
+            (process_type, state)
+        }
+    };
+    deploy(&name, &change, &state, context).await
+}
+
+/// Deploys a change, and prints the new `state`.
+pub(super) async fn deploy(
+    name: &str,
+    change: &RunSettingsChange,
+    state: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let request = || controller.change_run_settings(&app, name, change);
+    let deployment = requested::send(&controller, &app, context, request).await?;
+    requested::finish_change(&controller, &app, deployment, state, context).await
+}
+
+async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let settings = controller.process_settings(&app).await.map_err(requested::explain)?;
+    if json {
+        return context.json(&settings);
+    }
+    let mut table = Table::with_header(&["TYPE", "SETTINGS"]);
+    for process in settings {
+        table.row([process.process_type, describe(&process.run.unwrap_or_default())]);
+    }
+    context.print(&table.render())
+}
+
+fn describe(settings: &RunSettings) -> String {
+    let text = |name, value: &str| (!value.is_empty()).then(|| format!("{name} {value}"));
+    let parts = [
+        settings.entrypoint.as_ref().map(|words| format!("entrypoint {words:?}")),
+        settings.command.as_ref().map(|words| format!("command {words:?}")),
+        text("user", &settings.user),
+        text("workdir", &settings.working_dir),
+        text("stop signal", &settings.stop_signal),
+    ];
+    let parts = Vec::from_iter(parts.into_iter().flatten());
+    if parts.is_empty() { "the image's".to_owned() } else { parts.join(", ") }
+}
+
+/// Parses a JSON list or words. A command with shell syntax is run through a shell.
+pub(super) fn parse_command(text: &str) -> Vec<String> {
+    words(text).unwrap_or_else(|| ["/bin/sh", "-c", text].map(str::to_owned).into())
+}
+
+/// A shell would discard the command that follows the entrypoint, so shell syntax is refused.
+pub(super) fn parse_entrypoint(text: &str) -> Result<Vec<String>> {
+    words(text).ok_or_else(|| {
+        Error::msg(format!("invalid entrypoint {text:?}: it is not run through a shell"))
+            .hint(r#"use a JSON list, for example '["/bin/sh", "-c", "exec app"]'"#)
+    })
+}
+
+fn words(text: &str) -> Option<Vec<String>> {
+    serde_json::from_str(text).ok().or_else(|| {
+        text.split_whitespace().map(|word| (!needs_shell(word)).then(|| word.to_owned())).collect()
+    })
+}

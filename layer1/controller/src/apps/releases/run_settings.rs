@@ -1,0 +1,98 @@
+//! Keeps the settings that override an image consistent with the rest of a new release.
+
+use controller_api::{App, META_RUN_SETTINGS, ProcessType, Release, RunSettings, service_name};
+use kit_http::ApiError;
+
+use super::files;
+use crate::error::{Error, Result, optional};
+use crate::store;
+use crate::store::change::Change;
+
+/// Drops settings that a later change has replaced, and gives a process type with a command check a service. A job
+/// counts as up once it is registered there.
+pub(super) fn complete(app: &App, release: &mut Release, current: &Release) {
+    // A release without code lacks the process types that its settings are for.
+    if release.artifacts.is_empty() {
+        return;
+    }
+    let named = [release.types_with_run_settings(), current.types_with_run_settings()].concat();
+    for name in std::collections::BTreeSet::from_iter(named) {
+        let (stated, old) = (release.run_settings(&name), current.run_settings(&name));
+        let Some(process) = release.processes.get_mut(&name) else {
+            release.set_run_settings(&name, &RunSettings::default());
+            continue;
+        };
+        let mut settings = stated.clone();
+        if let Some(before) = current.processes.get(&name) {
+            forget_replaced(&mut settings, process, &old, before);
+        }
+        let has_port = process.ports.iter().any(|it| it.service_name() == Some(&process.service));
+        if has_check(&settings) && process.service.is_empty() {
+            process.service = service_name(&app.name, &name);
+        } else if !has_check(&settings) && has_check(&old) && !has_port && !process.register {
+            process.service.clear();
+        }
+        // Invalid metadata has to stay, so that `check` reports it.
+        if settings != stated {
+            release.set_run_settings(&name, &settings);
+        }
+    }
+}
+
+fn has_check(settings: &RunSettings) -> bool {
+    settings.check.as_ref().is_some_and(|check| !check.disable)
+}
+
+/// The later change wins: a new command or HTTP check of the process type replaces the unchanged setting.
+fn forget_replaced(
+    settings: &mut RunSettings,
+    process: &ProcessType,
+    old: &RunSettings,
+    before: &ProcessType,
+) {
+    if settings.command == old.command && process.args != before.args && !process.args.is_empty() {
+        settings.command = None;
+    }
+    let is_http = process.check().is_some_and(|check| check.kind.starts_with("http"));
+    if settings.check == old.check && is_http && process.check() != before.check() {
+        settings.check = None;
+    }
+}
+
+/// Checks the settings that differ from the current ones.
+pub(super) fn check(release: &Release, current: &Release) -> Result<()> {
+    for (name, text) in entries(release).filter(|(key, text)| current.meta.get(*key) != Some(text))
+    {
+        let name = name.trim_start_matches(META_RUN_SETTINGS);
+        let settings = serde_json::from_str::<RunSettings>(text).map_err(|_| {
+            Error::field("meta", format!("has invalid settings for process type {name:?}"))
+        })?;
+        settings.validate().map_err(|it| Error::invalid(format!("cannot change {name}: {it}")))?;
+    }
+    Ok(())
+}
+
+/// An older scheduler would start jobs without their files and settings, so an app gets its first ones only while
+/// the controller's app, which includes the scheduler, is not being replaced.
+pub(super) async fn refuse_during_update(
+    change: &Change<'_>,
+    release: &Release,
+    current: &Release,
+) -> Result<()> {
+    let has_any = |release| entries(release).chain(files::entries(release)).next().is_some();
+    if !has_any(release) || has_any(current) {
+        return Ok(());
+    }
+    let controller = optional(store::apps::find(change.tx(), "controller").await)?;
+    if let Some(app) = controller.filter(App::is_system)
+        && (app.is_updating() || store::deployments::is_running(change, &app).await?)
+    {
+        let text = "cannot add files or process settings while the controller is being updated: try again afterwards";
+        return Err(ApiError::service_unavailable(text).into());
+    }
+    Ok(())
+}
+
+fn entries(release: &Release) -> impl Iterator<Item = (&String, &String)> {
+    release.meta.iter().filter(|(key, _)| key.starts_with(META_RUN_SETTINGS))
+}

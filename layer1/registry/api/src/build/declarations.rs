@@ -1,0 +1,130 @@
+//! Applies the limits, volumes and files of `app.json`, and adds the ports of its routes. The functions take what the
+//! previous push has applied and what the file says now, and return what to record for the next push.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller_api::{
+    App, BuildSettings, DeclaredRoute, LimitsChange, META_PREVIEW_OF, Release, ReleaseFile,
+    ResourceKind, RouteKind, VolumeReq, files,
+};
+use kit_oci::Digest;
+
+use super::settings::Applied;
+
+pub(super) fn limits(
+    before: &BuildSettings,
+    file: &BuildSettings,
+    release: &mut Release,
+    applied: &mut Applied,
+) -> BTreeMap<String, LimitsChange> {
+    let mut now = BTreeMap::new();
+    for (name, process) in &mut release.processes {
+        let [old, new] = [before, file].map(|settings| -> BTreeMap<ResourceKind, i64> {
+            settings.limits.get(name).copied().unwrap_or_default().limits().collect()
+        });
+        for kind in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+            let (what, actual) = (format!("{kind} limit of {name}"), process.resources.get(*kind));
+            match applied.decide(&what, old.get(kind), new.get(kind), actual.limit.as_ref()) {
+                Some(None) => drop(process.resources.0.remove(kind.as_str())),
+                Some(limit) => process.resources.set(*kind, limit, limit),
+                None => {}
+            }
+        }
+        now.extend(file.limits.get(name).map(|limits| (name.clone(), *limits)));
+    }
+    now
+}
+
+pub(super) fn volumes(
+    before: &BuildSettings,
+    file: &BuildSettings,
+    release: &mut Release,
+    app: &App,
+    applied: &mut Applied,
+) -> BTreeMap<String, Vec<VolumeReq>> {
+    let mut now = BTreeMap::new();
+    for (name, process) in &mut release.processes {
+        let [old, mut new] = [before, file].map(|settings| {
+            let volumes = settings.volumes.get(name).into_iter().flatten();
+            BTreeMap::from_iter(volumes.map(|volume| (volume.path.clone(), volume.clone())))
+        });
+        // A preview must not get another app's data, so it has a volume of its own there.
+        if app.meta.contains_key(META_PREVIEW_OF) {
+            new.values_mut().for_each(|volume| volume.app.clear());
+        }
+        for path in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+            let (old, what) = (old.get(path), format!("volume {name}:{path}"));
+            let index = process.volumes.iter().position(|volume| volume.path == *path);
+            // The release has the owner's ID, and the file has its name.
+            let owner = old.map(|old| old.app.clone()).unwrap_or_default();
+            let actual = index.map(|at| VolumeReq { app: owner, ..process.volumes[at].clone() });
+            match (applied.decide(&what, old, new.get(path), actual.as_ref()), index) {
+                (Some(Some(volume)), Some(at)) => process.volumes[at] = volume,
+                (Some(Some(volume)), None) => process.volumes.push(volume),
+                (Some(None), Some(at)) => {
+                    process.volumes.remove(at);
+                    applied.notes.push(format!(
+                        "Unmounting the {what}, which is no longer in app.json. Its data is kept"
+                    ));
+                }
+                (Some(None), None) | (None, _) => {}
+            }
+        }
+        if !new.is_empty() {
+            now.insert(name.clone(), new.into_values().collect());
+        }
+    }
+    now
+}
+
+/// The record has digests in place of the contents.
+pub(super) fn files(
+    before: &BuildSettings,
+    file: &BuildSettings,
+    release: &mut Release,
+    applied: &mut Applied,
+) -> Vec<ReleaseFile> {
+    let summary = |file: &ReleaseFile| ReleaseFile {
+        content: Digest::sha256(&file.content).hex().into(),
+        ..file.clone()
+    };
+    let [old, new] = [before, file]
+        .map(|settings| BTreeMap::from_iter(settings.files.iter().map(|it| (&it.path, it))));
+    for path in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+        let (old, new) = (old.get(path).copied(), new.get(path).copied());
+        let actual = files::get(release, path).as_ref().map(summary);
+        let what = format!("file {path}");
+        if applied.decide(&what, old, new.map(summary).as_ref(), actual.as_ref()).is_some() {
+            files::remove(release, path);
+            new.into_iter().for_each(|file| files::set(release, file));
+        }
+    }
+    new.into_values().map(summary).collect()
+}
+
+pub(super) fn expose_ports(file: &BuildSettings, release: &mut Release, app: &App) {
+    for route in &file.routes {
+        let port = route.process_port.filter(|port| *port != 0);
+        if let Some((process, port)) = release.processes.get_mut(&route.process).zip(port) {
+            process.expose(&app.name, &route.process, port, protocol(route));
+        }
+    }
+}
+
+/// The service to which a route of `app.json` points in the release of its build.
+///
+/// # Errors
+/// The reason, if the process type or its port does not exist.
+pub fn route_service(release: &Release, route: &DeclaredRoute) -> Result<String, String> {
+    let (name, protocol) = (&route.process, protocol(route));
+    let process = release.processes.get(name);
+    let process = process.ok_or_else(|| format!("{name:.100?} is not a process type"))?;
+    let ports = process.ports.iter().filter(|port| port.protocol() == protocol);
+    let mut ports = ports.filter(|port| route.process_port.is_none_or(|it| it == port.port));
+    let service = ports.find_map(|port| port.service_name()).map(str::to_owned);
+    service.ok_or_else(|| format!("{name} has no {protocol} port: set process_port"))
+}
+
+fn protocol(route: &DeclaredRoute) -> &'static str {
+    if route.kind == RouteKind::Udp { "udp" } else { "tcp" }
+}
