@@ -18,9 +18,12 @@ use serde::Deserialize;
 use self::tree::Tree;
 
 /// Crates without input, output, clock and randomness.
-const PURE: [&str; 12] = [
+const PURE: [&str; 15] = [
     "access",
     "alerting",
+    "compose-file",
+    "compose-plan",
+    "compose-template",
     "host-election",
     "host-job",
     "discoverd-registry",
@@ -35,7 +38,9 @@ const PURE: [&str; 12] = [
 
 /// What pure crates may use beside `std`. Optional dependencies are for those who store or send their types.
 /// jiff is built with its own time zone database and without access to the system's.
-const PURE_MAY_USE: [&str; 8] = [
+const PURE_MAY_USE: [&str; 18] = [
+    "compose-file",
+    "serde",
     "kit-ids",
     "kit-units",
     "kit-clock",
@@ -44,10 +49,21 @@ const PURE_MAY_USE: [&str; 8] = [
     "percent-encoding",
     "croner",
     "jiff",
+    "saphyr-parser",
+    "strsim",
+    "base64",
+    "hex",
+    "hmac",
+    "serde_json",
+    "sha2",
+    "toml",
 ];
 
 /// Parsers without input and output, which components may share like pure crates.
 const PARSERS: [&str; 1] = ["slug"];
+
+/// Clients that are built on an `api` crate, and are shared like it.
+const CLIENTS: [&str; 1] = ["compose-client"];
 
 /// What everything is built for (`.cargo/config.toml`).
 const PLATFORM: &str = "x86_64-unknown-linux-gnu";
@@ -174,7 +190,8 @@ fn folder(package: &Package) -> String {
 fn forbidden(from: &str, to: &str, name: &str) -> Option<&'static str> {
     let component = |folder: &str| folder.split('/').take(2).collect::<Vec<_>>().join("/");
     // A pure crate is an algorithm: using it connects no components.
-    let is_open = name.ends_with("-api") || PURE.contains(&name) || PARSERS.contains(&name);
+    let is_open =
+        name.ends_with("-api") || [&PURE[..], &PARSERS, &CLIENTS].concat().contains(&name);
     if from.starts_with("bin/") || from.starts_with("tests/") {
         return None;
     }

@@ -1,0 +1,6 @@
+services:
+  included:
+    build: {target: "${TARGET}"}
+    configs: [settings]
+configs:
+  settings: {file: settings.ini}
