@@ -1,6 +1,7 @@
 //! Environment variables, working directory and executable path. They are read once in `main`, so
 //! that tests can supply their own.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -40,6 +41,8 @@ pub struct Environment {
     pub has_display: bool,
     /// FLYNN_AUTHOR, else the login name: recorded as the author of releases.
     pub author: Option<String>,
+    /// All variables that are valid Unicode, for those that a compose file names.
+    pub variables: BTreeMap<String, String>,
     /// Whether stdout is a terminal.
     pub prints_to_terminal: bool,
     /// Whether stdin is a terminal.
@@ -85,6 +88,9 @@ impl Environment {
             browser: text("BROWSER").map(PathBuf::from),
             has_display: text("DISPLAY").or_else(|| text("WAYLAND_DISPLAY")).is_some(),
             author: ["FLYNN_AUTHOR", "USER", "LOGNAME", "USERNAME"].into_iter().find_map(text),
+            variables: std::env::vars_os()
+                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+                .collect(),
             prints_to_terminal: std::io::IsTerminal::is_terminal(&std::io::stdout()),
             reads_from_terminal: std::io::IsTerminal::is_terminal(&std::io::stdin()),
             directory: std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/")),

@@ -211,6 +211,15 @@ fn describe(error: &ClientError) -> String {
     text
 }
 
+impl From<compose_client::Error> for Error {
+    fn from(error: compose_client::Error) -> Self {
+        if let compose_client::Error::Api(error) = error {
+            return Self::from(error).plain();
+        }
+        Self::Message(with_causes(&error))
+    }
+}
+
 impl From<kit_storage::StorageError> for Error {
     fn from(error: kit_storage::StorageError) -> Self {
         Self::Message(with_causes(&error))

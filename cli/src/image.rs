@@ -17,7 +17,7 @@ pub(crate) use archive::Archive;
 pub(crate) use engine::Engine;
 pub(crate) use layout::{LayerFile, write_archive};
 pub use pull::{ContainerImage, PullError};
-pub(crate) use registry::Registry;
+pub(crate) use registry::{Registry, is_loopback};
 
 use crate::environment::Environment;
 use crate::error::Error;

@@ -1,6 +1,7 @@
 //! `flynn log`: prints an app's log. With `--follow` it reconnects, for example after the log
 //! aggregator or the controller has been replaced.
 
+pub(super) mod merged;
 mod printed;
 mod router;
 mod search;
@@ -174,6 +175,38 @@ pub(super) async fn last_lines(
     Ok(messages.map_while(Result::ok).map(|message| message.msg).collect())
 }
 
+/// Passes on each message until the response ends. The inner error is a broken connection.
+async fn read_messages(
+    controller: &Controller,
+    app: &str,
+    query: &[(&'static str, String)],
+    mut handle: impl FnMut(Message) -> Result<()>,
+) -> Result<Result<(), ClientError>> {
+    let mut body = Box::pin(controller.app_log(app, query).await?.into_stream(None));
+    let mut rest = Vec::new();
+    while let Some(chunk) = body.next().await {
+        match chunk {
+            Ok(chunk) => rest.extend_from_slice(&chunk),
+            Err(error) => return Ok(Err(error)),
+        }
+        // Messages are concatenated, with or without newlines.
+        let mut messages = serde_json::Deserializer::from_slice(&rest).into_iter::<Message>();
+        let mut read = 0;
+        while let Some(message) = messages.next() {
+            if message.as_ref().is_err_and(serde_json::Error::is_eof) {
+                break;
+            }
+            handle(message.map_err(Error::about("invalid log line from the controller"))?)?;
+            read = messages.byte_offset();
+        }
+        rest.drain(..read);
+        if rest.len() > MAX_LINE {
+            return Err(Error::msg("the controller sent a log line longer than 1 MiB"));
+        }
+    }
+    Ok(Ok(()))
+}
+
 struct LogStream {
     args: Args,
     printed: PrintedLines,
@@ -192,37 +225,7 @@ impl LogStream {
         context: &mut Context<'_>,
     ) -> Result<Result<(), ClientError>> {
         let query = self.args.query(self.printed.is_empty() && !self.args.is_search())?;
-        let mut body = Box::pin(controller.app_log(app, &query).await?.into_stream(None));
-        let mut rest = Vec::new();
-        while let Some(chunk) = body.next().await {
-            match chunk {
-                Ok(chunk) => rest.extend_from_slice(&chunk),
-                Err(error) => return Ok(Err(error)),
-            }
-            let read = self.print_messages(&rest, context)?;
-            rest.drain(..read);
-            if rest.len() > MAX_LINE {
-                return Err(Error::msg("the controller sent a log line longer than 1 MiB"));
-            }
-        }
-        Ok(Ok(()))
-    }
-
-    /// Prints the complete messages in `bytes` and returns the number of bytes consumed. Messages
-    /// are concatenated, with or without newlines.
-    fn print_messages(&mut self, bytes: &[u8], context: &mut Context<'_>) -> Result<usize> {
-        let mut messages = serde_json::Deserializer::from_slice(bytes).into_iter::<Message>();
-        let mut read = 0;
-        while let Some(message) = messages.next() {
-            if message.as_ref().is_err_and(serde_json::Error::is_eof) {
-                break;
-            }
-            let invalid =
-                |error| Error::msg(format!("invalid log line from the controller: {error}"));
-            self.print(&message.map_err(invalid)?, context)?;
-            read = messages.byte_offset();
-        }
-        Ok(read)
+        read_messages(controller, app, &query, |message| self.print(&message, context)).await
     }
 
     fn print(&mut self, message: &Message, context: &mut Context<'_>) -> Result<()> {
@@ -235,9 +238,7 @@ impl LogStream {
         }
         self.is_empty = false;
         if self.args.follow {
-            // Flynn's lines about a job are not ordered with the job's own, and routers' lines have no job.
-            let stream = format!("{} {} {}", message.host_id, message.source, message.stream);
-            if !self.printed.is_new(&message.job_id, &stream, message.timestamp) {
+            if !message.is_new(&mut self.printed) {
                 return Ok(());
             }
             self.first = self.first.or(message.timestamp);
@@ -321,6 +322,13 @@ impl Args {
 }
 
 impl Message {
+    /// Whether it was not printed yet; it then counts as printed.
+    fn is_new(&self, printed: &mut PrintedLines) -> bool {
+        // Flynn's lines about a job are not ordered with the job's own, and routers' lines have no job.
+        let stream = format!("{} {} {}", self.host_id, self.source, self.stream);
+        printed.is_new(&self.job_id, &stream, self.timestamp)
+    }
+
     fn with_source(&self) -> String {
         let time = self.timestamp.map(|at| at.to_rfc3339_opts(chrono::SecondsFormat::Micros, true));
         let (time, source, kind) = (time.unwrap_or_default(), &self.source, &self.process_type);

@@ -352,7 +352,7 @@ async fn save(mut blob: Blob, digest: &Digest, file: &Path) -> Result<()> {
     Err(Error::msg(format!("digest mismatch: the registry returned wrong contents for {digest}")))
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(crate) fn is_loopback(host: &str) -> bool {
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
     let name = name.trim_start_matches('[').trim_end_matches(']');
     name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

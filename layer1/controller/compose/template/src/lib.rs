@@ -7,7 +7,7 @@ mod resolver;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use built_in::{BUILT_IN, BuiltIn};
@@ -122,6 +122,13 @@ pub fn expand(text: &str, inputs: &Inputs<'_>) -> Result<Expansion, Error> {
     }
     expansion.notes = document.notes.iter().cloned().chain(resolver.into_notes()).collect();
     Ok(expansion)
+}
+
+/// The names that [`Inputs::overrides`] may have.
+pub fn override_names(text: &str) -> Result<BTreeSet<String>, Error> {
+    let Document { variables, env, domains, .. } = Document::parse(text)?;
+    let domain = domains.first().map(|_| DOMAIN_OVERRIDE.to_owned());
+    Ok(variables.into_keys().chain(env.into_keys()).chain(domain).collect())
 }
 
 /// Quotes every value, so that compose reads it back literally.

@@ -1,0 +1,256 @@
+//! `flynn compose`: runs a compose project as a group of apps.
+
+pub(super) mod apply;
+mod git;
+pub(super) mod project;
+mod status;
+
+use clap::Subcommand;
+use controller_api::{ClientError, ComposeAction, ComposeDomain, ComposeRequest, ComposeSource};
+
+use self::apply::{Change, Deletion, RunArgs};
+use self::project::{FileArgs, Location};
+use super::log;
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+/// Deploy and manage a compose project
+///
+/// Each service becomes an app named PROJECT-SERVICE, which all other commands accept with -a.
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn compose [-f <file>]... [-p <project>] <command> [options]")]
+pub(crate) struct Args {
+    /// Name of the project (default: COMPOSE_PROJECT_NAME, the file's name key, or the directory's name)
+    #[arg(short, long, global = true, value_name = "project")]
+    project_name: Option<String>,
+    #[command(flatten)]
+    files: FileArgs,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Create or update the project's services, after showing the plan
+    Up {
+        #[command(flatten)]
+        source: SourceArgs,
+        #[command(flatten)]
+        update: UpdateArgs,
+        #[command(flatten)]
+        run: RunArgs,
+        /// Repository that the cluster fetches and deploys, optionally with a branch, tag or commit
+        /// after #. With -, stdin has the URL
+        #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans"])]
+        git: Option<String>,
+    },
+    /// Show what `up` would change
+    Plan {
+        #[command(flatten)]
+        source: SourceArgs,
+        #[command(flatten)]
+        update: UpdateArgs,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Let git pushes and forges deploy the project, through an app with the project's name
+    Link {
+        #[command(flatten)]
+        source: SourceArgs,
+        /// Name of the git remote to create; empty for none
+        #[arg(short, long, default_value = "flynn")]
+        remote: String,
+    },
+    /// List the project's services
+    Ps(status::JsonArg),
+    /// Show the logs of the project's services
+    Logs {
+        /// Services to show (default: all)
+        #[arg(value_name = "service")]
+        services: Vec<String>,
+        #[command(flatten)]
+        options: log::merged::Args,
+    },
+    /// Stop all services and keep their data
+    Down {
+        /// Also delete the project with its apps, volumes and databases
+        #[arg(short, long)]
+        volumes: bool,
+        #[command(flatten)]
+        run: RunArgs,
+    },
+    /// Return to an earlier revision; data is not rolled back
+    Rollback {
+        /// Its number (default: the previous one, or the current one after a failed operation)
+        #[arg(value_name = "revision")]
+        revision: Option<u32>,
+        #[command(flatten)]
+        run: RunArgs,
+    },
+    /// List the project's revisions
+    History(status::JsonArg),
+    /// Follow the latest operation, and fail unless it succeeds
+    Wait,
+    /// Cancel the running operation; what it has changed remains
+    Cancel,
+    /// List all projects
+    #[command(visible_alias = "ls")]
+    List(status::JsonArg),
+}
+
+/// What a project is deployed from.
+#[derive(Debug, clap::Args)]
+struct SourceArgs {
+    #[command(flatten)]
+    files: FileArgs,
+    #[command(flatten)]
+    placement: PlacementArgs,
+    /// Route a domain to a service, for example web:8080=shop.example.com. Without a domain, the
+    /// app's default domain is used
+    #[arg(long = "domain", value_name = "service[:port][=domain]", value_parser = parse_domain)]
+    domains: Vec<ComposeDomain>,
+}
+
+/// The options that projects and templates share.
+#[derive(Debug, clap::Args)]
+pub(super) struct PlacementArgs {
+    /// The team that owns a new project (default: the only team of which you are an admin)
+    #[arg(long, value_name = "team")]
+    team: Option<String>,
+    /// Replace this database service with a managed database
+    #[arg(long, value_name = "service", value_delimiter = ',')]
+    managed: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct UpdateArgs {
+    /// Pull and build all images again
+    #[arg(long, value_name = "policy", num_args = 0..=1, default_missing_value = "always", value_parser = ["always", "missing"])]
+    pull: Option<String>,
+    /// Delete the services that have left the project and have no data
+    #[arg(long)]
+    remove_orphans: bool,
+    /// With --remove-orphans, also delete those that have volumes or databases
+    #[arg(long, requires = "remove_orphans")]
+    volumes: bool,
+}
+
+impl UpdateArgs {
+    pub(super) fn deletion(&self) -> Deletion {
+        match (self.remove_orphans, self.volumes) {
+            (false, _) => Deletion::Nothing,
+            (true, false) => Deletion::WithoutData,
+            (true, true) => Deletion::All,
+        }
+    }
+
+    pub(super) fn pulls(&self) -> bool {
+        self.pull.as_deref() == Some("always")
+    }
+}
+
+impl PlacementArgs {
+    pub(super) fn into_source(self) -> ComposeSource {
+        let (team, managed) = (self.team.unwrap_or_default(), self.managed.into_iter().collect());
+        ComposeSource { team, managed, ..ComposeSource::default() }
+    }
+}
+
+impl SourceArgs {
+    /// The options without any file's content. `earlier` are those before the subcommand.
+    fn into_source(self, earlier: FileArgs) -> ComposeSource {
+        let source = ComposeSource { domains: self.domains, ..self.placement.into_source() };
+        self.files.add_to(earlier.add_to(source))
+    }
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let Args { project_name, files, action } = args;
+    let environment = context.environment;
+    let name = project::given_name(project_name.as_deref(), environment)?;
+    let locate = |source| Location::find(source, name.clone(), environment);
+    let current = || match &name {
+        Some(name) => Ok(name.clone()),
+        None => locate(files.clone().add_to(ComposeSource::default()))
+            .map(|location| location.name)
+            .map_err(|error| error.hint("select a deployed project with -p <project>")),
+    };
+    match action {
+        Action::Up { source, git: Some(url), run, .. } => {
+            git::up(name, source.into_source(files), &url, &run, context).await
+        }
+        Action::Up { source, update, run, git: None } => {
+            let change = locate(source.into_source(files))?.read(&update, environment)?;
+            change.apply(&run, context).await
+        }
+        Action::Plan { source, update, json } => {
+            let change = locate(source.into_source(files))?.read(&update, environment)?;
+            change.show(json, context).await
+        }
+        Action::Link { source, remote } => {
+            let source = source.into_source(files);
+            let name = name.clone().map_or_else(|| locate(source.clone()).map(|it| it.name), Ok)?;
+            git::link(&name, source, &remote, context).await
+        }
+        Action::Down { volumes, run } => {
+            let request = ComposeRequest::new(ComposeAction::Down);
+            let deletion = if volumes { Deletion::All } else { Deletion::Nothing };
+            Change::new(current()?, request, deletion).apply(&run, context).await
+        }
+        Action::Rollback { revision, run } => {
+            let request =
+                ComposeRequest { revision, ..ComposeRequest::new(ComposeAction::Rollback) };
+            Change::new(current()?, request, Deletion::Nothing).apply(&run, context).await
+        }
+        Action::Ps(args) => status::services(&current()?, &args, context).await,
+        Action::Logs { services, options } => {
+            status::logs(&current()?, &services, &options, context).await
+        }
+        Action::History(args) => status::history(&current()?, &args, context).await,
+        Action::Wait => status::wait(&current()?, context).await,
+        Action::Cancel => status::cancel(&current()?, context).await,
+        Action::List(args) => status::projects(&args, context).await,
+    }
+}
+
+/// The error of a request about projects or templates. A missing endpoint has no kind of object.
+pub(super) fn failed(error: ClientError) -> Error {
+    match error.missing_kind() {
+        Some(_) => error.into(),
+        None if error.is_not_found() => {
+            Error::msg("this cluster supports neither compose projects nor templates")
+                .hint("update the cluster")
+        }
+        None => Error::from(error).plain(),
+    }
+}
+
+/// The response about one project. It tells a missing project from a controller without the endpoint.
+pub(super) async fn found<T>(
+    controller: &Controller,
+    name: &str,
+    response: Result<T, ClientError>,
+) -> Result<T> {
+    match response {
+        Err(ClientError::NotFound { .. }) => {
+            controller.templates().await.map_err(failed)?;
+            Err(Error::msg(format!("project {name:?} not found"))
+                .hint("`flynn compose list` shows the projects; select one with -p <project>"))
+        }
+        response => response.map_err(failed),
+    }
+}
+
+fn parse_domain(text: &str) -> Result<ComposeDomain, String> {
+    let (target, domain) = text.split_once('=').unwrap_or((text, ""));
+    let (service, port) = target.split_once(':').map_or((target, None), |(a, b)| (a, Some(b)));
+    let port = port.map(|port| port.parse().ok().filter(|port| *port != 0));
+    let lacks_service = service.is_empty() || (domain.is_empty() && service.contains('.'));
+    if lacks_service || port == Some(None) {
+        return Err("expected SERVICE[:PORT][=DOMAIN], for example web=shop.example.com".to_owned());
+    }
+    let (service, domain) = (service.to_owned(), domain.to_owned());
+    Ok(ComposeDomain { service, port: port.flatten(), domain, strip_prefix: false })
+}

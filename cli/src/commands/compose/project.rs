@@ -1,0 +1,140 @@
+//! Finds a project's directory and name, as Docker does.
+
+use std::path::{Component, Path, PathBuf};
+
+use compose_client::Directory;
+use compose_file::DEFAULT_FILES;
+use controller_api::{ComposeRequest, ComposeSource, valid_app_name};
+
+use super::UpdateArgs;
+use super::apply::Change;
+use crate::environment::Environment;
+use crate::error::{Error, Result};
+
+/// The options that Docker accepts only before the subcommand.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct FileArgs {
+    /// Compose file; later ones override earlier ones (default: COMPOSE_FILE, or compose.yaml and
+    /// compose.override.yaml)
+    #[arg(short, long = "file", value_name = "file")]
+    files: Vec<String>,
+    /// File with variables for interpolation (default: COMPOSE_ENV_FILES, or .env)
+    #[arg(long = "env-file", value_name = "file")]
+    env_files: Vec<String>,
+    /// Also run the services of this profile (default: COMPOSE_PROFILES)
+    #[arg(long = "profile", value_name = "profile")]
+    profiles: Vec<String>,
+}
+
+impl FileArgs {
+    pub(super) fn add_to(self, mut source: ComposeSource) -> ComposeSource {
+        source.compose_files.extend(self.files);
+        source.env_files.extend(self.env_files);
+        source.profiles.extend(self.profiles);
+        source
+    }
+}
+
+/// A project on disk.
+pub(super) struct Location {
+    pub(super) name: String,
+    directory: Directory,
+    /// Its paths are relative to the directory.
+    options: ComposeSource,
+}
+
+impl Location {
+    /// The paths in `options` are relative to the working directory.
+    pub(super) fn find(
+        mut options: ComposeSource,
+        name: Option<String>,
+        environment: &Environment,
+    ) -> Result<Self> {
+        let variable = |name: &str| environment.variables.get(name).cloned();
+        let list = |name: &str, separator: &str| -> Vec<String> {
+            let text = variable(name).unwrap_or_default();
+            text.split(separator).filter(|it| !it.is_empty()).map(str::to_owned).collect()
+        };
+        if options.compose_files.is_empty() {
+            let separator = variable("COMPOSE_PATH_SEPARATOR").filter(|it| !it.is_empty());
+            let default = if cfg!(windows) { ";" } else { ":" };
+            options.compose_files = list("COMPOSE_FILE", separator.as_deref().unwrap_or(default));
+        }
+        if options.env_files.is_empty() {
+            options.env_files = list("COMPOSE_ENV_FILES", ",");
+        }
+        if options.compose_files.iter().any(|file| file == "-") {
+            return Err(Error::msg("a compose file cannot be read from stdin")
+                .hint("save it in the project's directory"));
+        }
+        let current = absolute(&environment.directory, "");
+        let path = match options.compose_files.first() {
+            Some(file) => absolute(&current, file).parent().unwrap_or(&current).to_owned(),
+            None => default_directory(&current).to_owned(),
+        };
+        for file in options.compose_files.iter_mut().chain(&mut options.env_files) {
+            *file = relative(&absolute(&current, file), &path);
+        }
+        let directory = Directory::open(&path)?;
+        let name = match name {
+            Some(name) => name,
+            None => normal_name(&compose_client::project_name(&directory, &options, &variable)?)?,
+        };
+        Ok(Self { name, directory, options })
+    }
+
+    /// Reads the project's files and packs its build contexts.
+    pub(super) fn read(self, update: &UpdateArgs, environment: &Environment) -> Result<Change> {
+        let options = ComposeSource { pull: update.pulls(), ..self.options };
+        let variable = |name: &str| environment.variables.get(name).cloned();
+        let project = compose_client::read(&self.directory, Some(&self.name), options, &variable)?;
+        let request = ComposeRequest::up(project.source.clone());
+        Ok(Change::new(self.name, request, update.deletion()).with_contexts(project))
+    }
+}
+
+/// The name from `-p` or the shell, which needs no files.
+pub(super) fn given_name(
+    option: Option<&str>,
+    environment: &Environment,
+) -> Result<Option<String>> {
+    let variable = environment.variables.get("COMPOSE_PROJECT_NAME").filter(|it| !it.is_empty());
+    option.or(variable.map(String::as_str)).map(normal_name).transpose()
+}
+
+/// Docker's project names may have underscores, and those of directories anything.
+pub(in crate::commands) fn normal_name(name: &str) -> Result<String> {
+    let valid = valid_app_name(name);
+    if valid.is_empty() {
+        return Err(Error::msg(format!("invalid project name {name:?}"))
+            .hint("name the project with -p, using lowercase letters, digits and dashes"));
+    }
+    Ok(valid)
+}
+
+/// The nearest directory with a compose file, from the working directory upwards.
+fn default_directory(current: &Path) -> &Path {
+    let has_file = |path: &&Path| DEFAULT_FILES.iter().any(|name| path.join(name).is_file());
+    current.ancestors().find(has_file).unwrap_or(current)
+}
+
+/// Joins paths, and resolves `..` without following links.
+fn absolute(base: &Path, path: &str) -> PathBuf {
+    let mut result = PathBuf::new();
+    for component in base.join(path).components() {
+        if component == Component::ParentDir {
+            result.pop();
+        } else {
+            result.push(component);
+        }
+    }
+    result
+}
+
+/// The way from the directory `base` to `path`, with slashes.
+fn relative(path: &Path, base: &Path) -> String {
+    let shared = path.iter().zip(base).take_while(|(left, right)| left == right).count();
+    let up = base.iter().skip(shared).map(|_| "..".into());
+    let down = path.iter().skip(shared).map(|name| name.to_string_lossy());
+    up.chain(down).collect::<Vec<_>>().join("/")
+}

@@ -1,0 +1,286 @@
+//! `flynn compose`.
+
+use fixture::{FakeBuilder, TestCluster};
+use serde_json::{Value, json};
+
+use crate::controller::Controller;
+use crate::invocation::{CommandOutput, TestUser};
+
+const SHOP: &str = "\
+name: shop
+services:
+  web:
+    image: shop:1
+    ports: ['8080:80']
+    environment: {GREETING: '${GREETING:-hello}'}
+    depends_on: [store]
+  store:
+    image: store:1
+    volumes: ['data:/data']
+volumes:
+  data:
+";
+
+/// A cluster that completes builds, and a user in an empty directory.
+pub(crate) struct Setup {
+    pub(crate) cluster: TestCluster,
+    pub(crate) builder: FakeBuilder,
+    pub(crate) user: TestUser,
+}
+
+impl Setup {
+    pub(crate) async fn start() -> Self {
+        let cluster = TestCluster::start().await;
+        Self { builder: FakeBuilder::start(&cluster).await, user: TestUser::of(&cluster), cluster }
+    }
+
+    async fn with_shop() -> Self {
+        let setup = Self::start().await;
+        setup.write("compose.yaml", SHOP);
+        setup
+    }
+
+    pub(crate) fn write(&self, path: &str, text: &str) {
+        let path = self.user.home.path().join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+
+    pub(crate) fn export(&mut self, name: &str, value: &str) {
+        self.user.environment.variables.insert(name.to_owned(), value.to_owned());
+    }
+
+    pub(crate) async fn succeeds(&self, words: &str) -> CommandOutput {
+        let output = self.user.flynn(words).await;
+        assert_eq!(output.status, 0, "{words}: {output:?}");
+        output
+    }
+
+    pub(crate) async fn fails(&self, words: &str, cause: &str) -> CommandOutput {
+        let output = self.user.flynn(words).await;
+        assert!(output.status == 1 && output.err.contains(cause), "{words}: {output:?}");
+        output
+    }
+
+    pub(crate) async fn json(&self, words: &str) -> Value {
+        serde_json::from_str(&self.succeeds(words).await.out).unwrap()
+    }
+
+    async fn has_app(&self, name: &str) -> bool {
+        self.cluster.api().app(name).await.is_ok()
+    }
+}
+
+#[tokio::test]
+async fn a_project_is_deployed_updated_rolled_back_and_deleted() {
+    let mut setup = Setup::with_shop().await;
+    let plan = setup.succeeds("compose plan").await;
+    assert!(plan.rows().contains(&"create web".to_owned()), "{plan:?}");
+    setup.fails("compose up", "stdin is not a terminal\nhint: pass -y").await;
+    assert!(!setup.has_app("shop-web").await);
+
+    let up = setup.succeeds("compose up -y").await;
+    assert!(up.rows().last().unwrap().contains("://shop-web."), "{up:?}");
+    assert!(up.err.contains("built shop:1") && up.err.contains("revision 1"), "{up:?}");
+    let ps = setup.succeeds("compose ps").await;
+    assert!(ps.rows()[1].starts_with("store shop-store store:1 "), "{ps:?}");
+    assert!(setup.succeeds("compose ls").await.rows()[1].starts_with("shop default 2 1 up"));
+    // Without changes there is nothing to confirm.
+    setup.succeeds("compose up").await;
+
+    setup.export("GREETING", "hi");
+    setup.succeeds("compose up -y").await;
+    assert_eq!(setup.cluster.env("shop-web").await["GREETING"], "hi");
+    setup.succeeds("compose rollback -y").await;
+    assert_eq!(setup.cluster.env("shop-web").await["GREETING"], "hello");
+    let history = setup.succeeds("compose history").await;
+    assert!(history.rows()[1].contains("Roll back to revision 1"), "{history:?}");
+
+    assert!(setup.succeeds("compose down -y").await.err.contains("Its data is kept"));
+    assert!(setup.has_app("shop-store").await);
+    setup.user.environment.reads_from_terminal = true;
+    let declined = setup.user.flynn_answering("compose down -v", "no\n").await;
+    assert!(
+        declined.status == 1 && declined.rows().contains(&"delete store".to_owned()),
+        "{declined:?}"
+    );
+    assert!(setup.has_app("shop-store").await);
+    let deleted = setup.user.flynn_answering("compose down -v", "yes\n").await;
+    assert!(deleted.status == 0 && !setup.has_app("shop-store").await, "{deleted:?}");
+    setup.fails("compose ps", "`flynn compose list` shows the projects").await;
+}
+
+#[tokio::test]
+async fn an_orphan_is_deleted_only_on_request() {
+    let setup = Setup::with_shop().await;
+    setup.succeeds("compose up -y").await;
+    setup.write("compose.yaml", "name: shop\nservices: {web: {image: 'shop:1'}}");
+    let kept = setup.succeeds("compose up -y").await;
+    assert!(
+        kept.err.contains("its data are kept") && setup.has_app("shop-store").await,
+        "{kept:?}"
+    );
+    setup.fails("compose up --remove-orphans", "confirmation required").await;
+    setup.succeeds("compose up -y --remove-orphans").await;
+    assert!(!setup.has_app("shop-store").await);
+}
+
+#[tokio::test]
+async fn removing_orphans_deletes_no_data_without_volumes() {
+    let setup = Setup::start().await;
+    let text = "name: shop\nservices: {cache: {image: redis}, web: {image: shop, environment: ['URL=redis://cache']}}";
+    setup.write("compose.yaml", text);
+    setup.succeeds("compose up -y --managed cache").await;
+    setup.write("compose.yaml", "name: shop\nservices: {other: {image: shop}}");
+    let kept = setup.succeeds("compose up -y --remove-orphans").await;
+    assert!(kept.out.contains("service cache is kept: redis database"), "{kept:?}");
+    assert!(setup.has_app("shop-cache").await && !setup.has_app("shop-web").await);
+    setup.succeeds("compose up -y --remove-orphans --volumes").await;
+    assert!(!setup.has_app("shop-cache").await);
+}
+
+#[tokio::test]
+async fn files_and_names_are_selected_as_in_docker() {
+    let mut setup = Setup::start().await;
+    setup.write(
+        "My_App/compose.yaml",
+        "services: {web: {image: 'shop:${TAG:-1}'}, debug: {image: x, profiles: [dev]}}",
+    );
+    setup.write("My_App/more.yaml", "services: {extra: {image: x}}");
+    setup.write("My_App/src/.keep", "");
+    setup.write("prod.env", "TAG=7\n");
+    let summary = |plan: Value| {
+        let services = plan["services"].as_array().unwrap().iter();
+        let mut apps: Vec<_> = services.map(|it| it["app"].as_str().unwrap().to_owned()).collect();
+        apps.sort();
+        apps.join(" ")
+    };
+    let words = "compose -f My_App/compose.yaml plan -f My_App/more.yaml --profile dev --env-file prod.env --json";
+    let plan = setup.json(words).await;
+    assert!(plan.to_string().contains("shop:7"), "{plan}");
+    assert_eq!(summary(plan), "my-app-debug my-app-extra my-app-web");
+    setup.fails("compose ps", "hint: select a deployed project with -p").await;
+
+    setup.user.environment.directory.push("My_App/src");
+    assert_eq!(summary(setup.json("compose plan --json").await), "my-app-web");
+    setup.export("COMPOSE_FILE", "../more.yaml");
+    setup.export("COMPOSE_PROJECT_NAME", "other");
+    assert_eq!(summary(setup.json("compose plan --json").await), "other-extra");
+    assert_eq!(summary(setup.json("compose plan -p third --json").await), "third-extra");
+}
+
+#[tokio::test]
+async fn refusals_are_listed_together_and_escaped() {
+    let setup = Setup::start().await;
+    let text = "services:\n  web:\n    image: x\n    privileged: true\n    volumes: [\"/etc/\\e[2J:/x\"]\n";
+    setup.write("compose.yaml", text);
+    let output = setup.fails("compose -p shop up -y", "compose.yaml:4: service web").await;
+    assert!(output.err.contains("compose.yaml:5: ") && !output.err.contains('\x1b'), "{output:?}");
+    assert!(!setup.has_app("shop-web").await);
+    setup.fails("compose -p shop plan --json", "was refused").await;
+    setup.fails("compose up --domain shop.example.com", "SERVICE[:PORT][=DOMAIN]").await;
+}
+
+#[tokio::test]
+async fn a_context_is_uploaded_and_a_domain_is_routed() {
+    let setup = Setup::start().await;
+    setup.write("compose.yaml", "name: shop\nservices: {web: {build: app}}");
+    setup.write("app/Dockerfile", "FROM scratch\n");
+    let first = setup.succeeds("compose up -y --domain web:3000=shop.example.org").await;
+    assert!(
+        first.err.contains("uploading") && first.out.contains("://shop.example.org"),
+        "{first:?}"
+    );
+    assert!(!setup.succeeds("compose up").await.err.contains("uploading"));
+    assert_eq!(setup.builder.built().len(), 1);
+    setup.succeeds("compose up -y --pull").await;
+    assert_eq!(setup.builder.built().len(), 2);
+}
+
+#[tokio::test]
+async fn a_managed_database_is_offered_in_a_terminal() {
+    let mut setup = Setup::start().await;
+    let text = "name: shop\nservices:\n  web: {image: shop, environment: {URL: 'postgres://u:secret@db/u'}}\n  \
+        db: {image: 'postgres:17', environment: {POSTGRES_USER: u, POSTGRES_PASSWORD: secret}}\n";
+    setup.write("compose.yaml", text);
+    setup.user.environment.reads_from_terminal = true;
+    let output = setup.user.flynn_answering("compose up", "yes\nyes\n").await;
+    assert!(output.status == 0 && output.out.contains("with a managed postgres"), "{output:?}");
+    assert_eq!(setup.json("compose ps --json").await[0]["kind"], "database");
+    let declined = setup.user.flynn_answering("compose down -v", "no\n").await;
+    assert!(declined.out.contains("service db is deleted: postgres database"), "{declined:?}");
+}
+
+#[tokio::test]
+async fn a_detached_operation_is_followed_or_canceled() {
+    let setup = Setup::with_shop().await;
+    setup.builder.pause();
+    setup.succeeds("compose up -y -d").await;
+    assert!(setup.succeeds("compose ps").await.err.contains("(up) is running"));
+    setup.succeeds("compose cancel").await;
+    setup.fails("compose wait", "cancel").await;
+    setup.fails("compose cancel", "no running operation").await;
+
+    setup.builder.fail("shop:1", "no such image");
+    setup.builder.resume();
+    setup.fails("compose up -y", "no such image").await;
+    setup.write("compose.yaml", &SHOP.replace("shop:1", "shop:2"));
+    setup.succeeds("compose up -y -d").await;
+    assert!(setup.succeeds("compose wait").await.out.contains("://shop-web."));
+}
+
+#[tokio::test]
+async fn logs_are_merged_and_resumed() {
+    let setup = Setup::with_shop().await;
+    setup.succeeds("compose up -y").await;
+    let services = setup.json("compose ps --json").await;
+    let proxy = Controller::in_front_of(&setup.cluster).await;
+    let user = TestUser::at(&proxy.url, fixture::KEY);
+    let call = |service: usize, rest: &str| {
+        let app = services[service]["app_id"].as_str().unwrap();
+        format!("GET /apps/{app}/log?source=app%2Cflynn&stream_types=stdout%2Cstderr{rest}")
+    };
+    let lines = |seconds: &[u32]| -> String {
+        let time = |second| format!("2021-01-01T00:00:0{second}Z");
+        let line = |at| json!({"job_id": "a", "msg": format!("line {at}"), "timestamp": time(at)});
+        seconds.iter().map(|at| line(at).to_string()).collect()
+    };
+    proxy.answer(&call(0, ""), &lines(&[2])).answer(&call(1, ""), &lines(&[1, 3]));
+    let merged = ["1| web   | line 1", "1| store | line 2", "1| web   | line 3"];
+    TestUser::check(&user.flynn("compose -p shop logs").await, 0, &merged);
+
+    let follow = call(1, "&lines=10000&follow=true");
+    proxy.answer(&follow, &lines(&[0, 1, 3, 4])).answer_status(&follow, 503, "");
+    proxy.answer(&follow, &lines(&[1, 3, 4, 5])).answer_status(&follow, 403, "");
+    let output = user.flynn("compose -p shop logs -f web").await;
+    assert_eq!(output.out, "web | line 1\nweb | line 3\nweb | line 4\nweb | line 5\n");
+    setup.fails("compose logs db", "hint: it has store, web").await;
+}
+
+#[tokio::test]
+async fn a_repository_is_deployed_through_a_private_app() {
+    let setup = Setup::start().await;
+    setup.builder.pause();
+    let linked = setup.succeeds("compose -p shop link -f deploy/compose.yaml --managed db").await;
+    assert!(linked.err.contains("flynn -a shop forge connect"), "{linked:?}");
+    let up = "compose up --git https://git.example.org/me/shop.git#main --profile prod -d";
+    setup.fails(up, "confirmation required").await;
+    assert_eq!(setup.succeeds(&format!("{up} -y")).await.out, "1\n");
+    let app = setup.cluster.api().app("shop").await.unwrap();
+    let link = app.compose_link().unwrap();
+    assert!(
+        app.private && link.managed.contains("db") && link.profiles.contains("prod"),
+        "{link:?}"
+    );
+    assert_eq!(link.compose_files, ["deploy/compose.yaml"]);
+}
+
+#[tokio::test]
+async fn an_older_cluster_is_named_as_the_cause() {
+    let controller = Controller::start().await;
+    let user = TestUser::with(&controller);
+    for words in ["compose ls", "compose -p shop down", "compose -p shop link", "template list"] {
+        let output = user.flynn(words).await;
+        assert!(output.err.ends_with("hint: update the cluster\n"), "{words}: {output:?}");
+    }
+}
