@@ -77,6 +77,8 @@ pub struct Config {
     pub install: Option<slug::RuntimeRequest>,
     /// Certificates (PEM) to trust in addition to the system's.
     pub extra_ca: Option<String>,
+    /// The cluster's own CA. Unlike `extra_ca`, it does not replace the certificates of a Dockerfile's commands.
+    pub cluster_ca: Option<String>,
     /// Variables that the operator sets for all builds, such as a registry URL.
     pub build_env: BTreeMap<String, String>,
     pub timeout: Duration,
@@ -185,6 +187,7 @@ impl Config {
             shared_runtimes: shared.transpose().map_err(ConfigError::Runtimes)?.unwrap_or_default(),
             install: install.transpose().map_err(ConfigError::Runtimes)?,
             extra_ca: get("BUILD_CA_BUNDLE"),
+            cluster_ca: get(slug::CLUSTER_CA_VARIABLE),
             build_env: build_env(&all),
             timeout,
             directories: Directories::for_job(get("TMPDIR")),

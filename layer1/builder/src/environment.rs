@@ -88,14 +88,16 @@ pub(crate) fn for_fetches(buildpacks: &Variables, layout: &Layout) -> Variables 
     all
 }
 
-/// Returns the system's CA bundle, or a copy with the operator's certificates appended.
+/// Returns the system's CA bundle, or a copy with the operator's and the cluster's certificates appended.
 pub(crate) fn ca_bundle(config: &Config) -> io::Result<Option<PathBuf>> {
     let system: &Path = &config.directories.ca_bundle;
-    let Some(extra) = &config.extra_ca else {
+    let extra: Vec<&str> =
+        config.extra_ca.iter().chain(&config.cluster_ca).map(|pem| &pem[..]).collect();
+    if extra.is_empty() {
         return Ok(system.exists().then(|| system.to_owned()));
-    };
+    }
     let own = config.directories.tmp.join("ca-bundle.crt");
     let known = fs::read_to_string(system).unwrap_or_default();
-    fs::write(&own, format!("{known}\n{extra}\n"))?;
+    fs::write(&own, format!("{known}\n{}\n", extra.join("\n")))?;
     Ok(Some(own))
 }

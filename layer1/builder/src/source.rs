@@ -170,7 +170,7 @@ pub(crate) fn describe(app: &Path) -> String {
         false => format!("the repository's root contains: {}{more}", names.join(", ")),
     };
     if let Some(file) = slug::COMPOSE_FILES.iter().find(|file| app.join(file).is_file()) {
-        top.push_str(&format!("\n{file} is not read: create one app for each service, and `flynn resource add` for databases"));
+        top.push_str(&format!("\n{file} is not read: deploy it with `flynn compose up`"));
     }
     let directory = match apps.as_slice() {
         [] => return top,

@@ -123,7 +123,7 @@ async fn is_deployed(
 
 /// Sets refs back that still are as the push left them. Created ones go first: they may stand where a deleted
 /// one was.
-async fn take_back(git: &Git, updates: &[Update]) -> Result<(), GitError> {
+pub(crate) async fn take_back(git: &Git, updates: &[Update]) -> Result<(), GitError> {
     let (created, changed): (Vec<_>, Vec<_>) = updates.iter().partition(|update| update.creates());
     for update in created {
         unless_changed(git.output(&["update-ref", "-d", &update.name, &update.new]).await)?;

@@ -128,13 +128,16 @@ impl Repositories {
         if size <= limit { Ok(()) } else { Err(RepositoryError::TooLarge { size, limit }) }
     }
 
-    /// Stores a repository with the record of the push that made it.
+    /// Stores a repository with the record of the push that made it. A push to a project app has none: its operation
+    /// outlives the push, and only a failure that the push sees reverts its refs.
     pub(crate) async fn store(
         &self,
         repository: &Repository,
-        record: &Record,
+        updates: &[Update],
+        record: Option<&Record>,
     ) -> Result<(), RepositoryError> {
-        record.write(&repository.git)?;
+        let write_record = |git: &Git| record.map_or(Ok(()), |record| record.write(git));
+        write_record(&repository.git)?;
         let mut newer: Option<Repository> = None;
         for _ in 0..MAX_TRIES {
             match self.replace(newer.as_ref().unwrap_or(repository)).await? {
@@ -142,8 +145,8 @@ impl Repositories {
                 Stored::Conflict => {
                     tracing::info!(app = %repository.app, "a concurrent push stored the repository, merging refs");
                     let latest = self.open(&repository.app).await?;
-                    apply(&record.updates, &repository.git, &latest.git).await?;
-                    record.write(&latest.git)?;
+                    apply(updates, &repository.git, &latest.git).await?;
+                    write_record(&latest.git)?;
                     newer = Some(latest);
                 }
             }
@@ -160,6 +163,22 @@ impl Repositories {
         }
         // Another push that stored it meanwhile did the same.
         self.replace_archive(&repository).await.map(drop)
+    }
+
+    /// Reverts the refs of a stored push that has no record.
+    pub(crate) async fn take_back(
+        &self,
+        app: &AppId,
+        updates: &[Update],
+    ) -> Result<(), RepositoryError> {
+        for _ in 0..MAX_TRIES {
+            let repository = self.open(app).await?;
+            record::take_back(&repository.git, updates).await?;
+            if self.replace(&repository).await? == Stored::Yes {
+                return Ok(());
+            }
+        }
+        Err(RepositoryError::Contended)
     }
 
     /// Puts it into the blob store, which has a moment to come back if it is away.

@@ -40,6 +40,8 @@ impl BuildArguments {
             SOURCE_VERSION => Some(config.source_version.clone()),
             _ => layout.variable(name).or_else(|| config.build_env.get(name).cloned()),
         };
+        let given = |name: &str| layout.variable(&format!("{}{name}", slug::ARGUMENT_PREFIX));
+        let value = |name: &str| given(name).or_else(|| value(name));
         let names = instructions.iter().flat_map(declared);
         let declared = names.filter_map(|name| Some((name.to_owned(), value(name)?)));
         let registries = operator::registries(config);

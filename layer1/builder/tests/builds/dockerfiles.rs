@@ -96,6 +96,21 @@ fi
 "#;
 
 #[tokio::test]
+async fn pulls_trust_the_cluster_and_arguments_are_not_settings() {
+    let mut fixture = Fixture::new().await;
+    let buildah = format!("grep cluster \"$SSL_CERT_FILE\"\n{SHOWING_BUILDAH}");
+    fixture.built_in_buildpack("tool", &[("buildah", &buildah)]);
+    fixture.set("CLUSTER_CA_CERT", "the cluster's CA");
+    let config = config(&mut fixture);
+    let argument = format!("{ENV_DIR}/FLYNN_BUILD_ARG_PROJECT_PATH");
+    let source = tar(&[("docker/Dockerfile", "FROM a\nARG PROJECT_PATH\n"), (&argument, "src")]);
+    let out = fixture.build_with(config, source).await.ok().out;
+    assert!(out.contains("the cluster's CA") && out.contains("PROJECT_PATH=src"), "{out}");
+    assert!(!out.contains("SSL_CERT_FILE"), "commands keep their image's certificates: {out}");
+    fixture.stop().await;
+}
+
+#[tokio::test]
 async fn commands_get_the_certificates_and_registries_of_the_operator() {
     let mut fixture = Fixture::new().await;
     fixture.built_in_buildpack("tool", &[("buildah", SHOWING_BUILDAH)]);

@@ -3,12 +3,12 @@
 
 use std::fmt;
 
-use kit_ids::{AppId, ReleaseId};
+use kit_ids::{AppId, ArtifactId, ReleaseId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
 use crate::names::text_enum;
+use crate::{ArtifactInput, Timestamp};
 
 /// The largest archive that `POST /apps/A/builds/archive` accepts, in bytes.
 pub const MAX_BUILD_ARCHIVE: usize = 2 << 20;
@@ -18,7 +18,7 @@ text_enum! {
     BuildState {
         Queued = "queued",
         Running = "running",
-        /// The release is deployed.
+        /// The release or compose project is deployed, or the artifact is stored.
         Succeeded = "succeeded",
         Failed = "failed",
         Canceled = "canceled",
@@ -100,7 +100,7 @@ pub struct Build {
     pub number: i64,
     pub state: BuildState,
     pub kind: BuildKind,
-    /// `URL[#REF]` without credentials, an image reference, `archive`, or `git push`.
+    /// `URL[#REF]` without credentials, an image reference, `archive`, `build context`, or `git push`.
     pub source: String,
     /// Empty, like `message` and `author`, until the repository has been fetched.
     pub commit: String,
@@ -111,6 +111,9 @@ pub struct Build {
     pub requested_by: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseId>,
+    /// The result of a build for a compose service, which creates no release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub artifact: Option<ArtifactId>,
     /// Why the build did not succeed.
     pub error: String,
     pub created_at: Timestamp,
@@ -190,6 +193,7 @@ pub enum BuildInput {
         /// A tar archive in hexadecimal.
         hex: String,
     },
+    Artifact(ArtifactInput),
 }
 
 /// A build that one gitreceive job runs. It keeps the claim by sending a `BuildReport` every few seconds.
@@ -234,6 +238,9 @@ pub struct BuildReport {
     /// Only in the last report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<BuildOutcome>,
+    /// The result of a build that only creates an artifact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub artifact: Option<ArtifactId>,
     /// Why the build failed.
     pub error: String,
 }

@@ -13,6 +13,7 @@ use kit_pg::PgError;
 use crate::apps::releases;
 use crate::apps::resources::requests;
 use crate::error::Result;
+use crate::integrations::builds::contexts;
 use crate::state::Controller;
 use crate::store;
 use crate::store::retention::{Age, BATCH, STATEMENTS};
@@ -41,6 +42,9 @@ pub(crate) async fn keep_deleting(controller: Controller) {
         }
         if let Err(error) = delete_old_releases(&controller).await {
             tracing::warn!(?error, "cannot delete old releases, retrying later");
+        }
+        if let Err(error) = contexts::delete_old(&controller).await {
+            tracing::warn!(?error, "cannot delete old build contexts, retrying later");
         }
         if let Err(error) = requests::settle(&controller).await {
             tracing::warn!(

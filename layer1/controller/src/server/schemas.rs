@@ -126,6 +126,8 @@ impl Transform for Direction {
         if let Some(Value::String(text)) = object.get_mut("description") {
             *text = public_description(text);
         }
+        // A set accepts a value twice.
+        object.shift_remove("uniqueItems");
         if object.contains_key("const") {
             object.shift_remove("type");
         }

@@ -83,13 +83,16 @@ pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<Stri
 }
 
 /// Up to a hundred images in the blob store that are older than `age` and have no release, locked. Images of
-/// the platform are left out: builds use some of them.
+/// the platform are left out: builds use some of them. So are the results of recent builds, which an operation
+/// has yet to release.
 pub(crate) async fn unreleased(db: &impl Db, age: Duration) -> Result<Vec<Artifact>> {
     let query = format!(
         "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL \
          AND created_at < now() - make_interval(secs => $1) AND meta ->> $2 = 'true' \
          AND meta ->> $3 IS DISTINCT FROM 'true' AND NOT EXISTS \
          (SELECT 1 FROM release_artifacts WHERE artifact_id = artifacts.id AND deleted_at IS NULL) \
+         AND NOT EXISTS (SELECT 1 FROM builds WHERE artifact_id = artifacts.id \
+           AND finished_at > now() - interval '24 hours') \
          ORDER BY created_at LIMIT 100 FOR UPDATE SKIP LOCKED"
     );
     all(db, &query, &[&age.as_secs_f64(), &META_BLOBSTORE, &META_SYSTEM_IMAGE], from_row).await

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use controller_api::{
-    Build, BuildInput, BuildKind, BuildOutput, BuildState, DeploymentStatus, FetchedCommit,
+    Build, BuildInput, BuildKind, BuildOutput, BuildQueue, BuildState, DeploymentStatus,
+    FetchedCommit, META_COMPOSE_LINK,
 };
-use kit_ids::{AppId, ReleaseId};
+use kit_ids::{AppId, ArtifactId, ReleaseId};
 use kit_pg::{Json, Row};
 
 use super::change::Change;
@@ -15,7 +16,7 @@ use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, number, state, kind, source, commit_id, message, \
      author, requester ->> 'name' AS requested_by, release_id::text AS release_id, error, created_at, started_at, \
-     finished_at";
+     finished_at, artifact_id::text AS artifact_id";
 const LOCK: i64 = 0x6275_696c_6473;
 /// The queued builds of apps that have no running one.
 const STARTABLE: &str = "builds AS build WHERE state = 'queued' AND finished_at IS NULL AND NOT EXISTS ( \
@@ -38,6 +39,7 @@ pub(crate) struct Unfinished {
     pub(crate) requester: Principal,
     /// The digest of the claim's token. None once the claim has ended.
     pub(crate) claim: Option<Vec<u8>>,
+    pub(crate) is_artifact_only: bool,
     pub(crate) attempts: i32,
     pub(crate) output_length: i64,
 }
@@ -64,13 +66,15 @@ pub(crate) async fn find(db: &impl Db, app: &AppId, id_or_number: &str) -> Resul
 /// Adds a queued build, and deletes the finished ones before the newest `kept`.
 pub(crate) async fn insert(change: &Change<'_>, new: &NewBuild<'_>, kept: i64) -> Result<Build> {
     let query = format!(
-        "INSERT INTO builds (app_id, number, key_app_id, kind, source, commit_id, input, requester) \
+        "INSERT INTO builds (app_id, number, key_app_id, kind, source, commit_id, input, requester, is_artifact_only) \
          VALUES ($1::text::uuid, (SELECT coalesce(max(number), 0) + 1 FROM builds WHERE app_id = $1::text::uuid), \
-           $2::text::uuid, $3, $4, $5, $6, $7) RETURNING {COLUMNS}"
+           $2::text::uuid, $3, $4, $5, $6, $7, $8) RETURNING {COLUMNS}"
     );
     let (app, key_app, kind) = (new.app.as_str(), new.key_app.as_str(), new.kind.as_str());
     let (input, requester) = (Json(new.input), Json(new.requester));
-    let values = params! { app, key_app, kind, new.source, new.commit, input, requester };
+    let is_artifact = matches!(new.input, BuildInput::Artifact(_));
+    let values =
+        params! { app, key_app, kind, new.source, new.commit, input, requester, is_artifact };
     let build = one(change.tx(), &query, values, from_row).await?;
     let query = "DELETE FROM builds WHERE app_id = $1::text::uuid AND number <= $2 AND finished_at IS NOT NULL";
     execute(change.tx(), query, params! { app, build.number - kept }).await?;
@@ -84,14 +88,27 @@ pub(crate) async fn queued(db: &impl Db, app: &AppId) -> Result<Option<String>> 
     first(db, query, &[&app.as_str()], |row| rows::text(row, "id")).await
 }
 
-pub(crate) async fn has_startable(db: &impl Db) -> Result<bool> {
-    exists(db, &format!("SELECT 1 FROM {STARTABLE} LIMIT 1"), &[]).await
+/// An older gitreceive names no queue, and would deploy whatever it builds.
+fn startable_in(queue: Option<BuildQueue>) -> String {
+    let is_project = format!(
+        "EXISTS (SELECT 1 FROM apps WHERE id = build.app_id AND meta ? '{META_COMPOSE_LINK}')"
+    );
+    match queue {
+        None => format!("{STARTABLE} AND NOT is_artifact_only AND NOT {is_project}"),
+        Some(BuildQueue::Apps) => format!("{STARTABLE} AND NOT {is_project}"),
+        Some(BuildQueue::Projects) => format!("{STARTABLE} AND {is_project}"),
+    }
+}
+
+pub(crate) async fn has_startable(db: &impl Db, queue: Option<BuildQueue>) -> Result<bool> {
+    exists(db, &format!("SELECT 1 FROM {} LIMIT 1", startable_in(queue)), &[]).await
 }
 
 /// The ID of the build to start next: the oldest of the team that runs the fewest.
-pub(crate) async fn next(db: &impl Db) -> Result<Option<String>> {
+pub(crate) async fn next(db: &impl Db, queue: Option<BuildQueue>) -> Result<Option<String>> {
+    let startable = startable_in(queue);
     let query = format!(
-        "SELECT id::text AS id FROM {STARTABLE} ORDER BY ( \
+        "SELECT id::text AS id FROM {startable} ORDER BY ( \
            SELECT count(*) FROM builds JOIN apps ON apps.id = app_id WHERE state = 'running' AND finished_at IS NULL \
            AND team = (SELECT team FROM apps WHERE id = build.app_id)), created_at LIMIT 1"
     );
@@ -108,7 +125,7 @@ pub(crate) async fn overdue(db: &impl Db, limit: Duration) -> Result<Vec<String>
 /// Locks the build's row, unless it has finished.
 pub(crate) async fn unfinished(change: &Change<'_>, id: &str) -> Result<Option<Unfinished>> {
     let query = format!(
-        "SELECT {COLUMNS}, key_app_id::text AS key_app_id, requester, claim, attempts, output_length \
+        "SELECT {COLUMNS}, key_app_id::text AS key_app_id, requester, claim, is_artifact_only, attempts, output_length \
          FROM builds WHERE id = $1::text::uuid AND finished_at IS NULL FOR NO KEY UPDATE"
     );
     let read = |row: &Row| {
@@ -117,6 +134,7 @@ pub(crate) async fn unfinished(change: &Change<'_>, id: &str) -> Result<Option<U
             key_app: rows::parsed(row, "key_app_id")?,
             requester: rows::maybe_json(row, "requester")?.ok_or(Error::NotFound)?,
             claim: row.try_get("claim")?,
+            is_artifact_only: row.try_get("is_artifact_only")?,
             attempts: row.try_get("attempts")?,
             output_length: row.try_get("output_length")?,
         })
@@ -179,6 +197,11 @@ pub(crate) async fn set_commit(change: &Change<'_>, id: &str, to: &FetchedCommit
     execute(change.tx(), query, params! { id, to.commit, to.message, to.author }).await
 }
 
+pub(crate) async fn set_artifact(change: &Change<'_>, id: &str, to: &ArtifactId) -> Result<()> {
+    let query = "UPDATE builds SET artifact_id = $2::text::uuid WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, to.as_str() }).await
+}
+
 /// Records the release for the build whose claim is the token with this ID, if there is one.
 pub(crate) async fn set_release(change: &Change<'_>, token: &str, id: &ReleaseId) -> Result<()> {
     let query = "UPDATE builds SET release_id = $2::text::uuid WHERE finished_at IS NULL \
@@ -230,6 +253,7 @@ fn from_row(row: &Row) -> Result<Build> {
         author: rows::text(row, "author")?,
         requested_by: rows::text(row, "requested_by")?,
         release: rows::maybe(row, "release_id")?,
+        artifact: rows::maybe(row, "artifact_id")?,
         error: rows::text(row, "error")?,
         created_at: rows::time(row, "created_at")?,
         started_at: rows::maybe_time(row, "started_at")?,

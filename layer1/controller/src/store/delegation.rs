@@ -41,7 +41,9 @@ pub(crate) struct NewToken<'a> {
     pub(crate) user: Option<&'a str>,
     /// The ID of the token that it is revoked with.
     pub(crate) creator: Option<&'a str>,
-    pub(crate) app: &'a AppId,
+    /// Either this or `team` limits the token.
+    pub(crate) app: Option<&'a AppId>,
+    pub(crate) team: Option<&'a str>,
     pub(crate) role: Role,
     pub(crate) expires_at: DateTime<Utc>,
 }
@@ -64,11 +66,10 @@ pub(crate) async fn user(db: &impl Db, id: &str) -> Result<Option<(User, Vec<Gra
 }
 
 pub(crate) async fn insert(change: &Change<'_>, new: &NewToken<'_>, digest: &[u8]) -> Result<()> {
-    let query = "INSERT INTO tokens (digest, name, principal, user_id, creator_id, app_id, role, expires_at) \
-         VALUES ($1, $2, $3, $4::text::uuid, $5::text::uuid, $6::text::uuid, $7, $8)";
-    let (principal, app, role) = (Json(new.principal), new.app.as_str(), new.role.as_str());
-    let values =
-        params! { digest, new.name, principal, new.user, new.creator, app, role, new.expires_at };
+    let query = "INSERT INTO tokens (digest, name, principal, user_id, creator_id, app_id, role, expires_at, team) \
+         VALUES ($1, $2, $3, $4::text::uuid, $5::text::uuid, $6::text::uuid, $7, $8, $9)";
+    let (principal, app, role) = (Json(new.principal), rows::text_of(new.app), new.role.as_str());
+    let values = params! { digest, new.name, principal, new.user, new.creator, app, role, new.expires_at, new.team };
     execute(change.tx(), query, values).await
 }
 

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_api::{BuildClaim, BuildOutcome, Client};
+use controller_api::{BuildClaim, BuildInput, BuildOutcome, BuildQueue, Client};
 use kit_tasks::Tasks;
 use rustix::process::Pid;
 use tokio::io::{
@@ -31,6 +31,9 @@ use crate::{push_context, session};
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// A longer line is split.
 const MAX_LINE: u64 = 16 << 10;
+/// How the builder begins its last lines after a failure, and about how many bytes of them are kept.
+const BUILDER_ERROR: &str = " !  ";
+const MAX_CAUSE: usize = 1500;
 /// Lines that wait for the controller. Beyond them, the build waits.
 const QUEUE: usize = 256;
 
@@ -44,14 +47,19 @@ pub(crate) struct Builds {
 }
 
 impl Builds {
+    /// Each queue has its own slots. Otherwise, projects could occupy all of them while they wait for the builds of
+    /// their services.
     pub(crate) fn start(self) {
-        self.tasks.clone().spawn_until_stop("build claims", Arc::new(self).keep_claiming());
+        let builds = Arc::new(self);
+        for queue in BuildQueue::ALL {
+            builds.tasks.spawn_until_stop("build claims", builds.clone().keep_claiming(*queue));
+        }
     }
 
-    async fn keep_claiming(self: Arc<Self>) {
+    async fn keep_claiming(self: Arc<Self>, queue: BuildQueue) {
         let slots = Arc::new(Semaphore::new(self.config.limits.builds));
         while let Ok(slot) = slots.clone().acquire_owned().await {
-            match self.controller.claim_build().await {
+            match self.controller.claim_build_from(queue).await {
                 Ok(None) => {}
                 Ok(Some(claim)) => {
                     let builds = self.clone();
@@ -100,8 +108,9 @@ impl Builds {
         let _active = self.pushes.enter(push);
         let mut child = command.spawn()?;
         let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        let is_artifact = matches!(claim.input, BuildInput::Artifact(_));
         tokio::select! {
-            ended = converse(&mut child, &assignment, events) => return ended,
+            ended = converse(&mut child, &assignment, is_artifact, events) => return ended,
             () = events.closed() => {}
             () = self.tasks.stopping() => {}
         }
@@ -112,9 +121,11 @@ impl Builds {
     }
 }
 
+/// The error of a build that only creates an artifact is shown without the output, so it gets the builder's cause.
 async fn converse(
     child: &mut Child,
     assignment: &[u8],
+    is_artifact: bool,
     events: &mpsc::Sender<Event>,
 ) -> io::Result<(BuildOutcome, String)> {
     let missing = || io::Error::other("a pipe is missing");
@@ -122,25 +133,36 @@ async fn converse(
     let mut stderr = BufReader::new(child.stderr.take().ok_or_else(missing)?);
     child.stdin.take().ok_or_else(missing)?.write_all(assignment).await?;
     let output = async {
+        let mut cause = String::new();
         while let Some(line) = next_line(&mut stdout).await {
+            match line.strip_prefix(BUILDER_ERROR) {
+                Some(text) if cause.len() < MAX_CAUSE => cause = format!("{cause} {}", text.trim()),
+                Some(_) => {}
+                None => cause.clear(),
+            }
             let text = line.chars().filter(|c| !c.is_control() || *c == '\t').chain(['\n']);
             drop(events.send(Event::Line(text.collect())).await);
         }
+        cause
     };
     let messages = async {
         let mut failure = None;
         while let Some(line) = next_line(&mut stderr).await {
             match serde_json::from_str(&line) {
                 Ok(Message::Fetched(commit)) => drop(events.send(Event::Fetched(commit)).await),
+                Ok(Message::Built(artifact)) => drop(events.send(Event::Built(artifact)).await),
                 Ok(Message::Failed(error)) => failure = Some(error),
                 Err(_) => tracing::warn!(line, "unexpected output of a build's process"),
             }
         }
         failure
     };
-    let failure = tokio::join!(output, messages).1;
+    let (cause, failure) = tokio::join!(output, messages);
     Ok(match (child.wait().await?.success(), failure) {
         (true, _) => (BuildOutcome::Succeeded, String::new()),
+        (false, Some(error)) if is_artifact && !cause.is_empty() => {
+            (BuildOutcome::Failed, format!("{} ({error})", cause.trim()))
+        }
         (false, Some(error)) => (BuildOutcome::Failed, error),
         // A process that was killed sends no message.
         (false, None) => (BuildOutcome::Interrupted, String::new()),

@@ -10,6 +10,7 @@ use std::path::{Component, Path};
 use controller_api::{
     BuildClaim, BuildInput, FetchedCommit, META_GIT_URL, META_IMAGE_SOURCE, Requester,
 };
+use kit_ids::ArtifactId;
 use kit_units::Bytes;
 use serde::{Deserialize, Serialize};
 use slug::FetchRequest;
@@ -47,6 +48,7 @@ pub(super) struct Assignment {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Message {
     Fetched(FetchedCommit),
+    Built(ArtifactId),
     Failed(String),
 }
 
@@ -135,6 +137,12 @@ async fn build(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejec
             })?;
             order.meta.insert("git".to_owned(), "true".to_owned());
             Source::Tree { directory: git.directory, time, submodules: slug::Submodules::default() }
+        }
+        BuildInput::Artifact(input) => {
+            let input = (input, git.directory.as_path());
+            let built = receiver::artifact::build(settings, &requester, order, input, terminal);
+            send(&Message::Built(built.await.map_err(stopped)?)).await;
+            return Ok(());
         }
     };
     receiver::receive_for(settings, &requester, order, source, terminal).await.map_err(stopped)

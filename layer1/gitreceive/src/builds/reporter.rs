@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use controller_api::{BuildClaim, BuildOutcome, BuildReport, Client, FetchedCommit};
+use kit_ids::ArtifactId;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -18,6 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) enum Event {
     Line(String),
     Fetched(FetchedCommit),
+    Built(ArtifactId),
     Ended(BuildOutcome, String),
 }
 
@@ -27,14 +29,16 @@ pub(super) async fn run(
     claim: &BuildClaim,
     mut events: mpsc::Receiver<Event>,
 ) {
-    let mut position = claim.position;
+    let (mut position, mut artifact) = (claim.position, None);
     loop {
-        let mut report = BuildReport { token: claim.token.clone(), position, ..Default::default() };
+        let mut report =
+            BuildReport { token: claim.token.clone(), position, artifact, ..Default::default() };
         collect(&mut report, &mut events).await;
         if !send(controller, claim, &report).await || report.outcome.is_some() {
             return;
         }
         position += i64::try_from(report.output.len()).unwrap_or_default();
+        artifact = report.artifact;
     }
 }
 
@@ -45,6 +49,7 @@ async fn collect(report: &mut BuildReport, events: &mut mpsc::Receiver<Event>) {
             Err(_elapsed) => return,
             Ok(Some(Event::Line(line))) => report.output.push_str(&line),
             Ok(Some(Event::Fetched(commit))) => report.fetched = Some(commit),
+            Ok(Some(Event::Built(artifact))) => report.artifact = Some(artifact),
             Ok(Some(Event::Ended(outcome, error))) => {
                 (report.outcome, report.error) = (Some(outcome), error);
             }

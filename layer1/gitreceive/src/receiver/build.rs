@@ -94,6 +94,7 @@ pub(super) async fn run(
     };
     let mut request = request(context, slug, mounts.images.clone())?;
     request.env.extend(mounts.variables());
+    request.env.extend(cluster_ca(&context.platform).await);
     request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();
     let connection = tokio::select! {
@@ -126,6 +127,14 @@ pub(super) async fn run(
         drop(timeout(STOPPING, stop(&context.platform, app, slug)).await);
     }
     outcome
+}
+
+/// The variable with the cluster's CA, for images and repositories that the cluster itself serves.
+pub(super) async fn cluster_ca(platform: &Client) -> Option<(String, String)> {
+    let pem = timeout(GRACE, platform.ca_cert()).await.ok()?;
+    let pem =
+        pem.inspect_err(|error| tracing::debug!(%error, "cannot get the cluster's CA")).ok()?;
+    Some((slug::CLUSTER_CA_VARIABLE.to_owned(), String::from_utf8(pem.into()).ok()?))
 }
 
 fn may_still_run(error: &BuildError) -> bool {

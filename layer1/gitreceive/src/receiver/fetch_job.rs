@@ -77,6 +77,7 @@ async fn start(
     }
     let mut env: BTreeMap<_, _> =
         settings.build_env().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    env.extend(build::cluster_ca(&access.platform).await);
     env.insert(slug::FETCH_VARIABLE.to_owned(), "true".to_owned());
     env.insert("SLUG_IMAGE_ID".to_owned(), job.to_string());
     let image = Stack::Heroku18.builder(settings).map_err(BuildError::Image)?;

@@ -63,9 +63,7 @@ pub(super) fn read(
         return Ok(files);
     }
     if let Some(name) = slug::COMPOSE_FILES.into_iter().find(|name| has(name)) {
-        files.note(&format!(
-            "Ignoring {name}. Instead, use a Procfile, `flynn env set` and `flynn resource add`"
-        ));
+        files.note(&format!("Ignoring {name}. To deploy its services, run `flynn compose up`"));
     }
     let bytes =
         source.read_file(env, "Procfile", MAX_LENGTH).map_err(ReceiveError::ReadProcfile)?;

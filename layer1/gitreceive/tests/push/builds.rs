@@ -15,7 +15,7 @@ use crate::world::World;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queue {
     next: Option<BuildClaim>,
-    reports: Vec<BuildReport>,
+    pub(crate) reports: Vec<BuildReport>,
     is_canceled: bool,
 }
 
@@ -50,7 +50,7 @@ fn queue(world: &World, name: &str, kind: tar::EntryType, text: &str) {
     queue_input(world, BuildInput::Archive { hex: hex::encode(archive.into_inner().unwrap()) });
 }
 
-fn queue_input(world: &World, input: BuildInput) {
+pub(crate) fn queue_input(world: &World, input: BuildInput) {
     let claim = BuildClaim {
         id: "build".to_owned(),
         app: APP.parse().unwrap(),
@@ -64,7 +64,7 @@ fn queue_input(world: &World, input: BuildInput) {
 }
 
 /// The outcome, and the output followed by the error.
-async fn finished(world: &World) -> (BuildOutcome, String) {
+pub(crate) async fn finished(world: &World) -> (BuildOutcome, String) {
     let outcome = || world.controller.state().queue.reports.last().and_then(|it| it.outcome);
     until("the build has finished", || outcome().is_some()).await;
     let mut text = String::new();

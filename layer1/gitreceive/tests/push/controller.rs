@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{broadcast, watch};
 
-use crate::{access, builds, ssh};
+use crate::{access, builds, compose, ssh};
 
 pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 pub(crate) const NAME: &str = "demo";
@@ -54,6 +54,7 @@ pub(crate) struct Inner {
     pub(crate) accounts: access::Accounts,
     pub(crate) ssh: ssh::Keys,
     pub(crate) queue: builds::Queue,
+    pub(crate) projects: compose::Projects,
     /// The team that owns the app.
     pub(crate) team: &'static str,
     pub(crate) app_meta: Value,
@@ -163,6 +164,7 @@ impl Controller {
             .route("/ssh/host-key", get(ssh::host_key))
             .route("/ssh/logins", post(ssh::login))
             .route("/ssh/logouts", post(ssh::logout))
+            .merge(compose::routes())
             .layer(axum::middleware::from_fn_with_state(self.clone(), access::guard))
             .with_state(self.clone())
     }

@@ -5,6 +5,7 @@ mod access;
 mod app_json;
 mod blobs;
 mod builds;
+mod compose;
 mod contents;
 mod controller;
 mod dockerfiles;

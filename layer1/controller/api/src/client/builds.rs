@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::Stream;
 use http::Method;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use kit_http::{ClientError, Ignored, Request, SseError};
 
 use super::{Client, path};
 use crate::{
-    Build, BuildClaim, BuildOutput, BuildReport, DeployKey, NewBuild, NewSshKey, SshKey, SshLogin,
-    SshSecret, SshServer,
+    App, BUILD_CONTEXT_TIMEOUT, Build, BuildClaim, BuildContext, BuildOutput, BuildQueue,
+    BuildReport, ComposeLink, DeployKey, NewBuild, NewSshKey, SshKey, SshLogin, SshSecret,
+    SshServer,
 };
 
 type Result<T> = std::result::Result<T, ClientError>;
@@ -37,8 +40,27 @@ impl Client {
     /// Queues a build of an uncompressed tar archive of at most [`crate::MAX_BUILD_ARCHIVE`] bytes.
     pub async fn create_build_from_archive(&self, app: &str, tar: Bytes) -> Result<Build> {
         let request = Request::new(Method::POST, &path(&["apps", app, "builds", "archive"]));
-        let request = request.header(http::header::CONTENT_TYPE, "application/x-tar")?;
+        let request = request.header(CONTENT_TYPE, "application/x-tar")?;
         self.http.call(request.body(tar)).await
+    }
+
+    /// Stores a build context for the team's compose projects.
+    pub async fn upload_build_context(
+        &self,
+        team: &str,
+        context: &BuildContext,
+        tar: impl Stream<Item = std::io::Result<Bytes>> + Send + 'static,
+    ) -> Result<BuildContext> {
+        let url = path(&["teams", team, "build-contexts", &context.digest]);
+        let request = Request::new(Method::PUT, &url)
+            .header(CONTENT_TYPE, "application/x-tar")?
+            .header(CONTENT_LENGTH, &context.size.to_string())?;
+        self.http.call(request.body_stream(tar).timeout(BUILD_CONTEXT_TIMEOUT)).await
+    }
+
+    /// Makes the app's pushes and builds deploy a compose project, with these options.
+    pub async fn link_compose(&self, app: &str, link: &ComposeLink) -> Result<App> {
+        self.http.put_json(&path(&["apps", app, "compose"]), link).await
     }
 
     /// The app's builds, newest first.
@@ -82,7 +104,13 @@ impl Client {
         self.http.call(Request::new(Method::POST, &path(&["apps", app, "deploy-key"]))).await
     }
 
-    /// For gitreceive: waits some seconds for a queued build.
+    /// For gitreceive: waits some seconds for a build in the queue. An older controller has only one queue.
+    pub async fn claim_build_from(&self, queue: BuildQueue) -> Result<Option<BuildClaim>> {
+        let request = Request::new(Method::POST, &format!("/build-claims?queue={queue}"));
+        self.http.call(request.timeout(CLAIM_TIMEOUT)).await
+    }
+
+    /// Waits some seconds for a queued build that is not part of a compose project.
     pub async fn claim_build(&self) -> Result<Option<BuildClaim>> {
         self.http.call(Request::new(Method::POST, "/build-claims").timeout(CLAIM_TIMEOUT)).await
     }

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use access::{Rights, Role};
 use chrono::Utc;
+use controller_api::App;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
 use super::revocation::Watch;
 use super::{Caller, Identity, TOKEN_PREFIX, digest, new_secret};
-use crate::error::Result;
+use crate::error::{Result, optional};
 use crate::store;
 use crate::store::access::{Token, User};
 use crate::store::change::Change;
@@ -61,7 +62,8 @@ impl Principal {
     }
 
     /// Creates an unlisted token with the principal's role on one app, and returns its secret. The token loses the role
-    /// when the principal does. None if the principal has no role on the app.
+    /// when the principal does. None if the principal has no role on the app. A project app deploys other apps, so its
+    /// token has the principal's role on the team, if that allows deploying.
     pub(crate) async fn delegate(
         &self,
         change: &Change<'_>,
@@ -71,6 +73,10 @@ impl Principal {
     ) -> Result<Option<String>> {
         let Some(caller) = self.caller(change.tx()).await? else { return Ok(None) };
         let Some(role) = caller.role_on_app_id(change.tx(), app).await? else { return Ok(None) };
+        let project = optional(store::apps::find(change.tx(), app.as_str()).await)?;
+        let team = project.as_ref().filter(|app| app.is_project_app()).map(App::team_name);
+        let team_role = team.and_then(|team| caller.rights.role_on_team(team));
+        let team_role = team_role.filter(|role| *role >= Role::Deployer);
         let own = caller.token().filter(|token| !token.is_session);
         let expires_at = Utc::now() + lifetime;
         let token = store::delegation::NewToken {
@@ -78,8 +84,9 @@ impl Principal {
             principal: self,
             user: caller.user().map(|user| user.id.as_str()),
             creator: own.map(|token| token.id.as_str()),
-            app,
-            role: role.min(Role::Admin),
+            app: team_role.is_none().then_some(app),
+            team: team.filter(|_| team_role.is_some()),
+            role: team_role.unwrap_or(role).min(Role::Admin),
             expires_at: own
                 .and_then(|own| own.expires_at)
                 .map_or(expires_at, |at| at.min(expires_at)),

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use axum::extract::Path;
 use controller_api::{
-    BuildClaim, BuildInput, BuildOutcome, BuildReport, BuildState, FetchedCommit, Role,
+    BuildClaim, BuildInput, BuildOutcome, BuildQueue, BuildReport, BuildState, FetchedCommit, Role,
 };
-use kit_http::{ApiError, Json};
-use kit_ids::AppId;
+use kit_http::{ApiError, Json, Query};
+use kit_ids::{AppId, ArtifactId};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -42,14 +43,22 @@ const MAX_KNOWN_HOSTS: i32 = 16 << 10;
 /// The variable with an app's pinned `known_hosts` lines.
 const PINNED_HOSTS: &str = "BUILD_SSH_HOSTS";
 
-/// `POST /build-claims`
-pub(crate) async fn create(controller: Controller) -> Result<Json<Option<BuildClaim>>> {
+#[derive(Deserialize)]
+pub(crate) struct Selection {
+    queue: Option<BuildQueue>,
+}
+
+/// `POST /build-claims[?queue=Q]`
+pub(crate) async fn create(
+    controller: Controller,
+    Query(Selection { queue }): Query<Selection>,
+) -> Result<Json<Option<BuildClaim>>> {
     let deadline = Instant::now() + WAIT;
     while Instant::now() < deadline && !controller.tasks().is_stopping() {
         let mut client = controller.client().await?;
-        if store::builds::has_startable(&client).await? {
+        if store::builds::has_startable(&client, queue).await? {
             let change = Change::begin(&mut client).await?;
-            let claim = claim_next(&change).await?;
+            let claim = claim_next(&change, queue).await?;
             change.commit().await?;
             if let Some(mut claim) = claim {
                 drop(client);
@@ -68,9 +77,9 @@ pub(crate) async fn create(controller: Controller) -> Result<Json<Option<BuildCl
     Ok(Json(None))
 }
 
-async fn claim_next(change: &Change<'_>) -> Result<Option<BuildClaim>> {
+async fn claim_next(change: &Change<'_>, queue: Option<BuildQueue>) -> Result<Option<BuildClaim>> {
     store::builds::lock(change).await?;
-    let Some(id) = store::builds::next(change.tx()).await? else { return Ok(None) };
+    let Some(id) = store::builds::next(change.tx(), queue).await? else { return Ok(None) };
     let Some(next) = store::builds::unfinished(change, &id).await? else { return Ok(None) };
     let Some(token) = delegate(change, &next).await? else {
         let name = &next.requester.name;
@@ -139,6 +148,9 @@ pub(crate) async fn report(
     }
     match report.outcome {
         None => {}
+        Some(BuildOutcome::Succeeded) if running.is_artifact_only => {
+            finish_with_artifact(&change, &running, report.artifact.as_ref()).await?;
+        }
         Some(BuildOutcome::Succeeded) => {
             store::builds::finish(&change, &id, BuildState::Succeeded, "").await?;
         }
@@ -150,6 +162,22 @@ pub(crate) async fn report(
     }
     change.commit().await?;
     Ok(Json(serde_json::json!({})))
+}
+
+async fn finish_with_artifact(
+    change: &Change<'_>,
+    running: &Unfinished,
+    artifact: Option<&ArtifactId>,
+) -> Result<()> {
+    let (id, app) = (&running.build.id, &running.build.app);
+    let (state, error) = match artifact {
+        Some(artifact) if store::artifacts::is_owned_by(change.tx(), artifact, app).await? => {
+            store::builds::set_artifact(change, id, artifact).await?;
+            (BuildState::Succeeded, "")
+        }
+        _ => (BuildState::Failed, "the build stored no image for this app"),
+    };
+    store::builds::finish(change, id, state, error).await.map(drop)
 }
 
 async fn record_fetch(

@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use crate::error::{Error, Result};
 
 const MAX_URL: usize = 2000;
-const MAX_NAME: usize = 255;
+pub(super) const MAX_NAME: usize = 255;
 /// Where a tar header has the name of its format.
 const TAR_MAGIC: std::ops::Range<usize> = 257..262;
 
@@ -50,14 +50,11 @@ pub(super) fn checked(input: BuildInput) -> Result<BuildInput> {
             Ok(BuildInput::Git { git, commit, credential: credential.or(in_url) })
         }
         BuildInput::Push { commit } => Ok(BuildInput::Push { commit: checked_commit(&commit)? }),
-        BuildInput::Image { image, .. } if !is_image(&image) => Err(Error::field(
-            "image",
-            "must be an image in a registry, such as nginx:1.27 or ghcr.io/OWNER/NAME:TAG",
-        )),
         BuildInput::Image { port: Some(0), .. } => {
             Err(Error::field("port", "must be from 1 to 65535"))
         }
-        BuildInput::Image { .. } | BuildInput::Archive { .. } => Ok(input),
+        BuildInput::Image { ref image, .. } => check_image(image).map(|()| input),
+        BuildInput::Archive { .. } | BuildInput::Artifact(_) => Ok(input),
     }
 }
 
@@ -133,11 +130,13 @@ fn is_reference(name: &str) -> bool {
         && !name.contains("@{")
 }
 
-fn is_image(name: &str) -> bool {
-    name.len() <= MAX_NAME
+pub(super) fn check_image(name: &str) -> Result<()> {
+    let is_image = name.len() <= MAX_NAME
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/@".contains(c))
-        && !name.contains(":/")
+        && !name.contains(":/");
+    let what = "must be an image in a registry, such as nginx:1.27 or ghcr.io/OWNER/NAME:TAG";
+    if is_image { Ok(()) } else { Err(Error::field("image", what)) }
 }
 
 #[cfg(test)]

@@ -2,16 +2,21 @@
 //! state and output; gitreceive runs them. `input` checks requests, `claims` is gitreceive's side, and `recovery`
 //! settles the builds that gitreceive has abandoned.
 
+pub(crate) mod artifact;
 pub(crate) mod claims;
+pub(crate) mod contexts;
 pub(crate) mod deploy_key;
 mod input;
 pub(crate) mod output;
+pub(crate) mod project_app;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
 
 use axum::body::Body;
 use axum::extract::Path;
-use controller_api::{App, Build, BuildInput, BuildKind, BuildState, MAX_BUILD_ARCHIVE, NewBuild};
+use controller_api::{
+    App, ArtifactSource, Build, BuildInput, BuildKind, BuildState, MAX_BUILD_ARCHIVE, NewBuild,
+};
 use kit_http::{ApiError, Json};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
@@ -55,7 +60,16 @@ pub(crate) async fn queue(change: &Change<'_>, app: &App, order: Order) -> Resul
         }
         BuildInput::Image { image, .. } => (BuildKind::Image, image.clone(), None),
         BuildInput::Archive { .. } => (BuildKind::Archive, "archive".to_owned(), None),
+        BuildInput::Artifact(input) => match &input.source {
+            ArtifactSource::Image { image } => (BuildKind::Image, image.clone(), None),
+            ArtifactSource::Context { .. } => {
+                (BuildKind::Archive, "build context".to_owned(), None)
+            }
+        },
     };
+    if kind == BuildKind::Image {
+        crate::apps::releases::from_build::refuse_project_app(app)?;
+    }
     store::builds::lock(change).await?;
     if let Some(queued) = store::builds::queued(change.tx(), &id).await? {
         supersede(change, &queued).await?;
@@ -159,7 +173,11 @@ pub(crate) async fn cancel(
     if store::builds::deployment(change.tx(), &build).await?.is_some() {
         return Err(refused("its deployment has started. Roll back when it has finished"));
     }
-    let reason = format!("canceled by {}", caller.name());
+    let mut reason = format!("canceled by {}", caller.name());
+    let is_project = store::apps::find(change.tx(), &app).await?.is_project_app();
+    if is_project && build.state == BuildState::Running {
+        reason.push_str(". A compose operation that has started continues: see `flynn compose ps`");
+    }
     let build = store::builds::finish(&change, &build.id, BuildState::Canceled, &reason).await?;
     audit::note("build", build.number);
     change.commit().await?;

@@ -27,8 +27,18 @@ pub(crate) async fn create(
     if app.is_preview() {
         return Err(refused("it is a preview. Push to its pull request"));
     }
+    let id = store::apps::id(&app)?;
+    let link = store::forges::of_app(&client, &id).await?;
+    if app.is_project_app() {
+        drop(client);
+        if link.is_some() {
+            return forges::deploy(controller, caller, Path(name)).await;
+        }
+        return Err(refused(
+            "it deploys a compose project. Push a commit, or run `flynn deploy --git URL`",
+        ));
+    }
     let source = redeploy::source(&client, &app).await?.ok_or_else(|| redeploy::no_build(&app))?;
-    let link = store::forges::of_app(&client, &store::apps::id(&app)?).await?;
     drop(client);
     let AppSource { kind, location, commit, .. } = source;
     let input = match kind {

@@ -6,7 +6,7 @@ use chrono::Utc;
 use controller_api::{BuildState, DeploymentStatus};
 
 use super::output;
-use crate::error::Result;
+use crate::error::{Result, optional};
 use crate::state::Controller;
 use crate::store;
 use crate::store::builds::Unfinished;
@@ -49,6 +49,8 @@ pub(super) async fn settle(change: &Change<'_>, unfinished: &Unfinished) -> Resu
     let (build, id) = (&unfinished.build, unfinished.build.id.as_str());
     store::builds::end_claim(change, id).await?;
     let is_late = build.started_at.unwrap_or(build.created_at).0 + TIME_LIMIT <= Utc::now();
+    let app = optional(store::apps::find(change.tx(), build.app.as_str()).await)?;
+    let is_project = app.is_some_and(|app| app.is_project_app());
     let failure = match store::builds::deployment(change.tx(), build).await? {
         Some(DeploymentStatus::Pending | DeploymentStatus::Running) => {
             return store::builds::renew(change, id, Duration::ZERO).await;
@@ -61,6 +63,9 @@ pub(super) async fn settle(change: &Change<'_>, unfinished: &Unfinished) -> Resu
             "the build did not start within two hours: check gitreceive with `flynn-host doctor`"
         }
         None if is_late => "the build did not finish within two hours",
+        None if is_project && unfinished.attempts >= MAX_ATTEMPTS => {
+            "a restart or outage of the platform interrupted the build: `flynn compose ps` shows what was deployed"
+        }
         None if build.release.is_some() || unfinished.attempts >= MAX_ATTEMPTS => {
             "a restart or outage of the platform interrupted the build, and nothing was deployed: start it again"
         }

@@ -125,6 +125,7 @@ fn settings(
     let preview_limit = match (preview_limit, check_previews(caller, app, DEFAULT_PREVIEWS)) {
         (Some(limit), _) => check_previews(caller, app, limit)?,
         (None, Ok(limit)) => limit,
+        (None, Err(_)) if app.is_project_app() => 0,
         (None, Err(_)) => {
             warnings.push(
                 "previews are off: they are apps, which only an admin of the team can create"
@@ -294,6 +295,9 @@ fn apply(update: &ForgeLinkUpdate, link: &mut Link, caller: &Caller, app: &App) 
 fn check_previews(caller: &Caller, app: &App, limit: u16) -> Result<u16> {
     if limit > MAX_PREVIEWS {
         return Err(Error::field("preview_limit", format!("must be from 0 to {MAX_PREVIEWS}")));
+    }
+    if limit > 0 && app.is_project_app() {
+        return Err(Error::field("preview_limit", "must be 0: a compose project has no previews"));
     }
     if limit > 0 {
         require_team_admin(caller, app, "a preview limit above 0")?;

@@ -8,7 +8,9 @@ use super::row::{Row, delete, get, post, put};
 use crate::apps::releases::{from_build, redeploy};
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::identity::ssh_keys::{self, server};
-use crate::integrations::builds::{self, claims, deploy_key, output, rebuild};
+use crate::integrations::builds::{
+    self, claims, contexts, deploy_key, output, project_app, rebuild,
+};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
 
@@ -56,6 +58,22 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<api::Deployment>(),
         post("/apps/{app}/rebuild", deployer, rebuild::create, "Build the latest source again")
             .returns::<api::Build>(),
+        put(
+            "/teams/{team}/build-contexts/{digest}",
+            Authenticated,
+            contexts::put,
+            "Upload a build context",
+        )
+        .checks(Role::Deployer, "the team")
+        .note("The team's compose projects refer to it by its digest.")
+        .uploads("application/x-tar")
+        .limit(BodyLimit::STREAM)
+        .returns::<api::BuildContext>(),
+        put("/apps/{app}/compose", App(Role::Admin), project_app::link, "Link a compose project")
+            .checks(Role::Admin, "the team")
+            .note("The app's pushes and builds then deploy that project.")
+            .takes::<api::ComposeLink>()
+            .returns::<api::App>(),
         get("/apps/{app}/deploy-key", deployer, deploy_key::get, "Get an app's deploy key")
             .returns::<api::DeployKey>(),
         post(
@@ -68,6 +86,10 @@ pub(super) fn rows() -> Vec<Row> {
         .returns::<api::DeployKey>(),
         post("/build-claims", ClusterAdmin, claims::create, "Claim a queued build")
             .note("For gitreceive. It waits up to 20 seconds for one.")
+            .query::<api::BuildQueue>(
+                "queue",
+                "Without it, builds of compose projects are left out.",
+            )
             .returns::<Option<api::BuildClaim>>(),
         put("/build-claims/{id}", ClusterAdmin, claims::report, "Report on a claimed build")
             .takes::<api::BuildReport>()

@@ -1,0 +1,34 @@
+//! Reads a compose project from a directory, uploads its build contexts and follows its operation.
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod context;
+mod directory;
+mod follow;
+mod ignore;
+mod project;
+mod render;
+
+pub use directory::Directory;
+pub use follow::follow;
+pub use project::{Project, project_name, read};
+pub use render::{render_plan, render_refusals, render_urls};
+
+/// Where progress is shown.
+pub trait Output {
+    /// `text` has no control characters other than tabs.
+    fn line(&mut self, text: &str) -> impl Future<Output = ()>;
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot read {path}")]
+    Read { path: String, source: std::io::Error },
+    /// The project's files are invalid. Each problem has a line of its own.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("service {service}: cannot pack the build context")]
+    Context { service: String, source: std::io::Error },
+    #[error(transparent)]
+    Api(#[from] kit_http::ClientError),
+}
