@@ -23,6 +23,7 @@ use crate::error::{Error, Result};
     flynn route add [http] [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--leader] [--no-leader] \
 [--no-drain-backends] [--disable-keep-alives] [--log-requests] [<setting>...] <domain>[/<path>]\n\
     flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]\n\
+    flynn route add udp [-s <service>] [-p <port>] [--leader]\n\
     flynn route update <route> [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--no-sticky] [--leader] \
 [--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] [<setting>...]\n\
     flynn route remove <route>\n\
@@ -107,7 +108,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     for route in routes {
         let sticky = match route.kind {
             RouteKind::Http => route.sticky.to_string(),
-            RouteKind::Tcp => String::new(),
+            RouteKind::Tcp | RouteKind::Udp => String::new(),
         };
         let id = route.full_id().unwrap_or_default();
         let certificate = has_certificates.then(|| managed::shown(&route, now));
@@ -125,7 +126,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
 fn shown(route: &Route) -> String {
     let port = if route.port == 0 { String::new() } else { format!(":{}", route.port) };
     match route.kind {
-        RouteKind::Tcp => format!("tcp{port}"),
+        RouteKind::Tcp | RouteKind::Udp => format!("{}{port}", route.kind),
         RouteKind::Http if route.certificate.is_some() => format!("https:{}{port}", route.domain),
         RouteKind::Http => format!("http:{}{port}", route.domain),
     }

@@ -20,6 +20,7 @@ use crate::core::StatusReport;
 use crate::counters::Counters;
 use crate::events::EventHub;
 use crate::tcp::TcpRoutes;
+use crate::udp::UdpRoutes;
 use crate::worker::Worker;
 
 /// The state that the API reports.
@@ -28,6 +29,7 @@ pub(crate) struct Api {
     pub(crate) hub: Arc<EventHub>,
     pub(crate) status_report: Arc<Mutex<StatusReport>>,
     pub(crate) tcp: TcpRoutes,
+    pub(crate) udp: UdpRoutes,
     pub(crate) workers: Vec<Arc<Worker>>,
     pub(crate) counters: Arc<Counters>,
 }
@@ -54,6 +56,7 @@ impl Api {
         let refused = admission.map_or(0, |admission| admission.refused());
         detail["connections_refused"] = refused.into();
         detail["blocked_tcp_ports"] = serde_json::to_value(self.tcp.blocked()).unwrap_or_default();
+        detail["blocked_udp_ports"] = serde_json::to_value(self.udp.blocked()).unwrap_or_default();
         let status = Status::healthy().with_detail(detail);
         Status { status: Health::Healthy, ..status_report.rounds.apply(status, Instant::now()) }
     }

@@ -19,6 +19,7 @@ use crate::disk::SavedState;
 use crate::events::EventHub;
 use crate::source::{Instances, RouteUpdate};
 use crate::tcp::TcpRoutes;
+use crate::udp::UdpRoutes;
 use crate::worker::{Shared, ticks};
 
 mod follow;
@@ -73,6 +74,7 @@ pub(crate) struct Core {
     shared: Arc<Shared>,
     hub: Arc<EventHub>,
     tcp: TcpRoutes,
+    udp: UdpRoutes,
     status_report: Arc<Mutex<StatusReport>>,
     saved_routes: watch::Sender<Arc<Vec<Route>>>,
     saved_backends: watch::Sender<Arc<BTreeMap<String, Instances>>>,
@@ -90,6 +92,7 @@ pub(crate) struct Outputs {
     pub(crate) shared: Arc<Shared>,
     pub(crate) hub: Arc<EventHub>,
     pub(crate) tcp: TcpRoutes,
+    pub(crate) udp: UdpRoutes,
     pub(crate) status_report: Arc<Mutex<StatusReport>>,
     pub(crate) saved_routes: watch::Sender<Arc<Vec<Route>>>,
     pub(crate) saved_backends: watch::Sender<Arc<BTreeMap<String, Instances>>>,
@@ -98,12 +101,14 @@ pub(crate) struct Outputs {
 impl Core {
     /// Starts with the saved routes and backends.
     pub(crate) fn new(outputs: Outputs, settings: BackendSettings, saved: SavedState) -> Self {
-        let Outputs { shared, hub, tcp, status_report, saved_routes, saved_backends } = outputs;
+        let Outputs { shared, hub, tcp, udp, status_report, saved_routes, saved_backends } =
+            outputs;
         let services = Services::new(settings, hub.clone(), saved.backends);
         let mut core = Self {
             shared,
             hub,
             tcp,
+            udp,
             status_report,
             saved_routes,
             saved_backends,
@@ -203,6 +208,7 @@ impl Core {
         self.shared.tables.publish(&Arc::new(built.table));
         self.services.leave_unrouted();
         self.tcp.listen_on(&built.tcp_ports);
+        self.udp.listen_on(&built.udp_ports);
         let unserved = |id: &RouteId| built.unserved.contains(id);
         let served = self.wanted.iter().filter(|(id, _)| !unserved(id));
         let served = served.map(|(id, route)| (id.clone(), route.clone())).collect();

@@ -183,9 +183,9 @@ impl Counters {
         Self { instance, workers: workers.max(1), clock, routes: Mutex::default() }
     }
 
-    /// The counter of a route, which is the same in every table. TCP routes get one that is never reported.
+    /// The counter of a route, which is the same in every table. TCP and UDP routes get one that is never reported.
     pub(crate) fn for_route(&self, id: &RouteId, route: &Route) -> Arc<RouteCounter> {
-        if route.kind == RouteKind::Tcp {
+        if route.kind != RouteKind::Http {
             return Arc::new(RouteCounter::new(0));
         }
         let mut routes = self.routes.lock();

@@ -176,7 +176,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::open(dir.path()).unwrap();
         let good = serde_json::to_string(&Route::http("a.example", "web")).unwrap();
-        fs::write(dir.path().join(ROUTES), format!("[{{\"type\":\"udp\"}},{good},7]")).unwrap();
+        fs::write(dir.path().join(ROUTES), format!("[{{\"type\":\"sctp\"}},{good},7]")).unwrap();
         fs::write(dir.path().join(BACKENDS), "{\"serv").unwrap();
         let saved = disk.load();
         assert_eq!(saved.routes, [Route::http("a.example", "web")]);

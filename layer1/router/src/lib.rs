@@ -1,11 +1,11 @@
-//! The router: HTTP(S), WebSocket and TCP load balancer in front of every app.
+//! The router: HTTP(S), WebSocket, TCP and UDP load balancer in front of every app.
 //!
 //! It serves the saved routes at once and makes no calls to other components during a request: a
 //! [`RouteSource`] and a [`BackendSource`] deliver changes in the background. Health checks are discoverd's
 //! task. There is no caching and no compression.
 //!
 //! [`start`] creates everything; `core` builds the table from the sources; `worker` owns the connections of
-//! one thread; `http` answers requests; `tcp` serves TCP routes.
+//! one thread; `http` answers requests; `tcp` and `udp` serve the routes with ports of their own.
 #![deny(unsafe_code)]
 
 mod admission;
@@ -40,6 +40,7 @@ mod table;
 mod takeover;
 mod tcp;
 mod tunnel;
+mod udp;
 mod worker;
 
 pub use config::{Config, ConfigError, KeyPairPem};

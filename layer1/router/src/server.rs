@@ -28,6 +28,7 @@ use crate::http::Pages;
 use crate::source::{BackendSource, ControllerRoutes, Discovery, Registration, RouteSource};
 use crate::table::Tables;
 use crate::tcp::TcpRoutes;
+use crate::udp::UdpRoutes;
 use crate::worker::{self, Shared, Worker};
 use crate::{callers, listen, takeover};
 
@@ -170,6 +171,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     let (hub, status_report) =
         (Arc::new(EventHub::new()), Arc::new(Mutex::new(StatusReport::default())));
     let tcp = TcpRoutes::new(config.tcp_ip, config.reserved_tcp_ports.clone(), &shared, &node);
+    let udp = UdpRoutes::new(config.tcp_ip, &shared, &node);
     let (saved_routes, routes_state) = watch::channel(Arc::default());
     let (saved_backends, backends_state) = watch::channel(Arc::default());
     let (event_sender, events) = mpsc::channel(EVENT_QUEUE);
@@ -178,6 +180,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
         shared: shared.clone(),
         hub: hub.clone(),
         tcp: tcp.clone(),
+        udp: udp.clone(),
         status_report: status_report.clone(),
         saved_routes,
         saved_backends,
@@ -207,7 +210,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     if let Some(url) = config.error_page_url.clone() {
         node.spawn_until_stop("error-page", save_page(url, disk, shared));
     }
-    let api = Api { hub, status_report, tcp, workers, counters }.router(&config.version);
+    let api = Api { hub, status_report, tcp, udp, workers, counters }.router(&config.version);
     let api = callers::guard(api, deps.host.clone());
     let api = kit_http::serve(&node, tokio::net::TcpListener::from_std(api_socket)?, api)?;
     addrs.push(api.addr());

@@ -128,6 +128,10 @@ impl Tables {
         })
     }
 
+    pub(crate) fn find_udp(&self, port: u16) -> Option<Arc<Target>> {
+        self.read(0, |table| table.find_udp(port).cloned())
+    }
+
     pub(crate) fn find_tcp(&self, port: u16) -> Option<Arc<Target>> {
         self.read(0, |table| table.find_tcp(port).cloned())
     }

@@ -74,6 +74,18 @@ enum NewRoute {
         #[arg(long)]
         no_drain_backends: bool,
     },
+    /// Add a UDP route on a dedicated port
+    Udp {
+        /// Service to route to; defaults to that of the app's only UDP port. See `flynn port`
+        #[arg(short, long)]
+        service: Option<String>,
+        /// Port to listen on; a free one is allocated by default
+        #[arg(short, long, default_value_t = 0)]
+        port: u16,
+        /// Route only to the service's leader
+        #[arg(long)]
+        leader: bool,
+    },
 }
 
 /// Arguments of `route update`.
@@ -151,7 +163,17 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
             let drain_backends = !no_drain_backends;
             (Route { leader, drain_backends, ..Route::tcp(port, &service) }, None)
         }
+        NewRoute::Udp { service, port, leader } => {
+            let service = match service {
+                Some(_) => service::choose(&controller, &app, service, context).await?,
+                None => service::of_udp_port(&controller, &app).await?,
+            };
+            (Route { leader, drain_backends: true, ..Route::udp(port, &service) }, None)
+        }
     };
+    if route.kind != RouteKind::Http {
+        service::warn_of_port(&controller, &app, &route, context).await?;
+    }
     warn(&route, context)?;
     let saved = match controller.create_route(&app, &route).await {
         Ok(saved) => saved,
@@ -168,7 +190,9 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     let id = saved.full_id().unwrap_or_default();
     match saved.kind {
         RouteKind::Http => context.stdout(id)?,
-        RouteKind::Tcp => context.stdout(format!("{id} listening on port {}", saved.port))?,
+        RouteKind::Tcp | RouteKind::Udp => {
+            context.stdout(format!("{id} listening on port {}", saved.port))?
+        }
     }
     crate::commands::info::warn_if_preview(&controller, &app, context).await?;
     if let Some(rewrite) = rewrite {
@@ -204,7 +228,9 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
         (Some(given), _) => {
             route.service = service::choose(&controller, &app, Some(given), context).await?;
         }
-        (None, RouteKind::Tcp) => return Err(Error::verbatim("No service name given")),
+        (None, RouteKind::Tcp | RouteKind::Udp) => {
+            return Err(Error::verbatim("No service name given"));
+        }
         (None, RouteKind::Http) => {}
     }
     let switch = |now: &mut bool, on: bool, off: bool| *now = on || (*now && !off);
@@ -227,7 +253,7 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     let saved = controller.update_route_from(&app, kind, &id, &stored).await?;
     match saved.kind {
         RouteKind::Http => context.stdout(format!("updated {}", update.route))?,
-        RouteKind::Tcp => {
+        RouteKind::Tcp | RouteKind::Udp => {
             context.stdout(format!("{} listening on port {}", update.route, saved.port))?
         }
     }

@@ -15,6 +15,9 @@ use crate::omit::empty;
 pub const META_PREDECESSOR: &str = "flynn-host.predecessor";
 /// Metadata of a job that its host restarted: the number of restarts.
 pub const META_RESTARTS: &str = "flynn-host.restarts";
+/// Metadata of a job: `"true"` if its first port is not its main one, so that the host leaves `PORT` as it is.
+pub const META_KEEP_PORT: &str = "flynn-host.keep-port";
+
 /// Metadata of a job: the seconds that its process may run before its host stops it.
 pub const META_TIME_LIMIT: &str = "flynn-host.time-limit";
 /// The exit status of a job that was stopped at its time limit, as with timeout(1).

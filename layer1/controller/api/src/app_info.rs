@@ -79,7 +79,7 @@ impl From<&Route> for RouteSummary {
 impl std::fmt::Display for RouteSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.kind, self.port) {
-            (RouteKind::Tcp, port) => write!(f, "tcp:{port}"),
+            (RouteKind::Tcp | RouteKind::Udp, port) => write!(f, "{}:{port}", self.kind),
             (RouteKind::Http, 0) => write!(f, "{}{}", self.domain, self.path),
             (RouteKind::Http, port) => write!(f, "{}:{port}{}", self.domain, self.path),
         }

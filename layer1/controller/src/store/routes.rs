@@ -143,7 +143,7 @@ pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
     execute(change.tx(), "SELECT pg_advisory_xact_lock(hashtextextended('routes', 0))", &[]).await
 }
 
-/// Checks a normalized route against all others, and chooses the port of a TCP route without one.
+/// Checks a normalized route against all others, and chooses the port of a TCP or UDP route without one.
 pub(crate) async fn check_conflicts(
     change: &Change<'_>,
     route: &mut Route,
@@ -161,16 +161,17 @@ pub(crate) async fn check_conflicts(
     }
     match route.kind {
         RouteKind::Http => check_site(change, route, own.as_deref()).await,
-        RouteKind::Tcp => {
+        RouteKind::Tcp | RouteKind::Udp => {
+            let kind = route.kind.as_str();
             let port = i32::try_from(route.port).unwrap_or_default();
             if port == 0 {
-                route.port = free_port(change).await?;
+                route.port = free_port(change, kind).await?;
                 return Ok(Ok(()));
             }
-            let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'tcp' \
+            let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = $3 \
                  AND ($1::text IS NULL OR id <> $1::text::uuid) AND port = $2)";
             let is_taken: bool =
-                single_row(change.tx(), query, &[&own, &port]).await?.try_get(0)?;
+                single_row(change.tx(), query, &[&own, &port, &kind]).await?.try_get(0)?;
             Ok(if is_taken { Err(RouteRefusal::Duplicate) } else { Ok(()) })
         }
     }
@@ -221,14 +222,15 @@ pub(crate) fn normal(domain: &str) -> String {
 }
 
 /// The first free port of the range. Ports of deleted routes come last, since old clients may still use them.
-async fn free_port(change: &Change<'_>) -> Result<i64> {
+async fn free_port(change: &Change<'_>, kind: &str) -> Result<i64> {
     let query = "SELECT port FROM generate_series($1::int, $2::int) AS port \
-         WHERE NOT EXISTS (SELECT 1 FROM routes WHERE type = 'tcp' AND routes.port = port.port \
+         WHERE NOT EXISTS (SELECT 1 FROM routes WHERE type = $3 AND routes.port = port.port \
            AND deleted_at IS NULL) \
-         ORDER BY EXISTS (SELECT 1 FROM routes WHERE type = 'tcp' AND routes.port = port.port), port LIMIT 1";
+         ORDER BY EXISTS (SELECT 1 FROM routes WHERE type = $3 AND routes.port = port.port), port LIMIT 1";
     let (first, last) = (i32::from(*TCP_PORTS.start()), i32::from(*TCP_PORTS.end()));
-    let found = optional_row(change.tx(), query, &[&first, &last]).await?;
-    let row = found.ok_or_else(|| ApiError::conflict("no free port is left for tcp routes"))?;
+    let found = optional_row(change.tx(), query, &[&first, &last, &kind]).await?;
+    let row = found
+        .ok_or_else(|| ApiError::conflict(format!("no free port is left for {kind} routes")))?;
     Ok(i64::from(row.try_get::<_, i32>(0)?))
 }
 
@@ -278,6 +280,7 @@ fn from_row(row: &Row) -> Result<Route> {
     let base = match rows::parsed(row, "type")? {
         RouteKind::Http => Route::http(row.try_get("domain")?, row.try_get("service")?),
         RouteKind::Tcp => Route::tcp(0, row.try_get("service")?),
+        RouteKind::Udp => Route::udp(0, row.try_get("service")?),
     };
     Ok(Route {
         id: Some(rows::parsed(row, "id")?),

@@ -51,7 +51,7 @@ fn site_from_row(row: &Row) -> Result<Site> {
 
 pub(crate) async fn count_tcp_routes(db: &impl Db, team: &str) -> Result<i64> {
     let query = format!(
-        "SELECT count(*) FROM {ROUTES} WHERE routes.deleted_at IS NULL AND type = 'tcp' AND team = $1"
+        "SELECT count(*) FROM {ROUTES} WHERE routes.deleted_at IS NULL AND type <> 'http' AND team = $1"
     );
     scalar(db, &query, &[&team]).await
 }

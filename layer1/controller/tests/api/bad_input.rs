@@ -250,7 +250,7 @@ async fn rubbish_is_never_our_failure() {
             "/resources",
             "/routes",
             "/routes/http/x",
-            "/routes/udp/x",
+            "/routes/sctp/x",
             "/volumes",
             "/volumes/x",
             "/volumes/x/decommission",

@@ -41,9 +41,9 @@ async fn routes_are_added_refused_changed_and_deleted() {
             "Port reserved for HTTP/HTTPS traffic",
         ),
         (
-            r#"{"type":"udp"}"#,
+            r#"{"type":"sctp"}"#,
             400,
-            "type Enum error. The data must be equal to one of these values [http tcp].",
+            "type Enum error. The data must be equal to one of these values [http tcp udp].",
         ),
     ] {
         let answer = server.post("/apps/demo/routes", body).await;

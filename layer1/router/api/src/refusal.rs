@@ -8,12 +8,12 @@ pub const TYPE_FIELD: &str = "type";
 
 /// The message for this field.
 pub const TYPE_MESSAGE: &str =
-    "Enum error. The data must be equal to one of these values [http tcp].";
+    "Enum error. The data must be equal to one of these values [http tcp udp].";
 
 /// The reason why a request's body is not a route.
 #[derive(Debug, thiserror::Error)]
 pub enum RouteBodyError {
-    /// `type` is missing or neither `http` nor `tcp`: [`TYPE_FIELD`], [`TYPE_MESSAGE`].
+    /// `type` is missing or unknown: [`TYPE_FIELD`], [`TYPE_MESSAGE`].
     #[error("{TYPE_FIELD} {TYPE_MESSAGE}")]
     Type,
     /// Invalid JSON, not an object, or a member of the wrong type.
@@ -139,7 +139,7 @@ mod tests {
         }
         assert_eq!(
             RouteBodyError::Type.to_string(),
-            "type Enum error. The data must be equal to one of these values [http tcp]."
+            "type Enum error. The data must be equal to one of these values [http tcp udp]."
         );
     }
 }

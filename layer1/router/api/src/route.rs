@@ -17,7 +17,7 @@ use crate::{
     RateLimit,
 };
 
-/// The range from which TCP routes without a port get one.
+/// The range from which TCP and UDP routes without a port get one.
 pub const TCP_PORTS: RangeInclusive<u16> = 3000..=3500;
 
 const MAX_NAME: usize = 255;
@@ -27,12 +27,12 @@ const MAX_UPGRADES: usize = 16;
 /// A response header with warnings about a stored route, one on each line.
 pub const WARNING_HEADER: &str = "flynn-warning";
 
-/// A domain and path, or a TCP port, that points to a service.
+/// A domain and path, or a TCP or UDP port, that points to a service.
 ///
 /// The fields are in the order of the JSON keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Route {
-    /// `http` or `tcp`.
+    /// `http`, `tcp` or `udp`.
     #[serde(rename = "type")]
     pub kind: RouteKind,
     /// The id, which the controller assigns.
@@ -44,7 +44,7 @@ pub struct Route {
     /// The discovery service that receives the requests.
     #[serde(default)]
     pub service: String,
-    /// TCP: the port. HTTP: 0 for the default ports.
+    /// TCP and UDP: the port. HTTP: 0 for the default ports.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub port: i64,
     /// Whether only the service's leader receives requests.
@@ -135,6 +135,11 @@ impl Route {
         Self { port: i64::from(port), ..Self::empty(RouteKind::Tcp, service) }
     }
 
+    /// A UDP route. Port 0 requests a free one.
+    pub fn udp(port: u16, service: &str) -> Self {
+        Self { port: i64::from(port), ..Self::empty(RouteKind::Udp, service) }
+    }
+
     fn empty(kind: RouteKind, service: &str) -> Self {
         Self {
             kind,
@@ -205,6 +210,7 @@ impl Route {
         match self.kind {
             RouteKind::Http => self.check_http(),
             RouteKind::Tcp => self.check_tcp(),
+            RouteKind::Udp => self.check_udp(),
         }
     }
 
@@ -269,6 +275,20 @@ impl Route {
             80 | 443 => Err(RouteRefusal::ReservedPort),
             0..=MAX_TCP_PORT => Ok(()),
             _ => Err(RouteRefusal::Invalid("a tcp route's port must be 1 to 65534")),
+        }
+    }
+
+    fn check_udp(&self) -> Result<(), RouteRefusal> {
+        let is_http_only = self.strips_prefix()
+            || self.redirect_domain()?.is_some()
+            || self.parsed_rate_limit()?.is_some()
+            || self.settings.as_ref().is_some_and(|settings| !settings.is_default());
+        match self.port {
+            _ if is_http_only => {
+                Err(RouteRefusal::Invalid("a udp route cannot have the settings of an http route"))
+            }
+            0..=MAX_TCP_PORT => Ok(()),
+            _ => Err(RouteRefusal::Invalid("a udp route's port must be 1 to 65534")),
         }
     }
 
@@ -341,6 +361,8 @@ pub enum RouteKind {
     Http,
     /// TCP connections to a port of its own.
     Tcp,
+    /// UDP datagrams to a port of its own.
+    Udp,
 }
 
 impl RouteKind {
@@ -349,6 +371,7 @@ impl RouteKind {
         match self {
             Self::Http => "http",
             Self::Tcp => "tcp",
+            Self::Udp => "udp",
         }
     }
 }
@@ -361,7 +384,7 @@ impl fmt::Display for RouteKind {
 
 /// The error for an unknown route type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid route type {0:?}: expected http or tcp")]
+#[error("invalid route type {0:?}: expected http, tcp or udp")]
 pub struct ParseRouteKindError(pub String);
 
 impl FromStr for RouteKind {
@@ -370,6 +393,7 @@ impl FromStr for RouteKind {
         match text {
             "http" => Ok(Self::Http),
             "tcp" => Ok(Self::Tcp),
+            "udp" => Ok(Self::Udp),
             _ => Err(ParseRouteKindError(text.to_owned())),
         }
     }
@@ -427,7 +451,7 @@ mod tests {
 
     #[test]
     fn a_body_needs_a_known_type_first() {
-        for body in ["{}", r#"{"type":"udp","port":"x"}"#, r#"{"type":7}"#, r#"{"type":null}"#] {
+        for body in ["{}", r#"{"type":"sctp","port":"x"}"#, r#"{"type":7}"#, r#"{"type":null}"#] {
             let error = Route::from_create_body(body.as_bytes()).unwrap_err();
             assert!(matches!(error, RouteBodyError::Type), "{body}: {error:?}");
         }

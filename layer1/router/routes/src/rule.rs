@@ -15,7 +15,7 @@ pub struct Rule {
     pub matcher: Matcher,
 }
 
-/// What a route matches: HTTP requests or TCP connections.
+/// What a route matches: HTTP requests, TCP connections or UDP datagrams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Matcher {
     /// HTTP requests for a domain and a path prefix.
@@ -27,6 +27,11 @@ pub enum Matcher {
     },
     /// TCP connections to a port.
     Tcp {
+        /// The port listened on.
+        port: u16,
+    },
+    /// UDP datagrams to a port.
+    Udp {
         /// The port listened on.
         port: u16,
     },

@@ -34,12 +34,13 @@ pub struct Table<T> {
     /// Domains by port; nearly always [`DEFAULT_PORT`] only.
     http: BTreeMap<u16, Domains<T>>,
     tcp: BTreeMap<u16, (RouteId, T)>,
+    udp: BTreeMap<u16, (RouteId, T)>,
     len: usize,
 }
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { http: BTreeMap::new(), tcp: BTreeMap::new(), len: 0 }
+        Self { http: BTreeMap::new(), tcp: BTreeMap::new(), udp: BTreeMap::new(), len: 0 }
     }
 }
 
@@ -73,6 +74,16 @@ impl<T> Table<T> {
     /// All TCP routes by port.
     pub fn tcp(&self) -> impl Iterator<Item = (u16, &RouteId, &T)> {
         self.tcp.iter().map(|(port, (id, payload))| (*port, id, payload))
+    }
+
+    /// Finds the route of a UDP port.
+    pub fn find_udp(&self, port: u16) -> Option<&T> {
+        self.udp.get(&port).map(|(_, payload)| payload)
+    }
+
+    /// The ports of the UDP routes.
+    pub fn udp_ports(&self) -> impl Iterator<Item = u16> {
+        self.udp.keys().copied()
     }
 
     /// The number of routes in the table.
@@ -246,12 +257,18 @@ impl<T: Clone> Paths<T> {
 struct Builder<T> {
     http: BTreeMap<(u16, Domain, PathPrefix), (RouteId, T)>,
     tcp: BTreeMap<u16, (RouteId, T)>,
+    udp: BTreeMap<u16, (RouteId, T)>,
     problems: Vec<Problem>,
 }
 
 impl<T> Default for Builder<T> {
     fn default() -> Self {
-        Self { http: BTreeMap::new(), tcp: BTreeMap::new(), problems: Vec::new() }
+        Self {
+            http: BTreeMap::new(),
+            tcp: BTreeMap::new(),
+            udp: BTreeMap::new(),
+            problems: Vec::new(),
+        }
     }
 }
 
@@ -262,11 +279,12 @@ impl<T> Builder<T> {
             Matcher::Http { port, domain, path } => {
                 insert(self.http.entry((port, domain, path)), (rule.id, payload))
             }
-            Matcher::Tcp { port: DEFAULT_PORT } => {
+            Matcher::Tcp { port: DEFAULT_PORT } | Matcher::Udp { port: DEFAULT_PORT } => {
                 self.problems.push(Problem { id: rule.id, reason: Reason::BadPort(0) });
                 return;
             }
             Matcher::Tcp { port } => insert(self.tcp.entry(port), (rule.id, payload)),
+            Matcher::Udp { port } => insert(self.udp.entry(port), (rule.id, payload)),
         };
         if let Some((id, _)) = loser {
             self.problems.push(Problem { id, reason: Reason::Shadowed(winner) });
@@ -274,8 +292,8 @@ impl<T> Builder<T> {
     }
 
     fn finish(mut self) -> (Table<T>, Vec<Problem>) {
-        let mut table = Table { http: BTreeMap::new(), tcp: self.tcp, len: 0 };
-        table.len = table.tcp.len();
+        let mut table = Table { http: BTreeMap::new(), tcp: self.tcp, udp: self.udp, len: 0 };
+        table.len = table.tcp.len() + table.udp.len();
         for ((port, domain, path), route) in self.http {
             let domains: &mut Domains<T> = table.http.entry(port).or_default();
             match place(domains, &domain, &path, route) {

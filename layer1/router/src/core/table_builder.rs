@@ -32,6 +32,7 @@ type Pair = Result<Arc<CertifiedKey>, String>;
 pub(super) struct BuiltTable {
     pub(super) table: RouteTable,
     pub(super) tcp_ports: BTreeSet<u16>,
+    pub(super) udp_ports: BTreeSet<u16>,
     /// Routes that are not in the table.
     pub(super) unserved: BTreeSet<RouteId>,
     pub(super) problems: Vec<String>,
@@ -97,7 +98,8 @@ impl TableBuilder {
         unserved.extend(conflicts.iter().map(|problem| problem.id.clone()));
         problems.extend(conflicts.iter().map(ToString::to_string));
         let tcp_ports = table.tcp().map(|(port, _, _)| port).collect();
-        BuiltTable { table, tcp_ports, unserved, problems }
+        let udp_ports = table.udp_ports().collect();
+        BuiltTable { table, tcp_ports, udp_ports, unserved, problems }
     }
 
     /// The route's certificate, parsed once for all routes and tables that use it.
@@ -137,6 +139,7 @@ fn rule(
             Matcher::Http { port, domain, path }
         }
         RouteKind::Tcp => Matcher::Tcp { port },
+        RouteKind::Udp => Matcher::Udp { port },
     };
     let service = service(&route.service).ok_or(Reason::NoService)?;
     Ok((Rule { id: id.clone(), matcher }, service))

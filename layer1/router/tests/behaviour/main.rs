@@ -24,4 +24,5 @@ mod sources;
 mod spellings;
 mod tcp_routes;
 mod tls;
+mod udp_routes;
 mod upgrades;

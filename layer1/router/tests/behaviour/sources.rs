@@ -107,7 +107,7 @@ async fn routes_and_backends_come_from_the_cluster_and_the_router_registers() {
     let (cluster, server) = Cluster::start(&tasks).await;
     let backend = Backend::named("x").await;
     cluster.up("web", &backend.addr.to_string(), "h-1");
-    cluster.routes.lock().push(json!({"type": "udp"}));
+    cluster.routes.lock().push(json!({"type": "sctp"}));
     cluster.set(&http_route(1, "listed", "web"));
     let url = format!("http://{}", server.addr());
     let env = |name: &str| match name {

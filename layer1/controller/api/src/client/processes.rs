@@ -34,6 +34,28 @@ impl Client {
         }
     }
 
+    /// Adds a `tcp` or `udp` port to a process type. Returns the deployment, or `None` if it has the port already.
+    pub async fn add_port(
+        &self,
+        app: &str,
+        process_type: &str,
+        port: u16,
+        proto: &str,
+    ) -> Result<Option<Deployment>, ClientError> {
+        self.http.put_json(&port_path(app, process_type, port, proto), &()).await
+    }
+
+    /// Removes a port that no route points to.
+    pub async fn remove_port(
+        &self,
+        app: &str,
+        process_type: &str,
+        port: u16,
+        proto: &str,
+    ) -> Result<Option<Deployment>, ClientError> {
+        self.delete_json(&port_path(app, process_type, port, proto)).await
+    }
+
     /// Like [`set_check`](Self::set_check), for the stop timeout.
     pub async fn set_stop_timeout(
         &self,
@@ -47,4 +69,8 @@ impl Client {
             None => self.delete_json(&path).await,
         }
     }
+}
+
+fn port_path(app: &str, process_type: &str, port: u16, proto: &str) -> String {
+    path(&["apps", app, "processes", process_type, "ports", proto, &port.to_string()])
 }

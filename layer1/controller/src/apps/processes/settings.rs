@@ -87,7 +87,15 @@ pub(crate) async fn patch_run(
         if replaces_check && process.check().is_some_and(|check| check.kind == "http") {
             process.set_check(None)?;
         }
+        // A build with an entrypoint has copied both settings to the arguments, which must not outlive them.
+        let joined = |run: &RunSettings| {
+            Some([run.entrypoint.as_deref()?, run.command.as_deref()?].concat())
+        };
+        let is_copy = joined(run).is_some_and(|args| args == process.args);
         request.apply(run);
+        if is_copy {
+            process.args = joined(run).unwrap_or_default();
+        }
         run.validate()
     })
     .await
