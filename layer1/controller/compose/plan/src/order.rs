@@ -26,12 +26,14 @@ const TASK_WORDS: [&str; 14] = [
 /// Words in the names of services that keep running without a port.
 const DAEMON_WORDS: [&str; 9] =
     ["beat", "celery", "consumer", "cron", "queue", "scheduler", "server", "sidekiq", "worker"];
+/// Words in the names and images of proxies, which usually resolve their upstreams only when they start.
+const PROXY_WORDS: [&str; 5] = ["haproxy", "nginx", "openresty", "proxy", "varnish"];
 
 pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
     let services = &context.project.services;
     for (name, planned) in &mut desired.services {
         let service = &services[name];
-        planned.once = runs_once(context, service);
+        planned.once = planned.replicas > 0 && runs_once(context, service);
         if planned.once && planned.replicas > 1 {
             planned.replicas = 1;
             let message = "a service that runs once has one job";
@@ -63,14 +65,23 @@ pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
                     continue;
                 }
             };
-            let dependency =
-                Dependency { condition, required: written.required, restart: written.restart };
+            // Every job has a new address, unlike most containers that Docker creates again.
+            let restart = written.restart || (!other.once && is_proxy(service));
+            let dependency = Dependency { condition, required: written.required, restart };
             if let Some(planned) = desired.services.get_mut(name) {
                 planned.depends_on.insert(target.clone(), dependency);
             }
         }
     }
     desired.order = sort(context);
+}
+
+fn is_proxy(service: &compose_file::Service) -> bool {
+    let texts = [Some(&service.name), service.image.as_ref()].into_iter().flatten();
+    texts.map(|text| text.to_ascii_lowercase()).any(|text| {
+        text.split(|letter: char| !letter.is_ascii_alphanumeric())
+            .any(|word| PROXY_WORDS.contains(&word))
+    })
 }
 
 /// Sorts the services by their dependencies, and otherwise by name.

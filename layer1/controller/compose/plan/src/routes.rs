@@ -73,6 +73,10 @@ fn add_domain(
         let hint = "give the port with the domain, or add it to `expose`";
         return place.refuse("the service has no HTTP port", hint);
     };
+    // The controller remembers requested domains, so this is how a project withdraws its last one.
+    if context.extensions[name.as_str()].ports.get(&port) == Some(&Exposure::Private) {
+        return place.note(format!("it gets no route, because port {port} is private"));
+    }
     let host = match domain.domain.as_str() {
         "" => default_domain(context, planned),
         host => host.trim_end_matches('.').to_ascii_lowercase(),
@@ -124,7 +128,9 @@ fn publish(
     for port in &ports {
         let place = context.findings.at(&service.name, &port.location, "ports");
         let (target, is_udp) = (port.target, port.protocol == "udp");
-        let exposure = stated.get(&target).copied();
+        // Stating one protocol does not publish the same port of the other.
+        let applies = |it: &Exposure| *it == Exposure::Private || (*it == Exposure::Udp) == is_udp;
+        let exposure = stated.get(&target).copied().filter(applies);
         let has_domain = !is_udp && routed.contains(&target) && exposure != Some(Exposure::Tcp);
         if exposure == Some(Exposure::Private) || has_domain || done.contains(&(target, is_udp)) {
             continue;

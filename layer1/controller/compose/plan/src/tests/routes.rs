@@ -33,6 +33,10 @@ fn published_ports_get_routes() {
         ("image: postgres, x-flynn: {ports: {5432: tcp}}", "a free TCP port to port 5432"),
         ("image: a, ports: ['80:80'], x-flynn: {ports: {80: private}}", ""),
         (
+            "image: a, ports: ['127.0.0.1:53:53'], x-flynn: {ports: {53: udp}}",
+            "a free UDP port to port 53",
+        ),
+        (
             "image: a, expose: [81], x-flynn: {domains: [A.example/docs/]}",
             "a.example/docs to port 81",
         ),
@@ -42,6 +46,13 @@ fn published_ports_get_routes() {
     let two = "a: {image: a, ports: ['3022:22']}\nb: {image: a, ports: ['3022:22']}";
     assert_eq!(routes(&case, two), "TCP port 3022 to port 22, a free TCP port to port 22");
     case.refuse("a: {image: a, ports: ['4000-4020:4000-4020/udp']}", "at most 20");
+}
+
+#[test]
+fn a_private_port_loses_its_requested_domain() {
+    let mut case = Case::new();
+    case.options.domains.push(Domain { service: "a".into(), ..Domain::default() });
+    assert_eq!(routes(&case, "a: {image: a, expose: [80], x-flynn: {ports: {80: private}}}"), "");
 }
 
 #[test]

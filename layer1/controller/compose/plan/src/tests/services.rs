@@ -56,6 +56,7 @@ fn only_clear_signs_make_a_service_run_once() {
         ("fix: {image: a, restart: 'no', command: chown}", true),
         ("db-migrate: {image: a, restart: on-failure}", true),
         ("x: {image: a, x-flynn: {once: true}}", true),
+        ("seed: {image: a, scale: 0}", false),
         ("tika: {image: a, restart: 'no'}", false),
         ("worker: {image: a, restart: 'no', command: work}", false),
         ("worker-migrations: {image: a}", false),
@@ -92,4 +93,15 @@ fn limits_leave_space_for_what_the_file_requests() {
 fn an_invalid_variable_name_is_refused_without_its_value() {
     let plan = Case::new().plan("a: {image: a, environment: {'KEY secret': x}}");
     assert_has(&plan.refusals, "starts with \"KEY\" (");
+}
+
+#[test]
+fn a_proxy_restarts_after_its_upstream() {
+    for (front, restarts) in
+        [("nginx:1.27", true), ("jc21/nginx-proxy-manager", true), ("app", false)]
+    {
+        let services = format!("{{a: {{image: '{front}', depends_on: [b]}}, b: {{image: b}}}}");
+        let plan = Case::new().accept(&services);
+        assert_eq!(plan.desired.services["a"].depends_on["b"].restart, restarts, "{front}");
+    }
 }
