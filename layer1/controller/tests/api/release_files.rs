@@ -122,6 +122,16 @@ async fn the_later_command_wins() {
     assert_eq!(settings().await, json!({"entrypoint": ["/e"]}));
 }
 
+/// The first build would take the port for the main one, or drop it.
+#[tokio::test]
+async fn a_port_is_refused_before_the_first_deployment() {
+    let cluster = TestCluster::start().await;
+    cluster.team_app("a", "shop").await;
+    patch(&cluster, "processes/web/volumes", json!({"add": {"/data": 0}})).await;
+    let line = cluster.put("/apps/shop/processes/web/ports/tcp/22", "").await.line();
+    assert!(line.contains("deploy the app first"), "{line}");
+}
+
 /// What a job of the type `worker` would run.
 async fn worker_args(cluster: &TestCluster) -> Vec<String> {
     let api = cluster.api();

@@ -51,12 +51,19 @@ fn forget_replaced(
     before: &ProcessType,
 ) {
     if settings.command == old.command && process.args != before.args && !process.args.is_empty() {
-        settings.command = None;
+        settings.command = command_in(&process.args, settings);
     }
     let is_http = process.check().is_some_and(|check| check.kind.starts_with("http"));
     if settings.check == old.check && is_http && process.check() != before.check() {
         settings.check = None;
     }
+}
+
+/// A build with an entrypoint puts it before the command in the type's arguments. It must not be added a second time.
+fn command_in(args: &[String], settings: &RunSettings) -> Option<Vec<String>> {
+    let (entrypoint, command) = settings.entrypoint.as_ref().zip(settings.command.as_ref())?;
+    let rest = args.strip_prefix(entrypoint.as_slice())?;
+    (!entrypoint.is_empty() || rest == command).then(|| rest.to_vec())
 }
 
 /// Checks the settings that differ from the current ones.

@@ -2,7 +2,8 @@
 //! metadata about the build come from the source, and everything else from the target app.
 
 use controller_api::{
-    App, Artifact, HealthCheck, Port, ProcessCounts, ProcessType, Release, Service, service_name,
+    App, Artifact, HealthCheck, Port, ProcessCounts, ProcessType, Release, RunSettings, Service,
+    files, service_name,
 };
 use registry_api::{META_IMAGE, WEB, main_type};
 
@@ -79,6 +80,7 @@ fn add_build(
         let mut process = ProcessType { args: theirs.args.clone(), ..own };
         if let Some(port) = theirs.ports.first()
             && !theirs.service.is_empty()
+            && port.service_name().is_none_or(|service| service == theirs.service)
             && process.service.is_empty()
         {
             process.service = service_name(app, name);
@@ -90,8 +92,8 @@ fn add_build(
     }
 }
 
-/// A warning for each HTTP health check and stop timeout that the source has and the new release lacks. They may come
-/// from `app.json`, which only a push applies.
+/// A warning for each setting and file that the source has and the new release lacks. They may come from `app.json`,
+/// which only a push applies.
 pub(super) fn missing_settings(app: &str, source: &Release, release: &Release) -> Vec<String> {
     let has_check = |process: &ProcessType| process.check().is_some_and(|it| it.kind == "http");
     let mut warnings = Vec::new();
@@ -108,8 +110,37 @@ pub(super) fn missing_settings(app: &str, source: &Release, release: &Release) -
         if theirs.stop_timeout.0 != 0 && own.stop_timeout.0 == 0 {
             warn("stop timeout", &format!("stop-timeout set {name} DURATION"));
         }
+        let (theirs, own) = (source.run_settings(name), release.run_settings(name));
+        if theirs.check.as_ref().is_some_and(|check| !check.disable) && own.check.is_none() {
+            warn("command check", &format!("check set {name} --command COMMAND"));
+        }
+        let (has, own_has) = (overrides(&theirs), overrides(&own));
+        for (setting, option) in has.into_iter().filter(|setting| !own_has.contains(setting)) {
+            warn(setting, &format!("process set {name} --{option} VALUE"));
+        }
+    }
+    let missing = files::paths(source).filter(|path| files::paths(release).all(|own| own != *path));
+    let missing = Vec::from_iter(missing);
+    if let [first, others @ ..] = missing.as_slice() {
+        let more =
+            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        warnings.push(format!(
+            "files are not promoted, and {app} lacks {first}{more}. To add one: flynn -a {app} file add FILE PATH"
+        ));
     }
     warnings
+}
+
+/// The name and the option of each setting that overrides the image.
+fn overrides(settings: &RunSettings) -> Vec<(&'static str, &'static str)> {
+    let all = [
+        (settings.entrypoint.is_some(), ("entrypoint", "entrypoint")),
+        (settings.command.is_some(), ("command override", "command")),
+        (!settings.user.is_empty(), ("user", "user")),
+        (!settings.working_dir.is_empty(), ("working directory", "workdir")),
+        (!settings.stop_signal.is_empty(), ("stop signal", "stop-signal")),
+    ];
+    all.into_iter().filter_map(|(is_set, names)| is_set.then_some(names)).collect()
 }
 
 /// The jobs to start in an app that was never scaled. `theirs` are the source app's counts, which show that an image
