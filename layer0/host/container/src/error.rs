@@ -25,6 +25,11 @@ impl SetupError {
         format!("{}: {}", self.step, plain_error(&self.source))
     }
 
+    /// Whether the step failed because a file already exists.
+    pub(crate) fn is_conflict(&self) -> bool {
+        self.source.kind() == io::ErrorKind::AlreadyExists
+    }
+
     pub(crate) fn into_io(self) -> io::Error {
         self.source
     }

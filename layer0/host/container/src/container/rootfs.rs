@@ -112,7 +112,10 @@ impl<'a> InRoot<'a> {
         };
         let parent = place.parent().unwrap_or(Path::new("/"));
         let parent = self.find_or_make(parent, Kind::Dir, depth - 1)?;
-        self.make(parent.as_fd(), name, kind)
+        // Another job may have created it meanwhile in a shared volume.
+        self.make(parent.as_fd(), name, kind).or_else(|error| {
+            if error.is_conflict() { self.find(place, kind).map_err(|_| error) } else { Err(error) }
+        })
     }
 
     fn find(&self, place: &Path, kind: Kind) -> Result<OwnedFd, Errno> {
