@@ -76,7 +76,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let (controller, app) = context.controller_and_app()?;
     let send = || controller.change_files(&app, &change);
-    let change = deploy::send_when_idle(&controller, &app, context, send).await?;
+    let change = deploy::send_when_idle(&controller, &app, context, send).await;
+    let change = change.map_err(Error::plain_if_invalid)?;
     deploy::finish_change(&controller, &app, &change, context).await
 }
 

@@ -163,6 +163,8 @@ async fn files_are_added_shown_and_removed() {
     demo.fails("-a demo file add local.conf app.conf", "expected an absolute path").await;
     demo.succeeds("-a demo file remove /etc/app.conf").await;
     demo.fails("-a demo file show /etc/app.conf", "demo has no file").await;
+    let error = demo.flynn("-a demo file remove /etc/app.conf").await.err;
+    assert!(error.starts_with("error: demo has no file"), "{error}");
 }
 
 #[tokio::test]

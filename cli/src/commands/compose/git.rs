@@ -28,7 +28,7 @@ pub(super) async fn link(
             ))?;
         } else {
             git.set_remote(remote, &url)?;
-            context.stderr(format!("To deploy, run `git push {remote}`."))?;
+            context.stderr(format!("To deploy, run `git push {remote} main`."))?;
         }
     }
     print_next_steps(name, context)
