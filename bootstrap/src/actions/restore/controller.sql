@@ -40,6 +40,12 @@ DO $$ BEGIN
                 'error', 'the cluster was restored from a backup: check the app''s resources and variables')
             WHERE finished_at IS NULL AND request ->> 'kind' <> 'rotate';
     END IF;
+    IF to_regclass('compose_operations') IS NOT NULL THEN
+        UPDATE compose_operations SET finished_at = now(), request = NULL, progress = NULL,
+            report = report || jsonb_build_object('status', 'failed', 'finished_at', now(),
+                'error', 'the cluster was restored from a backup: run the command again')
+            WHERE finished_at IS NULL;
+    END IF;
 END $$;
 
 -- The bootstrap gives the platform's own apps new releases, as if they had none.

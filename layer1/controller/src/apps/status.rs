@@ -57,7 +57,8 @@ fn ids<'a>(apps: impl Iterator<Item = &'a App>) -> Vec<String> {
     apps.filter_map(|app| store::rows::text_of(app.id.as_ref())).collect()
 }
 
-async fn statuses(db: &impl GenericClient, apps: Vec<App>) -> Result<Vec<AppStatus>> {
+/// In the order of `apps`, without their routes.
+pub(crate) async fn statuses(db: &impl GenericClient, apps: Vec<App>) -> Result<Vec<AppStatus>> {
     let ids = ids(apps.iter());
     let mut facts: BTreeMap<_, _> = app_status::facts(db, &ids).await?.into_iter().collect();
     let mut found = app_status::job_problems(db, &ids).await?;

@@ -1,7 +1,8 @@
-//! What acts on apps without a user's request: builds, Git hosting services, previews, schedules and backups.
+//! What acts on apps without a user's request: builds, compose projects, Git hosting services, previews, schedules and backups.
 
 pub(crate) mod backup;
 pub(crate) mod builds;
+pub(crate) mod compose;
 pub(crate) mod forges;
 pub(crate) mod previews;
 pub(crate) mod schedules;

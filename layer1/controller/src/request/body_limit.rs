@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use controller_api::{MAX_BUILD_ARCHIVE, MAX_WEBHOOK_BYTES};
+use controller_api::{MAX_BUILD_ARCHIVE, MAX_COMPOSE_REQUEST, MAX_WEBHOOK_BYTES};
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use http::header::CONTENT_LENGTH;
@@ -58,6 +58,7 @@ impl BodyLimit {
     pub(crate) const MEDIUM: Self = Self::new(Some(1 << 20), 30, Format::Json);
     /// For objects that earlier versions have accepted up to this size, and that clients send back.
     pub(crate) const LARGE: Self = Self::new(Some(4 << 20), 30, Format::Json);
+    pub(crate) const COMPOSE: Self = Self::new(Some(MAX_COMPOSE_REQUEST), 60, Format::Json);
     pub(crate) const ARCHIVE: Self = Self::new(Some(MAX_BUILD_ARCHIVE), 120, Format::Archive);
     pub(crate) const WEBHOOK: Self = Self::new(Some(MAX_WEBHOOK_BYTES), 10, Format::Webhook);
     pub(crate) const LAYERS: Self = Self::new(None, 60, Format::JsonLine);

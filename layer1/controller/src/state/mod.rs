@@ -43,7 +43,7 @@ pub(crate) struct Controller(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    config: Config,
+    config: Arc<Config>,
     pool: Pool,
     hosts: Hosts,
     hub: Hub,
@@ -65,10 +65,11 @@ impl FromRequestParts<Self> for Controller {
 impl Controller {
     /// `is_ready` becomes true when the schema is migrated.
     pub(crate) fn new(
-        config: Config,
+        config: impl Into<Arc<Config>>,
         tasks: &Tasks,
         is_ready: watch::Receiver<bool>,
     ) -> Result<Self, StartError> {
+        let config: Arc<Config> = config.into();
         let pool = Pool::new(&config.database, kit_pg::DEFAULT_SIZE).map_err(StartError::Pool)?;
         let http = http_client(config.discoverd.as_ref()).map_err(StartError::Http)?;
         let (hosts, hub) = (Hosts::new(config.discoverd.clone()), Hub::new());

@@ -14,6 +14,7 @@ use kit_pg::{Client, Json};
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
+use super::compose::operations::IS_WAITING;
 use super::{Db, execute, optional_row, rows};
 use crate::error::{Error, Result};
 
@@ -38,6 +39,8 @@ pub(crate) enum Task {
     DomainMigration,
     /// Carry out an operation on a resource.
     Operation { id: OperationId },
+    /// Carry out an operation on a compose project.
+    Compose { id: OperationId },
 }
 
 /// A task that this worker has claimed.
@@ -65,9 +68,9 @@ pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration)
 }
 
 /// Adds the task of an operation. Older workers cannot read it, and never find it due.
-pub(crate) async fn add_operation(change: &Change<'_>, id: &OperationId) -> Result<()> {
+pub(crate) async fn add_operation(change: &Change<'_>, task: &Task) -> Result<()> {
     let query = "INSERT INTO worker_jobs (task, run_at, due_at) VALUES ($1, 'infinity', now())";
-    execute(change.tx(), query, &[&Json(Task::Operation { id: id.clone() })]).await
+    execute(change.tx(), query, &[&Json(task)]).await
 }
 
 /// Claims the oldest task that is due and unclaimed. Operations and the deployments of held apps wait for
@@ -81,7 +84,7 @@ pub(crate) async fn claim(
         "coalesce((SELECT team FROM deployments JOIN apps ON apps.id = app_id \
          WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
          AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'), \
-         CASE WHEN task ->> 'kind' = 'operation' THEN '{OPERATIONS}' ELSE '' END)"
+         CASE WHEN task ->> 'kind' IN ('operation', 'compose') THEN '{OPERATIONS}' ELSE '' END)"
     );
     let is_waiting = format!(
         "task ->> 'kind' = 'operation' AND EXISTS (SELECT 1 FROM operations \
@@ -103,7 +106,7 @@ pub(crate) async fn claim(
            AND NOT EXISTS (SELECT 1 FROM hold, deployments JOIN apps ON apps.id = app_id \
              WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
              AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true') \
-           AND {team} <> ALL($2) AND NOT ({is_waiting}) \
+           AND {team} <> ALL($2) AND NOT ({is_waiting}) AND NOT ({IS_WAITING}) \
            ORDER BY coalesce(due_at, run_at), id FOR UPDATE SKIP LOCKED LIMIT 1) \
          RETURNING id, claimed_by::text AS token, task, failures, {team} AS team"
     );

@@ -50,6 +50,13 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            SELECT id FROM operations WHERE finished_at < now() - make_interval(secs => $1) \
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
+    (
+        "compose operations",
+        Age::History,
+        "DELETE FROM compose_operations WHERE id IN ( \
+           SELECT id FROM compose_operations WHERE finished_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
     // An app's newest build stays, so that no number is used twice.
     (
         "builds",
@@ -365,6 +372,7 @@ pub(crate) async fn old_releases(db: &impl Db, age: Duration) -> Result<Vec<(Str
            AND apps.deleted_at IS NULL AND apps.meta ->> $3 IS DISTINCT FROM 'false') AS ranked \
          WHERE position > greatest($2, kept) AND created_at < now() - make_interval(secs => $1) \
          AND NOT EXISTS (SELECT 1 FROM apps WHERE release_id = ranked.id) \
+         AND NOT EXISTS (SELECT 1 FROM compose_revisions WHERE compose_revisions.releases @> ARRAY[ranked.id]) \
          AND NOT EXISTS (SELECT 1 FROM kept_builds WHERE ranked.id IN (release_id, base_id)) \
          AND NOT EXISTS (SELECT 1 FROM deployments WHERE finished_at IS NULL \
            AND ranked.id IN (old_release_id, new_release_id)) \

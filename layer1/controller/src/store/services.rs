@@ -71,7 +71,8 @@ pub(crate) struct Neighbor {
     pub(crate) prefix: usize,
     /// Whether its jobs can register in the service while it is empty.
     pub(crate) can_register: bool,
-    /// Whether it is the service of its default route, or of a process type with `register`.
+    /// Whether it is the service of its default route, or of a process type with `register`. A private app leaves the
+    /// former to its own team.
     pub(crate) uses: bool,
 }
 
@@ -80,7 +81,8 @@ pub(crate) async fn neighbors(db: &impl Db, app: &AppId, service: &str) -> Resul
     let query = "SELECT name, team, own, \
            own = $1::text OR (rest NOT LIKE '%-web' AND EXISTS (SELECT 1 FROM releases \
              WHERE app_id = apps.id AND deleted_at IS NULL AND processes ? rest)) AS can_register, \
-           rest = 'web' OR EXISTS (SELECT 1 FROM releases, jsonb_each(nullif(releases.processes, 'null')) AS process \
+           rest = 'web' AND NOT (private AND team = (SELECT team FROM apps WHERE id = $2::text::uuid)) \
+           OR EXISTS (SELECT 1 FROM releases, jsonb_each(nullif(releases.processes, 'null')) AS process \
              WHERE app_id = apps.id AND deleted_at IS NULL AND process.value -> 'register' = 'true' \
                AND (own = $1 OR process.key = rest)) AS uses \
          FROM apps, unnest(former_names || name) AS own, substr($1::text, length(own) + 2) AS rest \

@@ -1,6 +1,7 @@
 //! The settings of a worker.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use discoverd_api::Client as Discoverd;
@@ -47,13 +48,15 @@ pub struct Config {
     pub certificates: Option<CertificateSettings>,
     /// What the status page calls this build.
     pub version: String,
+    /// The API server's settings, with which operations add routes and delete apps as its handlers do.
+    pub api: Arc<crate::config::Config>,
 }
 
 impl Config {
     /// From the environment of the controller's app, which the worker is a process of.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let min_uptime = min_uptime(get("MIN_UPTIME"))?;
-        let config = crate::config::Config::from_env(get)?;
+        let config = crate::config::Config::from_env(&get)?;
         Ok(Self {
             listen: config.listen,
             key: config.own_key().to_owned(),
@@ -67,6 +70,7 @@ impl Config {
             alert_interval: ALERT_INTERVAL,
             certificates: config.certificates,
             version: config.version,
+            api: Arc::new(crate::config::Config::from_env(get)?),
         })
     }
 }

@@ -7,6 +7,7 @@
 mod ages;
 mod chain;
 mod cleanup;
+mod compose;
 mod config;
 mod deferred_scaling;
 mod deployment;
@@ -37,7 +38,7 @@ use crate::integrations::schedules::runner::Runner;
 use crate::observability::alerts::Alerter;
 use crate::state::hosts::{Hosts, http_client};
 use crate::state::team_slots::TeamSlots;
-use crate::state::{Backends, EVENTS, StartError};
+use crate::state::{Backends, Controller, EVENTS, StartError};
 use crate::store::queue::{self, Claim, Task};
 use crate::store::{self};
 
@@ -65,6 +66,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
     let version = config.version.clone();
     let platform = status::PlatformStatus::new(&config, &tasks);
     let worker = Worker(Arc::new(Inner {
+        controller: Controller::new(config.api.clone(), &tasks, is_ready.clone())?,
         hosts: Hosts::new(config.discoverd.clone()),
         tasks: tasks.clone(),
         config,
@@ -95,6 +97,8 @@ struct Worker(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     config: Config,
+    /// For the functions of the API server that operations call. It serves no requests.
+    controller: Controller,
     pool: Pool,
     hosts: Hosts,
     blobs: kit_http::Client,
@@ -226,6 +230,7 @@ impl Worker {
                 cleanup::perform(self, claim, files, deletion.as_ref()).await
             }
             Task::DomainMigration => domain_migration::perform(self, claim).await,
+            Task::Compose { id } => Box::pin(compose::perform(self, claim, id)).await,
             Task::Operation { id } => Box::pin(operation::perform(self, claim, id)).await,
         }
     }

@@ -13,7 +13,7 @@ use crate::{Operation, OperationMessage, OperationRequest, OperationStatus};
 const MIN_PAUSE: Duration = Duration::from_millis(25);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// How long the controller may be unavailable, as during its restart or a failover of its database.
-const MAX_OUTAGE: Duration = Duration::from_secs(300);
+pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(300);
 
 impl Client {
     /// Starts an operation. If the same one is running, it returns that.
@@ -59,7 +59,7 @@ impl Client {
 }
 
 /// A router that has no controller responds with 502 or 503.
-fn is_outage(error: &ClientError) -> bool {
+pub(super) fn is_outage(error: &ClientError) -> bool {
     if let ClientError::Api { status, .. } | ClientError::Status { status, .. } = error {
         return status.is_server_error() || status.as_u16() == 429;
     }

@@ -100,6 +100,23 @@ pub(crate) async fn check_next_database(db: &impl GenericClient, owner: &AppId) 
     Kind::Databases.require(&team, &limits, usage.databases + 1)
 }
 
+/// The refusals if the app's team used this much more memory, and had this many more databases.
+pub(crate) async fn check_planned(
+    db: &impl GenericClient,
+    app: &AppId,
+    memory: u64,
+    databases: u64,
+) -> Result<Vec<Error>> {
+    let Some((team, limits)) = quotas::of_app(db, app).await? else { return Ok(Vec::new()) };
+    let usage = quotas::usage(db, &team, None).await?;
+    let added = [(Kind::Memory, memory), (Kind::Databases, databases)];
+    let checked = added
+        .into_iter()
+        .filter(|(_, added)| *added > 0)
+        .map(|(kind, added)| kind.require(&team, &limits, kind.used(&usage).saturating_add(added)));
+    Ok(checked.filter_map(Result::err).collect())
+}
+
 pub(crate) async fn check_new_database(change: &Change<'_>, owner: &AppId) -> Result<()> {
     Kind::Databases.check(change.tx(), owner).await
 }

@@ -45,7 +45,7 @@ pub(crate) async fn check_app_name(change: &Change<'_>, caller: &Caller, app: &A
         return caller.require_cluster_admin(&format!("the reserved app name {name:?}"));
     }
     store::services::lock_names(change).await?;
-    let mut services = vec![(name.to_owned(), true), (service_name(name, WEB), true)];
+    let mut services = vec![(name.to_owned(), true), (service_name(name, WEB), !app.private)];
     // Any of its releases can be rolled back to.
     for (process, register) in store::services::process_types(change.tx(), &id).await? {
         services.extend(of_process(name, &process, register).map(|service| (service, register)));

@@ -442,6 +442,18 @@ pub(crate) async fn link(
     change.announce(Some(app), EventType::Resource, id, Op::Update, resource)
 }
 
+/// The opposite of [`link`].
+pub(crate) async fn unlink(
+    change: &mut Change<'_>,
+    mut resource: Resource,
+    app: &AppId,
+) -> Result<()> {
+    let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
+    store::resources::unlink(change, &id, app).await?;
+    resource.apps.retain(|other| other != app);
+    change.announce(Some(app), EventType::ResourceAppDeletion, id, Op::Other, &resource)
+}
+
 /// `DELETE /providers/P/resources/:id/apps/:app`
 pub(crate) async fn remove_app(
     controller: Controller,

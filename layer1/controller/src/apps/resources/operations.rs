@@ -26,7 +26,7 @@ use crate::store;
 use crate::store::change::Change;
 use crate::store::delegation::Principal;
 use crate::store::operations::{Progress, Stage, Unfinished};
-use crate::store::queue;
+use crate::store::queue::{self, Task};
 use crate::store::resources::Owned;
 
 /// How many operations a team may run at a time.
@@ -43,9 +43,21 @@ pub(crate) async fn start(
     check_fields(&mut request)?;
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
-    let db = change.tx();
-    let app = store::apps::find(db, &app).await?;
-    let id = store::apps::id(&app)?;
+    let app = store::apps::find(change.tx(), &app).await?;
+    let operation = queue(&change, &caller, &author, &app, request).await?;
+    change.commit().await?;
+    Ok(Json(operation))
+}
+
+/// Checks and stores an operation. If the same one is running, it returns that.
+pub(crate) async fn queue(
+    change: &Change<'_>,
+    caller: &Caller,
+    author: &Author,
+    app: &App,
+    mut request: OperationRequest,
+) -> Result<Operation> {
+    let (db, id) = (change.tx(), store::apps::id(app)?);
     let provider = find_provider(db, &request.provider).await?;
     request.provider.clone_from(&provider.name);
     audit::note("kind", request.kind);
@@ -54,15 +66,15 @@ pub(crate) async fn start(
     audit::note("restore", &request.removed);
     audit::note("database", &request.database);
     audit::note("at", request.at);
-    store::operations::lock_starts(&change).await?;
+    store::operations::lock_starts(change).await?;
     // A repeated command joins its operation, whose progress would make the checks below fail.
     if let Some(running) = store::operations::same(db, &id, &request).await? {
-        return Ok(Json(shown(&caller.visible(db).await?, running)));
+        return Ok(shown(&caller.visible(db).await?, running));
     }
-    check(db, &caller, &app, &provider, &request).await?;
+    check(db, caller, app, &provider, &request).await?;
     hold::refuse(db, &format!("change the resources of {}", app.name)).await?;
-    let env = releases::current_or_empty(db, &app).await?.env;
-    check_name(&app, &env, &request)?;
+    let env = releases::current_or_empty(db, app).await?.env;
+    check_name(app, &env, &request)?;
     let replaced = replaced(db, &provider, &env, &request).await?;
     let report = Operation {
         id: OperationId::random(),
@@ -96,12 +108,11 @@ pub(crate) async fn start(
         Rotate => Stage::Rotate,
     };
     let progress = Progress { stage, ..Progress::default() };
-    let new = Unfinished { request, principal: Principal::new(&caller), report, progress };
-    store::operations::insert(&change, &new).await?;
-    queue::add_operation(&change, &new.report.id).await?;
+    let new = Unfinished { request, principal: Principal::new(caller), report, progress };
+    store::operations::insert(change, &new).await?;
+    queue::add_operation(change, &Task::Operation { id: new.report.id.clone() }).await?;
     audit::note("operation", &new.report.id);
-    change.commit().await?;
-    Ok(Json(new.report))
+    Ok(new.report)
 }
 
 /// `GET /apps/A/operations`

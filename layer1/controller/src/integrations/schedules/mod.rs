@@ -2,7 +2,7 @@
 //! settings and applies a release's schedules.
 
 mod job;
-mod output;
+pub(crate) mod output;
 pub(crate) mod runner;
 pub(crate) mod runs;
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use chrono::TimeDelta;
 use host_api::{ActiveJob, HostClient, LogFilter, LogPosition, LogQuery, LogRange};
 use kit_http::ClientError;
-use kit_ids::AppId;
+use kit_ids::{AppId, JobId};
+
+use crate::state::hosts::Hosts;
 
 /// The bytes that are kept.
 const MAX_OUTPUT: usize = 16 << 10;
@@ -17,6 +19,14 @@ const INCOMPLETE: &str = "the host did not return all output";
 /// Whether fetching this output has failed.
 pub(super) fn is_incomplete(output: &str) -> bool {
     output.strip_prefix('[').is_some_and(|note| note.starts_with(INCOMPLETE))
+}
+
+/// The last lines of a job, or nothing if its host is unreachable or no longer has it.
+pub(crate) async fn of_job(hosts: &Hosts, app: &AppId, job: &JobId) -> String {
+    match super::job::on_host(hosts, job).await {
+        Some((host, Some(active))) => tail(&host.client, app, &active).await,
+        Some((_, None)) | None => String::new(),
+    }
 }
 
 /// The last lines. If some are missing, a first line says why.

@@ -1,7 +1,7 @@
 //! The stage in which the operation's app gets or loses a resource's variables.
 
 use controller_api::resource_variables as variables;
-use controller_api::{Deployment, DeploymentStatus, EventType, OperationKind, Resource};
+use controller_api::{Deployment, DeploymentStatus, OperationKind, Resource};
 use kit_ids::{AppId, DeploymentId};
 use kit_pg::GenericClient;
 
@@ -192,19 +192,9 @@ impl Run<'_> {
     pub(super) async fn unlink(&self, change: &mut Change<'_>) -> Result<()> {
         let app = &self.operation.report.app;
         let owned = crate::error::optional(self.resource(change.tx()).await)?;
-        let Some(mut resource) = owned.map(|it| it.resource).filter(|it| it.apps.contains(app))
-        else {
-            return Ok(());
-        };
-        let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
-        store::resources::unlink(change, &id, app).await?;
-        resource.apps.retain(|other| other != app);
-        change.announce(
-            Some(app),
-            EventType::ResourceAppDeletion,
-            id,
-            store::change::Op::Other,
-            &resource,
-        )
+        match owned.map(|it| it.resource).filter(|it| it.apps.contains(app)) {
+            Some(resource) => resources::unlink(change, resource, app).await,
+            None => Ok(()),
+        }
     }
 }

@@ -1,0 +1,91 @@
+//! Requests about compose projects and templates.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kit_http::ClientError;
+use kit_ids::OperationId;
+use tokio::time::Instant;
+
+use super::operations::{MAX_OUTAGE, is_outage};
+use super::{Client, path};
+use crate::{ComposeOperation, ComposePlan, ComposeProject, ComposeRequest, Template};
+
+type Result<T> = std::result::Result<T, ClientError>;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Client {
+    /// Changes nothing. A plan with refusals is not an error.
+    pub async fn plan_compose(
+        &self,
+        project: &str,
+        request: &ComposeRequest,
+    ) -> Result<ComposePlan> {
+        self.http.post_json(&path(&["compose", project, "plan"]), request).await
+    }
+
+    /// Starts an operation. If the same one is running, it returns that.
+    pub async fn start_compose(
+        &self,
+        project: &str,
+        request: &ComposeRequest,
+    ) -> Result<ComposeOperation> {
+        self.http.post_json(&path(&["compose", project, "operations"]), request).await
+    }
+
+    pub async fn compose_operation(
+        &self,
+        project: &str,
+        id: &OperationId,
+    ) -> Result<ComposeOperation> {
+        self.http.get_json(&path(&["compose", project, "operations", id.as_str()])).await
+    }
+
+    /// Polls until the operation has more steps or another status than `known`. It outlasts an outage of the controller.
+    pub async fn await_compose_progress(
+        &self,
+        known: &ComposeOperation,
+    ) -> Result<ComposeOperation> {
+        let mut responded = Instant::now();
+        loop {
+            match self.compose_operation(&known.project, &known.id).await {
+                Ok(current) if current != *known || current.finished_at.is_some() => {
+                    return Ok(current);
+                }
+                Ok(_) => responded = Instant::now(),
+                Err(error) if is_outage(&error) && responded.elapsed() < MAX_OUTAGE => {}
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Requests that an operation starts no further step, and does not wait for that.
+    pub async fn cancel_compose(
+        &self,
+        project: &str,
+        id: &OperationId,
+    ) -> Result<ComposeOperation> {
+        self.delete_json(&path(&["compose", project, "operations", id.as_str()])).await
+    }
+
+    /// The projects that the caller can see, sorted by name.
+    pub async fn compose_projects(&self) -> Result<Vec<ComposeProject>> {
+        self.http.get_json("/compose").await
+    }
+
+    pub async fn compose_project(&self, project: &str) -> Result<ComposeProject> {
+        self.http.get_json(&path(&["compose", project])).await
+    }
+
+    /// The variables of the project's template, such as generated passwords. Empty without a template.
+    pub async fn template_variables(&self, project: &str) -> Result<BTreeMap<String, String>> {
+        self.http.get_json(&path(&["compose", project, "variables"])).await
+    }
+
+    /// The built-in templates, sorted by name.
+    pub async fn templates(&self) -> Result<Vec<Template>> {
+        self.http.get_json("/templates").await
+    }
+}

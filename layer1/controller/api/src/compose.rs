@@ -1,0 +1,348 @@
+//! Compose projects: requests, plans, operations and status (docs/adr/0046-compose.md).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kit_ids::{AppId, OperationId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::names::text_enum;
+use crate::{AppProblem, AppState, OperationStatus, ProcessSummary, Timestamp};
+
+/// The largest body of a request with a [`ComposeSource`], in bytes.
+pub const MAX_COMPOSE_REQUEST: usize = 4 << 20;
+
+/// A project's files and options. The controller reads nothing else.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeSource {
+    /// The team of a new project. The default is that of a new app.
+    pub team: String,
+    /// Every file and directory that the project reads or mounts, by its path relative to the project directory.
+    pub files: BTreeMap<String, ComposeFile>,
+    /// The compose files in the order of merging. The default is `compose.yaml` or one of its other names, and its
+    /// override file.
+    pub compose_files: Vec<String>,
+    /// The files with variables for interpolation. The default is `.env`.
+    pub env_files: Vec<String>,
+    /// Variables for interpolation. They take precedence over `env_files`. For a template, they replace its variables,
+    /// also in later requests.
+    pub variables: BTreeMap<String, String>,
+    pub profiles: BTreeSet<String>,
+    /// Services to replace with managed databases, in addition to those that already are.
+    pub managed: BTreeSet<String>,
+    /// Additional HTTP routes. Without any, the project keeps those of its last request.
+    pub domains: Vec<ComposeDomain>,
+    /// The digest of the build context of each service that has `build`.
+    pub contexts: BTreeMap<String, String>,
+    /// Whether images are pulled and built again although their sources are unchanged.
+    pub pull: bool,
+    /// Whether `files` contains a `template.toml` to expand.
+    pub template: bool,
+    /// Where the files are from, for display: a template's name or a commit.
+    pub origin: String,
+}
+
+/// Leaves out the files and variables, which contain secrets.
+impl fmt::Debug for ComposeSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ComposeSource").field("files", &self.files.keys()).finish_non_exhaustive()
+    }
+}
+
+/// A file or directory of a project.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeFile {
+    /// The content in Base64.
+    #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
+    #[schemars(with = "String")]
+    pub data: Vec<u8>,
+    pub is_executable: bool,
+    /// Only an empty directory needs an entry.
+    pub is_directory: bool,
+    /// The file or directory exists, but is too large to send.
+    pub is_too_large: bool,
+}
+
+impl ComposeFile {
+    pub fn new(data: impl Into<Vec<u8>>) -> Self {
+        Self { data: data.into(), ..Self::default() }
+    }
+}
+
+impl fmt::Debug for ComposeFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ComposeFile").field("bytes", &self.data.len()).finish_non_exhaustive()
+    }
+}
+
+fn to_base64<S: Serializer>(data: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&STANDARD.encode(data))
+}
+
+fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    let decoded = STANDARD.decode(String::deserialize(deserializer)?);
+    decoded.map_err(|_| serde::de::Error::custom("invalid Base64"))
+}
+
+/// A request for an HTTP route to a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeDomain {
+    #[schemars(extend("x-required" = true))]
+    pub service: String,
+    /// The port in the container. The default is the service's only or first port.
+    pub port: Option<u16>,
+    /// `HOST[/PATH]`. The default is the app's name under the cluster's domain.
+    pub domain: String,
+    /// Whether the path is removed from requests.
+    pub strip_prefix: bool,
+}
+
+text_enum! {
+    /// What a compose operation does.
+    ComposeAction {
+        /// Creates or updates the project from its files.
+        Up = "up",
+        /// Returns to an earlier revision without building.
+        Rollback = "rollback",
+        /// Stops the jobs of all services.
+        Down = "down",
+    }
+}
+
+/// A request to plan or start a compose operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ComposeRequest {
+    pub action: ComposeAction,
+    /// Required for `up`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<ComposeSource>,
+    /// For `rollback`. The default is the previous revision, or the current one after a failed operation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u32>,
+    /// The services to delete with their apps, volumes and databases. They must be in the plan's `deletable`. If `down`
+    /// names all of them, it also deletes the project.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub delete: BTreeSet<String>,
+    /// The digest of the plan that was confirmed. If the plan is now another, nothing starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+}
+
+impl ComposeRequest {
+    pub fn new(action: ComposeAction) -> Self {
+        Self { action, source: None, revision: None, delete: BTreeSet::new(), digest: None }
+    }
+
+    pub fn up(source: ComposeSource) -> Self {
+        Self { source: Some(source), ..Self::new(ComposeAction::Up) }
+    }
+}
+
+/// What an operation would do. It contains no secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ComposePlan {
+    pub project: String,
+    pub team: String,
+    /// Whether the project does not exist yet.
+    pub is_new: bool,
+    /// In the order of deployment.
+    pub services: Vec<ComposeChange>,
+    /// Keys that have no effect here, or another than with Docker.
+    pub notes: Vec<ComposeMessage>,
+    /// All reasons why the operation cannot start.
+    pub refusals: Vec<ComposeMessage>,
+    /// Services that could be managed databases.
+    pub offers: Vec<ComposeOffer>,
+    /// The services that the request's `delete` may name.
+    pub deletable: Vec<ComposeDeletion>,
+    /// The services whose build contexts must be uploaded.
+    pub uploads: Vec<String>,
+    /// The project's unfinished operation. An equal request joins it; others are refused.
+    pub running: Option<OperationId>,
+    /// Identifies the changes, for the request's `digest`.
+    pub digest: String,
+}
+
+impl ComposePlan {
+    pub fn has_changes(&self) -> bool {
+        self.services.iter().any(|service| service.kind != ComposeChangeKind::Unchanged)
+    }
+}
+
+text_enum! {
+    /// What happens to a service.
+    ComposeChangeKind {
+        Create = "create",
+        Update = "update",
+        Unchanged = "unchanged",
+        /// Its jobs stop, and its data is kept. If it has left the project, its routes are removed.
+        Stop = "stop",
+        /// It is deleted with its data.
+        Delete = "delete",
+    }
+}
+
+/// The planned change to one service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeChange {
+    pub service: String,
+    /// The name of its app.
+    pub app: String,
+    pub kind: ComposeChangeKind,
+    /// One line for each difference, such as `image nginx:1.27`.
+    pub details: Vec<String>,
+}
+
+/// A note or a refusal, with its place in the project.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ComposeMessage {
+    /// Empty if it concerns the whole project.
+    pub service: String,
+    pub file: String,
+    /// From 1, or 0 without a file.
+    pub line: u32,
+    pub text: String,
+}
+
+/// `FILE:LINE: service NAME: TEXT`, without the parts that are missing.
+impl fmt::Display for ComposeMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.file.as_str(), self.line) {
+            ("", _) => {}
+            (file, 0) => write!(f, "{file}: ")?,
+            (file, line) => write!(f, "{file}:{line}: ")?,
+        }
+        if !self.service.is_empty() {
+            write!(f, "service {}: ", self.service)?;
+        }
+        f.write_str(&self.text)
+    }
+}
+
+/// A service that a managed database can replace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeOffer {
+    pub service: String,
+    pub provider: String,
+}
+
+/// A service that does not run after the operation, and the data that would be deleted with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeDeletion {
+    pub service: String,
+    /// Such as `volume uploads` or `postgres database`.
+    pub data: Vec<String>,
+}
+
+/// A change of several steps to a compose project. It continues without its client, and contains no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeOperation {
+    pub id: OperationId,
+    pub project: String,
+    pub action: ComposeAction,
+    pub status: OperationStatus,
+    /// Who started the operation.
+    pub author: String,
+    /// What has happened so far, the oldest first. Steps are only appended.
+    pub steps: Vec<ComposeStep>,
+    /// Why the operation failed. It can have several lines.
+    pub error: Option<String>,
+    /// The project's revision after a complete `up` or `rollback`.
+    pub revision: Option<u32>,
+    pub created_at: Timestamp,
+    pub finished_at: Option<Timestamp>,
+}
+
+/// A line of a compose operation's progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ComposeStep {
+    /// Empty if it concerns the whole project.
+    pub service: String,
+    pub text: String,
+    /// Whether it still matters when the operation has finished.
+    pub is_warning: bool,
+    /// The app of `build` or `run`.
+    pub app: Option<AppId>,
+    /// A build that has been queued. Its output can be streamed.
+    pub build: Option<String>,
+    /// A run that has finished. Its output can be fetched.
+    pub run: Option<String>,
+}
+
+/// A compose project and the state of its services. It contains no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeProject {
+    pub name: String,
+    pub team: String,
+    /// They are sorted by name.
+    pub services: Vec<ComposeService>,
+    /// The retained revisions, the current one first.
+    pub revisions: Vec<ComposeRevision>,
+    /// The running or latest operation.
+    pub operation: Option<ComposeOperation>,
+}
+
+text_enum! {
+    /// How a service runs.
+    ComposeServiceKind {
+        /// Its jobs keep running.
+        Service = "service",
+        /// It runs once in each operation that changes it.
+        Job = "job",
+        /// A managed database has replaced it.
+        Database = "database",
+    }
+}
+
+/// The state of one service of a project.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeService {
+    pub name: String,
+    pub kind: ComposeServiceKind,
+    /// The name of its app.
+    pub app: String,
+    pub app_id: AppId,
+    /// The image reference, `build`, or the provider of a managed database.
+    pub image: String,
+    pub state: AppState,
+    pub jobs: ProcessSummary,
+    pub problems: Vec<AppProblem>,
+    /// Such as `https://shop-web.example.com` or `tcp://example.com:2222`.
+    pub urls: Vec<String>,
+    /// Whether it is no longer in the project's files.
+    pub is_orphan: bool,
+}
+
+/// The result of a complete `up` or `rollback`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ComposeRevision {
+    pub number: u32,
+    pub author: String,
+    /// Such as `Update web, worker` or `Rollback to revision 3`.
+    pub description: String,
+    pub created_at: Timestamp,
+}
+
+/// A template that comes with the platform.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Template {
+    pub name: String,
+    pub version: String,
+    pub description: String,
+    pub website: String,
+    /// How to log in for the first time.
+    pub login: String,
+    /// The `files` of a compose source with `template`.
+    pub files: BTreeMap<String, ComposeFile>,
+}

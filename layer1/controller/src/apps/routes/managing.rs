@@ -1,0 +1,57 @@
+//! Changes of routes in the transaction of an operation, with the checks of the endpoints.
+
+use controller_api::{App, EventType, Role, Route};
+
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::{Change, Op};
+
+pub(crate) async fn add(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &App,
+    route: Route,
+) -> Result<Route> {
+    caller.require(app, Role::Admin)?;
+    let route = Route { restricted: !caller.is_cluster_admin(), ..route };
+    super::insert(controller, change, Some(caller), &store::apps::id(app)?, route).await
+}
+
+/// Gives a stored route the `service` and `strip_prefix` of `route`.
+pub(crate) async fn update(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &App,
+    route: Route,
+) -> Result<()> {
+    caller.require(app, Role::Admin)?;
+    let (app, id) = (store::apps::id(app)?, route.id.ok_or(Error::NotFound)?);
+    store::routes::lock(change).await?;
+    let stored = store::routes::find_of(change.tx(), &app, route.kind, &id).await?;
+    let (service, strip_prefix) = (route.service, route.strip_prefix);
+    let wanted = Route { service, strip_prefix, settings: None, ..stored.without_certificate() };
+    let route = super::replace(controller, change, caller, &app, &stored, wanted).await?;
+    change.announce(Some(&app), EventType::Route, &id, Op::Update, &route)
+}
+
+/// With `is_replaced`, the transaction adds another route for the same domain, so its paths can stay.
+pub(crate) async fn remove(
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &App,
+    route: &Route,
+    is_replaced: bool,
+) -> Result<()> {
+    caller.require(app, Role::Admin)?;
+    let id = route.id.as_ref().ok_or(Error::NotFound)?;
+    store::routes::lock(change).await?;
+    if !is_replaced {
+        super::refuse_orphans(change, route).await?;
+    }
+    store::routes::delete(change, id).await?;
+    change.announce(app.id.as_ref(), EventType::RouteDeletion, id, Op::Other, route)
+}

@@ -1,0 +1,124 @@
+//! A project's services as they are in the cluster, and the caller's role on it.
+
+use std::collections::BTreeMap;
+
+use controller_api::{App, ComposeOperation, Group, OperationStatus, Resource, Role};
+use kit_http::ApiError;
+use kit_ids::{AppId, GroupId};
+use kit_pg::GenericClient;
+
+use crate::error::{Error, Result, optional};
+use crate::identity::auth::Caller;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::compose::{ServiceState, Settings};
+
+/// A service that has an app.
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) group: GroupId,
+    pub(crate) id: AppId,
+    pub(crate) app: App,
+    pub(crate) state: ServiceState,
+    /// The managed database that its app owns.
+    pub(crate) database: Option<Resource>,
+}
+
+pub(crate) type Members = BTreeMap<String, Member>;
+
+impl Member {
+    pub(crate) async fn save(&self, change: &Change<'_>) -> Result<()> {
+        store::compose::put_service(change, &self.group, &self.name, &self.id, &self.state).await
+    }
+
+    /// Whether any of its formations requests a job.
+    pub(crate) async fn is_scaled_up(&self, db: &impl GenericClient) -> Result<bool> {
+        let formations = store::formations::of_app(db, &self.id).await?;
+        Ok(formations.iter().flat_map(|it| it.processes.iter().flatten()).any(|(_, n)| *n > 0))
+    }
+}
+
+pub(crate) async fn members(db: &impl GenericClient, group: &GroupId) -> Result<Members> {
+    let mut members = summaries(db, group, true).await?;
+    for member in members.values_mut() {
+        let Some(provider) = &member.state.provider else { continue };
+        let Some(provider) = optional(store::providers::find(db, provider).await)? else {
+            continue;
+        };
+        let resources = store::resources::of_app(db, &member.id).await?.into_iter();
+        member.database =
+            resources.filter(|it| it.provider == provider.id).min_by_key(|it| it.created_at);
+    }
+    Ok(members)
+}
+
+async fn summaries(
+    db: &impl GenericClient,
+    group: &GroupId,
+    with_definitions: bool,
+) -> Result<Members> {
+    let mut members = Members::new();
+    for (name, id, state) in store::compose::services(db, group, with_definitions).await? {
+        let Some(app) = optional(store::apps::find(db, id.as_str()).await)? else { continue };
+        let group = group.clone();
+        members.insert(name.clone(), Member { name, group, id, app, state, database: None });
+    }
+    Ok(members)
+}
+
+/// A group on which the caller has a role. It is a project if it has settings.
+pub(super) struct Project {
+    pub(super) group: Group,
+    pub(super) settings: Option<Settings>,
+    /// They lack their definitions and databases.
+    pub(super) members: Members,
+    pub(super) latest: Option<ComposeOperation>,
+    role: Role,
+}
+
+impl Project {
+    /// None if the group is missing or hidden. The role is that on the team, or else the lowest on any service.
+    pub(super) async fn find(
+        db: &impl GenericClient,
+        caller: &Caller,
+        name: &str,
+    ) -> Result<Option<Self>> {
+        let group = optional(store::groups::find(db, name).await)?;
+        let Some(group) = group.filter(|group| group.name == name) else { return Ok(None) };
+        let members = summaries(db, &group.id, false).await?;
+        let on_services = members.values().map(|it| caller.role_on(&it.app)).min().flatten();
+        let Some(role) = caller.rights.role_on_team(&group.team).max(on_services) else {
+            return Ok(None);
+        };
+        let settings = store::compose::settings(db, &group.id).await?;
+        let latest = store::compose::operations::latest(db, &group.id).await?;
+        Ok(Some(Self { group, settings, members, latest, role }))
+    }
+
+    /// An existing project on which the caller has at least `role`.
+    pub(super) async fn require(
+        db: &impl GenericClient,
+        caller: &Caller,
+        name: &str,
+        role: Role,
+    ) -> Result<Self> {
+        let project = Self::find(db, caller, name).await?.filter(|it| it.settings.is_some());
+        let project = project.ok_or(Error::NotFound)?;
+        project.require_role(role)?;
+        Ok(project)
+    }
+
+    pub(super) fn require_role(&self, needed: Role) -> Result<()> {
+        let (name, has) = (&self.group.name, self.role);
+        if has >= needed {
+            return Ok(());
+        }
+        let text =
+            format!("this requires the role {needed} on project {name:?}, but your role is {has}");
+        Err(ApiError::forbidden(text).with_detail(serde_json::json!({ "role": needed })).into())
+    }
+
+    pub(super) fn running(&self) -> Option<&ComposeOperation> {
+        self.latest.as_ref().filter(|it| it.status == OperationStatus::Running)
+    }
+}

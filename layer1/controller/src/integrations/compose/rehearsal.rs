@@ -1,0 +1,386 @@
+//! Plans an order by making its changes in a transaction that is rolled back.
+//!
+//! The worker calls the same functions, so the plan reports what the cluster would refuse without a second copy of
+//! its rules. Each change has a savepoint, and a refused one does not hide the refusals of the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_plan::Service;
+use controller_api::{
+    ArtifactSource, ComposeAction, ComposeChange, ComposeChangeKind as Kind, ComposeDeletion,
+    ComposePlan, ComposeServiceKind, Group, NewGroup, Release, ResourceKind, Role,
+};
+use kit_http::ErrorCode;
+use kit_ids::{ArtifactId, OperationId};
+
+use super::difference::Difference;
+use super::members::{in_order, outside};
+use super::project::{self, Member, Members};
+use super::release::{NewRelease, PROCESS_TYPE};
+use super::routes::{self, Action};
+use super::source::{self, message};
+use super::{deletion, members};
+use crate::apps::releases::Author;
+use crate::apps::{groups, quotas};
+use crate::error::{Error, Result, optional};
+use crate::identity::auth::Caller;
+use crate::integrations::builds::{artifact, contexts};
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::{Change, Savepoint};
+use crate::store::compose::Settings;
+use crate::store::compose::operations::Order;
+
+struct Rehearsal<'a, 'c> {
+    controller: &'a Controller,
+    caller: &'a Caller,
+    order: &'a Order,
+    plan: &'a mut ComposePlan,
+    change: Change<'c>,
+    members: Members,
+    changes: BTreeMap<String, (Kind, Vec<String>)>,
+    /// The memory of the jobs that change, before and after.
+    memory: (u64, u64),
+}
+
+/// Fills in the plan's services, uploads and deletable services, and adds to its refusals.
+pub(super) async fn rehearse(
+    controller: &Controller,
+    caller: &Caller,
+    group: Option<&Group>,
+    order: &Order,
+    plan: &mut ComposePlan,
+) -> Result<()> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let (members, changes) = Default::default();
+    let mut rehearsal =
+        Rehearsal { controller, caller, order, plan, change, members, changes, memory: (0, 0) };
+    let work = Box::pin(rehearsal.run(group.cloned()));
+    store::audit_draft::scope(None, work).await
+}
+
+impl Rehearsal<'_, '_> {
+    async fn run(&mut self, group: Option<Group>) -> Result<()> {
+        // These locks are taken in the order of all other changes: routes, group, apps, service names.
+        store::routes::lock(&self.change).await?;
+        let group = match group {
+            Some(group) => store::groups::lock(&self.change, &group.id).await?,
+            None => {
+                let new =
+                    NewGroup { name: self.plan.project.clone(), team: self.plan.team.clone() };
+                let savepoint = self.change.savepoint().await?;
+                let created = groups::create(&self.change, self.caller, &new).await;
+                let created = created.map_err(|error| match error {
+                    Error::Api(error) if error.code == ErrorCode::ObjectExists => {
+                        Error::invalid(format!(
+                            "the name {:?} is in use in this cluster: choose another project name with -p",
+                            new.name
+                        ))
+                    }
+                    error => error,
+                });
+                let Some(group) = self.settle(savepoint, "", created).await? else { return Ok(()) };
+                group
+            }
+        };
+        self.plan.team.clone_from(&group.team);
+        store::compose::put(&self.change, &group.id, &Settings::default()).await?;
+        for member in &group.members {
+            optional(store::apps::lock(&self.change, &member.app).await)?;
+        }
+        self.members = project::members(self.change.tx(), &group.id).await?;
+        let order = self.order;
+        let desired = &order.target.desired;
+        for change in compose_plan::difference(&source::stored(&self.members), desired) {
+            let kind = match change.action {
+                compose_plan::Action::Create => Kind::Create,
+                compose_plan::Action::Update => Kind::Update,
+                compose_plan::Action::Remove => continue,
+            };
+            self.changes.insert(change.service, (kind, change.details));
+        }
+        self.stop().await?;
+        if order.action != ComposeAction::Down {
+            self.apps(&group).await?;
+            self.routes().await?;
+            self.services().await?;
+            self.quotas().await?;
+        }
+        self.list_changes();
+        Ok(())
+    }
+
+    /// Turns an error into a refusal, and undoes the statements that led to it.
+    async fn settle<T>(
+        &mut self,
+        savepoint: Savepoint,
+        service: &str,
+        result: Result<T>,
+    ) -> Result<Option<T>> {
+        if result.is_err() {
+            self.change.roll_back_to(savepoint).await?;
+        }
+        self.check(service, result)
+    }
+
+    fn check<T>(&mut self, service: &str, result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(Error::Api(error))
+                if matches!(error.code, ErrorCode::ServiceUnavailable | ErrorCode::Unknown) =>
+            {
+                Err(error.into())
+            }
+            Err(error) => {
+                let refusal = message(service, error.message());
+                if !self.plan.refusals.contains(&refusal) {
+                    self.plan.refusals.push(refusal);
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    fn note(&mut self, service: &str, kind: Kind, details: impl IntoIterator<Item = String>) {
+        let (_, all) = self.changes.entry(service.to_owned()).or_insert((kind, Vec::new()));
+        all.extend(details);
+    }
+
+    /// The services that do not run afterwards, and those that are deleted.
+    async fn stop(&mut self) -> Result<()> {
+        let (order, members) = (self.order, std::mem::take(&mut self.members));
+        let desired = &order.target.desired;
+        for (name, member) in outside(desired, &members) {
+            let is_running = member.is_scaled_up(self.change.tx()).await?;
+            self.memory.0 += self.memory_of(member).await?;
+            if desired.databases.contains_key(name) {
+                continue;
+            }
+            let owns_used_volume = desired.volumes.values().any(|it| it.owner == *name);
+            if !owns_used_volume && !order.target.inactive.contains(name) {
+                let data = deletion::data(self.change.tx(), member).await?;
+                if order.delete.contains(name) {
+                    let checked =
+                        deletion::check(self.change.tx(), self.caller, &members, order, member);
+                    let checked = checked.await;
+                    self.check(name, checked)?;
+                    self.note(name, Kind::Delete, data.clone());
+                }
+                self.plan.deletable.push(ComposeDeletion { service: name.clone(), data });
+            }
+            let leaves = order.action != ComposeAction::Down && !member.state.is_orphan;
+            let is_job = member.state.kind == ComposeServiceKind::Job;
+            if is_running || leaves || is_job && !member.state.is_stale {
+                self.note(name, Kind::Stop, []);
+            }
+        }
+        for name in &order.delete {
+            if !self.plan.deletable.iter().any(|it| it.service == *name) {
+                let text = match members.contains_key(name) {
+                    true => "cannot delete it: the project still uses it or one of its volumes",
+                    false => "cannot delete it: the project has no such service",
+                };
+                self.plan.refusals.push(message(name, text));
+            }
+        }
+        self.members = members;
+        Ok(())
+    }
+
+    async fn apps(&mut self, group: &Group) -> Result<()> {
+        let (controller, caller, order) = (self.controller, self.caller, self.order);
+        let desired = &order.target.desired;
+        for name in members::names(desired) {
+            let savepoint = self.change.savepoint().await?;
+            let project = (group, &mut self.members);
+            let ensured = members::ensure(&mut self.change, caller, project, desired, name).await;
+            if self.settle(savepoint, name, ensured).await?.is_none() {
+                self.members.remove(name);
+            }
+        }
+        for only_remove in [true, false] {
+            for name in Vec::from_iter(self.members.keys().cloned()) {
+                let savepoint = self.change.savepoint().await?;
+                let member = self.members.get_mut(&name).ok_or(Error::NotFound)?;
+                let change = &mut self.change;
+                let set =
+                    members::set_names(controller, change, caller, member, desired, only_remove);
+                let set = set.await;
+                self.settle(savepoint, &name, set).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn routes(&mut self) -> Result<()> {
+        let (controller, caller, order) = (self.controller, self.caller, self.order);
+        for mut route in routes::changes(self.change.tx(), &self.members, &order.target).await? {
+            let (name, label) = (route.service.clone(), route.label());
+            let (verb, is_wanted) = match route.action {
+                Action::Add => ("add", true),
+                Action::Update => ("update", true),
+                Action::Remove | Action::Move => ("remove", false),
+            };
+            let savepoint = self.change.savepoint().await?;
+            let applied =
+                route.apply(controller, &mut self.change, caller, &mut self.members).await;
+            let context = format!("cannot {verb} the route {label}");
+            self.settle(savepoint, &name, applied.map_err(|it| it.within(&context))).await?;
+            // The difference of the definitions already lists the routes that the file changes.
+            let deployed = self.members.get(&name).and_then(|it| it.state.deployed.as_ref());
+            let service = order.target.desired.services.get(&name);
+            let is_listed = service
+                .is_some_and(|new| deployed.is_none_or(|it| it.service.routes != new.routes));
+            if !is_listed {
+                let kind = if is_wanted || service.is_some() { Kind::Update } else { Kind::Stop };
+                self.note(&name, kind, [format!("{verb} route {label}")]);
+            }
+        }
+        Ok(())
+    }
+
+    async fn services(&mut self) -> Result<()> {
+        let (order, members) = (self.order, std::mem::take(&mut self.members));
+        let desired = &order.target.desired;
+        let (mut sources, mut deployed) = (Vec::new(), BTreeSet::new());
+        for (name, service) in in_order(desired) {
+            let artifact = self.image(&members, name, service, &mut sources).await?;
+            let Some(member) = members.get(name) else { continue };
+            let db = self.change.tx();
+            let difference =
+                Difference::new(db, (&members, member), (desired, service), artifact.as_ref())
+                    .await?;
+            let mut reasons = difference.reasons.clone();
+            let restarts =
+                service.depends_on.iter().any(|(it, how)| how.restart && deployed.contains(it));
+            if service.once && order.action == ComposeAction::Up {
+                let runs = difference.needs_release || member.state.is_stale || restarts;
+                let is_listed = member.state.deployed.as_ref().is_none_or(|it| !it.service.once);
+                reasons.extend((runs && !is_listed).then(|| "run again".to_owned()));
+            } else if restarts && !service.once && !difference.needs_release {
+                reasons.push("restart after a dependency".to_owned());
+            }
+            if difference.needs_deployment() || !reasons.is_empty() {
+                if reasons.is_empty() && !self.changes.contains_key(name) {
+                    reasons.push(match artifact {
+                        Some(_) => "deploy another image of the same source".to_owned(),
+                        None => "pull or build the image again".to_owned(),
+                    });
+                }
+                self.note(name, Kind::Update, reasons);
+            }
+            let mut release = difference.current.clone();
+            if difference.needs_release {
+                deployed.insert(name.clone());
+                self.warn_of_hidden_data(name, service, &release);
+                // The release refers to the volumes' owners, whose refusals are reported already.
+                let mut owners = super::difference::volumes(desired, service).into_values();
+                if owners.any(|it| {
+                    desired.services.contains_key(&it.owner) && !members.contains_key(&it.owner)
+                }) {
+                    continue;
+                }
+                let (members, difference, artifact) = (&members, &difference, None);
+                let new = NewRelease { members, member, desired, service, difference, artifact };
+                let savepoint = self.change.savepoint().await?;
+                let by = (&OperationId::random(), &Author::default());
+                let created = new.create(&mut self.change, self.caller, by).await;
+                release = self.settle(savepoint, name, created).await?.unwrap_or_default();
+            }
+            self.memory.0 += self.memory_of(member).await?;
+            let limits = release.processes.get(PROCESS_TYPE).map(|it| &it.resources);
+            let limit = limits.and_then(|it| it.get(ResourceKind::Memory).limit).unwrap_or(0);
+            let needed = limit.unsigned_abs().saturating_mul(difference.jobs.into());
+            self.memory.1 = self.memory.1.saturating_add(needed);
+        }
+        self.members = members;
+        Ok(())
+    }
+
+    /// The service's image, if it exists. `sources` are those that earlier services will pull or build.
+    async fn image(
+        &mut self,
+        members: &Members,
+        name: &str,
+        service: &Service,
+        sources: &mut Vec<ArtifactSource>,
+    ) -> Result<Option<ArtifactId>> {
+        let (db, source) = (self.change.tx(), members::image_source(service));
+        if let Some(id) = self.order.target.artifacts.get(name) {
+            if optional(store::artifacts::find(db, id).await)?.is_none() {
+                let text =
+                    "its image was deleted: run `flynn compose up` with that revision's files";
+                self.plan.refusals.push(message(name, text));
+            }
+            return Ok(Some(id.clone()));
+        }
+        let existing = members::existing_image(db, members, name, &source).await?;
+        if existing.is_some() && !self.order.pull {
+            return Ok(existing);
+        }
+        if sources.contains(&source) || self.check(name, artifact::check(&source))?.is_none() {
+            return Ok(None);
+        }
+        if let ArtifactSource::Context { digest, .. } = &source {
+            let team = self.plan.team.clone();
+            if self.caller.rights.role_on_team(&team) < Some(Role::Deployer) {
+                let text = format!("a build requires the role deployer on team {team:?}");
+                self.plan.refusals.push(message(name, text));
+            } else if !contexts::exists(self.change.tx(), &team, digest).await? {
+                self.plan.uploads.push(name.to_owned());
+            }
+        }
+        sources.push(source);
+        Ok(None)
+    }
+
+    fn warn_of_hidden_data(&mut self, name: &str, service: &Service, current: &Release) {
+        for volume in current.processes.get(PROCESS_TYPE).into_iter().flat_map(|it| &it.volumes) {
+            let mount = service.mounts.get(&volume.path).filter(|it| it.volume != volume.name);
+            if let Some(mount) = mount.filter(|_| !volume.name.is_empty()) {
+                let text = format!(
+                    "{} gets the volume {} instead of {}, whose data is kept but not copied",
+                    volume.path, mount.volume, volume.name
+                );
+                self.plan.notes.push(message(name, text));
+            }
+        }
+    }
+
+    async fn memory_of(&self, member: &Member) -> Result<u64> {
+        Ok(quotas::memory_of(&self.change, &member.id).await?.unwrap_or(0))
+    }
+
+    async fn quotas(&mut self) -> Result<()> {
+        let (caller, order, mut databases) = (self.caller, self.order, 0);
+        for name in order.target.desired.databases.keys() {
+            if let Some(member) = self.members.get(name).filter(|it| it.database.is_none()) {
+                let allowed = caller.require(&member.app, Role::Admin);
+                self.check(name, allowed.map_err(|it| it.within("cannot create its database")))?;
+                databases += 1;
+            }
+        }
+        let Some(app) = self.members.values().next().map(|it| it.id.clone()) else { return Ok(()) };
+        let memory = self.memory.1.saturating_sub(self.memory.0);
+        for refusal in quotas::check_planned(self.change.tx(), &app, memory, databases).await? {
+            self.check("", Err::<(), _>(refusal))?;
+        }
+        Ok(())
+    }
+
+    fn list_changes(&mut self) {
+        let desired = &self.order.target.desired;
+        let wanted = Vec::from_iter(members::names(desired).cloned());
+        let others = self.changes.keys().filter(|name| !wanted.contains(name)).cloned();
+        for service in Vec::from_iter(wanted.iter().cloned().chain(others)) {
+            let (kind, details) =
+                self.changes.remove(&service).unwrap_or((Kind::Unchanged, Vec::new()));
+            let app = (self.members.get(&service).map(|it| &it.app.name))
+                .or_else(|| desired.services.get(&service).map(|it| &it.app))
+                .or_else(|| desired.databases.get(&service).map(|it| &it.app));
+            let app = app.cloned().unwrap_or_default();
+            self.plan.services.push(ComposeChange { service, app, kind, details });
+        }
+    }
+}

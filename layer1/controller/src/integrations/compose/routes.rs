@@ -1,0 +1,160 @@
+//! The routes of services. A route that stays keeps its certificate and settings, and routes that were added by hand
+//! are never removed.
+
+use std::collections::BTreeSet;
+
+use compose_plan::{Route as Wanted, Service};
+use controller_api::{Route, RouteKind, RouteSummary, port_service};
+use kit_pg::GenericClient;
+
+use super::project::{Member, Members};
+use super::release::PROCESS_TYPE;
+use crate::apps::releases::services;
+use crate::apps::routes::managing;
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+use crate::store::compose::Target;
+
+/// In the order in which they are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Action {
+    Remove,
+    /// A whole domain goes from one service to another, while its paths stay.
+    Move,
+    Update,
+    Add,
+}
+
+pub(crate) struct RouteChange {
+    pub(crate) service: String,
+    pub(crate) action: Action,
+    /// For `Move`, the route of the service that loses the domain.
+    route: Route,
+}
+
+/// The ports that a service's routes point to, and the first one with a domain.
+pub(super) fn ports(service: &Service) -> (BTreeSet<(u16, &'static str)>, Option<u16>) {
+    let http = service.routes.iter().find(|it| matches!(it, Wanted::Http { .. }));
+    (service.routes.iter().map(port).collect(), http.map(|it| port(it).0))
+}
+
+fn port(route: &Wanted) -> (u16, &'static str) {
+    match route {
+        Wanted::Http { port, .. } | Wanted::Tcp { port, .. } => (*port, "tcp"),
+        Wanted::Udp { port, .. } => (*port, "udp"),
+    }
+}
+
+/// What makes the routes of all members match the target, in the order in which it can be applied.
+pub(crate) async fn changes(
+    db: &impl GenericClient,
+    members: &Members,
+    target: &Target,
+) -> Result<Vec<RouteChange>> {
+    let mut changes = Vec::new();
+    for (name, member) in members {
+        let mut add = |action, route| {
+            changes.push(RouteChange { service: name.clone(), action, route });
+        };
+        let mut stored = store::routes::of_app(db, &member.id).await?;
+        let service = target.desired.services.get(name);
+        // A set has those with a public port last, but they must find their routes first.
+        for wanted in service.into_iter().flat_map(|it| it.routes.iter().rev()) {
+            let wanted = route(db, member, wanted).await?;
+            let Some(index) = stored.iter().position(|it| is_same(it, &wanted)) else {
+                add(Action::Add, wanted);
+                continue;
+            };
+            let found = stored.swap_remove(index);
+            let strip_prefix = wanted.strip_prefix.or(found.strip_prefix);
+            if (&found.service, found.strip_prefix) != (&wanted.service, strip_prefix) {
+                add(Action::Update, Route { service: wanted.service, strip_prefix, ..found });
+            }
+        }
+        let is_own = |it: &Route| it.id.as_ref().is_some_and(|id| member.state.routes.contains(id));
+        stored.into_iter().filter(is_own).for_each(|route| add(Action::Remove, route));
+    }
+    let added = changes.iter().filter(|it| it.action == Action::Add && it.is_whole_domain());
+    let added: BTreeSet<_> = added.map(|it| it.route.domain.clone()).collect();
+    for change in changes.iter_mut().filter(|it| it.action == Action::Remove) {
+        if change.is_whole_domain() && added.contains(&change.route.domain) {
+            change.action = Action::Move;
+        }
+    }
+    // A path needs the route of its whole domain, and a port that the cluster chooses must not be a requested one.
+    changes.sort_by_key(|it| {
+        let is_first = it.is_whole_domain() || it.route.port != 0;
+        (it.action, is_first == (it.action == Action::Remove))
+    });
+    Ok(changes)
+}
+
+async fn route(db: &impl GenericClient, member: &Member, wanted: &Wanted) -> Result<Route> {
+    let (number, protocol) = port(wanted);
+    let mut service = port_service(&member.app.name, PROCESS_TYPE, number, protocol);
+    services::keep_name(db, &member.app, &mut service).await?;
+    Ok(match wanted {
+        Wanted::Http { domain, path, strip_prefix, .. } => Route {
+            path: format!("{}/", path.trim_end_matches('/')),
+            drain_backends: true,
+            strip_prefix: strip_prefix.then_some(true),
+            ..Route::http(&store::routes::normal(domain), &service)
+        },
+        Wanted::Tcp { public_port, .. } => Route::tcp(public_port.unwrap_or(0), &service),
+        Wanted::Udp { public_port, .. } => Route::udp(public_port.unwrap_or(0), &service),
+    })
+}
+
+fn is_same(stored: &Route, wanted: &Route) -> bool {
+    stored.kind == wanted.kind
+        && match (wanted.kind, wanted.port) {
+            (RouteKind::Http, _) => stored.domain == wanted.domain && stored.path == wanted.path,
+            (RouteKind::Tcp | RouteKind::Udp, 0) => stored.service == wanted.service,
+            (RouteKind::Tcp | RouteKind::Udp, port) => stored.port == port,
+        }
+}
+
+impl RouteChange {
+    fn is_whole_domain(&self) -> bool {
+        self.route.kind == RouteKind::Http && self.route.path == "/"
+    }
+
+    /// Such as `shop.example.com/api` or `tcp:3000`.
+    pub(crate) fn label(&self) -> String {
+        match (self.route.kind, self.route.port) {
+            (kind @ (RouteKind::Tcp | RouteKind::Udp), 0) => format!("{kind} on a free port"),
+            _ => RouteSummary::from(&self.route).to_string(),
+        }
+    }
+
+    /// Applies the change with the caller's rights. An added route gets its chosen port.
+    pub(crate) async fn apply(
+        &mut self,
+        controller: &Controller,
+        change: &mut Change<'_>,
+        caller: &Caller,
+        members: &mut Members,
+    ) -> Result<()> {
+        let member = members.get_mut(&self.service).ok_or(Error::NotFound)?;
+        let (app, route) = (&member.app, self.route.clone());
+        match self.action {
+            Action::Add => {
+                self.route = managing::add(controller, change, caller, app, route).await?;
+                // The IDs of routes that were deleted by hand must not accumulate.
+                let live = store::routes::of_app(change.tx(), &member.id).await?;
+                member.state.routes.retain(|id| live.iter().any(|it| it.id.as_ref() == Some(id)));
+                member.state.routes.extend(self.route.id.clone());
+            }
+            Action::Update => managing::update(controller, change, caller, app, route).await?,
+            Action::Remove | Action::Move => {
+                let is_replaced = self.action == Action::Move;
+                managing::remove(change, caller, app, &route, is_replaced).await?;
+                member.state.routes.retain(|id| Some(id) != route.id.as_ref());
+            }
+        }
+        member.save(change).await
+    }
+}

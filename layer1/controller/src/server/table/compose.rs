@@ -1,0 +1,62 @@
+//! The endpoints of compose projects and templates.
+
+use std::collections::BTreeMap;
+
+use controller_api as api;
+use controller_api::Role::{Deployer, Viewer};
+
+use super::row::{Row, delete, get, post};
+use crate::identity::auth::Rule::Authenticated;
+use crate::integrations::compose::{self, status};
+use crate::request::body_limit::BodyLimit;
+
+const PROJECT: &str = "the project's team, or all its apps";
+const OPERATION: &str = "/compose/{project}/operations/{id}";
+
+pub(super) fn rows() -> Vec<Row> {
+    vec![
+        get("/compose", Authenticated, status::list, "List compose projects")
+            .filtered()
+            .returns::<Vec<api::ComposeProject>>(),
+        get("/compose/{project}", Authenticated, status::get, "Get a compose project")
+            .checks(Viewer, PROJECT)
+            .returns::<api::ComposeProject>(),
+        post("/compose/{project}/plan", Authenticated, compose::plan, "Plan a compose operation")
+            .note("Nothing changes. The plan lists all refusals, also for rights that the caller lacks.")
+            .checks(Deployer, PROJECT)
+            .takes::<api::ComposeRequest>()
+            .limit(BodyLimit::COMPOSE)
+            .returns::<api::ComposePlan>(),
+        post(
+            "/compose/{project}/operations",
+            Authenticated,
+            compose::start,
+            "Start a compose operation",
+        )
+        .note(
+            "Adding or deleting apps, databases and routes requires the role admin. If the same operation is running, \
+             the response is that one.",
+        )
+        .checks(Deployer, PROJECT)
+        .takes::<api::ComposeRequest>()
+        .limit(BodyLimit::COMPOSE)
+        .returns::<api::ComposeOperation>(),
+        get(OPERATION, Authenticated, compose::get_operation, "Get a compose operation")
+            .checks(Viewer, PROJECT)
+            .returns::<api::ComposeOperation>(),
+        delete(OPERATION, Authenticated, compose::cancel, "Cancel a compose operation")
+            .note("Its builds and one-off jobs are stopped. Deployments that have started continue.")
+            .checks(Deployer, PROJECT)
+            .returns::<api::ComposeOperation>(),
+        get(
+            "/compose/{project}/variables",
+            Authenticated,
+            status::variables,
+            "Get the variables of a project's template",
+        )
+        .checks(Deployer, PROJECT)
+        .returns::<BTreeMap<String, String>>(),
+        get("/templates", Authenticated, status::templates, "List the built-in templates")
+            .returns::<Vec<api::Template>>(),
+    ]
+}

@@ -1,0 +1,196 @@
+//! Queries of compose projects, their services and their revisions, and the stored forms of these.
+
+pub(crate) mod operations;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose_plan::{Desired, Service, Volume};
+use controller_api::{ArtifactSource, ComposeDomain, ComposeRevision, ComposeServiceKind};
+use kit_ids::{AppId, ArtifactId, GroupId, JobId, OperationId, ReleaseId, RouteId};
+use kit_pg::{Json, Row};
+use serde::{Deserialize, Serialize};
+
+use super::change::Change;
+use super::{Db, all, execute, exists, first, rows};
+use crate::error::Result;
+
+/// How many of a project's revisions are kept.
+const KEPT_REVISIONS: i64 = 10;
+
+/// What a project keeps from one request to the next.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Settings {
+    /// The secret from which a template's passwords are derived, and when it was drawn in Unix seconds.
+    pub(crate) seed: String,
+    pub(crate) seeded_at: i64,
+    /// The origin of the template that has created the project.
+    pub(crate) template: Option<String>,
+    pub(crate) template_overrides: BTreeMap<String, String>,
+    pub(crate) template_variables: BTreeMap<String, String>,
+    pub(crate) domains: Vec<ComposeDomain>,
+    /// The default revision of a rollback, from the start of an `up` or `rollback` until one completes.
+    pub(crate) rollback_to: Option<u32>,
+}
+
+/// The state that an operation leads to, and that a revision records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Target {
+    pub(crate) desired: Desired,
+    /// The image of each service. It is empty in the target of `up`.
+    pub(crate) artifacts: BTreeMap<String, ArtifactId>,
+    /// The services of inactive profiles. They are still in the files, so they cannot be deleted.
+    pub(crate) inactive: BTreeSet<String>,
+}
+
+/// What the project has done with one service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ServiceState {
+    pub(crate) kind: ComposeServiceKind,
+    /// The image reference, `build` or the provider, for display.
+    pub(crate) label: String,
+    pub(crate) is_orphan: bool,
+    /// The provider of the managed database that the service is or was.
+    pub(crate) provider: Option<String>,
+    /// The latest image, which may not be deployed yet.
+    pub(crate) built: Option<Image>,
+    pub(crate) deployed: Option<Deployed>,
+    /// Whether it must be restarted, or run again, although its definition is unchanged.
+    pub(crate) is_stale: bool,
+    /// The routes that the project has added. It removes no others.
+    pub(crate) routes: BTreeSet<RouteId>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Image {
+    pub(crate) source: ArtifactSource,
+    pub(crate) artifact: ArtifactId,
+}
+
+/// The definition of a service at its last successful deployment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Deployed {
+    pub(crate) service: Service,
+    /// The volumes that it mounts.
+    pub(crate) volumes: BTreeMap<String, Volume>,
+    pub(crate) artifact: ArtifactId,
+    /// The operation that created the release. Later releases inherit it in their metadata.
+    pub(crate) operation: OperationId,
+}
+
+pub(crate) async fn settings(db: &impl Db, group: &GroupId) -> Result<Option<Settings>> {
+    let query = "SELECT settings FROM compose_projects WHERE group_id = $1::text::uuid";
+    first(db, query, &[&group.as_str()], |row| rows::json(row, "settings")).await
+}
+
+/// Creates the project if it does not exist.
+pub(crate) async fn put(change: &Change<'_>, group: &GroupId, settings: &Settings) -> Result<()> {
+    let query = "INSERT INTO compose_projects (group_id, settings) VALUES ($1::text::uuid, $2) \
+         ON CONFLICT (group_id) DO UPDATE SET settings = $2";
+    execute(change.tx(), query, params! { group.as_str(), Json(settings) }).await
+}
+
+pub(crate) async fn delete(change: &Change<'_>, group: &GroupId) -> Result<()> {
+    let query = "DELETE FROM compose_projects WHERE group_id = $1::text::uuid";
+    execute(change.tx(), query, &[&group.as_str()]).await
+}
+
+/// The names of the projects in the scope of any of the grants, or with a service in it.
+pub(crate) async fn names(db: &impl Db, grants: &[access::Grant]) -> Result<Vec<String>> {
+    let (is_cluster, teams, apps) = super::access::scopes(grants);
+    let query = "SELECT name FROM groups JOIN compose_projects ON group_id = id WHERE $1 OR team = ANY($2) \
+         OR id IN (SELECT group_id FROM compose_services WHERE app_id = ANY($3::text[]::uuid[])) ORDER BY name";
+    all(db, query, params! { is_cluster, teams, apps }, |row| rows::text(row, "name")).await
+}
+
+/// The services whose apps are still in the group. `with_definitions` also reads `built` and `deployed`, which can be large.
+pub(crate) async fn services(
+    db: &impl Db,
+    group: &GroupId,
+    with_definitions: bool,
+) -> Result<Vec<(String, AppId, ServiceState)>> {
+    let query = "SELECT services.name, app_id::text AS app_id, \
+           CASE WHEN $2 THEN state ELSE state - 'deployed' - 'built' END AS state \
+         FROM compose_services AS services JOIN apps ON apps.id = app_id AND apps.group_id = services.group_id \
+         WHERE services.group_id = $1::text::uuid AND deleted_at IS NULL";
+    let read = |row: &Row| {
+        let Json(state) = row.try_get("state")?;
+        Ok((rows::text(row, "name")?, rows::parsed(row, "app_id")?, state))
+    };
+    all(db, query, params! { group.as_str(), with_definitions }, read).await
+}
+
+pub(crate) async fn put_service(
+    change: &Change<'_>,
+    group: &GroupId,
+    name: &str,
+    app: &AppId,
+    state: &ServiceState,
+) -> Result<()> {
+    let query = "INSERT INTO compose_services (group_id, name, app_id, state) \
+         VALUES ($1::text::uuid, $2, $3::text::uuid, $4) \
+         ON CONFLICT (group_id, name) DO UPDATE SET app_id = excluded.app_id, state = $4";
+    execute(change.tx(), query, params! { group.as_str(), name, app.as_str(), Json(state) }).await
+}
+
+/// The retained revisions, the newest first.
+pub(crate) async fn revisions(db: &impl Db, group: &GroupId) -> Result<Vec<ComposeRevision>> {
+    let query =
+        "SELECT report FROM compose_revisions WHERE group_id = $1::text::uuid ORDER BY number DESC";
+    all(db, query, &[&group.as_str()], |row| Ok(row.try_get::<_, Json<_>>("report")?.0)).await
+}
+
+pub(crate) async fn revision(db: &impl Db, group: &GroupId, number: u32) -> Result<Option<Target>> {
+    let query = "SELECT target FROM compose_revisions WHERE group_id = $1::text::uuid AND number = $2::int8";
+    first(db, query, params! { group.as_str(), i64::from(number) }, |row| rows::json(row, "target"))
+        .await
+}
+
+/// The definitions that a service has in the revisions.
+pub(crate) async fn definitions(db: &impl Db, group: &GroupId, name: &str) -> Result<Vec<Service>> {
+    let query = "SELECT DISTINCT target -> 'desired' -> 'services' -> $2::text AS service \
+         FROM compose_revisions WHERE group_id = $1::text::uuid";
+    all(db, query, params! { group.as_str(), name }, |row| rows::json(row, "service")).await
+}
+
+/// Also deletes the oldest revisions.
+pub(crate) async fn add_revision(
+    change: &Change<'_>,
+    group: &GroupId,
+    report: &ComposeRevision,
+    target: &Target,
+    releases: &[ReleaseId],
+) -> Result<()> {
+    let query = "WITH expired AS (DELETE FROM compose_revisions \
+           WHERE group_id = $1::text::uuid AND number <= $2::int8 - $6::int8) \
+         INSERT INTO compose_revisions (group_id, number, report, target, releases) \
+         VALUES ($1::text::uuid, $2::int8, $3, $4, $5::text[]::uuid[])";
+    let values = params! {
+        group.as_str(), i64::from(report.number), Json(report), Json(target), rows::texts(releases), KEPT_REVISIONS,
+    };
+    execute(change.tx(), query, values).await
+}
+
+/// The ports of all TCP and UDP routes but those of these apps.
+pub(crate) async fn taken_ports(db: &impl Db, except: &[AppId]) -> Result<BTreeSet<u16>> {
+    let query = "SELECT port::int4 AS port FROM routes \
+         WHERE deleted_at IS NULL AND type <> 'http' AND parent_ref <> ALL($1)";
+    let parents = Vec::from_iter(except.iter().map(super::routes::parent));
+    let ports = all(db, query, &[&parents], |row| Ok(row.try_get::<_, i32>("port")?)).await?;
+    Ok(ports.into_iter().filter_map(|port| u16::try_from(port).ok()).collect())
+}
+
+/// Whether a job of one of the app's formations is on a host.
+pub(crate) async fn has_jobs(db: &impl Db, app: &AppId) -> Result<bool> {
+    let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type <> '' \
+         AND state IN ('starting', 'up', 'stopping') LIMIT 1";
+    exists(db, query, &[&app.as_str()]).await
+}
+
+/// The release's job that was started last, preferably one that has failed.
+pub(crate) async fn last_job(db: &impl Db, release: &ReleaseId) -> Result<Option<JobId>> {
+    let query = "SELECT cluster_id FROM jobs WHERE release_id = $1::text::uuid AND type <> '' AND cluster_id <> '' \
+         ORDER BY coalesce(exit_status BETWEEN 1 AND 127, false) DESC, created_at DESC LIMIT 1";
+    first(db, query, &[&release.as_str()], |row| rows::parsed(row, "cluster_id")).await
+}

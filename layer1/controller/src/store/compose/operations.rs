@@ -1,0 +1,197 @@
+//! Queries of compose operations, and the stored forms of their requests and progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller_api::{ComposeAction, ComposeOperation, Timestamp};
+use kit_ids::{ArtifactId, DeploymentId, GroupId, JobId, OperationId};
+use kit_pg::{Json, Row};
+use serde::{Deserialize, Serialize};
+
+use super::Target;
+use crate::error::Result;
+use crate::store::change::Change;
+use crate::store::delegation::Principal;
+use crate::store::{Db, execute, first, one, rows};
+
+/// How many of a project's operations are kept.
+const KEPT: i64 = 20;
+
+/// The condition under which no worker claims the task of a compose operation.
+pub(in crate::store) const IS_WAITING: &str = "task ->> 'kind' = 'compose' AND EXISTS ( \
+     SELECT 1 FROM compose_operations AS own WHERE own.finished_at IS NULL AND own.id::text = task ->> 'id' \
+     AND (EXISTS (SELECT 1 FROM hold) OR cardinality(own.waits_for) > 0 AND cardinality(own.waits_for) = \
+       (SELECT count(*) FROM builds WHERE builds.id = ANY(own.waits_for) AND builds.finished_at IS NULL) \
+       + (SELECT count(*) FROM deployments WHERE deployments.id = ANY(own.waits_for) AND deployments.finished_at IS NULL) \
+       + (SELECT count(*) FROM runs WHERE runs.id = ANY(own.waits_for) AND runs.finished_at IS NULL) \
+       + (SELECT count(*) FROM operations WHERE operations.id = ANY(own.waits_for) AND operations.finished_at IS NULL)))";
+
+/// What an operation has to do. It never changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    pub(crate) action: ComposeAction,
+    /// It is empty for `down`.
+    pub(crate) target: Target,
+    pub(crate) delete: BTreeSet<String>,
+    pub(crate) pull: bool,
+    pub(crate) registry_auth: Option<String>,
+    /// Where the files are from, or the revision that a rollback returns to.
+    pub(crate) origin: String,
+}
+
+/// An operation with everything but its order.
+pub(crate) struct Unfinished {
+    /// None if the project was deleted.
+    pub(crate) group: Option<GroupId>,
+    pub(crate) principal: Principal,
+    pub(crate) report: ComposeOperation,
+    pub(crate) progress: Progress,
+    pub(crate) canceled_by: Option<String>,
+}
+
+/// What an operation does next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    #[default]
+    Apps,
+    Images,
+    Stop,
+    Databases,
+    Names,
+    Services,
+    Routes,
+    Delete,
+    Finish,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    pub(crate) stage: Stage,
+    /// The state of each service that the stage has begun with.
+    pub(crate) services: BTreeMap<String, Status>,
+    pub(crate) artifacts: BTreeMap<String, ArtifactId>,
+    /// The services whose failed deployment was started again.
+    pub(crate) retried: BTreeSet<String>,
+    /// The services that were changed, for the revision's description.
+    pub(crate) changed: BTreeSet<String>,
+    /// Why the operation will end as failed. Once there is one, nothing more is started.
+    pub(crate) errors: Vec<Failure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Status {
+    Building(String),
+    Stopping {
+        until: Timestamp,
+    },
+    Provisioning(OperationId),
+    /// `done` is the number of services that were done when the deployment started.
+    Deploying {
+        id: DeploymentId,
+        done: usize,
+        has_new_release: bool,
+    },
+    Running(String),
+    Done,
+    /// The deployment may be started again if `done` is set, and more services are done by now.
+    Failed {
+        failure: Failure,
+        done: Option<usize>,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Failure {
+    /// Empty if it concerns the whole project.
+    pub(crate) service: String,
+    pub(crate) cause: String,
+    /// The job whose output explains it.
+    pub(crate) job: Option<JobId>,
+}
+
+/// Also deletes the project's oldest operations.
+pub(crate) async fn insert(
+    change: &Change<'_>,
+    team: &str,
+    new: &Unfinished,
+    order: &Order,
+) -> Result<()> {
+    let query = "WITH expired AS (DELETE FROM compose_operations WHERE id IN (SELECT id FROM compose_operations \
+           WHERE group_id = $2::text::uuid ORDER BY created_at DESC OFFSET $8)) \
+         INSERT INTO compose_operations (id, group_id, team, principal, report, request, progress) \
+         VALUES ($1::text::uuid, $2::text::uuid, $3, $4, $5, $6, $7)";
+    let values = params! {
+        new.report.id.as_str(), rows::text_of(new.group.as_ref()), team, Json(&new.principal), Json(&new.report),
+        Json(order), Json(&new.progress), KEPT - 1,
+    };
+    execute(change.tx(), query, values).await
+}
+
+/// An operation that was canceled during the step does not wait.
+pub(crate) async fn save(
+    change: &Change<'_>,
+    operation: &Unfinished,
+    waits_for: &[String],
+) -> Result<()> {
+    let query = "UPDATE compose_operations SET report = $2, progress = $3, \
+         request = CASE WHEN $3::jsonb IS NOT NULL THEN request END, \
+         waits_for = CASE WHEN canceled_by IS NOT DISTINCT FROM $5 THEN $4::text[]::uuid[] ELSE '{}' END, \
+         finished_at = CASE WHEN $3::jsonb IS NULL THEN now() END WHERE id = $1::text::uuid";
+    let Unfinished { report, progress, canceled_by, .. } = operation;
+    let progress = report.finished_at.is_none().then_some(Json(progress));
+    let values = params! { report.id.as_str(), Json(report), progress, waits_for, canceled_by };
+    execute(change.tx(), query, values).await
+}
+
+/// Returns false if the operation has finished.
+pub(crate) async fn cancel(change: &Change<'_>, id: &OperationId, by: &str) -> Result<bool> {
+    let query = "UPDATE compose_operations SET canceled_by = coalesce(canceled_by, $2), waits_for = '{}' \
+         WHERE id = $1::text::uuid AND finished_at IS NULL RETURNING 1";
+    crate::store::exists(change.tx(), query, &[&id.as_str(), &by]).await
+}
+
+/// None if the operation has finished.
+pub(crate) async fn order(db: &impl Db, id: &OperationId) -> Result<Option<Order>> {
+    let query =
+        "SELECT request FROM compose_operations WHERE id = $1::text::uuid AND finished_at IS NULL";
+    first(db, query, &[&id.as_str()], |row| Ok(row.try_get::<_, Json<_>>("request")?.0)).await
+}
+
+pub(crate) async fn unfinished(db: &impl Db, id: &OperationId) -> Result<Option<Unfinished>> {
+    let query = "SELECT group_id::text AS group_id, principal, report, progress, canceled_by \
+         FROM compose_operations WHERE id = $1::text::uuid AND finished_at IS NULL";
+    first(db, query, &[&id.as_str()], |row| {
+        Ok(Unfinished {
+            group: rows::maybe(row, "group_id")?,
+            principal: row.try_get::<_, Json<_>>("principal")?.0,
+            report: report(row)?,
+            progress: rows::json(row, "progress")?,
+            canceled_by: row.try_get("canceled_by")?,
+        })
+    })
+    .await
+}
+
+/// An operation, its team and its project, unless that was deleted.
+pub(crate) async fn find(
+    db: &impl Db,
+    id: &OperationId,
+) -> Result<(ComposeOperation, String, Option<GroupId>)> {
+    let query = "SELECT report, team, group_id::text AS group_id FROM compose_operations WHERE id = $1::text::uuid";
+    let read =
+        |row: &Row| Ok((report(row)?, rows::text(row, "team")?, rows::maybe(row, "group_id")?));
+    one(db, query, &[&id.as_str()], read).await
+}
+
+pub(crate) async fn latest(db: &impl Db, group: &GroupId) -> Result<Option<ComposeOperation>> {
+    let query = "SELECT report FROM compose_operations WHERE group_id = $1::text::uuid \
+         ORDER BY created_at DESC LIMIT 1";
+    first(db, query, &[&group.as_str()], report).await
+}
+
+fn report(row: &Row) -> Result<ComposeOperation> {
+    Ok(row.try_get::<_, Json<_>>("report")?.0)
+}

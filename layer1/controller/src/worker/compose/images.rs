@@ -1,0 +1,131 @@
+//! The stage that pulls and builds images. Services with the same source share one build.
+
+use controller_api::{Artifact, ArtifactSource, ComposeStep, META_IMAGE, Role};
+use kit_ids::ArtifactId;
+
+use super::{Next, Run, wait_or_advance};
+use crate::error::{Error, Result, optional};
+use crate::integrations::builds::artifact::{self, Progress};
+use crate::integrations::compose::members::{existing_image, image_source, in_order};
+use crate::integrations::compose::project::{Member, Members};
+use crate::store;
+use crate::store::change::Change;
+use crate::store::compose::Image;
+use crate::store::compose::operations::Status;
+
+impl Run<'_> {
+    /// After a failed build the others continue, so that the next operation does not repeat them.
+    pub(super) async fn get_images(
+        &mut self,
+        change: &Change<'_>,
+        members: &mut Members,
+    ) -> Result<Next> {
+        let desired = &self.order.target.desired;
+        let (mut waits_for, mut earlier) = (Vec::new(), Vec::<(ArtifactSource, &String)>::new());
+        for (name, service) in in_order(desired) {
+            self.service.clone_from(name);
+            let source = image_source(service);
+            let twin = earlier.iter().find(|(other, _)| *other == source).map(|(_, name)| *name);
+            earlier.push((source.clone(), name));
+            let status = self.status(name);
+            let artifact = if let Some(Status::Building(id)) = status {
+                if self.operation.canceled_by.is_some() {
+                    artifact::cancel(change, &id).await?;
+                    continue;
+                }
+                let app = &members.get(name).ok_or(Error::NotFound)?.id;
+                match artifact::progress(change.tx(), app, &id).await? {
+                    Progress::Built(artifact) => artifact,
+                    Progress::Pending => {
+                        waits_for.push(id);
+                        continue;
+                    }
+                    Progress::Failed(cause) => {
+                        self.fail(name, &cause);
+                        continue;
+                    }
+                }
+            } else if status.is_some() || self.is_ending() {
+                continue;
+            } else if let Some(artifact) = self.known_image(change, members, name, &source).await? {
+                artifact
+            } else if let Some(twin) = twin {
+                let Some(artifact) = self.operation.progress.artifacts.get(twin) else { continue };
+                artifact.clone()
+            } else {
+                let member = members.get(name).ok_or(Error::NotFound)?;
+                self.queue_build(change, member, source).await?;
+                return Ok(Next::Continue);
+            };
+            let member = members.get_mut(name).ok_or(Error::NotFound)?;
+            self.set_image(change, member, Image { source, artifact }).await?;
+            return Ok(Next::Continue);
+        }
+        Ok(wait_or_advance(waits_for))
+    }
+
+    async fn known_image(
+        &self,
+        change: &Change<'_>,
+        members: &Members,
+        name: &str,
+        source: &ArtifactSource,
+    ) -> Result<Option<ArtifactId>> {
+        match self.order.target.artifacts.get(name) {
+            Some(of_revision) => Ok(Some(of_revision.clone())),
+            None if self.order.pull => Ok(None),
+            None => existing_image(change.tx(), members, name, source).await,
+        }
+    }
+
+    async fn queue_build(
+        &mut self,
+        change: &Change<'_>,
+        member: &Member,
+        source: ArtifactSource,
+    ) -> Result<()> {
+        self.caller(change.tx()).await?.require(&member.app, Role::Deployer)?;
+        let text = match &source {
+            ArtifactSource::Image { image } => format!("Pulling {image}"),
+            ArtifactSource::Context { .. } => "Building the image".to_owned(),
+        };
+        let (requester, auth) =
+            (self.operation.principal.clone(), self.order.registry_auth.clone());
+        let build = artifact::queue(change, &member.app, requester, source, auth).await?;
+        self.add(ComposeStep {
+            service: member.name.clone(),
+            text,
+            app: Some(member.id.clone()),
+            build: Some(build.id.clone()),
+            ..ComposeStep::default()
+        });
+        self.set_status(&member.name, Status::Building(build.id));
+        Ok(())
+    }
+
+    /// A new artifact with the content of the deployed one does not replace it, so the service keeps running.
+    async fn set_image(
+        &mut self,
+        change: &Change<'_>,
+        member: &mut Member,
+        mut image: Image,
+    ) -> Result<()> {
+        let deployed = member.state.deployed.as_ref().map(|it| &it.artifact);
+        if let Some(deployed) = deployed.filter(|it| **it != image.artifact) {
+            let new = store::artifacts::find(change.tx(), &image.artifact).await?;
+            let old = optional(store::artifacts::find(change.tx(), deployed).await)?;
+            if old.is_some_and(|old| content(&old) == content(&new)) {
+                image.artifact = deployed.clone();
+            }
+        }
+        store::artifacts::add_owner(change, &image.artifact, &member.id).await?;
+        self.operation.progress.artifacts.insert(member.name.clone(), image.artifact.clone());
+        self.set_status(&member.name, Status::Done);
+        member.state.built = Some(image);
+        member.save(change).await
+    }
+}
+
+fn content(artifact: &Artifact) -> (Option<&serde_json::Value>, Option<&String>) {
+    (artifact.manifest.as_ref(), artifact.meta.get(META_IMAGE))
+}

@@ -1,0 +1,294 @@
+//! The stage that deploys services and runs those that run once.
+//!
+//! A service starts when its dependencies are done: their deployments are complete, which includes their health
+//! checks, or their jobs have succeeded. That satisfies every condition of `depends_on`. Independent services are
+//! deployed at the same time. Many files omit dependencies and rely on restarts, so a failed deployment is started once
+//! more if another service has come up since it began.
+
+use compose_plan::Service;
+use controller_api::{
+    ComposeAction, ComposeStep, Deployment, DeploymentStatus, NewJob, Partition, ProcessCounts,
+    Release, Role, RunState,
+};
+use kit_ids::DeploymentId;
+
+use super::{Next, Run, failure, wait_or_advance};
+use crate::apps::{deployments, quotas, resources};
+use crate::error::{Error, Result};
+use crate::integrations::compose::difference::{self, Difference};
+use crate::integrations::compose::members::in_order;
+use crate::integrations::compose::project::{Member, Members};
+use crate::integrations::compose::release::{self, NewRelease, PROCESS_TYPE};
+use crate::store;
+use crate::store::change::Change;
+use crate::store::compose::Deployed;
+use crate::store::compose::operations::{Failure, Status};
+
+/// The ID of what a service waits for. None if the step has changed something.
+type Waiting = Result<Option<String>>;
+
+impl Run<'_> {
+    pub(super) async fn deploy_services(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+    ) -> Result<Next> {
+        let (desired, mut waits_for) = (&self.order.target.desired, Vec::new());
+        for (name, service) in in_order(desired) {
+            self.service.clone_from(name);
+            let waiting = match self.status(name) {
+                None if !self.is_ending() && self.is_ready(service) => {
+                    self.start(change, members, name, service).await?
+                }
+                Some(Status::Deploying { id, done, has_new_release }) => {
+                    self.check_deployment(change, members, service, &id, (done, has_new_release))
+                        .await?
+                }
+                Some(Status::Running(run)) => self.check_run(change, members, name, run).await?,
+                Some(_) | None => continue,
+            };
+            match waiting {
+                Some(id) => waits_for.push(id),
+                None => return Ok(Next::Continue),
+            }
+        }
+        if waits_for.is_empty() && !self.is_ending() && self.retry() {
+            return Ok(Next::Continue);
+        }
+        Ok(wait_or_advance(waits_for))
+    }
+
+    fn is_ready(&self, service: &Service) -> bool {
+        service.depends_on.iter().all(|(name, dependency)| match self.status(name) {
+            Some(Status::Done) => true,
+            Some(Status::Failed { .. }) => !dependency.required,
+            Some(_) | None => false,
+        })
+    }
+
+    fn done(&self) -> usize {
+        let progress = &self.operation.progress;
+        let is_up = |name: &&String| progress.services.get(*name) == Some(&Status::Done);
+        progress.changed.iter().filter(is_up).count()
+    }
+
+    /// Returns whether any failed deployment is to be started again.
+    fn retry(&mut self) -> bool {
+        let (now, progress) = (self.done(), &self.operation.progress);
+        let failed = progress.services.iter().filter(|(name, status)| {
+            matches!(status, Status::Failed { done: Some(done), .. } if *done < now)
+                && !progress.retried.contains(*name)
+        });
+        let names = Vec::from_iter(failed.map(|(name, _)| name.clone()));
+        for name in &names {
+            self.note(name, "Trying again, because other services have started since");
+            self.operation.progress.services.remove(name);
+            self.operation.progress.retried.insert(name.clone());
+        }
+        !names.is_empty()
+    }
+
+    async fn start(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+        name: &str,
+        service: &Service,
+    ) -> Waiting {
+        let member = members.get_mut(name).ok_or(Error::NotFound)?;
+        // The lock is held only if the step ends here, or else it would be taken before those of other apps.
+        if let Some(other) = store::deployments::running(change.tx(), &member.id).await? {
+            return Ok(Some(other.to_string()));
+        }
+        member.app = store::apps::lock(change, &member.id).await?;
+        if store::deployments::is_running(change, &member.app).await? {
+            return Ok(None);
+        }
+        let (desired, member) = (&self.order.target.desired, &members[name]);
+        let artifact = self.operation.progress.artifacts.get(name).ok_or(Error::NotFound)?;
+        let difference =
+            Difference::new(change.tx(), (members, member), (desired, service), Some(artifact))
+                .await?;
+        if !difference.needs_deployment() {
+            self.complete(change, members, name, service, false).await?;
+            return Ok(None);
+        }
+        let caller = self.caller(change.tx()).await?;
+        caller.require(&member.app, Role::Deployer)?;
+        let release = if difference.needs_release {
+            let artifact = Some(&store::artifacts::find(change.tx(), artifact).await?);
+            let new =
+                NewRelease { members, member, desired, service, difference: &difference, artifact };
+            new.create(change, &caller, (&self.operation.report.id, &self.author())).await?
+        } else {
+            difference.current.clone()
+        };
+        let deployment = deploy(change, member, &release, difference.jobs).await?;
+        let has_new_release = difference.needs_release;
+        if !service.once {
+            self.note(
+                name,
+                match (has_new_release, difference.jobs) {
+                    (true, _) => format!("Deploying {}", release.label()),
+                    (false, jobs) => format!("Scaling to {jobs}"),
+                },
+            );
+        }
+        let id = deployment.id.ok_or(Error::NotFound)?;
+        self.operation.progress.changed.insert(name.to_owned());
+        self.set_status(name, Status::Deploying { id, done: self.done(), has_new_release });
+        Ok(None)
+    }
+
+    async fn check_deployment(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+        service: &Service,
+        id: &DeploymentId,
+        (done, has_new_release): (usize, bool),
+    ) -> Waiting {
+        let name = &self.service.clone();
+        let (deployment, progress) = store::deployments::find(change.tx(), id).await?;
+        if deployment.finished_at.is_none() {
+            if self.operation.canceled_by.is_some() && progress.failure.is_none() {
+                store::deployments::set_failure(change, id, "the deployment was canceled").await?;
+            }
+            return Ok(Some(id.to_string()));
+        }
+        if deployment.status == Some(DeploymentStatus::Complete) {
+            if !service.once {
+                self.note(name, "Deployed");
+            }
+            self.complete(change, members, name, service, has_new_release).await?;
+            return Ok(None);
+        }
+        let cause = progress.failure.unwrap_or_else(|| "the deployment failed".to_owned());
+        let release = deployment.new_release.ok_or(Error::NotFound)?;
+        let job = store::compose::last_job(change.tx(), &release).await?;
+        self.note(name, format!("Failed: {cause}"));
+        let failure = Failure { job, ..failure(name, &cause) };
+        self.set_status(name, Status::Failed { failure, done: Some(done) });
+        Ok(None)
+    }
+
+    /// Records that the app has the service's definition, and starts its job if it runs once.
+    async fn complete(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+        name: &str,
+        service: &Service,
+        has_new_release: bool,
+    ) -> Result<()> {
+        let (desired, member) =
+            (&self.order.target.desired, members.get(name).ok_or(Error::NotFound)?);
+        for database in release::dropped_databases(members, member, service) {
+            resources::unlink(change, database.clone(), &member.id).await?;
+        }
+        let earlier = member.state.deployed.as_ref().map(|it| it.operation.clone());
+        let is_first = earlier.is_none();
+        if has_new_release {
+            self.mark_dependents(change, members, name, is_first).await?;
+        }
+        let member = members.get_mut(name).ok_or(Error::NotFound)?;
+        let operation = earlier.filter(|_| !has_new_release);
+        member.state.deployed = Some(Deployed {
+            service: service.clone(),
+            volumes: difference::volumes(desired, service),
+            artifact: self.operation.progress.artifacts.get(name).ok_or(Error::NotFound)?.clone(),
+            operation: operation.unwrap_or_else(|| self.operation.report.id.clone()),
+        });
+        // An older migration may not understand the data, so a rollback repeats no job.
+        let may_run = service.once && (is_first || self.order.action == ComposeAction::Up);
+        member.state.is_stale = may_run && (has_new_release || member.state.is_stale);
+        member.save(change).await?;
+        self.set_status(name, Status::Done);
+        if member.state.is_stale && !self.is_ending() {
+            self.caller(change.tx()).await?.require(&member.app, Role::Deployer)?;
+            let job = NewJob {
+                release: member.app.release.clone(),
+                release_env: true,
+                process_type: PROCESS_TYPE.to_owned(),
+                partition: Some(Partition::User),
+                ..NewJob::default()
+            };
+            let run = deployments::queue_run(change, &member.id, name, job).await?;
+            self.note(name, "Running once");
+            self.operation.progress.changed.insert(name.to_owned());
+            self.set_status(name, Status::Running(run));
+        }
+        Ok(())
+    }
+
+    /// Services with `restart: true` follow their dependency, and jobs run again for one that was created again.
+    async fn mark_dependents(
+        &self,
+        change: &Change<'_>,
+        members: &mut Members,
+        name: &str,
+        is_first: bool,
+    ) -> Result<()> {
+        for (other, service) in &self.order.target.desired.services {
+            let dependency = service.depends_on.get(name);
+            if dependency.is_some_and(|it| it.restart || is_first && service.once)
+                && let Some(member) = members.get_mut(other)
+            {
+                member.state.is_stale = true;
+                member.save(change).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_run(
+        &mut self,
+        change: &Change<'_>,
+        members: &mut Members,
+        name: &str,
+        id: String,
+    ) -> Waiting {
+        let member = members.get_mut(name).ok_or(Error::NotFound)?;
+        let (run, _) = store::runs::find(change.tx(), &member.id, &id).await?;
+        if !run.state.is_finished() {
+            if self.operation.canceled_by.is_some() {
+                store::runs::cancel(change, &id).await?;
+            }
+            return Ok(Some(id));
+        }
+        let (service, app) = (name.to_owned(), Some(member.id.clone()));
+        let step = ComposeStep { service, app, run: Some(id), ..ComposeStep::default() };
+        if run.state == RunState::Succeeded {
+            self.add(ComposeStep { text: "Completed".to_owned(), ..step });
+            self.set_status(name, Status::Done);
+            member.state.is_stale = false;
+            member.save(change).await?;
+        } else {
+            let cause = run.error.unwrap_or_else(|| run.state.to_string());
+            self.add(ComposeStep { text: format!("Failed: {cause}"), ..step });
+            let failure = Failure { job: run.job, ..failure(name, &cause) };
+            self.set_status(name, Status::Failed { failure, done: None });
+        }
+        Ok(None)
+    }
+}
+
+/// Starts a deployment that ends with this number of jobs. A mere change of the count is a deployment too, so that jobs
+/// that do not start are a failure.
+async fn deploy(
+    change: &mut Change<'_>,
+    member: &Member,
+    release: &Release,
+    jobs: u32,
+) -> Result<Deployment> {
+    let memory = quotas::memory_of(change, &member.id).await?;
+    let counts = ProcessCounts::from([(PROCESS_TYPE.to_owned(), jobs)]);
+    let deployment = deployments::start(change, &member.app, release, counts.clone()).await?;
+    if deployment.status != Some(DeploymentStatus::Complete) {
+        let mut wanted = store::deployments::desired_counts(&deployment);
+        wanted.processes.extend(counts);
+        store::deployments::set_desired_counts(change, &deployment, &wanted, false).await?;
+        quotas::check_memory(change, &member.id, memory).await?;
+    }
+    Ok(deployment)
+}

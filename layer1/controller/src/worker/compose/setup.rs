@@ -1,0 +1,158 @@
+//! The stages that create apps and databases, and that set short names and routes.
+
+use controller_api::{ComposeStep, OperationKind, OperationRequest, OperationStatus};
+
+use super::{Next, Run, wait_or_advance};
+use crate::apps::resources::operations;
+use crate::error::{Error, Result};
+use crate::integrations::compose::members;
+use crate::integrations::compose::project::Members;
+use crate::integrations::compose::routes::{self, Action, RouteChange};
+use crate::store;
+use crate::store::change::Change;
+use crate::store::compose::operations::Status;
+
+impl Run<'_> {
+    pub(super) async fn create_apps(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+    ) -> Result<Next> {
+        let (caller, desired) = (self.caller(change.tx()).await?, &self.order.target.desired);
+        let group = store::groups::lock(change, &self.group()?).await?;
+        for name in members::names(desired) {
+            self.service.clone_from(name);
+            let project = (&group, &mut *members);
+            if members::ensure(change, &caller, project, desired, name).await? {
+                let app = &members.get(name).ok_or(Error::NotFound)?.app.name;
+                self.note(name, format!("Created the app {app}"));
+                return Ok(Next::Continue);
+            }
+        }
+        Ok(Next::Advance)
+    }
+
+    /// Each database is an operation on a resource of the service's app.
+    pub(super) async fn create_databases(
+        &mut self,
+        change: &Change<'_>,
+        members: &Members,
+    ) -> Result<Next> {
+        let mut waits_for = Vec::new();
+        for (name, database) in &self.order.target.desired.databases {
+            self.service.clone_from(name);
+            let (status, member) = (self.status(name), members.get(name));
+            if let Some(Status::Provisioning(id)) = status {
+                let app = &member.ok_or(Error::NotFound)?.id;
+                let operation = store::operations::find(change.tx(), app, &id).await?;
+                match operation.status {
+                    OperationStatus::Running => waits_for.push(id.to_string()),
+                    OperationStatus::Failed => {
+                        self.fail(name, &operation.error.unwrap_or_default())
+                    }
+                    OperationStatus::Complete => {
+                        for message in operation.messages.into_iter().filter(|it| it.is_warning) {
+                            let (service, text) = (name.clone(), message.text);
+                            self.add(ComposeStep {
+                                service,
+                                text,
+                                is_warning: true,
+                                ..Default::default()
+                            });
+                        }
+                        self.note(name, format!("Created a {} database", database.provider));
+                        self.set_status(name, Status::Done);
+                    }
+                }
+            } else if status.is_none() && !self.is_ending() {
+                let member = member.ok_or(Error::NotFound)?;
+                if member.database.is_none() {
+                    let caller = self.caller(change.tx()).await?;
+                    let request = OperationRequest::new(OperationKind::Add, &database.provider);
+                    let queued =
+                        operations::queue(change, &caller, &self.author(), &member.app, request)
+                            .await?;
+                    self.note(name, format!("Creating a {} database", database.provider));
+                    self.operation.progress.changed.insert(name.clone());
+                    self.set_status(name, Status::Provisioning(queued.id));
+                    return Ok(Next::Continue);
+                }
+            }
+        }
+        Ok(wait_or_advance(waits_for))
+    }
+
+    /// New routes are added before the deployments, because a service may call another one's public URL when it starts.
+    pub(super) async fn set_names(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+    ) -> Result<Next> {
+        let (caller, target) = (self.caller(change.tx()).await?, &self.order.target);
+        let controller = self.controller();
+        self.lock_project(change, members).await?;
+        for only_remove in [true, false] {
+            for member in members.values_mut() {
+                self.service.clone_from(&member.name);
+                members::set_names(
+                    controller,
+                    change,
+                    &caller,
+                    member,
+                    &target.desired,
+                    only_remove,
+                )
+                .await?;
+            }
+        }
+        let mut changes = routes::changes(change.tx(), members, target).await?;
+        changes.retain(|it| it.action == Action::Add);
+        for mut route in changes {
+            let savepoint = change.savepoint().await?;
+            match route.apply(controller, change, &caller, members).await {
+                Ok(()) => self.note_route(&route),
+                // It may replace another route. If not, the stage `routes` reports the error.
+                Err(_) => change.roll_back_to(savepoint).await?,
+            }
+        }
+        Ok(Next::Advance)
+    }
+
+    /// One transaction changes all routes, so a domain that moves between services is always served.
+    pub(super) async fn change_routes(
+        &mut self,
+        change: &mut Change<'_>,
+        members: &mut Members,
+    ) -> Result<Next> {
+        let caller = self.caller(change.tx()).await?;
+        self.lock_project(change, members).await?;
+        for mut route in routes::changes(change.tx(), members, &self.order.target).await? {
+            self.service.clone_from(&route.service);
+            let context = format!("cannot change the route {}", route.label());
+            let applied = route.apply(self.controller(), change, &caller, members).await;
+            applied.map_err(|error| error.within(&context))?;
+            self.note_route(&route);
+        }
+        Ok(Next::Advance)
+    }
+
+    /// Takes the locks of a change to several apps, in the order of all other changes.
+    async fn lock_project(&self, change: &Change<'_>, members: &mut Members) -> Result<()> {
+        store::routes::lock(change).await?;
+        store::groups::lock(change, &self.group()?).await?;
+        for member in members.values_mut() {
+            member.app = store::apps::lock(change, &member.id).await?;
+        }
+        Ok(())
+    }
+
+    fn note_route(&mut self, route: &RouteChange) {
+        let verb = match route.action {
+            Action::Add => "Added",
+            Action::Update => "Updated",
+            Action::Remove | Action::Move => "Removed",
+        };
+        self.note(&route.service, format!("{verb} the route {}", route.label()));
+        self.operation.progress.changed.insert(route.service.clone());
+    }
+}

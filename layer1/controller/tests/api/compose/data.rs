@@ -1,0 +1,73 @@
+//! Requests that must not delete a project's data, or replace it with an empty volume or database.
+
+use controller_api::{ComposeDomain, ComposeFile, ComposeRequest, ComposeSource};
+
+use super::world::{World, refusals, run, source, up};
+
+#[tokio::test]
+async fn a_service_of_an_inactive_profile_keeps_its_data_and_its_domain() {
+    let world = World::start().await;
+    let yaml = "services: {web: {image: 'shop:1'}, wiki: {image: 'wiki:1', profiles: [docs], ports: ['80:80']}}";
+    let active = ComposeSource { profiles: ["docs".to_owned()].into(), ..source(yaml) };
+    let (service, domain) = ("wiki".to_owned(), "wiki.example.com".to_owned());
+    let domains = vec![ComposeDomain { service, domain, ..ComposeDomain::default() }];
+    world.apply(&ComposeRequest::up(ComposeSource { domains, ..active.clone() })).await;
+
+    assert_eq!(world.plan(&up(yaml)).await.deletable, []);
+    let request = ComposeRequest { delete: ["wiki".to_owned()].into(), ..up(yaml) };
+    assert!(refusals(&world.plan(&request).await).contains("the project still uses it"));
+    world.apply(&up(yaml)).await;
+    world.apply(&ComposeRequest::up(active)).await;
+    let routes = world.api().app_routes("shop-wiki").await.unwrap();
+    assert_eq!(Vec::from_iter(routes.iter().map(|it| &it.domain)), ["wiki.example.com"]);
+}
+
+#[tokio::test]
+async fn a_volume_of_the_same_name_in_another_app_replaces_none() {
+    let world = World::start().await;
+    let yaml = "services: {db: {image: 'store:1', volumes: ['data:/data']}, web: {image: 'shop:1'}}\nvolumes: {data: {}}";
+    world.apply(&up(yaml)).await;
+    world
+        .sql(
+            "INSERT INTO volumes (id, host_id, type, state, app_id, release_id, job_type, path, name) \
+             SELECT gen_random_uuid(), 'host1', 'data', 'created', id, release_id, '', '', 'data' FROM apps",
+        )
+        .await;
+    let before = world.current("db").await;
+    world.apply(&up(yaml)).await;
+    assert_eq!(world.current("db").await.processes["web"].volumes, before.processes["web"].volumes);
+}
+
+#[tokio::test]
+async fn a_managed_database_stays_chosen_after_a_failure() {
+    let world = World::start().await;
+    let yaml = "services: {cache: {image: 'redis:7'}, web: {image: 'shop:1', environment: ['URL=redis://cache']}}";
+    world.builder.fail("shop:1", "manifest unknown");
+    let managed = ComposeSource { managed: ["cache".to_owned()].into(), ..source(yaml) };
+    assert!(run(&world.api(), "shop", &ComposeRequest::up(managed)).await.error.is_some());
+    world.apply(&up(&yaml.replace("shop:1", "shop:2"))).await;
+    assert_eq!(world.provider("redis").databases().len(), 1);
+}
+
+#[tokio::test]
+async fn a_template_does_not_take_over_another_project() {
+    let world = World::start().await;
+    let yaml = "services: {web: {image: 'shop:1'}}";
+    let template = |name: &str| {
+        let mut source = source(yaml);
+        source.files.insert("template.toml".to_owned(), ComposeFile::new("[variables]"));
+        ComposeRequest::up(ComposeSource { template: true, origin: name.to_owned(), ..source })
+    };
+    let (api, ghost) = (world.api(), template("template ghost"));
+    world.apply(&up(yaml)).await;
+    let text = refusals(&world.plan(&ghost).await);
+    assert!(text.contains("the project exists, and was created from compose files"), "{text}");
+
+    assert_eq!(run(&api, "blog", &ghost).await.error, None);
+    let plan = async |request: &ComposeRequest| api.plan_compose("blog", request).await.unwrap();
+    assert_eq!(refusals(&plan(&ghost).await), "");
+    let text = refusals(&plan(&template("template gitea")).await);
+    assert!(text.contains("was created from template ghost"), "{text}");
+    let notes = plan(&up(yaml)).await.notes;
+    assert!(notes.iter().any(|it| it.text.contains("created from template ghost")), "{notes:?}");
+}

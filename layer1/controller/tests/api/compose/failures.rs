@@ -1,0 +1,173 @@
+//! Operations that fail, are canceled, or lose their worker.
+
+use controller_api::{ComposeAction, ComposeRequest, ComposeSource, OperationStatus};
+use fixture::{JobBehaviour, eventually};
+use serde_json::json;
+
+use super::world::{SHOP, World, changes, follow, run, source, steps, up};
+
+/// Blocks every second commit of a step while the test holds the lock.
+const TRAP: &str = "CREATE SEQUENCE commits; \
+    CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+      IF nextval('commits') % 2 = 1 THEN PERFORM pg_advisory_xact_lock(7); END IF; RETURN NEW; END $$; \
+    CREATE TRIGGER trap BEFORE UPDATE ON compose_operations FOR EACH ROW EXECUTE FUNCTION trap()";
+const TRAPPED: &str = "pg_locks JOIN pg_database ON pg_database.oid = database \
+    WHERE datname = current_database() AND locktype = 'advisory' AND objid = 7 AND NOT granted";
+
+#[tokio::test]
+async fn the_worker_is_killed_before_every_commit() {
+    let world = World::start().await;
+    let api = world.api();
+    let yaml = SHOP.replace("volumes:\n  data:", "  cache: {image: 'redis:7'}\nvolumes:\n  data:");
+    let yaml = yaml.replace("COLOR: red", "CACHE_URL: 'redis://cache:6379'");
+    let request =
+        ComposeRequest::up(ComposeSource { managed: ["cache".to_owned()].into(), ..source(&yaml) });
+    world.sql(TRAP).await;
+    let lock = world.database.pool().client().await.unwrap();
+    lock.batch_execute("SELECT pg_advisory_lock(7)").await.unwrap();
+    let (started, mut kills) = (api.start_compose("shop", &request).await.unwrap(), 0);
+    loop {
+        let is_trapped = async || world.count(TRAPPED).await > 0;
+        let has_finished =
+            async || world.count("compose_operations WHERE finished_at IS NULL").await == 0;
+        eventually("it stops", async || is_trapped().await || has_finished().await).await;
+        if !is_trapped().await {
+            break;
+        }
+        world.kill_worker().await;
+        // The killed worker's transaction ends when it gets the lock.
+        lock.batch_execute("SELECT pg_advisory_unlock(7); SELECT pg_advisory_lock(7)")
+            .await
+            .unwrap();
+        kills += 1;
+        // The same command joins the operation, as after its client was killed.
+        assert_eq!(api.start_compose("shop", &request).await.unwrap().id, started.id);
+        world.sql("UPDATE runs SET check_at = now()").await;
+        world.start_worker().await;
+    }
+    let done = follow(&api, started).await;
+    assert_eq!(done.status, OperationStatus::Complete, "{done:#?}");
+    assert!(kills > 20, "{kills}");
+    let mut distinct = steps(&done);
+    distinct.sort();
+    distinct.dedup();
+    assert_eq!(distinct.len(), done.steps.len());
+    assert_eq!((world.builder.built().len(), world.host.jobs().len()), (2, 1));
+    assert_eq!(world.provider("redis").databases().len(), 1);
+    assert_eq!(world.current("web").await.number, 1);
+    assert_eq!(changes(&world.plan(&request).await), "");
+}
+
+#[tokio::test]
+async fn the_same_command_continues_after_each_kind_of_failure() {
+    let world = World::start().await;
+    let api = world.api();
+    let error = async || run(&api, "shop", &up(SHOP)).await.error.expect("it fails");
+    world.builder.fail("store:1", "manifest unknown");
+    assert_eq!(error().await, "service db: manifest unknown");
+    assert_eq!(world.count("releases").await, 0);
+
+    world.builder.set_image("store:1", json!({}));
+    *world.exit_status.lock() = Some(3);
+    let text = error().await;
+    assert!(text.starts_with("service migrate: ") && text.contains("status 3"), "{text}");
+    assert!(text.ends_with("\n  no such table"), "{text}");
+    assert_eq!(changes(&world.plan(&up(SHOP)).await), "update migrate, create web");
+
+    *world.exit_status.lock() = Some(0);
+    world.scheduler.set_rule(|release| match release.env.contains_key("COLOR") {
+        true => JobBehaviour::Crash,
+        false => JobBehaviour::Work,
+    });
+    let text = error().await;
+    assert!(text.starts_with("service web: web job failed to start"), "{text}");
+    assert!(api.compose_project("shop").await.unwrap().revisions.is_empty());
+
+    world.scheduler.set_rule(|_| JobBehaviour::Work);
+    assert_eq!(world.apply(&up(SHOP)).await.revision, Some(1));
+    assert_eq!((world.builder.built().len(), world.host.jobs().len()), (3, 2));
+    assert_eq!(world.current("db").await.number, 1);
+}
+
+#[tokio::test]
+async fn a_rollback_after_a_failed_update_returns_to_the_current_revision() {
+    let world = World::start().await;
+    let yaml = |version: &str| {
+        let service =
+            |name| format!("  {name}: {{image: 'shop:1', environment: [{name}={version}]}}\n");
+        up(&format!("services:\n{}{}", service("api"), service("web")))
+    };
+    world.apply(&yaml("good")).await;
+    world.scheduler.set_rule(|release| {
+        match release.env.get("api").is_some_and(|it| it == "bad") {
+            true => JobBehaviour::Crash,
+            false => JobBehaviour::Work,
+        }
+    });
+    let failed = run(&world.api(), "shop", &yaml("bad")).await;
+    let tries = steps(&failed).iter().filter(|it| it.starts_with("api: Failed")).count();
+    assert_eq!((failed.status, tries), (OperationStatus::Failed, 2), "{failed:#?}");
+    assert_eq!(world.env("shop-web").await["web"], "bad");
+    let rollback = ComposeRequest::new(ComposeAction::Rollback);
+    assert_eq!(changes(&world.plan(&rollback).await), "update web");
+    assert_eq!(world.apply(&rollback).await.revision, Some(1));
+    assert_eq!(world.env("shop-web").await["web"], "good");
+}
+
+#[tokio::test]
+async fn one_operation_runs_at_a_time_until_it_is_canceled() {
+    let world = World::start().await;
+    let api = world.api();
+    world.builder.pause();
+    let stale = ComposeRequest { digest: Some("0".repeat(64)), ..up(SHOP) };
+    let error = api.start_compose("shop", &stale).await.unwrap_err().to_string();
+    assert!(error.contains("has changed since it was planned"), "{error}");
+    let started = api.start_compose("shop", &up(SHOP)).await.unwrap();
+    eventually("both builds run", async || world.builder.built().len() == 2).await;
+    let other = up(&SHOP.replace("red", "blue"));
+    assert_eq!(world.plan(&other).await.running.as_ref(), Some(&started.id));
+    let error = api.start_compose("shop", &other).await.unwrap_err().to_string();
+    assert!(error.contains("another operation (up by cluster key)"), "{error}");
+    assert!(error.contains("`flynn compose -p shop cancel`"), "{error}");
+    api.cancel_compose("shop", &started.id).await.unwrap();
+    assert_eq!(follow(&api, started).await.error.unwrap(), "canceled by cluster key");
+    assert_eq!(world.count("builds WHERE state = 'canceled'").await, 2);
+}
+
+#[tokio::test]
+async fn a_held_cluster_starts_and_continues_no_operation() {
+    let world = World::start().await;
+    let (api, request) = (world.api(), up("services: {web: {image: 'shop:1'}}"));
+    world.kill_worker().await;
+    let started = api.start_compose("shop", &request).await.unwrap();
+    world.sql("INSERT INTO hold DEFAULT VALUES").await;
+    let error = api.start_compose("blog", &request).await.unwrap_err().to_string();
+    assert!(error.contains("held copy"), "{error}");
+    // The worker takes tasks in their order, so it has passed over the operation when this one is done.
+    world
+        .sql(r#"INSERT INTO worker_jobs (task) VALUES ('{"kind": "blob_cleanup", "files": []}')"#)
+        .await;
+    world.start_worker().await;
+    eventually("the later task is done", async || world.count("worker_jobs").await == 1).await;
+    assert_eq!(world.count("worker_jobs WHERE claimed_by IS NULL").await, 1);
+    assert_eq!(world.count("apps").await, 0);
+    world.delete("/hold").await.ok();
+    assert_eq!(follow(&api, started).await.status, OperationStatus::Complete);
+}
+
+#[tokio::test]
+async fn canceling_rolls_back_a_service_that_does_not_become_healthy() {
+    let world = World::start().await;
+    let (api, request) = (world.api(), up("services: {web: {image: 'shop:1'}}"));
+    world.scheduler.set_rule(|_| JobBehaviour::Hang);
+    let started = api.start_compose("shop", &request).await.unwrap();
+    eventually("its job starts", async || world.count("jobs").await > 0).await;
+    api.cancel_compose("shop", &started.id).await.unwrap();
+    let is_over = async || world.count("deployments WHERE finished_at IS NULL").await == 0;
+    eventually("the deployment ends", is_over).await;
+    let error = follow(&api, started).await.error.unwrap();
+    assert!(error.starts_with("canceled by cluster key"), "{error}");
+    world.scheduler.set_rule(|_| JobBehaviour::Work);
+    let again = api.start_compose("shop", &request).await.unwrap();
+    assert_eq!(follow(&api, again).await.status, OperationStatus::Complete);
+}
