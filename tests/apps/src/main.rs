@@ -22,6 +22,8 @@ fn main() -> ExitCode {
         "slow" => network::slow(),
         "print-bodies" => network::print_bodies(),
         "echoer" => network::echo(),
+        "udp-echoer" => network::echo_datagrams(),
+        "udp-call" => network::send_datagram(&rest),
         "dial" => network::dial(&rest),
         "printer" => process::print_for_ever("I like to print"),
         "omni" => process::print_for_ever("I am everywhere"),

@@ -210,3 +210,28 @@ pub(crate) fn print_bodies() -> ExitCode {
     }
     ExitCode::SUCCESS
 }
+
+/// Returns each datagram that arrives on port 5353.
+pub(crate) fn echo_datagrams() -> ExitCode {
+    let Ok(socket) = std::net::UdpSocket::bind("0.0.0.0:5353") else { return ExitCode::from(1) };
+    let mut buffer = [0; 1500];
+    while let Ok((length, peer)) = socket.recv_from(&mut buffer) {
+        drop(socket.send_to(&buffer[..length], peer));
+    }
+    ExitCode::from(1)
+}
+
+/// Sends a text to an address over UDP, and prints the response.
+pub(crate) fn send_datagram(args: &[String]) -> ExitCode {
+    let [address, text] = args else { return ExitCode::from(64) };
+    let call = || -> std::io::Result<String> {
+        let socket = std::net::UdpSocket::bind("0.0.0.0:0")?;
+        socket.connect(address)?;
+        socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+        socket.send(text.as_bytes())?;
+        let mut buffer = [0; 1500];
+        let length = socket.recv(&mut buffer)?;
+        Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
+    };
+    call().map(|response| println!("{response}")).map_or(ExitCode::from(1), |()| ExitCode::SUCCESS)
+}

@@ -31,7 +31,7 @@ pub struct Group {
 /// An app in a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupMember {
-    /// The app's ID.
+    /// The ID of the app.
     pub app: AppId,
     pub app_name: String,
     /// The short names that resolve to the app's jobs.
@@ -52,9 +52,9 @@ pub struct NewGroup {
 /// The group of an app, and the app's short names in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Membership {
-    /// The group's ID.
+    /// The ID of the group.
     pub id: GroupId,
-    /// The group's name.
+    /// The name of the group.
     pub name: String,
     /// The short names that resolve to the app's jobs.
     pub names: Vec<String>,

@@ -249,7 +249,8 @@ pub(crate) async fn set_proven(
 }
 
 pub(crate) async fn set_failure(change: &Change<'_>, id: &DeploymentId, why: &str) -> Result<()> {
-    let query = "UPDATE deployments SET failure = $2 WHERE id = $1::text::uuid";
+    let query =
+        "UPDATE deployments SET failure = $2 WHERE id = $1::text::uuid AND finished_at IS NULL";
     execute(change.tx(), query, &[&id.as_str(), &why]).await
 }
 

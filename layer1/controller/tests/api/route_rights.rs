@@ -290,7 +290,7 @@ async fn tcp_ports_are_limited_in_range_and_number() {
         assert_eq!(post(&red, "docs", &tcp("docs", 0)).await.status, 200);
     }
     let refused = post(&red, "shop", &tcp("shop", 0)).await;
-    assert!(refused.body.contains("more than 20 TCP routes"), "{refused:?}");
+    assert!(refused.body.contains("more than 20 TCP and UDP routes"), "{refused:?}");
     assert_eq!(post(&blue, "bank", &tcp("bank", 0)).await.status, 200);
     server.grant(&blue.email, "admin", On::Team("red")).await;
     assert_eq!(blue.put("/apps/bank/team", r#"{"team":"red"}"#).await.status, 403);

@@ -9,6 +9,7 @@ mod browser;
 mod builds;
 mod certificates;
 mod cluster_key;
+mod compose;
 mod confinement;
 mod dashboard;
 mod database_backups;

@@ -11,8 +11,10 @@ use crate::{Context, Desired, Domain, Route, Service, managed, names};
 /// A team's limit of TCP routes.
 const MAX_PORT_ROUTES: usize = 20;
 /// Ports of databases, caches and brokers. Files publish them for local tools, often with weak passwords.
-const DATABASE_PORTS: [u16; 12] =
-    [1433, 1521, 2181, 3306, 5432, 5672, 6379, 9042, 9200, 9300, 11211, 27017];
+const DATABASE_PORTS: [u16; 16] = [
+    1433, 1521, 2181, 2379, 2380, 3306, 5432, 5672, 6379, 7687, 9042, 9092, 9200, 9300, 11211,
+    27017,
+];
 /// Well-known ports of other protocols than plain HTTP. A container that terminates TLS itself needs a TCP route.
 const OTHER_PORTS: [u16; 39] = [
     21, 22, 23, 25, 53, 110, 143, 389, 443, 445, 465, 554, 587, 636, 853, 993, 995, 1025, 1883,

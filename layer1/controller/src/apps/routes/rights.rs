@@ -43,10 +43,10 @@ pub(super) async fn check(
             let cluster = ClusterDomain::load(controller.config(), change.tx()).await?;
             check_site(&cluster, change.tx(), caller, app, &route.domain, route.path == "/").await
         }
-        (RouteKind::Tcp, Some(stored)) if stored.port == route.port => Ok(()),
-        (RouteKind::Tcp, Some(_)) => check_port(caller, route.port),
-        (RouteKind::Tcp, None) => {
-            check_port(caller, route.port)?;
+        (RouteKind::Tcp | RouteKind::Udp, Some(stored)) if stored.port == route.port => Ok(()),
+        (RouteKind::Tcp | RouteKind::Udp, Some(_)) => check_port(caller, route),
+        (RouteKind::Tcp | RouteKind::Udp, None) => {
+            check_port(caller, route)?;
             check_tcp_limit(change.tx(), caller, app.team_name(), 1).await
         }
     }
@@ -66,7 +66,7 @@ pub(crate) async fn check_default_domain(
     }
 }
 
-/// Refuses to give a team `added` more TCP routes if that exceeds its limit.
+/// Refuses to give a team `added` more TCP or UDP routes if that exceeds its limit.
 pub(crate) async fn check_tcp_limit(
     db: &impl GenericClient,
     caller: &Caller,
@@ -77,7 +77,7 @@ pub(crate) async fn check_tcp_limit(
         return Ok(());
     }
     caller.require_cluster_admin(&format!(
-        "having more than {MAX_TCP_ROUTES} TCP routes in team {team:?}"
+        "having more than {MAX_TCP_ROUTES} TCP and UDP routes in team {team:?}"
     ))
 }
 
@@ -125,12 +125,13 @@ async fn claim_service(
     ))
 }
 
-fn check_port(caller: &Caller, port: i64) -> Result<()> {
+fn check_port(caller: &Caller, route: &Route) -> Result<()> {
+    let (port, kind) = (route.port, route.kind.as_str().to_uppercase());
     if port == 0 || u16::try_from(port).is_ok_and(|port| TCP_PORTS.contains(&port)) {
         return Ok(());
     }
     let (first, last) = (TCP_PORTS.start(), TCP_PORTS.end());
-    caller.require_cluster_admin(&format!("a TCP port outside the range {first} to {last}"))
+    caller.require_cluster_admin(&format!("a {kind} port outside the range {first} to {last}"))
 }
 
 /// A path needs the consent of the domain's app. A domain needs that of every app that has a route for it, and of the

@@ -1,0 +1,128 @@
+//! A compose project on a real platform: builds, short names, a shared volume, files, ports and a managed database.
+
+use anyhow::{Context as _, ensure};
+use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+
+use crate::examples::{Example, configure_git};
+use crate::images::{Docker, archive};
+
+const DOCKERFILE: &str = "FROM scratch\nCOPY test-apps /bin/\nENTRYPOINT [\"/bin/test-apps\"]\n";
+
+const STACK: &str = r#"
+services:
+  init:
+    image: ${IMAGE}
+    command: [write, /shared/seed, from init]
+    volumes: [shared:/shared]
+  web:
+    build: .
+    command: webapp
+    environment:
+      PORT: 8000
+      DATABASE_URL: postgres://stack:secret@db:5432/stack
+    ports: ["8000:8000"]
+    volumes: [shared:/data, "./app.conf:/data/etc/app.conf:ro"]
+    depends_on:
+      init: {condition: service_completed_successfully}
+      side_car: {condition: service_healthy}
+  worker:
+    image: ${IMAGE}
+    entrypoint: [/bin/test-apps, udp-echoer]
+    ports: ["5353/udp"]
+    volumes: [shared:/work]
+  side_car:
+    image: ${IMAGE}
+    command: ping
+    environment: [PORT=7000]
+    healthcheck: {test: [CMD, /bin/test-apps, read, /proc/self/status], interval: 1s}
+  db:
+    image: postgres:17
+    environment: {POSTGRES_USER: stack, POSTGRES_PASSWORD: secret}
+volumes:
+  shared:
+"#;
+
+/// It has a service name of the first project, on another port.
+const OTHER: &str = "services: {side_car: {build: ., command: ping, environment: [PORT=7001]}}\n";
+
+#[test]
+fn compose_project_runs_changes_and_rolls_back() {
+    on_shared_platform(async |platform| {
+        configure_git(&platform)?;
+        let dir = Example::with_app_name(&platform, "dockerfile", "pushed")?;
+        let write = |name: &str, text: &str| std::fs::write(dir.dir().join(name), text);
+        let program = cluster_tests::binaries()?.join("test-apps");
+        std::fs::copy(&program, dir.dir().join("test-apps"))?;
+        // The pull must trust the cluster's own CA.
+        let (key, layer) =
+            (platform.key()?, archive(&[("bin/test-apps", &std::fs::read(program)?)])?);
+        Docker::new(&key, "pushed/base")?.push("1", &[layer], "hello").await?.checked().await?;
+        let registry = format!("images.{DOMAIN}");
+        let env =
+            format!("IMAGE={registry}/pushed/base:1\nBUILD_REGISTRY_AUTH=user:{key}@{registry}\n");
+        write(".env", &env)?;
+        write(".gitignore", ".env\n")?;
+        write("Dockerfile", DOCKERFILE)?;
+        write(".dockerignore", "*\n!test-apps\n")?;
+        write("compose.yaml", STACK)?;
+        write("app.conf", "first version")?;
+        let compose = |args: &[&str]| {
+            dir.flynn(&platform, &[&["compose", "-p", "stack"], args, &["--yes"]].concat())
+        };
+        let exec = |app: &str, args: &[&str]| {
+            platform.flynn(&[&["-a", app, "exec", "web", "--", "/bin/test-apps"], args].concat())
+        };
+
+        let output = compose(&["up", "--managed", "db"])?;
+        let url = format!("http://stack-web.{DOMAIN}/");
+        ensure!(output.contains(&format!("stack-web.{DOMAIN}")), "{output}");
+        ensure!(platform.fetch(&url)?.contains("on port 8000"));
+        ensure!(platform.fetch(&format!("http://stack-side-car.{DOMAIN}/")).is_err());
+        ensure!(exec("stack-web", &["read", "/data/seed"])?.contains("from init"));
+        exec("stack-worker", &["write", "/work/upload", "from the worker"])?;
+        ensure!(exec("stack-web", &["read", "/data/upload"])?.contains("from the worker"));
+        let run = ["-a", "stack-worker", "run", "read", "/work/upload"];
+        ensure!(platform.flynn(&run)?.contains("from the worker"));
+        udp_route_responds(&platform).await?;
+
+        // A second project, deployed by a push, has its own `side_car`.
+        write("other.yaml", OTHER)?;
+        dir.flynn(&platform, &["compose", "-p", "pushed", "-f", "other.yaml", "link"])?;
+        dir.git(&platform, &["add", "-A"])?;
+        dir.git(&platform, &["commit", "-q", "-m", "Add a project"])?;
+        let output = dir.git(&platform, &["push", "flynn", "main"])?;
+        ensure!(output.contains("=====> Project deployed"), "{output}");
+        let names = ["dial", "side_car:7000", "side_car:7001", "db:5432"];
+        let dialed = exec("stack-web", &names)?;
+        ensure!(dialed == "side_car:7000 open\nside_car:7001 closed\ndb:5432 open\n", "{dialed}");
+        let dialed = exec("pushed-side-car", &names)?;
+        ensure!(dialed == "side_car:7000 closed\nside_car:7001 open\ndb:5432 closed\n", "{dialed}");
+
+        let worker = platform.flynn(&["-a", "stack-worker", "ps", "-q"])?;
+        write("app.conf", "second version")?;
+        compose(&["up"])?;
+        ensure!(exec("stack-web", &["read", "/data/etc/app.conf"])?.contains("second version"));
+        compose(&["rollback"])?;
+        ensure!(exec("stack-web", &["read", "/data/etc/app.conf"])?.contains("first version"));
+        ensure!(platform.flynn(&["-a", "stack-worker", "ps", "-q"])? == worker);
+
+        compose(&["down"])?;
+        ensure!(platform.fetch(&url).is_err());
+        compose(&["up"])?;
+        ensure!(exec("stack-web", &["read", "/data/upload"])?.contains("from the worker"));
+        compose(&["down"]).map(drop)
+    });
+}
+
+async fn udp_route_responds(platform: &Platform) -> anyhow::Result<()> {
+    let routes = platform.flynn(&["-a", "stack-worker", "route", "--json"])?;
+    let routes: Vec<controller_api::Route> = serde_json::from_str(&routes)?;
+    let address = format!("127.0.0.1:{}", routes.first().context("no route")?.port);
+    let program = cluster_tests::binaries()?.join("test-apps");
+    until("the UDP route responds", async || {
+        let called =
+            platform.node.host.command(&program).args(["udp-call", &address, "hi"]).output();
+        called.is_ok_and(|called| called.stdout == b"hi\n")
+    })
+    .await
+}
