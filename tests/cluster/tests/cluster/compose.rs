@@ -49,17 +49,18 @@ const OTHER: &str = "services: {side_car: {build: ., command: ping, environment:
 fn compose_project_runs_changes_and_rolls_back() {
     on_shared_platform(async |platform| {
         configure_git(&platform)?;
-        let dir = Example::with_app_name(&platform, "dockerfile", "pushed")?;
+        let dir = Example::with_app_name(&platform, "dockerfile", "composed")?;
         let write = |name: &str, text: &str| std::fs::write(dir.dir().join(name), text);
         let program = cluster_tests::binaries()?.join("test-apps");
         std::fs::copy(&program, dir.dir().join("test-apps"))?;
         // The pull must trust the cluster's own CA.
         let (key, layer) =
             (platform.key()?, archive(&[("bin/test-apps", &std::fs::read(program)?)])?);
-        Docker::new(&key, "pushed/base")?.push("1", &[layer], "hello").await?.checked().await?;
+        Docker::new(&key, "composed/base")?.push("1", &[layer], "hello").await?.checked().await?;
         let registry = format!("images.{DOMAIN}");
-        let env =
-            format!("IMAGE={registry}/pushed/base:1\nBUILD_REGISTRY_AUTH=user:{key}@{registry}\n");
+        let env = format!(
+            "IMAGE={registry}/composed/base:1\nBUILD_REGISTRY_AUTH=user:{key}@{registry}\n"
+        );
         write(".env", &env)?;
         write(".gitignore", ".env\n")?;
         write("Dockerfile", DOCKERFILE)?;
@@ -87,7 +88,7 @@ fn compose_project_runs_changes_and_rolls_back() {
 
         // A second project, deployed by a push, has its own `side_car`.
         write("other.yaml", OTHER)?;
-        dir.flynn(&platform, &["compose", "-p", "pushed", "-f", "other.yaml", "link"])?;
+        dir.flynn(&platform, &["compose", "-p", "composed", "-f", "other.yaml", "link"])?;
         dir.git(&platform, &["add", "-A"])?;
         dir.git(&platform, &["commit", "-q", "-m", "Add a project"])?;
         let output = dir.git(&platform, &["push", "flynn", "main"])?;
@@ -95,7 +96,7 @@ fn compose_project_runs_changes_and_rolls_back() {
         let names = ["dial", "side_car:7000", "side_car:7001", "db:5432"];
         let dialed = exec("stack-web", &names)?;
         ensure!(dialed == "side_car:7000 open\nside_car:7001 closed\ndb:5432 open\n", "{dialed}");
-        let dialed = exec("pushed-side-car", &names)?;
+        let dialed = exec("composed-side-car", &names)?;
         ensure!(dialed == "side_car:7000 closed\nside_car:7001 open\ndb:5432 closed\n", "{dialed}");
 
         let worker = platform.flynn(&["-a", "stack-worker", "ps", "-q"])?;

@@ -30,7 +30,7 @@ enum Protocol {
 /// Whether a port is public; an unknown port is an error.
 fn is_public(protocol: Protocol, address: SocketAddr) -> anyhow::Result<bool> {
     match (protocol, address.port()) {
-        (Protocol::Tcp, 80 | 443 | 2222 | 3000..=3500) => Ok(true),
+        (Protocol::Tcp, 80 | 443 | 2222 | 3000..=3500) | (Protocol::Udp, 3000..=3500) => Ok(true),
         (Protocol::Tcp, 53 | 1111 | 1113 | 5000 | 5002) | (Protocol::Udp, 53 | 8472) => Ok(false),
         _ => bail!("unknown listening socket {protocol:?} {address}: guard it and document it"),
     }

@@ -78,7 +78,7 @@ impl Rehearsal<'_, '_> {
                             new.name
                         ))
                     }
-                    error => error,
+                    error @ (Error::NotFound | Error::Api(_)) => error,
                 });
                 let Some(group) = self.settle(savepoint, "", created).await? else { return Ok(()) };
                 group
