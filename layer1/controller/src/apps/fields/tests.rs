@@ -95,6 +95,7 @@ fn every_field_of_a_release_is_classified() {
         &json!({
             "type": "https", "interval": 1, "threshold": 1, "kill_down": true, "start_timeout": 1, "path": "/up?a=1",
             "host": "example.com:443", "match": "ok", "status": 204, "command": ["true"], "timeout": 1,
+            "standalone": true, "start_interval": 1,
         }),
         &json!({"path": "http://example.com/", "host": "example.com/up"}),
         |check| is_service_refused(Service { check: Some(check), ..Service::default() }),
@@ -110,7 +111,7 @@ fn every_field_of_a_job_is_classified() {
             "release": ID, "release_env": true, "artifacts": [ID], "args": ["a"], "cmd": ["a"], "entrypoint": ["a"],
             "env": {"A": "1"}, "meta": {"a": "1"}, "tty": true, "tty_columns": 1, "tty_lines": 1, "disable_log": true,
             "resources": {"cpu": {"limit": 1}}, "data": true, "partition": "user", "mounts_from": "release",
-            "user": "root", "time_limit": 1,
+            "user": "root", "time_limit": 1, "process_type": "mounting",
         }),
         &json!({
             "meta": {"flynn-host.predecessor": "a"}, "partition": "background", "profiles": ["build"],
