@@ -1,0 +1,1 @@
+//! Envelope encryption: master keys wrap data keys, and data keys encrypt values.
