@@ -13,7 +13,7 @@ const MAX_TRANSFER = 150_000;
 /** The platform's own names for things, which users should not need to learn. */
 const INTERNAL_WORD = /.{0,40}\b(slug|blobstore|artifact|formation|discoverd|voter).{0,40}/i;
 /** Pages that differ only in an ID or a query's values are of one kind. */
-const PAGES_PER_KIND = 3;
+const PAGES_PER_KIND = process.env.LONG ? 3 : 2;
 
 /**
  * Calls `check` on each page, with its HTML and whether it is the first of its kind.
