@@ -26,6 +26,7 @@ async fn is_valid(demo: &Demo, token: &str) -> bool {
 
 /// The code that an authenticator app shows now. It may be used again, which saves waiting for the next one.
 async fn one_time_code(demo: &Demo, column: &str) -> String {
+    demo.turn_encryption_off().await;
     let client = demo.database.pool().client().await.unwrap();
     let query = format!("UPDATE users SET totp_step = 0 RETURNING {column}");
     let secret: Vec<u8> = client.query_one(&query, &[]).await.unwrap().get(0);

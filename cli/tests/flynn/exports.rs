@@ -80,8 +80,7 @@ async fn schedules_that_commands_added_are_exported_and_imported() {
     let demo = Demo::start().await;
     demo.succeeds("-a demo cron add @yearly added --retries 2").await;
     demo.succeeds("-a demo cron add @yearly declared").await;
-    demo.sql("UPDATE schedules SET from_app_json = true WHERE schedules::text LIKE '%declared%'")
-        .await;
+    demo.sql("UPDATE schedules SET from_app_json = true WHERE settings ->> 'retries' = '0'").await;
     demo.check("-a demo export --no-volumes -f e.tar", 0, &[]).await;
     let output = demo.succeeds("import -f e.tar -n copy").await;
     assert!(

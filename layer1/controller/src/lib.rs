@@ -22,6 +22,16 @@ pub use config::{
     CertificateSettings, CertificateSettingsError, Config, ConfigError, Doctor, Routers,
 };
 pub use integrations::backup::drill::{DrillError, run as run_backup_drill};
+pub use kit_envelope::MasterKey;
 pub use server::start;
 pub use state::StartError;
 pub use store::MIGRATIONS;
+
+/// For tests: encrypts a database's secrets under `master`, or decrypts them, without waiting for other processes.
+pub async fn switch_encryption(
+    client: &mut kit_pg::Client,
+    master: Option<&MasterKey>,
+) -> Result<(), String> {
+    let switched = Box::pin(store::encryption::sweep::switch_now(client, master)).await;
+    switched.map_err(|error| error.message().to_owned())
+}

@@ -46,6 +46,7 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
 async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     let database = &controller.config().database;
     store::migrate(database).await;
+    crate::state::data_keys::start(&controller).await;
     let listener = kit_pg::listen(controller.tasks(), database, EVENTS);
     controller.hub().start(controller.tasks(), controller.pool(), listener).await;
     let listener = kit_pg::listen(controller.tasks(), database, store::access::ACCESS);

@@ -1,8 +1,10 @@
 //! The state that all requests share: settings, database connections, hosts and live events. Higher layers keep their
 //! own caches and queues in [`Controller::shared`].
 
+pub(crate) mod data_keys;
 pub(crate) mod hosts;
 pub(crate) mod hub;
+pub(crate) mod master_keys;
 pub(crate) mod rounds;
 pub(crate) mod team_slots;
 

@@ -8,6 +8,7 @@ use kit_ids::AppId;
 use kit_pg::Row;
 
 use super::change::{Change, Op};
+use super::encryption::columns::EVENT_DATA;
 use super::{Db, all, execute, first, rows};
 use crate::error::Result;
 
@@ -91,7 +92,7 @@ fn from_row(row: &Row) -> Result<Activity> {
         time: rows::time(row, "created_at")?,
         kind: rows::parsed(row, "object_type")?,
         is_creation: row.try_get("is_creation")?,
-        data: rows::json(row, "data")?,
+        data: EVENT_DATA.json(row)?,
         number: row.try_get("number")?,
         author: rows::text(row, "author")?,
         description: rows::text(row, "description")?,

@@ -9,6 +9,7 @@ use kit_pg::{Json as Jsonb, Row};
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
+use super::encryption::columns::CHANNEL_DESTINATION;
 use super::{Db, all, execute, first, rows, scalar};
 use crate::error::Result;
 
@@ -81,7 +82,8 @@ pub(crate) async fn insert(
 ) -> Result<String> {
     let query = "INSERT INTO alert_channels (app_id, destination) VALUES ($1::text::uuid, $2) \
          RETURNING id::text";
-    scalar(change.tx(), query, params! { app, Jsonb(destination) }).await
+    let destination = CHANNEL_DESTINATION.encrypt(change, destination)?;
+    scalar(change.tx(), query, params! { app, destination }).await
 }
 
 pub(crate) async fn set_deployments(change: &Change<'_>, id: &str, is_on: bool) -> Result<()> {
@@ -210,7 +212,7 @@ pub(crate) async fn record_attempt(
 }
 
 fn stored(row: &Row) -> Result<Stored> {
-    let Jsonb::<Destination>(destination) = row.try_get("destination")?;
+    let destination: Destination = CHANNEL_DESTINATION.required(row)?;
     let channel = AlertChannel {
         id: row.try_get("id")?,
         app: rows::maybe(row, "app")?,
@@ -228,7 +230,7 @@ fn stored(row: &Row) -> Result<Stored> {
 }
 
 fn claimed(row: &Row) -> Result<Claim> {
-    let (Jsonb(destination), Jsonb(alert)) = (row.try_get("destination")?, row.try_get("alert")?);
+    let (destination, Jsonb(alert)) = (CHANNEL_DESTINATION.required(row)?, row.try_get("alert")?);
     Ok(Claim {
         channel: row.try_get("channel")?,
         team: row.try_get("team")?,

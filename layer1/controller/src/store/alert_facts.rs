@@ -1,5 +1,7 @@
 //! The queries for the facts that alert rules need. All leave out deleted apps.
 
+use std::collections::BTreeMap;
+
 use alerting::{
     App, Backups, CRASH_WINDOW, Certificate, ContinuousBackup, Exit, FailedDeployment,
     MEMORY_WINDOW, Process, TRAFFIC_WINDOW,
@@ -8,6 +10,7 @@ use controller_api::{META_SYSTEM_APP, OUT_OF_MEMORY};
 use kit_pg::Row;
 
 use super::alerts::{maybe_wall, wall};
+use super::encryption::columns::RELEASE_ENV;
 use super::{Db, all, first, rows};
 use crate::error::Result;
 
@@ -83,17 +86,19 @@ pub(crate) async fn failed_deployments(db: &impl Db) -> Result<Vec<FailedDeploym
 /// The certificates of routes, and the cluster's. Those that cannot be parsed are left out.
 pub(crate) async fn certificates(db: &impl Db) -> Result<Vec<Certificate>> {
     let query = "SELECT apps.id::text AS app_id, apps.name AS app, routes.id::text AS route, routes.domain, \
-           cert, routes.certificate_id IS NULL AS is_automatic, problem \
+           cert, routes.certificate_id IS NULL AS is_automatic, problem, NULL::jsonb AS env \
          FROM routes JOIN apps ON parent_ref = 'controller/apps/' || apps.id::text \
          LEFT JOIN managed_certificates AS managed ON managed.domain = routes.domain \
            AND routes.certificate_id IS NULL AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
          JOIN certificates ON certificates.id = coalesce(routes.certificate_id, managed.certificate_id) \
          WHERE routes.deleted_at IS NULL AND path = '/' AND NOT shadowed \
-         UNION ALL SELECT NULL, NULL, NULL, '', env ->> 'TLSCERT', false, NULL \
+         UNION ALL SELECT NULL, NULL, NULL, '', NULL, false, NULL, env \
          FROM apps JOIN releases ON releases.id = release_id \
-         WHERE name = 'router' AND apps.deleted_at IS NULL AND apps.meta ->> $1 = 'true' AND env ? 'TLSCERT'";
+         WHERE name = 'router' AND apps.deleted_at IS NULL AND apps.meta ->> $1 = 'true'";
     let read = |row: &Row| {
-        let Ok(leaf) = kit_tls::Leaf::from_pem(row.try_get("cert")?) else { return Ok(None) };
+        let mut env: BTreeMap<String, String> = RELEASE_ENV.json(row)?;
+        let pem = row.try_get::<_, Option<String>>("cert")?.or_else(|| env.remove("TLSCERT"));
+        let Ok(leaf) = kit_tls::Leaf::from_pem(&pem.unwrap_or_default()) else { return Ok(None) };
         let route = match row.try_get("route")? {
             Some(route) => Some((app(row)?, route)),
             None => None,

@@ -8,6 +8,7 @@ use kit_ids::AppId;
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
+use super::encryption::columns::{BACKUP_VARIABLES, DRILL_KEY};
 use super::{Db, execute, exists, first, rows, runs};
 use crate::error::Result;
 
@@ -30,8 +31,8 @@ pub(crate) async fn find(db: &impl Db) -> Result<Option<Stored>> {
         Ok(Stored {
             schedule: rows::text(row, "schedule")?,
             settings: rows::json(row, "settings")?,
-            variables: rows::json(row, "variables")?,
-            drill_key: row.try_get("drill_key")?,
+            variables: BACKUP_VARIABLES.json(row)?,
+            drill_key: DRILL_KEY.maybe_text(row)?,
         })
     };
     first(db, query, &[], read).await
@@ -42,7 +43,10 @@ pub(crate) async fn save(change: &Change<'_>, stored: &Stored) -> Result<()> {
          VALUES ($1::text::uuid, $2, $3, $4) \
          ON CONFLICT (is_only) DO UPDATE SET settings = $2, variables = $3, drill_key = $4";
     let Stored { schedule, settings, variables, drill_key } = stored;
-    let values = params! { schedule, Jsonb(settings), Jsonb(variables), drill_key };
+    let variables = BACKUP_VARIABLES.encrypt(change, variables)?;
+    let drill_key =
+        drill_key.as_ref().map(|key| DRILL_KEY.encrypt_text(change, key)).transpose()?;
+    let values = params! { schedule, Jsonb(settings), variables, drill_key };
     execute(change.tx(), query, values).await
 }
 
@@ -53,7 +57,7 @@ pub(crate) async fn status(db: &impl Db) -> Result<Option<BackupSchedule>> {
          FROM backup_schedule JOIN schedules ON id = schedule_id";
     let read = |row: &Row| {
         let (app, id): (AppId, _) = (rows::parsed(row, "app_id")?, rows::text(row, "id")?);
-        let mut storage: BTreeMap<String, String> = rows::json(row, "variables")?;
+        let mut storage: BTreeMap<String, String> = BACKUP_VARIABLES.json(row)?;
         // An endpoint with `@` may contain a password.
         storage.retain(|name, value| PUBLIC_VARIABLES.contains(&&**name) && !value.contains('@'));
         Ok((app, id, rows::json(row, "settings")?, storage, rows::maybe_time(row, "next_at")?))

@@ -10,10 +10,12 @@ use controller_api::{
 use kit_ids::{AppId, ArtifactId, OperationId, ReleaseId};
 use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::change::Change;
 use super::delegation::Principal;
-use super::{Db, all, execute, exists, first, one, rows, scalar};
+use super::encryption::columns::{BUILD_INPUT, BUILD_OUTPUT};
+use super::{Db, all, execute, exists, first, one, rows};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, number, state, kind, source, commit_id, message, \
@@ -91,7 +93,7 @@ pub(crate) async fn insert(change: &Change<'_>, new: &NewBuild<'_>, kept: i64) -
            $2::text::uuid, $3, $4, $5, $6, $7, $8) RETURNING {COLUMNS}"
     );
     let (app, key_app, kind) = (new.app.as_str(), new.key_app.as_str(), new.kind.as_str());
-    let (input, requester) = (Json(new.input), Json(new.requester));
+    let (input, requester) = (BUILD_INPUT.encrypt(change, new.input)?, Json(new.requester));
     let is_artifact = matches!(new.input, BuildInput::Artifact(_));
     let values =
         params! { app, key_app, kind, new.source, new.commit, input, requester, is_artifact };
@@ -102,15 +104,24 @@ pub(crate) async fn insert(change: &Change<'_>, new: &NewBuild<'_>, kept: i64) -
 }
 
 pub(crate) async fn set_setup(change: &Change<'_>, id: &str, setup: &Setup) -> Result<()> {
-    let query =
-        "UPDATE builds SET input = jsonb_set(input, '{setup}', $2) WHERE id = $1::text::uuid";
-    execute(change.tx(), query, params! { id, Json(setup) }).await
+    let query = "SELECT input FROM builds WHERE id = $1::text::uuid FOR NO KEY UPDATE";
+    let input =
+        first(change.tx(), query, &[&id], |row| BUILD_INPUT.maybe_json::<Value>(row)).await?;
+    let Some(Value::Object(mut input)) = input.flatten() else { return Ok(()) };
+    let setup = serde_json::to_value(setup).map_err(|error| Error::internal(&error))?;
+    input.insert("setup".to_owned(), setup);
+    let query = "UPDATE builds SET input = $2 WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, BUILD_INPUT.encrypt(change, &input)? }).await
 }
 
 pub(crate) async fn setup(db: &impl Db, id: &str) -> Result<Setup> {
-    let query = "SELECT coalesce(input -> 'setup', '{}') FROM builds WHERE id = $1::text::uuid";
-    let Json(setup) = scalar(db, query, &[&id]).await?;
-    Ok(setup)
+    #[derive(Default, Deserialize)]
+    struct Input {
+        #[serde(default)]
+        setup: Setup,
+    }
+    let query = "SELECT input FROM builds WHERE id = $1::text::uuid";
+    one(db, query, &[&id], |row| Ok(BUILD_INPUT.json::<Input>(row)?.setup)).await
 }
 
 /// The ID of the app's queued build.
@@ -182,8 +193,7 @@ pub(crate) async fn unfinished(change: &Change<'_>, id: &str) -> Result<Option<U
 pub(crate) async fn start(change: &Change<'_>, id: &str, claim: &[u8]) -> Result<BuildInput> {
     let query = "UPDATE builds SET state = 'running', claim = $2, started_at = now(), attempts = attempts + 1 \
          WHERE id = $1::text::uuid RETURNING input";
-    let Json(input) = scalar(change.tx(), query, params! { id, claim }).await?;
-    Ok(input)
+    one(change.tx(), query, params! { id, claim }, |row| BUILD_INPUT.required(row)).await
 }
 
 pub(crate) async fn renew(change: &Change<'_>, id: &str, lease: Duration) -> Result<()> {
@@ -263,11 +273,13 @@ pub(crate) async fn deployment(db: &impl Db, build: &Build) -> Result<Option<Dep
 
 /// Appends to the output, and deletes what precedes its last `kept` bytes.
 pub(crate) async fn append(change: &Change<'_>, id: &str, text: &str, kept: i64) -> Result<()> {
-    let query = "WITH build AS (UPDATE builds SET output_length = output_length + octet_length($2::text) \
+    let query = "WITH build AS (UPDATE builds SET output_length = output_length + $4::int8 \
            WHERE id = $1::text::uuid RETURNING id, output_length), \
          old AS (DELETE FROM build_output USING build WHERE build_id = id AND position <= output_length - $3) \
          INSERT INTO build_output SELECT id, output_length, $2::text FROM build";
-    execute(change.tx(), query, params! { id, text, kept }).await
+    let length = i64::try_from(text.len()).unwrap_or_default();
+    let text = BUILD_OUTPUT.encrypt_text(change, text)?;
+    execute(change.tx(), query, params! { id, text, kept, length }).await
 }
 
 /// The pieces of output that end after this position.
@@ -276,7 +288,7 @@ pub(crate) async fn output(db: &impl Db, id: &str, after: i64) -> Result<Vec<Bui
          ORDER BY position";
     let read = |row: &Row| {
         let position = row.try_get("position")?;
-        Ok(BuildOutput { position, text: rows::text(row, "text")?, build: None })
+        Ok(BuildOutput { position, text: BUILD_OUTPUT.text(row)?, build: None })
     };
     all(db, query, params! { id, after }, read).await
 }

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use acme::{Cause, Failures, Issued, OrderError, Proof};
-use controller_api::META_SYSTEM_APP;
+use controller_api::{META_PREVIEW_OF, META_SYSTEM_APP};
 use kit_http::ApiError;
 use kit_ids::AppId;
 use kit_pg::Json;
 use router_api::AcmeChallenge;
 
 use super::change::Change;
-use super::{Db, all, certificates, execute, routes, rows};
+use super::encryption::columns::ACME_CREDENTIALS;
+use super::encryption::keys::ActiveKey;
+use super::wildcards::{self, COVERS};
+use super::{Db, all, certificates, execute, exists, routes, rows, scalar};
 use crate::error::Result;
 
 /// The routes that get automatic certificates.
@@ -28,6 +31,8 @@ pub(crate) struct Claim {
     /// Differs each time the domain is claimed.
     token: String,
     pub(crate) failures: Failures,
+    /// Whether it is a [wildcard of the cluster](super::wildcards).
+    pub(crate) is_shared: bool,
 }
 
 /// Requests a certificate for a route, unless its app is a part of the platform other than the dashboard: clients know
@@ -48,19 +53,29 @@ pub(crate) async fn request(
            due_at = CASE WHEN known.cause = ANY($4) THEN now() ELSE known.due_at END, \
            problem = CASE WHEN known.cause = ANY($4) THEN NULL ELSE known.problem END";
     let at_once: &[Cause] = match is_user_request {
-        true => &[Cause::NoAddress, Cause::Unreachable, Cause::Validation, Cause::Refused],
+        true => &[
+            Cause::NoAddress,
+            Cause::Unreachable,
+            Cause::Validation,
+            Cause::Refused,
+            Cause::OverBudget,
+        ],
         false => &[Cause::NoAddress],
     };
     let at_once: Vec<&str> = at_once.iter().map(|cause| cause.as_str()).collect();
     let values = params! { domain, app.as_str(), META_SYSTEM_APP, at_once };
-    Ok(change.tx().execute(query, values).await? > 0)
+    let is_requested = change.tx().execute(query, values).await? > 0;
+    if is_requested {
+        wildcards::share(change, Some(domain)).await?;
+    }
+    Ok(is_requested)
 }
 
 /// Discards the certificate of a domain that an app is about to get, if the domain last belonged to another team.
 pub(crate) async fn discard_foreign(change: &Change<'_>, app: &AppId, domain: &str) -> Result<()> {
     let query = "UPDATE managed_certificates SET certificate_id = NULL, \
            due_at = CASE WHEN cause IS NULL THEN now() ELSE due_at END \
-         WHERE domain = $1 AND certificate_id IS NOT NULL AND ( \
+         WHERE domain = $1 AND certificate_id IS NOT NULL AND NOT is_shared AND ( \
            SELECT former.team IS DISTINCT FROM (SELECT team FROM apps WHERE id = $2::text::uuid) \
            FROM routes JOIN apps AS former ON parent_ref = 'controller/apps/' || former.id::text \
            WHERE routes.domain = $1 AND type = 'http' AND path = '/' AND NOT shadowed \
@@ -81,7 +96,7 @@ pub(crate) async fn add_missing(db: &impl Db, covers: impl Fn(&str) -> bool) -> 
     execute(db, query, &[&domains]).await
 }
 
-/// Claims the domain that has been due for the longest time.
+/// Claims the domain that has been due for the longest time. A name waits for a wildcard that is about to cover it.
 pub(crate) async fn claim(
     db: &impl Db,
     lease: Duration,
@@ -96,10 +111,12 @@ pub(crate) async fn claim(
          WHERE domain = (SELECT due.domain FROM managed_certificates AS due \
            WHERE due.due_at <= clock_timestamp() \
            AND (due.claimed_until IS NULL OR due.claimed_until < clock_timestamp()) \
-           AND EXISTS (SELECT 1 FROM routes WHERE routes.domain = due.domain AND {ORDERED_FOR}) \
+           AND (due.is_shared OR EXISTS (SELECT 1 FROM routes WHERE routes.domain = due.domain AND {ORDERED_FOR})) \
+           AND NOT EXISTS (SELECT 1 FROM managed_certificates AS wildcard, (SELECT due.domain) AS covered \
+             WHERE {COVERS} AND wildcard.due_at <= clock_timestamp() AND wildcard.cause IS NULL) \
            AND due.domain NOT IN (SELECT routes.domain FROM {owners} AND owner.team = ANY($3)) \
            ORDER BY due.due_at, due.domain FOR UPDATE SKIP LOCKED LIMIT 1) \
-         RETURNING domain, claimed_by::text AS token, cause, failures, \
+         RETURNING domain, claimed_by::text AS token, cause, failures, is_shared, \
            coalesce((SELECT owner.team FROM {owners} AND routes.domain = claimed.domain LIMIT 1), '') AS team"
     );
     let found =
@@ -109,7 +126,15 @@ pub(crate) async fn claim(
     let cause = cause.as_deref().and_then(Cause::from_name);
     let failures = Failures { cause, count: u32::try_from(count).unwrap_or_default() };
     let (domain, token) = (rows::text(&row, "domain")?, rows::text(&row, "token")?);
-    Ok(Some(Claim { domain, team: row.try_get("team")?, token, failures }))
+    let (team, is_shared) = (row.try_get("team")?, row.try_get("is_shared")?);
+    Ok(Some(Claim { domain, team, token, failures, is_shared }))
+}
+
+/// The number of new certificates that previews got in the last seven days, or are getting.
+pub(crate) async fn budget_used(db: &impl Db) -> Result<u64> {
+    let query =
+        "SELECT count(*) FROM managed_certificates WHERE budgeted_at > now() - interval '7 days'";
+    scalar(db, query, &[]).await.map(i64::unsigned_abs)
 }
 
 impl Claim {
@@ -130,6 +155,26 @@ impl Claim {
         }
     }
 
+    /// Counts a preview's first certificate against the weekly budget, and returns false if that is used up. Other
+    /// apps and renewals are not counted, and a failed request is refunded.
+    pub(crate) async fn charge(&self, change: Change<'_>, budget: u32) -> Result<bool> {
+        let query = "SELECT 1 FROM managed_certificates AS managed JOIN routes ON routes.domain = managed.domain \
+             JOIN apps ON parent_ref = 'controller/apps/' || apps.id::text \
+             WHERE managed.domain = $1 AND budgeted_at IS NULL AND routes.deleted_at IS NULL AND path = '/' \
+               AND apps.meta ? $2::text LIMIT 1";
+        if !exists(change.tx(), query, params! { self.domain, META_PREVIEW_OF }).await? {
+            return Ok(true);
+        }
+        routes::lock(&change).await?;
+        if budget_used(change.tx()).await? >= u64::from(budget) {
+            return Ok(false);
+        }
+        let query = "UPDATE managed_certificates SET budgeted_at = now() WHERE domain = $1";
+        execute(change.tx(), query, &[&self.domain]).await?;
+        change.commit().await?;
+        Ok(true)
+    }
+
     /// Publishes the challenge response to routers.
     pub(crate) async fn publish(&self, mut change: Change<'_>, proof: &Proof) -> Result<()> {
         routes::lock(&change).await?;
@@ -144,7 +189,8 @@ impl Claim {
         Ok(change.commit().await?)
     }
 
-    /// Stores the certificate, gives it to routers, and releases the claim.
+    /// Stores the certificate, gives it to routers, and releases the claim. A wildcard is shared until half of the time
+    /// between its renewal and its expiry has passed.
     pub(crate) async fn succeed(
         &self,
         mut change: Change<'_>,
@@ -157,10 +203,14 @@ impl Claim {
             certificates::store_ordered(&change, &issued.chain_pem, &issued.key_pem).await?;
         let query = "UPDATE managed_certificates SET certificate_id = $2::text::uuid, \
                due_at = clock_timestamp() + make_interval(secs => $3), cause = NULL, failures = 0, \
+               shared_until = clock_timestamp() + make_interval(secs => $3) * 1.25, \
                problem = NULL, challenge = NULL, claimed_by = NULL, claimed_until = NULL, \
                updated_at = now() WHERE domain = $1";
         let values = params! { self.domain, certificate.as_str(), renewal.as_secs_f64() };
         change.tx().execute(query, values).await?;
+        if self.is_shared {
+            wildcards::share_all(&mut change).await?;
+        }
         routes::announce_domain(&mut change, &self.domain).await?;
         Ok(change.commit().await?)
     }
@@ -176,13 +226,16 @@ impl Claim {
         routes::lock(&change).await?;
         self.lock(&change).await?;
         let query = "UPDATE managed_certificates SET cause = $2, failures = $3, problem = $4, \
-               due_at = clock_timestamp() + make_interval(secs => $5), \
+               due_at = clock_timestamp() + make_interval(secs => $5), budgeted_at = NULL, \
                challenge = NULL, claimed_by = NULL, claimed_until = NULL, updated_at = now() \
              WHERE domain = $1";
         let count = i32::try_from(failures.count).unwrap_or(i32::MAX);
         let values =
             params! { self.domain, error.cause.as_str(), count, error.text, pause.as_secs_f64() };
         change.tx().execute(query, values).await?;
+        if self.is_shared {
+            wildcards::share_all(&mut change).await?;
+        }
         routes::announce_domain(&mut change, &self.domain).await?;
         Ok(change.commit().await?)
     }
@@ -192,7 +245,7 @@ impl Claim {
 pub(crate) async fn account(db: &impl Db, directory: &str) -> Result<Option<String>> {
     let query = "SELECT credentials FROM acme_accounts WHERE directory = $1";
     let row = db.query_opt(query, &[&directory]).await?;
-    row.map(|row| rows::text(&row, "credentials")).transpose()
+    row.map(|row| ACME_CREDENTIALS.text(&row)).transpose()
 }
 
 /// Stores a new account, or removes one that the CA no longer knows.
@@ -204,7 +257,9 @@ pub(crate) async fn set_account(
     let Some(credentials) = credentials else {
         return execute(db, "DELETE FROM acme_accounts WHERE directory = $1", &[&directory]).await;
     };
-    let query = "INSERT INTO acme_accounts (directory, credentials) VALUES ($1, $2) \
+    let query = "INSERT INTO acme_accounts (directory, credentials) VALUES ($1, encrypted_with($2::text, $3)) \
                  ON CONFLICT (directory) DO NOTHING";
-    execute(db, query, &[&directory, &credentials]).await
+    let key = ActiveKey::read(db).await?;
+    let credentials = ACME_CREDENTIALS.encrypt_text(&key, credentials)?;
+    execute(db, query, &[&directory, &credentials, &key.id]).await
 }

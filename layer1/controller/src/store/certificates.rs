@@ -7,6 +7,7 @@ use router_api::{CertificateId, CertificateProblem, PrivateKeyPem, RouteRefusal}
 use sha2::Digest as _;
 
 use super::change::Change;
+use super::encryption::columns::CERTIFICATE_KEY;
 use super::rows;
 use crate::error::{Error, Result};
 
@@ -35,7 +36,7 @@ pub(crate) fn from_columns(row: &Row, id: CertificateId) -> Result<Certificate> 
         id: Some(id),
         routes: Vec::new(),
         cert: rows::text(row, "cert")?,
-        key: PrivateKeyPem::new(row.try_get("key")?),
+        key: PrivateKeyPem::new(&CERTIFICATE_KEY.text(row)?),
         created_at: row.try_get("cert_created_at")?,
         updated_at: row.try_get("cert_updated_at")?,
     })
@@ -49,7 +50,8 @@ async fn insert(change: &Change<'_>, pair: &Certificate, is_ordered: bool) -> Re
          RETURNING id::text AS certificate_id, cert, key, ordered, \
            created_at AS cert_created_at, updated_at AS cert_updated_at";
     let digest = sha2::Sha256::digest(&cert).to_vec();
-    let values = params! { cert, pair.key.expose(), digest, is_ordered };
+    let key = CERTIFICATE_KEY.encrypt_text(change, pair.key.expose())?;
+    let values = params! { cert, key, digest, is_ordered };
     Ok(change.tx().query_one(query, values).await?)
 }
 

@@ -9,6 +9,8 @@ use kit_pg::{Client, Json, PgError, Transaction};
 use serde::Serialize;
 
 use super::audit_draft;
+use super::encryption::columns::{EVENT_DATA, JOB_EVENT};
+use super::encryption::keys::ActiveKey;
 use crate::error::{Error, Result};
 
 /// Serializes the writers of events.
@@ -18,6 +20,13 @@ const EVENT_LOCK: i64 = 0x6576_656e_7473;
 pub(crate) struct Change<'a> {
     tx: Transaction<'a>,
     events: Vec<NewEvent>,
+    key: ActiveKey,
+}
+
+impl AsRef<ActiveKey> for Change<'_> {
+    fn as_ref(&self) -> &ActiveKey {
+        &self.key
+    }
 }
 
 struct NewEvent {
@@ -44,7 +53,9 @@ pub(crate) enum Op {
 
 impl<'a> Change<'a> {
     pub(crate) async fn begin(client: &'a mut Client) -> Result<Self, PgError> {
-        Ok(Self { tx: client.transaction().await?, events: Vec::new() })
+        let tx = client.transaction().await?;
+        let key = ActiveKey::read(&tx).await?;
+        Ok(Self { tx, events: Vec::new(), key })
     }
 
     pub(crate) fn tx(&self) -> &Transaction<'a> {
@@ -72,7 +83,11 @@ impl<'a> Change<'a> {
         op: Op,
         data: &T,
     ) -> Result<()> {
-        let data = serde_json::to_value(data).map_err(|error| Error::internal(&error))?;
+        let data =
+            match [JOB_EVENT, EVENT_DATA].into_iter().find(|it| it.is_secret_for(kind.as_str())) {
+                Some(column) => column.encrypt(&self.key, data)?,
+                None => serde_json::to_value(data).map_err(|error| Error::internal(&error))?,
+            };
         let op = match op {
             Op::Create => Some("create"),
             Op::Update => Some("update"),

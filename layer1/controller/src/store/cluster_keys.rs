@@ -1,13 +1,14 @@
 //! The digests of generated and retired cluster keys, and the keys in the releases of components.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 use controller_api::{META_PROVIDER, META_SYSTEM_APP};
-use kit_pg::Json;
+use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
+use super::encryption::columns::RELEASE_ENV;
 use super::{Db, all, execute, exists};
 use crate::error::Result;
 
@@ -60,10 +61,12 @@ pub(crate) async fn replace(change: &Change<'_>, keys: &StoredKeys) -> Result<()
 
 /// The values of `AUTH_KEY` in all releases of the controller.
 pub(crate) async fn former_lists(db: &impl Db) -> Result<Vec<String>> {
-    let sql = "SELECT DISTINCT env ->> 'AUTH_KEY' FROM releases JOIN apps ON apps.id = app_id \
-         WHERE apps.name = 'controller' AND apps.deleted_at IS NULL AND apps.meta ->> $1::text = 'true' \
-         AND env ->> 'AUTH_KEY' IS NOT NULL";
-    all(db, sql, params![META_SYSTEM_APP], |row| Ok(row.try_get(0)?)).await
+    let sql = "SELECT env FROM releases JOIN apps ON apps.id = app_id \
+         WHERE apps.name = 'controller' AND apps.deleted_at IS NULL AND apps.meta ->> $1::text = 'true'";
+    let read =
+        |row: &Row| Ok(RELEASE_ENV.json::<BTreeMap<String, String>>(row)?.remove("AUTH_KEY"));
+    let lists = all(db, sql, params![META_SYSTEM_APP], read).await?;
+    Ok(BTreeSet::from_iter(lists.into_iter().flatten()).into_iter().collect())
 }
 
 /// The name and variables of each release of the controller, or of a component that calls it, that is current or
@@ -79,7 +82,7 @@ pub(crate) async fn component_releases(
          ORDER BY apps.name";
     let components = COMPONENTS.as_slice();
     all(db, sql, params![META_SYSTEM_APP, components, META_PROVIDER], |row| {
-        Ok((row.try_get(0)?, row.try_get::<_, Json<_>>(1)?.0))
+        Ok((row.try_get(0)?, RELEASE_ENV.json(row)?))
     })
     .await
 }

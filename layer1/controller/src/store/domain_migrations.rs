@@ -2,9 +2,10 @@
 
 use controller_api::{ClusterCertificate, DomainMigration};
 use kit_ids::DeploymentId;
-use kit_pg::{Json, Row};
+use kit_pg::Row;
 
 use super::change::Change;
+use super::encryption::columns::{DOMAIN_CERTIFICATE, OLD_DOMAIN_CERTIFICATE};
 use super::{Db, execute, first, one, rows};
 use crate::error::Result;
 
@@ -31,7 +32,7 @@ pub(crate) async fn former_certificate(
 ) -> Result<Option<ClusterCertificate>> {
     let query = "SELECT old_tls_cert FROM domain_migrations WHERE old_domain = $1 \
          ORDER BY created_at DESC LIMIT 1";
-    Ok(first(db, query, &[&domain], |row| rows::maybe_json(row, "old_tls_cert")).await?.flatten())
+    Ok(first(db, query, &[&domain], |row| OLD_DOMAIN_CERTIFICATE.maybe_json(row)).await?.flatten())
 }
 
 pub(crate) async fn insert(change: &Change<'_>, new: &DomainMigration) -> Result<DomainMigration> {
@@ -42,7 +43,12 @@ pub(crate) async fn insert(change: &Change<'_>, new: &DomainMigration) -> Result
         "INSERT INTO domain_migrations (old_domain, domain, old_tls_cert, tls_cert) \
          VALUES ($1, $2, $3, $4) RETURNING {COLUMNS}"
     );
-    let (old, certificate) = (new.old_tls_cert.as_ref().map(Json), Json(&new.tls_cert));
+    let old = new
+        .old_tls_cert
+        .as_ref()
+        .map(|it| OLD_DOMAIN_CERTIFICATE.encrypt(change, it))
+        .transpose()?;
+    let certificate = DOMAIN_CERTIFICATE.encrypt(change, &new.tls_cert)?;
     let values = params! { new.old_domain, new.domain, old, certificate };
     Ok(one(change.tx(), &query, values, from_row).await?.migration)
 }
@@ -73,8 +79,8 @@ pub(crate) async fn finish(change: &Change<'_>) -> Result<DomainMigration> {
 fn from_row(row: &Row) -> Result<Stored> {
     let migration = DomainMigration {
         id: rows::text(row, "id")?,
-        old_tls_cert: rows::maybe_json(row, "old_tls_cert")?,
-        tls_cert: rows::maybe_json(row, "tls_cert")?,
+        old_tls_cert: OLD_DOMAIN_CERTIFICATE.maybe_json(row)?,
+        tls_cert: DOMAIN_CERTIFICATE.maybe_json(row)?,
         old_domain: rows::text(row, "old_domain")?,
         domain: rows::text(row, "domain")?,
         created_at: rows::maybe_time(row, "created_at")?,

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use controller_api::Timestamp;
 use kit_egress::{Headers, Url};
 use kit_ids::AppId;
-use kit_pg::{Json, Row};
+use kit_pg::Row;
 use serde_json::Value;
 
 use super::change::Change;
+use super::encryption::columns::{DRAIN_HEADERS, DRAIN_SINK, DRAIN_URL};
 use super::{Db, all, execute, one, rows, scalar};
 use crate::error::{Error, Result};
 
@@ -79,8 +80,9 @@ pub(crate) async fn insert(
          VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5, $6, $7) \
          RETURNING {COLUMNS}"
     );
-    let (app, url) = (rows::text_of(app), to.url.expose());
-    let (headers, sink) = (Json(&to.headers), to.sink.as_ref().map(Json));
+    let (app, url) = (rows::text_of(app), DRAIN_URL.encrypt_text(change, to.url.expose())?);
+    let headers = DRAIN_HEADERS.encrypt(change, &to.headers)?;
+    let sink = to.sink.as_ref().map(|sink| DRAIN_SINK.encrypt(change, sink)).transpose()?;
     one(change.tx(), &query, params! { id, app, to.format, url, headers, to.ca, sink }, from_row)
         .await
 }
@@ -119,10 +121,10 @@ fn from_row(row: &Row) -> Result<StoredDrain> {
         app: rows::maybe(row, "app_id")?,
         to: Destination {
             format: rows::text(row, "format")?,
-            url: rows::parsed(row, "url")?,
-            headers: rows::json(row, "headers")?,
+            url: rows::parse("url", &DRAIN_URL.text(row)?)?,
+            headers: DRAIN_HEADERS.json(row)?,
             ca: rows::text(row, "ca")?,
-            sink: rows::maybe_json(row, "sink")?,
+            sink: DRAIN_SINK.maybe_json(row)?,
         },
         created_at: rows::time(row, "created_at")?,
     })

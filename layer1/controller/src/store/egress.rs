@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kit_egress::Network;
 
 use super::change::Change;
+use super::encryption::columns::RELEASE_ENV;
 use super::{Db, all, execute, exists, first, rows};
 use crate::error::Result;
 
@@ -36,6 +37,6 @@ pub(crate) async fn system_env(db: &impl Db, app: &str) -> Result<BTreeMap<Strin
          WHERE name = $1 AND apps.deleted_at IS NULL AND apps.meta ->> $2::text = 'true'";
     let values = params! { app, controller_api::META_SYSTEM_APP };
     let env: Option<BTreeMap<String, String>> =
-        first(db, query, values, |row| rows::json(row, "env")).await?;
+        first(db, query, values, |row| RELEASE_ENV.json(row)).await?;
     Ok(env.unwrap_or_default())
 }

@@ -3,6 +3,7 @@
 use controller_api::{ClusterBackup, Event, EventType, Timestamp};
 use kit_pg::{Json as Jsonb, Row};
 
+use super::encryption::columns::EVENT_DATA;
 use super::{Db, all, first, key_and_size, one, rows, scalar};
 use crate::error::{Error, Result};
 
@@ -78,7 +79,7 @@ fn from_row(row: &Row) -> Result<Event> {
         app: rows::maybe(row, "app_id")?,
         object_type: rows::maybe(row, "object_type")?,
         object_id: rows::text(row, "object_id")?,
-        data: rows::json(row, "data")?,
+        data: EVENT_DATA.json(row)?,
         created_at: rows::maybe_time(row, "created_at")?,
     })
 }

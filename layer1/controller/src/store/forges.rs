@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::delegation::Principal;
+use super::encryption::columns::FORGE_SETTINGS;
 use super::{Db, all, execute, first, one, rows};
 use crate::error::Result;
 
@@ -111,7 +112,9 @@ pub(crate) async fn lock(change: &Change<'_>, id: &str) -> Result<Link> {
 pub(crate) async fn insert(change: &Change<'_>, link: &Link) -> Result<()> {
     let query = "INSERT INTO forge_links (id, app_id, github_app, settings, requester) \
          VALUES ($1::text::uuid, $2::text::uuid, $3::text::uuid, $4, $5)";
-    let values = params! { link.id, link.app.as_str(), link.github_app, Json(&link.settings), Json(&link.requester) };
+    let settings = FORGE_SETTINGS.encrypt(change, &link.settings)?;
+    let values =
+        params! { link.id, link.app.as_str(), link.github_app, settings, Json(&link.requester) };
     execute(change.tx(), query, values).await
 }
 
@@ -126,15 +129,15 @@ pub(crate) async fn update(change: &Change<'_>, link: &Link) -> Result<()> {
          handled_pushes = CASE WHEN settings ->> 'branch' = $4 THEN handled_pushes ELSE pushes END, \
          pushed_commit = CASE WHEN settings ->> 'branch' = $4 THEN pushed_commit ELSE '' END \
          WHERE id = $1::text::uuid";
-    let values =
-        params! { link.id, Json(&link.settings), Json(&link.requester), link.settings.branch };
+    let settings = FORGE_SETTINGS.encrypt(change, &link.settings)?;
+    let values = params! { link.id, settings, Json(&link.requester), link.settings.branch };
     execute(change.tx(), query, values).await
 }
 
 /// Stores settings that follow the forge, such as a repository's new name. The caller has locked the link.
 pub(crate) async fn set_settings(change: &Change<'_>, id: &str, settings: &Settings) -> Result<()> {
     let query = "UPDATE forge_links SET settings = $2 WHERE id = $1::text::uuid";
-    execute(change.tx(), query, params! { id, Json(settings) }).await
+    execute(change.tx(), query, params! { id, FORGE_SETTINGS.encrypt(change, settings)? }).await
 }
 
 /// Keeps all controllers from calling the forge's API for this time.
@@ -145,7 +148,7 @@ pub(crate) async fn pause(db: &impl Db, id: &str, time: Duration) -> Result<()> 
 
 pub(crate) async fn disconnect(change: &Change<'_>, id: &str, settings: &Settings) -> Result<()> {
     let query = "UPDATE forge_links SET is_connected = false, settings = $2, due_at = now() WHERE id = $1::text::uuid";
-    execute(change.tx(), query, params! { id, Json(settings) }).await
+    execute(change.tx(), query, params! { id, FORGE_SETTINGS.encrypt(change, settings)? }).await
 }
 
 pub(crate) async fn delete(db: &impl Db, id: &str) -> Result<()> {
@@ -222,7 +225,7 @@ pub(crate) async fn release(db: &impl Db, id: &str, next: Duration) -> Result<()
 }
 
 fn from_row(row: &Row) -> Result<Link> {
-    let (Json(settings), Json(requester)) = (row.try_get("settings")?, row.try_get("requester")?);
+    let (settings, Json(requester)) = (FORGE_SETTINGS.required(row)?, row.try_get("requester")?);
     Ok(Link {
         id: rows::text(row, "id")?,
         app: rows::parsed(row, "app_id")?,

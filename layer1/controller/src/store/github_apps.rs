@@ -1,10 +1,11 @@
 //! Queries of GitHub Apps. A pending one is not found by its ID or its team.
 
 use controller_api::Timestamp;
-use kit_pg::{Json, Row};
+use kit_pg::Row;
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
+use super::encryption::columns::GITHUB_REGISTRATION;
 use super::{Db, all, execute, first, one, rows};
 use crate::error::Result;
 
@@ -90,7 +91,8 @@ pub(crate) async fn register(
         "UPDATE github_apps SET registration = $2, state_digest = NULL \
          WHERE id = $1::text::uuid AND registration IS NULL RETURNING {COLUMNS}"
     );
-    one(change.tx(), &query, params! { id, Json(registration) }, from_row).await
+    let registration = GITHUB_REGISTRATION.encrypt(change, registration)?;
+    one(change.tx(), &query, params! { id, registration }, from_row).await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
@@ -98,7 +100,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
 }
 
 fn from_row(row: &Row) -> Result<Stored> {
-    let Json(registration) = row.try_get("registration")?;
+    let registration = GITHUB_REGISTRATION.required(row)?;
     Ok(Stored {
         id: rows::text(row, "id")?,
         team: rows::text(row, "team")?,

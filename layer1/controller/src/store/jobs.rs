@@ -5,6 +5,7 @@ use kit_ids::{AppId, JobId};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
+use super::encryption::columns::JOB_ARGS;
 pub(crate) use super::job_names::{resolve, running};
 use super::{
     AppFilter, Db, Keys, OF_APPS, PAGE, all, apps, exists, job_names, key_and_size, one,
@@ -71,7 +72,8 @@ pub(crate) async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Res
     let state = job.state.ok_or_else(|| Error::field("state", "must be the job's state"))?.as_str();
     let (cluster, host) = (rows::text_of(job.id.as_ref()), rows::text_of(job.host_id.as_ref()));
     let run_at = job.run_at.map(|at| at.0);
-    let (args, volumes, meta) = (Jsonb(&job.args), Jsonb(&job.volumes), Jsonb(&job.meta));
+    let args = JOB_ARGS.encrypt(change, &job.args)?;
+    let (volumes, meta) = (Jsonb(&job.volumes), Jsonb(&job.meta));
     let values = params! {
         uuid.as_str(), cluster, host, app, release, job.process_type, state, args, volumes, meta,
         job.exit_status, job.host_error, run_at, job.restarts,
@@ -96,7 +98,7 @@ pub(super) fn from_row(row: &Row) -> Result<Job> {
         release: Some(rows::parsed(row, "release_id")?),
         process_type: rows::text(row, "type")?,
         state: rows::maybe(row, "state")?,
-        args: rows::json(row, "args")?,
+        args: JOB_ARGS.json(row)?,
         volumes: rows::json(row, "volumes")?,
         meta: rows::json(row, "meta")?,
         exit_status: row.try_get("exit_status")?,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use controller_api::{MetricsPush, MetricsPushSettings};
-use kit_pg::Json;
 
 use super::change::Change;
+use super::encryption::columns::METRICS_PUSH;
 use super::{Db, execute, first, rows};
 use crate::error::Result;
 
@@ -22,7 +22,7 @@ pub(crate) async fn find(db: &impl Db) -> Result<Option<MetricsPush>> {
     let query =
         "SELECT settings, pushed_at, points, failures, last_error, last_error_at FROM metrics_push";
     first(db, query, &[], |row| {
-        let settings: MetricsPushSettings = rows::json(row, "settings")?;
+        let settings: MetricsPushSettings = METRICS_PUSH.json(row)?;
         let url = settings.url.parse::<kit_egress::Url>();
         Ok(MetricsPush {
             url: url.map(|url| url.to_string()).unwrap_or_default(),
@@ -44,7 +44,7 @@ pub(crate) async fn set(change: &Change<'_>, settings: &MetricsPushSettings) -> 
     let query = "INSERT INTO metrics_push (settings) VALUES ($1) ON CONFLICT (singleton) DO UPDATE SET \
          settings = $1, round = DEFAULT, due_at = DEFAULT, claimed_until = DEFAULT, pushed_at = NULL, \
          points = 0, failures = 0, last_error = NULL, last_error_at = NULL";
-    execute(change.tx(), query, &[&Json(settings)]).await
+    execute(change.tx(), query, &[&METRICS_PUSH.encrypt(change, settings)?]).await
 }
 
 /// Returns whether there was a push.
@@ -65,7 +65,7 @@ pub(crate) async fn claim(db: &impl Db, previous: &str, grace: Duration) -> Resu
         Ok(Round {
             id: rows::text(row, "round")?,
             continues: row.try_get("continues")?,
-            settings: rows::json(row, "settings")?,
+            settings: METRICS_PUSH.json(row)?,
         })
     })
     .await

@@ -38,9 +38,11 @@ pub(crate) mod delegation;
 pub(crate) mod deploy_hooks;
 pub(crate) mod deployments;
 pub(crate) mod desired;
+pub(crate) mod dns_provider;
 pub(crate) mod domain_migrations;
 pub(crate) mod drains;
 pub(crate) mod egress;
+pub(crate) mod encryption;
 pub(crate) mod events;
 pub(crate) mod forge_deliveries;
 pub(crate) mod forge_pushes;
@@ -55,6 +57,7 @@ pub(crate) mod invitations;
 mod job_names;
 pub(crate) mod jobs;
 pub(crate) mod kept_builds;
+pub(crate) mod login_approvals;
 pub(crate) mod login_attempts;
 pub(crate) mod logs;
 pub(crate) mod maintenance;
@@ -79,10 +82,14 @@ pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod sharing;
 pub(crate) mod ssh_keys;
+pub(crate) mod sso;
 pub(crate) mod teams;
 pub(crate) mod tokens;
+pub(crate) mod trust_rules;
 pub(crate) mod users;
+pub(crate) mod variables;
 pub(crate) mod volumes;
+pub(crate) mod wildcards;
 
 use std::time::Duration;
 
@@ -147,6 +154,10 @@ pub const MIGRATIONS: Migrations = &[
     ("V43__rollbacks", include_str!("../../migrations/V43__rollbacks.sql")),
     ("V44__build_failures", include_str!("../../migrations/V44__build_failures.sql")),
     ("V45__deploy_triggers", include_str!("../../migrations/V45__deploy_triggers.sql")),
+    ("V46__encryption", include_str!("../../migrations/V46__encryption.sql")),
+    ("V47__variables", include_str!("../../migrations/V47__variables.sql")),
+    ("V48__oidc", include_str!("../../migrations/V48__oidc.sql")),
+    ("V49__wildcard_certificate", include_str!("../../migrations/V49__wildcard_certificate.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

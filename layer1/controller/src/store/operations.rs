@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::delegation::Principal;
+use super::encryption::columns::OPERATION_PROGRESS;
 use super::{Db, all, execute, first, one, rows, scalar};
 use crate::error::Result;
 
@@ -91,7 +92,7 @@ pub(crate) async fn insert(change: &Change<'_>, new: &Unfinished) -> Result<()> 
     let Unfinished { request, principal, report, progress } = new;
     let values = params! {
         report.id.as_str(), report.app.as_str(), Json(request), Json(principal), Json(report),
-        Json(progress), reserved(&new.request, &new.report),
+        OPERATION_PROGRESS.encrypt(change, progress)?, reserved(&new.request, &new.report),
     };
     execute(change.tx(), query, values).await
 }
@@ -111,7 +112,8 @@ pub(crate) async fn save(
          waits_for = $5::text[]::uuid[], finished_at = CASE WHEN $3::jsonb IS NULL THEN now() END \
          WHERE id = $1::text::uuid";
     let Unfinished { request, report, progress, .. } = operation;
-    let progress = report.finished_at.is_none().then_some(Json(progress));
+    let progress =
+        report.finished_at.is_none().then_some(OPERATION_PROGRESS.encrypt(change, progress)?);
     let values = params! {
         report.id.as_str(), Json(report), progress, reserved(request, report), rows::texts(waits_for),
     };
@@ -126,7 +128,7 @@ pub(crate) async fn unfinished(db: &impl Db, id: &OperationId) -> Result<Option<
             request: row.try_get::<_, Json<_>>("request")?.0,
             principal: row.try_get::<_, Json<_>>("principal")?.0,
             report: report(row)?,
-            progress: rows::json(row, "progress")?,
+            progress: OPERATION_PROGRESS.json(row)?,
         })
     })
     .await

@@ -9,6 +9,7 @@ use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
+use super::encryption::columns::PREVIEW_ENV;
 use super::{Db, all, execute, first, rows};
 use crate::error::{Error, Result};
 
@@ -154,7 +155,7 @@ pub(crate) async fn set_notice(db: &impl Db, link: &str, number: u32, notice: &s
 pub(crate) async fn env(db: &impl Db, app: &AppId) -> Result<BTreeMap<String, String>> {
     let query = "SELECT env FROM preview_variables WHERE app_id = $1::text::uuid";
     let env: Option<BTreeMap<String, String>> =
-        first(db, query, &[&app.as_str()], |row| rows::json(row, "env")).await?;
+        first(db, query, &[&app.as_str()], |row| PREVIEW_ENV.json(row)).await?;
     Ok(env.unwrap_or_default())
 }
 
@@ -164,7 +165,7 @@ pub(crate) async fn set_env(
     env: &BTreeMap<String, String>,
 ) -> Result<()> {
     let query = "INSERT INTO preview_variables VALUES ($1::text::uuid, $2) ON CONFLICT (app_id) DO UPDATE SET env = $2";
-    execute(change.tx(), query, params! { app.as_str(), Json(env) }).await
+    execute(change.tx(), query, params! { app.as_str(), PREVIEW_ENV.encrypt(change, env)? }).await
 }
 
 fn from_row(row: &Row) -> Result<Stored> {

@@ -3,18 +3,22 @@
 use std::time::Duration;
 
 use controller_api::Provider;
-use kit_pg::{Json as Jsonb, Row};
+use kit_pg::Row;
 use serde_json::Value;
 
 use super::change::Change;
+use super::encryption::columns::PROVISION_CONFIG;
+use super::encryption::keys::ActiveKey;
 use super::{Db, all, execute, rows, scalar};
 use crate::error::Result;
 
 /// Returns the id of the new request.
 pub(crate) async fn insert(db: &impl Db, provider: &Provider, config: &Value) -> Result<String> {
     let query = "INSERT INTO resource_orders (provider_id, config) \
-         VALUES ($1::text::uuid, $2) RETURNING id::text AS id";
-    scalar(db, query, &[&rows::text_of(provider.id.as_ref()), &Jsonb(config)]).await
+         VALUES ($1::text::uuid, encrypted_with($2::jsonb, $3)) RETURNING id::text AS id";
+    let key = ActiveKey::read(db).await?;
+    let config = PROVISION_CONFIG.encrypt(&key, config)?;
+    scalar(db, query, &[&rows::text_of(provider.id.as_ref()), &config, &key.id]).await
 }
 
 /// Records a request that was sent with this ID, and that no task works on any more.
@@ -26,7 +30,8 @@ pub(crate) async fn abandon(
 ) -> Result<()> {
     let query = "INSERT INTO resource_orders (id, provider_id, config) \
          VALUES ($1::text::uuid, $2::text::uuid, $3)";
-    execute(change.tx(), query, &[&id, &rows::text_of(provider.id.as_ref()), &Jsonb(config)]).await
+    let config = PROVISION_CONFIG.encrypt(change, config)?;
+    execute(change.tx(), query, &[&id, &rows::text_of(provider.id.as_ref()), &config]).await
 }
 
 pub(crate) async fn delete(db: &impl Db, id: &str) -> Result<()> {
@@ -91,7 +96,7 @@ fn from_row(row: &Row) -> Result<Abandoned> {
     Ok(Abandoned {
         id,
         provider,
-        config: rows::json(row, "config")?,
+        config: PROVISION_CONFIG.json(row)?,
         is_old: row.try_get("is_old")?,
     })
 }

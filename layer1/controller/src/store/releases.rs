@@ -1,17 +1,18 @@
 //! Queries of releases, and of each app's current release.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use controller_api::{App, AppRelease, EventType, Release, parse_release_number};
+use controller_api::{App, AppRelease, EventType, ProcessType, Release, parse_release_number};
 use kit_ids::{AppId, ReleaseId};
-use kit_pg::{Json as Jsonb, Row};
+use kit_pg::Row;
 
 use super::change::{Change, Op};
+use super::encryption::columns::{RELEASE_ENV, RELEASE_META, RELEASE_PROCESSES};
 use super::{
     AppFilter, Db, Keys, OF_APPS, all, apps, execute, exists, key_and_size, one, optional_row,
     query_rows, rows, single_row,
 };
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 
 const SELECT: &str = "SELECT id::text AS id, app_id::text AS app_id, env, meta, processes, created_at, \
      number, author, description, \
@@ -48,11 +49,21 @@ pub(crate) async fn team_has_same(
     release: &Release,
     field: &str,
 ) -> Result<bool> {
-    let query = "SELECT 1 FROM releases WHERE app_id IN (SELECT id FROM apps \
+    let query = "SELECT id::text AS id FROM releases WHERE app_id IN (SELECT id FROM apps \
            WHERE team IS NOT DISTINCT FROM (SELECT team FROM apps WHERE id = $1::text::uuid)) \
-         AND CASE $2::text WHEN 'env' THEN env = $3 WHEN 'meta' THEN meta = $4 ELSE processes = $5 END LIMIT 1";
-    let (env, meta) = (Jsonb(&release.env), Jsonb(&release.meta));
-    exists(db, query, params! { app.as_str(), field, env, meta, Jsonb(&release.processes) }).await
+         ORDER BY created_at DESC";
+    for id in all(db, query, &[&app.as_str()], |row| rows::text(row, "id")).await? {
+        let Some(other) = optional(find_any(db, &id).await)? else { continue };
+        let is_same = match field {
+            "env" => other.env == release.env,
+            "meta" => other.meta == release.meta,
+            _ => other.processes == release.processes,
+        };
+        if is_same {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Those of the `names` that are variables of one of the app's releases, or of their process types.
@@ -61,11 +72,39 @@ pub(crate) async fn known_variables(
     app: &AppId,
     names: &[&String],
 ) -> Result<Vec<String>> {
-    let query = "SELECT DISTINCT name FROM releases, \
-           jsonb_array_elements(jsonb_build_array(env) || jsonb_path_query_array(processes, '$.*.env')) AS variables, \
-           jsonb_object_keys(nullif(variables, 'null')) AS name \
-         WHERE app_id = $1::text::uuid AND name = ANY($2)";
-    all(db, query, &[&app.as_str(), &names], |row| rows::text(row, "name")).await
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let query = "SELECT env, processes FROM releases WHERE app_id = $1::text::uuid";
+    let mut known = BTreeSet::new();
+    for row in query_rows(db, query, &[&app.as_str()]).await? {
+        let (env, processes) = variables(&row)?;
+        known.extend(
+            env.into_keys().chain(processes.into_values().flat_map(|it| it.env.into_keys())),
+        );
+    }
+    known.retain(|name| names.contains(&name));
+    Ok(known.into_iter().collect())
+}
+
+/// The IDs of the releases that are current or are being deployed, and have one of `markers` in their variables or
+/// process types.
+pub(super) async fn containing(db: &impl Db, markers: &[String]) -> Result<Vec<String>> {
+    let query = "SELECT id::text AS id, env, processes FROM releases WHERE id IN ( \
+           SELECT release_id FROM apps WHERE deleted_at IS NULL \
+           UNION SELECT new_release_id FROM deployments WHERE finished_at IS NULL)";
+    let mut ids = Vec::new();
+    for row in query_rows(db, query, &[]).await? {
+        let text = serde_json::to_string(&variables(&row)?).map_err(|it| Error::internal(&it))?;
+        if markers.iter().any(|marker| text.contains(marker.as_str())) {
+            ids.push(rows::text(&row, "id")?);
+        }
+    }
+    Ok(ids)
+}
+
+fn variables(row: &Row) -> Result<(BTreeMap<String, String>, BTreeMap<String, ProcessType>)> {
+    Ok((RELEASE_ENV.json(row)?, RELEASE_PROCESSES.json(row)?))
 }
 
 /// The releases of an app, the newest first.
@@ -165,8 +204,9 @@ pub(crate) async fn insert(change: &Change<'_>, release: Release, app: &AppId) -
          VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5, $6, $7, clock_timestamp()) \
          RETURNING id::text AS id, created_at, number";
     let id = rows::text_of(release.id.as_ref());
-    let (env, meta) = (Jsonb(&release.env), Jsonb(&release.meta));
-    let processes = Jsonb(&release.processes);
+    let env = RELEASE_ENV.encrypt(change, &release.env)?;
+    let meta = RELEASE_META.encrypt(change, &release.meta)?;
+    let processes = RELEASE_PROCESSES.encrypt(change, &release.processes)?;
     let values =
         params! { id, app.as_str(), env, meta, processes, release.author, release.description };
     let row = single_row(change.tx(), query, values).await?;
@@ -201,9 +241,9 @@ fn from_row(row: &Row) -> Result<Release> {
     Ok(Release {
         id: Some(rows::parsed(row, "id")?),
         app_id: rows::maybe(row, "app_id")?,
-        env: rows::json(row, "env")?,
-        meta: rows::json(row, "meta")?,
-        processes: rows::json(row, "processes")?,
+        env: RELEASE_ENV.json(row)?,
+        meta: RELEASE_META.json(row)?,
+        processes: RELEASE_PROCESSES.json(row)?,
         created_at: rows::maybe_time(row, "created_at")?,
         artifact: artifacts.first().cloned(),
         artifacts,

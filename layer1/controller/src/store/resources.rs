@@ -1,13 +1,14 @@
 //! Queries of resources and their links to apps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::{App, EventType, META_SYSTEM_APP, Provider, RemovedResource, Resource};
 use kit_ids::{AppId, ProviderId, ResourceId};
-use kit_pg::{Json as Jsonb, Row};
+use kit_pg::Row;
 
 use super::change::{Change, Op};
-use super::{Db, Params, all, apps, execute, one, rows};
+use super::encryption::columns::{RELEASE_ENV, RESOURCE_ENV};
+use super::{Db, Params, all, apps, execute, one, releases, rows};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS provider_id, external_id, env, \
@@ -72,7 +73,7 @@ pub(crate) async fn add_former_apps(
 
 pub(crate) async fn update_env(change: &Change<'_>, id: &str, resource: &Resource) -> Result<()> {
     let query = "UPDATE resources SET env = $2 WHERE id = $1::text::uuid AND deleted_at IS NULL";
-    execute(change.tx(), query, &[&id, &Jsonb(&resource.env)]).await
+    execute(change.tx(), query, &[&id, &RESOURCE_ENV.encrypt(change, &resource.env)?]).await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, resource: &Resource) -> Result<()> {
@@ -140,7 +141,8 @@ pub(crate) async fn insert(change: &mut Change<'_>, resource: Resource) -> Resul
          RETURNING id::text AS id, created_at";
     let (id, provider) =
         (rows::text_of(resource.id.as_ref()), rows::text_of(resource.provider.as_ref()));
-    let values = params! { id, provider, resource.external_id, Jsonb(&resource.env) };
+    let env = RESOURCE_ENV.encrypt(change, &resource.env)?;
+    let values = params! { id, provider, resource.external_id, env };
     let row = change.tx().query_one(query, values).await?;
     let id = Some(rows::parsed(&row, "id")?);
     let resource = Resource { id, created_at: rows::maybe_time(&row, "created_at")?, ..resource };
@@ -189,7 +191,7 @@ fn from_row(row: &Row) -> Result<Resource> {
         id: Some(rows::parsed(row, "id")?),
         provider: Some(rows::parsed(row, "provider_id")?),
         external_id: rows::text(row, "external_id")?,
-        env: rows::json(row, "env")?,
+        env: RESOURCE_ENV.json(row)?,
         apps: apps.iter().filter_map(|id| id.parse().ok()).collect(),
         created_at: rows::maybe_time(row, "created_at")?,
     })
@@ -204,7 +206,7 @@ pub(crate) async fn users(
          JOIN app_resources ON resource_id = resources.id \
          WHERE external_id = $1 AND deleted_at IS NULL";
     all(db, query, &[&external_id], |row| {
-        Ok((rows::parsed(row, "app_id")?, rows::json(row, "env")?))
+        Ok((rows::parsed(row, "app_id")?, RESOURCE_ENV.json(row)?))
     })
     .await
 }
@@ -227,14 +229,15 @@ pub(crate) async fn app_names(
     resource: &Resource,
     password: Option<&String>,
 ) -> Result<Vec<String>> {
-    let query = "SELECT name::text FROM apps LEFT JOIN releases ON releases.id = apps.release_id \
+    let query = "SELECT name::text FROM apps \
          WHERE apps.deleted_at IS NULL AND (apps.id IN ( \
            SELECT app_resources.app_id FROM app_resources JOIN resources ON resources.id = resource_id \
            WHERE external_id = $1 AND provider_id = $2::text::uuid AND resources.deleted_at IS NULL) \
          OR apps.meta ->> $3::text IS DISTINCT FROM 'true' \
-           AND strpos(concat(releases.env, releases.processes), $4::text) > 0) ORDER BY 1";
+           AND apps.release_id = ANY($4::text[]::uuid[])) ORDER BY 1";
+    let copies = releases::containing(db, password.cloned().as_slice()).await?;
     let provider = rows::text_of(resource.provider.as_ref());
-    let values = params! { resource.external_id, provider, META_SYSTEM_APP, password };
+    let values = params! { resource.external_id, provider, META_SYSTEM_APP, copies };
     all(db, query, values, |row| rows::text(row, "name")).await
 }
 
@@ -257,14 +260,14 @@ pub(crate) async fn holders(
 ) -> Result<Vec<(App, bool)>> {
     let query = "SELECT id::text AS id, has_copy FROM (SELECT id, name, \
            id IN (SELECT app_id FROM app_resources WHERE resource_id = $1::text::uuid) AS is_attached, \
-           EXISTS (SELECT 1 FROM releases, unnest($2::text[]) AS marker WHERE releases.id IN (apps.release_id, \
-               (SELECT new_release_id FROM deployments WHERE app_id = apps.id AND finished_at IS NULL)) \
-             AND strpos(concat(releases.env, releases.processes), marker) > 0) AS has_copy \
+           EXISTS (SELECT 1 FROM unnest($2::text[]::uuid[]) AS holder WHERE holder IN (apps.release_id, \
+               (SELECT new_release_id FROM deployments WHERE app_id = apps.id AND finished_at IS NULL))) AS has_copy \
            FROM apps WHERE deleted_at IS NULL AND meta ->> $3::text IS DISTINCT FROM 'true') AS found \
          WHERE is_attached OR has_copy \
          ORDER BY found.id IS DISTINCT FROM (SELECT owner_id FROM resources WHERE resources.id = $1::text::uuid), \
            NOT is_attached, name";
-    let values = params! { rows::text_of(resource.id.as_ref()), markers, META_SYSTEM_APP };
+    let copies = releases::containing(db, markers).await?;
+    let values = params! { rows::text_of(resource.id.as_ref()), copies, META_SYSTEM_APP };
     let mut holders = Vec::new();
     for row in super::query_rows(db, query, values).await? {
         holders.push((apps::find_any(db, row.try_get("id")?).await?, row.try_get("has_copy")?));
@@ -278,10 +281,21 @@ pub(crate) async fn earlier_passwords(
     resource: &Resource,
     id: &str,
 ) -> Result<Vec<String>> {
-    let query = "SELECT DISTINCT found[1] AS password FROM app_resources JOIN releases USING (app_id), \
-           jsonb_each_text(nullif(releases.env, 'null')) AS variable, \
-           regexp_matches(variable.value, '://[^:@]*:([0-9a-f]{32})@') AS found \
-         WHERE resource_id = $1::text::uuid AND strpos(variable.value, $2::text) > 0";
-    let values = params! { rows::text_of(resource.id.as_ref()), id };
-    all(db, query, values, |row| rows::text(row, "password")).await
+    let query = "SELECT env FROM app_resources JOIN releases USING (app_id) WHERE resource_id = $1::text::uuid";
+    let mut passwords = BTreeSet::new();
+    for row in super::query_rows(db, query, &[&rows::text_of(resource.id.as_ref())]).await? {
+        let env: BTreeMap<String, String> = RELEASE_ENV.json(&row)?;
+        passwords
+            .extend(env.values().filter(|it| it.contains(id)).filter_map(|it| password_in(it)));
+    }
+    Ok(passwords.into_iter().collect())
+}
+
+/// The first password of a URL that has the form of a generated one: 32 hexadecimal digits.
+fn password_in(text: &str) -> Option<String> {
+    text.split("://").skip(1).find_map(|rest| {
+        let (_, password) = rest.split_once('@')?.0.split_once(':')?;
+        let is_hex = password.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        (is_hex && password.len() == 32).then(|| password.to_owned())
+    })
 }

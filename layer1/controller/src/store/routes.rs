@@ -9,6 +9,7 @@ use router_api::{
 };
 
 use super::change::{Change, Op};
+use super::encryption::columns::ROUTE_SETTINGS;
 use super::{
     Db, all, certificates, execute, one, optional_row, query_rows, rows, scalar, single_row,
 };
@@ -95,7 +96,7 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
         if is_http { (route.domain.as_str(), route.path.as_str()) } else { ("", "") };
     let (upgrades, log_requests) =
         (route.upgrades.unwrap_or_default(), route.log_requests == Some(true));
-    let settings = kit_pg::Json(route.settings.unwrap_or_default());
+    let settings = ROUTE_SETTINGS.encrypt(change, &route.settings.unwrap_or_default())?;
     let values = params! {
         id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, path,
         route.disable_keep_alives, certificate, upgrades, log_requests, domain, settings,
@@ -109,7 +110,7 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
 pub(crate) async fn set_restrictions(change: &Change<'_>, route: &Route) -> Result<()> {
     let query = "UPDATE routes SET settings = $2, rate_limit = $3 WHERE id = $1::text::uuid";
     let id = rows::text_of(route.id.as_ref());
-    let settings = kit_pg::Json(route.settings.clone().unwrap_or_default());
+    let settings = ROUTE_SETTINGS.encrypt(change, &route.settings.clone().unwrap_or_default())?;
     execute(change.tx(), query, params! { id, settings, route.rate_limit }).await
 }
 
@@ -247,7 +248,7 @@ pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let (kind, certificate) = (route.kind.as_str(), certificate_id(&route));
     let upgrades = route.upgrades.clone().unwrap_or_default();
     let log_requests = route.log_requests == Some(true);
-    let settings = kit_pg::Json(route.settings.clone().unwrap_or_default());
+    let settings = ROUTE_SETTINGS.encrypt(change, &route.settings.clone().unwrap_or_default())?;
     let values = params! {
         kind, route.parent_ref, route.service, port, route.leader, domain, path, route.sticky,
         route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
@@ -299,7 +300,7 @@ fn from_row(row: &Row) -> Result<Route> {
         router_log: row.try_get("router_log")?,
         shadowed: row.try_get("shadowed")?,
         restricted: row.try_get("restricted")?,
-        settings: Some(rows::json(row, "settings")?).filter(|one: &HttpSettings| !one.is_default()),
+        settings: Some(ROUTE_SETTINGS.json(row)?).filter(|one: &HttpSettings| !one.is_default()),
         redirect_to: row.try_get("redirect_to")?,
         strip_prefix: Some(row.try_get("strip_prefix")?).filter(|strips| *strips),
         rate_limit: row.try_get("rate_limit")?,

@@ -29,7 +29,7 @@ pub(crate) fn maybe<T: FromStr>(row: &Row, column: &'static str) -> Result<Optio
     text.filter(|text| !text.is_empty()).map(|text| parse(column, text)).transpose()
 }
 
-fn parse<T: FromStr>(column: &'static str, text: &str) -> Result<T> {
+pub(super) fn parse<T: FromStr>(column: &'static str, text: &str) -> Result<T> {
     let wanted = std::any::type_name::<T>();
     text.parse().map_err(|_| Error::internal(&Unreadable { column, wanted }))
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 use controller_api::{Concurrency, NewJob, Run, RunState};
 use kit_clock::Wall;
 use kit_ids::AppId;
-use kit_pg::{Json as Jsonb, Row};
+use kit_pg::Row;
 
 use super::alerts::{maybe_wall, wall};
 use super::change::Change;
+use super::encryption::columns::{RUN_COMMAND, RUN_OUTPUT, RUN_REQUEST};
+use super::encryption::keys::ActiveKey;
 use super::schedules::{resolve, time};
 use super::{Db, all, execute, exists, first, one, rows, scalar};
 use crate::error::Result;
@@ -71,8 +73,13 @@ pub(crate) async fn insert(change: &Change<'_>, order: &Order) -> Result<Option<
            CASE WHEN $9::text IS NULL THEN 'pending' ELSE 'missed' END, CASE WHEN $9::text IS NOT NULL THEN now() END) \
          ON CONFLICT DO NOTHING RETURNING {COLUMNS}"
     );
+    let command = match RUN_COMMAND.is_secret_for(&order.command) {
+        true => RUN_COMMAND.encrypt_text(change, &order.command)?,
+        false => order.command.clone(),
+    };
+    let request = RUN_REQUEST.encrypt(change, &order.request)?;
     let values = params! {
-        order.app.as_str(), order.schedule, order.due_at.map(time), order.command, Jsonb(&order.request),
+        order.app.as_str(), order.schedule, order.due_at.map(time), command, request,
         order.policy.as_str(), i64::from(order.retries), time(order.start_by), order.missed,
     };
     first(change.tx(), &query, values, from_row).await
@@ -120,7 +127,7 @@ pub(crate) async fn last_of_schedules(db: &impl Db, app: &AppId) -> Result<Vec<R
 pub(crate) async fn find(db: &impl Db, app: &AppId, reference: &str) -> Result<(Run, String)> {
     let id = resolve(db, "runs", app, reference).await?;
     let query = format!("SELECT {COLUMNS}, output FROM runs WHERE id = $1::text::uuid");
-    one(db, &query, &[&id], |row| Ok((from_row(row)?, rows::text(row, "output")?))).await
+    one(db, &query, &[&id], |row| Ok((from_row(row)?, RUN_OUTPUT.text(row)?))).await
 }
 
 /// Returns false if the run has finished.
@@ -144,7 +151,7 @@ pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claime
         Ok(Claimed {
             run: from_row(row)?,
             app: rows::parsed(row, "app_id")?,
-            request: rows::json(row, "request")?,
+            request: RUN_REQUEST.json(row)?,
             policy: rows::parsed(row, "policy")?,
             now: wall(row, "now")?,
             created_at: wall(row, "created_at")?,
@@ -167,18 +174,21 @@ pub(crate) async fn save(db: &impl Db, claimed: &Claimed, delay: Duration) -> Re
     let query = "UPDATE runs SET check_at = now() + make_interval(secs => $3), checked_at = $4, state = $5, \
            attempt = $6::int8, not_before = $7, start_by = $8, job_id = $9, release_id = $10::text::uuid, \
            sent_at = $11, is_accepted = $12, started_at = $13, exit_status = $14, error = $15, \
-           output = coalesce($16, output), finished_at = CASE WHEN $17 THEN now() END, \
+           output = coalesce(encrypted_with($16::text, $18), output), finished_at = CASE WHEN $17 THEN now() END, \
            request = CASE WHEN $17 THEN '{}' ELSE request END \
          WHERE id = $1::text::uuid AND claim = $2 AND finished_at IS NULL RETURNING 1";
     let run = &claimed.run;
     // PostgreSQL's texts cannot contain NUL.
     let [error, output] = [&run.error, &claimed.output]
         .map(|text| text.as_ref().map(|it| it.replace('\0', "\u{fffd}")));
+    let key = ActiveKey::read(db).await?;
+    let output = output.map(|text| RUN_OUTPUT.encrypt_text(&key, &text)).transpose()?;
     let (job, release) = (rows::text_of(run.job.as_ref()), rows::text_of(run.release.as_ref()));
     let values = params! {
         run.id, claimed.claim, delay.as_secs_f64(), time(claimed.now), run.state.as_str(), i64::from(run.attempt),
         time(claimed.not_before), time(claimed.start_by), job, release, claimed.sent_at.map(time),
         claimed.is_accepted, run.started_at.map(|at| at.0), run.exit_status, error, output, run.state.is_finished(),
+        key.id,
     };
     exists(db, query, values).await
 }
@@ -203,7 +213,7 @@ fn from_row(row: &Row) -> Result<Run> {
     Ok(Run {
         id: rows::text(row, "id")?,
         schedule: row.try_get("schedule_id")?,
-        command: rows::text(row, "command")?,
+        command: RUN_COMMAND.text(row)?,
         state: rows::parsed::<RunState>(row, "state")?,
         due_at: rows::maybe_time(row, "due_at")?,
         attempt: count("attempt")?,

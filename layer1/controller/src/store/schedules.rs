@@ -3,10 +3,11 @@
 use controller_api::{NewSchedule, Timestamp};
 use kit_clock::Wall;
 use kit_ids::AppId;
-use kit_pg::{Json as Jsonb, Row};
+use kit_pg::Row;
 
 use super::alerts::{maybe_wall, wall};
 use super::change::Change;
+use super::encryption::columns::SCHEDULE_SETTINGS;
 use super::{Db, all, execute, first, one, rows, scalar};
 use crate::error::{Error, Result};
 
@@ -114,14 +115,16 @@ pub(crate) async fn insert(
          VALUES ($1::text::uuid, $2, $3, $4, $5) RETURNING {COLUMNS}"
     );
     let next_at = next_at.map(time);
-    let values = params! { app.as_str(), Jsonb(settings), from_app_json, settings.paused, next_at };
+    let stored = SCHEDULE_SETTINGS.encrypt(change, settings)?;
+    let values = params! { app.as_str(), stored, from_app_json, settings.paused, next_at };
     one(change.tx(), &query, values, from_row).await
 }
 
 pub(crate) async fn update(change: &Change<'_>, schedule: &StoredSchedule) -> Result<()> {
     let query = "UPDATE schedules SET settings = $2, is_paused = $3, next_at = $4 WHERE id = $1::text::uuid";
     let StoredSchedule { id, settings, is_paused, next_at, .. } = schedule;
-    execute(change.tx(), query, params! { id, Jsonb(settings), is_paused, next_at.map(time) }).await
+    let settings = SCHEDULE_SETTINGS.encrypt(change, settings)?;
+    execute(change.tx(), query, params! { id, settings, is_paused, next_at.map(time) }).await
 }
 
 /// Its runs stay in the app's history.
@@ -171,7 +174,7 @@ fn from_row(row: &Row) -> Result<StoredSchedule> {
     Ok(StoredSchedule {
         id: rows::text(row, "id")?,
         app: rows::parsed(row, "app_id")?,
-        settings: rows::json(row, "settings")?,
+        settings: SCHEDULE_SETTINGS.json(row)?,
         from_app_json: row.try_get("from_app_json")?,
         is_paused: row.try_get("is_paused")?,
         next_at: maybe_wall(row, "next_at")?,

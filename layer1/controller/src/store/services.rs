@@ -103,6 +103,6 @@ pub(crate) async fn neighbors(db: &impl Db, app: &AppId, service: &str) -> Resul
 pub(crate) async fn process_types(db: &impl Db, app: &AppId) -> Result<Vec<(String, bool)>> {
     let query = "SELECT key, bool_or(value @> '{\"register\": true}') AS register \
          FROM releases, jsonb_each(nullif(processes, 'null')) \
-         WHERE app_id = $1::text::uuid AND deleted_at IS NULL GROUP BY key";
+         WHERE app_id = $1::text::uuid AND deleted_at IS NULL AND jsonb_typeof(value) = 'object' GROUP BY key";
     super::all(db, query, &[&app.as_str()], |row| Ok((row.try_get(0)?, row.try_get(1)?))).await
 }

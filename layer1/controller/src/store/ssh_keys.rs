@@ -6,6 +6,8 @@ use kit_pg::Row;
 
 use super::access::User;
 use super::change::Change;
+use super::encryption::columns::{DEPLOY_KEY, SSH_HOST_KEY};
+use super::encryption::keys::ActiveKey;
 use super::{Db, all, execute, first, rows};
 use crate::error::Result;
 
@@ -71,20 +73,21 @@ pub(crate) async fn bind_token(change: &Change<'_>, key: &str, digest: &[u8]) ->
 
 pub(crate) async fn host_key(db: &impl Db) -> Result<Option<String>> {
     let query = "SELECT private_key FROM ssh_host_key";
-    first(db, query, &[], |row| rows::text(row, "private_key")).await
+    first(db, query, &[], |row| SSH_HOST_KEY.text(row)).await
 }
 
 /// Does nothing if there is a host key.
 pub(crate) async fn insert_host_key(db: &impl Db, key: &str) -> Result<()> {
-    let query = "INSERT INTO ssh_host_key (private_key) VALUES ($1) ON CONFLICT DO NOTHING";
-    execute(db, query, &[&key]).await
+    let query = "INSERT INTO ssh_host_key (private_key) VALUES (encrypted_with($1::text, $2)) ON CONFLICT DO NOTHING";
+    let active = ActiveKey::read(db).await?;
+    execute(db, query, params! { SSH_HOST_KEY.encrypt_text(&active, key)?, active.id }).await
 }
 
 pub(crate) async fn deploy_key(db: &impl Db, app: &AppId) -> Result<Option<StoredDeployKey>> {
     let query = "SELECT private_key, known_hosts, created_at FROM deploy_keys WHERE app_id = $1::text::uuid";
     let read = |row: &Row| {
         Ok(StoredDeployKey {
-            private_key: rows::text(row, "private_key")?,
+            private_key: DEPLOY_KEY.text(row)?,
             known_hosts: rows::text(row, "known_hosts")?,
             created_at: rows::time(row, "created_at")?,
         })
@@ -94,8 +97,11 @@ pub(crate) async fn deploy_key(db: &impl Db, app: &AppId) -> Result<Option<Store
 
 /// Does nothing if the app has a deploy key.
 pub(crate) async fn insert_deploy_key(db: &impl Db, app: &AppId, key: &str) -> Result<()> {
-    let query = "INSERT INTO deploy_keys (app_id, private_key) VALUES ($1::text::uuid, $2) ON CONFLICT DO NOTHING";
-    execute(db, query, params! { app.as_str(), key }).await
+    let query = "INSERT INTO deploy_keys (app_id, private_key) \
+         VALUES ($1::text::uuid, encrypted_with($2::text, $3)) ON CONFLICT DO NOTHING";
+    let active = ActiveKey::read(db).await?;
+    let key = DEPLOY_KEY.encrypt_text(&active, key)?;
+    execute(db, query, params! { app.as_str(), key, active.id }).await
 }
 
 pub(crate) async fn delete_deploy_key(change: &Change<'_>, app: &AppId) -> Result<()> {

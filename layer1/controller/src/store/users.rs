@@ -4,6 +4,7 @@ use controller_api::Timestamp;
 use kit_pg::Row;
 
 use super::change::Change;
+use super::encryption::columns::{TOTP_PENDING, TOTP_SECRET};
 use super::grants::Filter;
 use super::{Db, all, execute, exists, first, one, rows, scalar};
 use crate::error::Result;
@@ -13,7 +14,8 @@ const LOGIN_ADDRESSES: i32 = 10;
 
 const COLUMNS: &str = "id::text AS id, email, password_hash, is_verified, invited_by, \
      inviter_id::text AS inviter_id, totp_secret, totp_pending, login_addresses, created_at, \
-     cardinality(recovery_codes) AS recovery_codes";
+     cardinality(recovery_codes) AS recovery_codes, \
+     EXISTS (SELECT 1 FROM sso_identities i WHERE i.user_id = users.id) AS has_sso";
 
 /// A user's row. It has no `Debug`, because it contains secrets.
 pub(crate) struct Account {
@@ -25,6 +27,8 @@ pub(crate) struct Account {
     pub(crate) totp_pending: Option<Vec<u8>>,
     /// The number of unused recovery codes.
     pub(crate) recovery_codes: u32,
+    /// Whether an identity for single sign-on is linked.
+    pub(crate) has_sso: bool,
     pub(crate) login_addresses: Vec<String>,
     pub(crate) created_at: Timestamp,
 }
@@ -88,15 +92,30 @@ pub(crate) async fn create_or_reset(
     one(change.tx(), &query, values, from_row).await
 }
 
+/// Creates an account for single sign-on. `None` if one has the address.
+pub(crate) async fn create_without_password(
+    change: &Change<'_>,
+    email: &str,
+    is_verified: bool,
+) -> Result<Option<Account>> {
+    let query = "INSERT INTO users (email, is_verified, invited_by) VALUES ($1, $2, 'single sign-on') \
+         ON CONFLICT DO NOTHING RETURNING 1";
+    if !exists(change.tx(), query, params! { email, is_verified }).await? {
+        return Ok(None);
+    }
+    with_email(change.tx(), email).await
+}
+
 pub(crate) async fn delete(change: &Change<'_>, id: &str) -> Result<()> {
     execute(change.tx(), "DELETE FROM users WHERE id = $1::text::uuid", &[&id]).await
 }
 
 /// Whether the account still has the password and the second factor that were read.
 pub(crate) async fn is_unchanged(db: &impl Db, account: &Account) -> Result<bool> {
-    let query = "SELECT 1 FROM users WHERE id = $1::text::uuid AND password_hash = $2 \
-         AND totp_secret IS NOT DISTINCT FROM $3";
-    exists(db, query, params! { account.id, account.password_hash, account.totp_secret }).await
+    let query = "SELECT totp_secret FROM users WHERE id = $1::text::uuid AND password_hash = $2";
+    let values = params! { account.id, account.password_hash };
+    let stored = first(db, query, values, |row| TOTP_SECRET.maybe_bytes(row)).await?;
+    Ok(stored.as_ref() == Some(&account.totp_secret))
 }
 
 /// Also discards an unconfirmed TOTP secret, which only the former password has authorized.
@@ -108,7 +127,7 @@ pub(crate) async fn set_password(change: &Change<'_>, id: &str, hash: &str) -> R
 
 pub(crate) async fn set_pending_totp(change: &Change<'_>, id: &str, secret: &[u8]) -> Result<()> {
     let query = "UPDATE users SET totp_pending = $2 WHERE id = $1::text::uuid";
-    execute(change.tx(), query, &[&id, &secret]).await
+    execute(change.tx(), query, &[&id, &TOTP_PENDING.encrypt_bytes(change, secret)?]).await
 }
 
 /// Replaces the second factor. The codes up to `step` count as used. A trigger deletes the recovery codes.
@@ -120,6 +139,7 @@ pub(crate) async fn set_totp(
 ) -> Result<()> {
     let query = "UPDATE users SET totp_secret = $2, totp_pending = NULL, totp_step = $3 \
          WHERE id = $1::text::uuid";
+    let secret = secret.map(|secret| TOTP_SECRET.encrypt_bytes(change, secret)).transpose()?;
     execute(change.tx(), query, params! { id, secret, step }).await
 }
 
@@ -166,9 +186,10 @@ fn from_row(row: &Row) -> Result<Account> {
             invited_by: rows::text(row, "invited_by")?,
             inviter_id: row.try_get("inviter_id")?,
         },
-        totp_secret: row.try_get("totp_secret")?,
-        totp_pending: row.try_get("totp_pending")?,
+        totp_secret: TOTP_SECRET.maybe_bytes(row)?,
+        totp_pending: TOTP_PENDING.maybe_bytes(row)?,
         recovery_codes: row.try_get::<_, i32>("recovery_codes")?.unsigned_abs(),
+        has_sso: row.try_get("has_sso")?,
         login_addresses: row.try_get("login_addresses")?,
         created_at: rows::time(row, "created_at")?,
     })

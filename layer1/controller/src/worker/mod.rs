@@ -12,8 +12,10 @@ mod config;
 mod deferred_scaling;
 mod deployment;
 mod domain_migration;
+mod encryption;
 mod finish;
 mod garbage;
+mod master_keys;
 mod messages;
 mod observation;
 mod operation;
@@ -32,7 +34,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::apps::artifacts::layers;
-use crate::apps::certificate_orders::{Orders, keep_ordering};
+use crate::apps::certificate_orders::{DnsRecords, Orders, keep_ordering};
 use crate::error::{Error, Result};
 use crate::integrations::schedules::runner::Runner;
 use crate::observability::alerts::Alerter;
@@ -135,8 +137,15 @@ impl Worker {
         }
         ready.send_replace(true);
         tracing::info!("ready");
+        // Without the keys, tasks would only use up their attempts.
+        tokio::select! {
+            () = tasks.stopping() => return,
+            () = crate::state::data_keys::wait(&self.0.controller) => {}
+        }
+        tasks.spawn_until_stop("encrypt rows", encryption::keep_sweeping(self.clone()));
         let mut notifications = kit_pg::listen(&tasks, &self.0.config.database, EVENTS);
         tasks.spawn_until_stop("images", garbage::keep_collecting_images(self.clone()));
+        tasks.spawn_until_stop("master keys", master_keys::keep_distributing(self.clone()));
         let (worker, listener) = (self.clone(), notifications.clone());
         let start = async move { worker.start_outside_tasks(&listener) };
         tasks
@@ -183,7 +192,11 @@ impl Worker {
     /// Certificates have a queue of their own, since the CA may take minutes.
     fn order_certificates(&self, tasks: &Tasks, notifications: &Listener) {
         let Some(settings) = self.0.config.certificates.clone() else { return };
-        match Orders::new(&self.0.pool, self.0.config.discoverd.clone(), settings) {
+        let Inner { config, pool, hosts, .. } = &*self.0;
+        let records =
+            DnsRecords { pool: pool.clone(), hosts: hosts.clone(), resolver: config.api.resolver };
+        let domain = config.api.default_route_domain.as_deref();
+        match Orders::new(records, domain, config.discoverd.clone(), settings) {
             Ok(orders) => {
                 tasks.spawn(
                     "certificates",

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::change::Change;
 use super::{Db, all, execute, exists, first, rows};
 use crate::error::Result;
+use crate::store::encryption::columns::{COMPOSE_SETTINGS, COMPOSE_STATE, COMPOSE_TARGET};
 
 /// How many of a project's revisions are kept.
 const KEPT_REVISIONS: i64 = 10;
@@ -81,14 +82,19 @@ pub(crate) struct Deployed {
 
 pub(crate) async fn settings(db: &impl Db, group: &GroupId) -> Result<Option<Settings>> {
     let query = "SELECT settings FROM compose_projects WHERE group_id = $1::text::uuid";
-    first(db, query, &[&group.as_str()], |row| rows::json(row, "settings")).await
+    first(db, query, &[&group.as_str()], |row| COMPOSE_SETTINGS.json(row)).await
 }
 
 /// Creates the project if it does not exist.
 pub(crate) async fn put(change: &Change<'_>, group: &GroupId, settings: &Settings) -> Result<()> {
     let query = "INSERT INTO compose_projects (group_id, settings) VALUES ($1::text::uuid, $2) \
          ON CONFLICT (group_id) DO UPDATE SET settings = $2";
-    execute(change.tx(), query, params! { group.as_str(), Json(settings) }).await
+    execute(
+        change.tx(),
+        query,
+        params! { group.as_str(), COMPOSE_SETTINGS.encrypt(change, settings)? },
+    )
+    .await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, group: &GroupId) -> Result<()> {
@@ -111,11 +117,11 @@ pub(crate) async fn services(
     with_definitions: bool,
 ) -> Result<Vec<(String, AppId, ServiceState)>> {
     let query = "SELECT services.name, app_id::text AS app_id, \
-           CASE WHEN $2 THEN state ELSE state - 'deployed' - 'built' END AS state \
+           CASE WHEN $2 THEN state ELSE state - 'deployed' - 'built' - '$encrypted' END AS state \
          FROM compose_services AS services JOIN apps ON apps.id = app_id AND apps.group_id = services.group_id \
          WHERE services.group_id = $1::text::uuid AND deleted_at IS NULL";
     let read = |row: &Row| {
-        let Json(state) = row.try_get("state")?;
+        let state = COMPOSE_STATE.required(row)?;
         Ok((rows::text(row, "name")?, rows::parsed(row, "app_id")?, state))
     };
     all(db, query, params! { group.as_str(), with_definitions }, read).await
@@ -131,7 +137,12 @@ pub(crate) async fn put_service(
     let query = "INSERT INTO compose_services (group_id, name, app_id, state) \
          VALUES ($1::text::uuid, $2, $3::text::uuid, $4) \
          ON CONFLICT (group_id, name) DO UPDATE SET app_id = excluded.app_id, state = $4";
-    execute(change.tx(), query, params! { group.as_str(), name, app.as_str(), Json(state) }).await
+    execute(
+        change.tx(),
+        query,
+        params! { group.as_str(), name, app.as_str(), COMPOSE_STATE.encrypt(change, state)? },
+    )
+    .await
 }
 
 /// The retained revisions, the newest first.
@@ -143,15 +154,19 @@ pub(crate) async fn revisions(db: &impl Db, group: &GroupId) -> Result<Vec<Compo
 
 pub(crate) async fn revision(db: &impl Db, group: &GroupId, number: u32) -> Result<Option<Target>> {
     let query = "SELECT target FROM compose_revisions WHERE group_id = $1::text::uuid AND number = $2::int8";
-    first(db, query, params! { group.as_str(), i64::from(number) }, |row| rows::json(row, "target"))
+    first(db, query, params! { group.as_str(), i64::from(number) }, |row| COMPOSE_TARGET.json(row))
         .await
 }
 
 /// The definitions that a service has in the revisions.
 pub(crate) async fn definitions(db: &impl Db, group: &GroupId, name: &str) -> Result<Vec<Service>> {
-    let query = "SELECT DISTINCT target -> 'desired' -> 'services' -> $2::text AS service \
-         FROM compose_revisions WHERE group_id = $1::text::uuid";
-    all(db, query, params! { group.as_str(), name }, |row| rows::json(row, "service")).await
+    let query = "SELECT target FROM compose_revisions WHERE group_id = $1::text::uuid";
+    let targets: Vec<Target> =
+        all(db, query, &[&group.as_str()], |row| COMPOSE_TARGET.json(row)).await?;
+    Ok(targets
+        .into_iter()
+        .map(|mut it| it.desired.services.remove(name).unwrap_or_default())
+        .collect())
 }
 
 /// Also deletes the oldest revisions.
@@ -166,8 +181,9 @@ pub(crate) async fn add_revision(
            WHERE group_id = $1::text::uuid AND number <= $2::int8 - $6::int8) \
          INSERT INTO compose_revisions (group_id, number, report, target, releases) \
          VALUES ($1::text::uuid, $2::int8, $3, $4, $5::text[]::uuid[])";
+    let target = COMPOSE_TARGET.encrypt(change, target)?;
     let values = params! {
-        group.as_str(), i64::from(report.number), Json(report), Json(target), rows::texts(releases), KEPT_REVISIONS,
+        group.as_str(), i64::from(report.number), Json(report), target, rows::texts(releases), KEPT_REVISIONS,
     };
     execute(change.tx(), query, values).await
 }

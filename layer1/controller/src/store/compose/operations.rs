@@ -11,6 +11,7 @@ use super::Target;
 use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::delegation::Principal;
+use crate::store::encryption::columns::COMPOSE_REQUEST;
 use crate::store::{Db, all, execute, first, one, rows};
 
 /// How many of a project's operations are kept.
@@ -131,7 +132,7 @@ pub(crate) async fn insert(
          VALUES ($1::text::uuid, $2::text::uuid, $3, $4, $5, $6, $7)";
     let values = params! {
         new.report.id.as_str(), rows::text_of(new.group.as_ref()), team, Json(&new.principal), Json(&new.report),
-        Json(order), Json(&new.progress), KEPT - 1,
+        COMPOSE_REQUEST.encrypt(change, order)?, Json(&new.progress), KEPT - 1,
     };
     execute(change.tx(), query, values).await
 }
@@ -178,7 +179,7 @@ pub(crate) async fn cancel(change: &Change<'_>, id: &OperationId, by: &str) -> R
 pub(crate) async fn order(db: &impl Db, id: &OperationId) -> Result<Option<Order>> {
     let query =
         "SELECT request FROM compose_operations WHERE id = $1::text::uuid AND finished_at IS NULL";
-    first(db, query, &[&id.as_str()], |row| Ok(row.try_get::<_, Json<_>>("request")?.0)).await
+    first(db, query, &[&id.as_str()], |row| COMPOSE_REQUEST.required(row)).await
 }
 
 pub(crate) async fn unfinished(db: &impl Db, id: &OperationId) -> Result<Option<Unfinished>> {

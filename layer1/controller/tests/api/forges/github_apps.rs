@@ -88,6 +88,7 @@ async fn a_github_app_serves_only_the_admins_of_its_team() {
         (vec!["/acme/shop.git#refs/heads/main a".to_owned()], vec![json!("pending")])
     );
     // The build's token can only read this repository.
+    it.server.turn_encryption_off().await;
     let passwords = it.texts("SELECT input -> 'credential' ->> 'password' FROM builds").await;
     assert_eq!(passwords, ["SECRET-installation-shop-contents"]);
     // A build that has waited gets a new one.

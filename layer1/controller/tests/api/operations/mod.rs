@@ -39,6 +39,7 @@ async fn a_rotation_reaches_process_types_copies_and_earlier_passwords() {
     assert!(deployed(&world.owner).await < deployed(&world.attached).await);
     assert!(deployed(&world.attached).await < deployed(&world.copy).await);
 
+    cluster.turn_encryption_off().await;
     let stored = "SELECT (SELECT string_agg(operations::text, '') FROM operations) \
          || (SELECT string_agg(audit_entries::text, '') FROM audit_entries)";
     let client = cluster.database.pool().client().await.unwrap();

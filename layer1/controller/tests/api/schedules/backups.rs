@@ -196,6 +196,7 @@ async fn backups_are_followed_by_weekly_drills_and_failures_are_reported() {
 #[tokio::test]
 async fn the_key_of_drills_is_replaced_when_a_recipient_is_removed() {
     let test = Fixture::start().await;
+    test.server.turn_encryption_off().await;
     let mut update = test.prepare_backups(&Files::default()).await;
     let set = async |update: &BackupScheduleUpdate| -> String {
         test.api.set_backup_schedule(update).await.unwrap();

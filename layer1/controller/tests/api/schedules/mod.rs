@@ -346,6 +346,7 @@ async fn runs_overlap_or_replace_each_other_only_on_request() {
     assert_eq!((job.config.args[0].as_str(), job.config.env["A"].as_str()), ("migrate", "secret"));
     test.exit(&job, 0);
     assert_eq!(test.finished(&run).await, "succeeded");
+    test.server.turn_encryption_off().await;
     assert_eq!(test.count("runs WHERE request::text LIKE '%secret%'").await, 0);
     test.stop().await;
 }

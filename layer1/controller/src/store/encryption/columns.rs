@@ -1,0 +1,127 @@
+//! Every column with secrets. SQL cannot compare or search what is secret in them. A column's name is a part of its
+//! ciphertexts, and an entry applies to existing rows only at the next rotation.
+
+use controller_api::BackupSchedule;
+use kit_envelope::json::Secret::{AllBut, InEach, Only};
+
+use super::column::Form::{Bytes, Json, Text};
+use super::column::Rows::{With, Without};
+use super::column::{Column, Form};
+
+const WHOLE: Form = Json(AllBut(&[]));
+/// The types of events that SQL looks into, or that have no secrets.
+const READABLE_EVENTS: &[&str] = &[
+    "app",
+    "app_garbage_collection",
+    "artifact",
+    "cluster_backup",
+    "deployment",
+    "job",
+    "provider",
+    "release_deletion",
+    "scale",
+    "scale_request",
+    "scale_request_cancelation",
+    "volume",
+];
+
+pub(crate) const RELEASE_ENV: Column = Column::new("releases", "env", WHOLE);
+pub(crate) const RELEASE_META: Column = Column::new("releases", "meta", Json(Only(&["file:*"])));
+pub(crate) const RELEASE_PROCESSES: Column =
+    Column::new("releases", "processes", Json(InEach(&["env", "args", "cmd", "entrypoint"])));
+pub(crate) const RESOURCE_ENV: Column =
+    Column::new("resources", "env", Json(AllBut(&["PGDATABASE", "FLYNN_*"])));
+pub(crate) const PROVISION_CONFIG: Column =
+    Column::new("resource_orders", "config", Json(AllBut(&["restore"])));
+pub(crate) const OPERATION_PROGRESS: Column =
+    Column::new("operations", "progress", Json(AllBut(&["stage"])));
+pub(crate) const JOB_ARGS: Column = Column::new("jobs", "args", WHOLE);
+pub(crate) const JOB_EVENT: Column =
+    Column::new("events", "data", Json(Only(&["args"]))).only_in(With("object_type", &["job"]));
+pub(crate) const EVENT_DATA: Column =
+    Column::new("events", "data", WHOLE).only_in(Without("object_type", READABLE_EVENTS));
+pub(crate) const CERTIFICATE_KEY: Column = Column::new("certificates", "key", Text);
+pub(crate) const ROUTE_SETTINGS: Column = Column::new("routes", "settings", Json(Only(&["users"])));
+pub(crate) const ACME_CREDENTIALS: Column = Column::new("acme_accounts", "credentials", Text);
+pub(crate) const DNS_CREDENTIALS: Column = Column::new("dns_provider", "credentials", Text);
+pub(crate) const DOMAIN_CERTIFICATE: Column = Column::new("domain_migrations", "tls_cert", WHOLE);
+pub(crate) const OLD_DOMAIN_CERTIFICATE: Column =
+    Column::new("domain_migrations", "old_tls_cert", WHOLE);
+pub(crate) const TOTP_SECRET: Column = Column::new("users", "totp_secret", Bytes);
+pub(crate) const TOTP_PENDING: Column = Column::new("users", "totp_pending", Bytes);
+pub(crate) const SSO_CLIENT_SECRET: Column = Column::new("sso_settings", "client_secret", Text);
+pub(crate) const SSH_HOST_KEY: Column = Column::new("ssh_host_key", "private_key", Text);
+pub(crate) const DEPLOY_KEY: Column = Column::new("deploy_keys", "private_key", Text);
+pub(crate) const DRAIN_URL: Column = Column::new("drains", "url", Text);
+pub(crate) const DRAIN_HEADERS: Column = Column::new("drains", "headers", WHOLE);
+pub(crate) const DRAIN_SINK: Column = Column::new("drains", "sink", WHOLE);
+pub(crate) const METRICS_PUSH: Column =
+    Column::new("metrics_push", "settings", Json(AllBut(&["interval_seconds"])));
+pub(crate) const CHANNEL_DESTINATION: Column = Column::new("alert_channels", "destination", WHOLE);
+pub(crate) const BUILD_INPUT: Column =
+    Column::new("builds", "input", Json(AllBut(&["kind", "blob"])));
+pub(crate) const BUILD_OUTPUT: Column = Column::new("build_output", "text", Text);
+pub(crate) const GITHUB_REGISTRATION: Column = Column::new("github_apps", "registration", WHOLE);
+pub(crate) const FORGE_SETTINGS: Column =
+    Column::new("forge_links", "settings", Json(Only(&["token", "secret"])));
+pub(crate) const PREVIEW_ENV: Column = Column::new("preview_variables", "env", WHOLE);
+pub(crate) const WRITE_ONLY_VALUE: Column = Column::new("write_only_values", "value", Text);
+pub(crate) const SHARED_VARIABLE: Column = Column::new("shared_variables", "value", Text);
+pub(crate) const SCHEDULE_SETTINGS: Column =
+    Column::new("schedules", "settings", Json(Only(&["command"])));
+pub(crate) const RUN_COMMAND: Column = Column::new("runs", "command", Text)
+    .only_in(Without("command", &[BackupSchedule::BACKUP, BackupSchedule::DRILL]));
+pub(crate) const RUN_REQUEST: Column = Column::new("runs", "request", WHOLE);
+pub(crate) const RUN_OUTPUT: Column = Column::new("runs", "output", Text);
+pub(crate) const BACKUP_VARIABLES: Column = Column::new("backup_schedule", "variables", WHOLE);
+pub(crate) const DRILL_KEY: Column = Column::new("backup_schedule", "drill_key", Text);
+pub(crate) const COMPOSE_SETTINGS: Column = Column::new("compose_projects", "settings", WHOLE);
+pub(crate) const COMPOSE_STATE: Column =
+    Column::new("compose_services", "state", Json(Only(&["built", "deployed"])));
+pub(crate) const COMPOSE_TARGET: Column = Column::new("compose_revisions", "target", WHOLE);
+pub(crate) const COMPOSE_REQUEST: Column = Column::new("compose_operations", "request", WHOLE);
+
+pub(super) const ALL: &[Column] = &[
+    RELEASE_ENV,
+    RELEASE_META,
+    RELEASE_PROCESSES,
+    RESOURCE_ENV,
+    PROVISION_CONFIG,
+    OPERATION_PROGRESS,
+    JOB_ARGS,
+    JOB_EVENT,
+    EVENT_DATA,
+    CERTIFICATE_KEY,
+    ROUTE_SETTINGS,
+    ACME_CREDENTIALS,
+    DNS_CREDENTIALS,
+    DOMAIN_CERTIFICATE,
+    OLD_DOMAIN_CERTIFICATE,
+    TOTP_SECRET,
+    TOTP_PENDING,
+    SSO_CLIENT_SECRET,
+    SSH_HOST_KEY,
+    DEPLOY_KEY,
+    DRAIN_URL,
+    DRAIN_HEADERS,
+    DRAIN_SINK,
+    METRICS_PUSH,
+    CHANNEL_DESTINATION,
+    BUILD_INPUT,
+    BUILD_OUTPUT,
+    GITHUB_REGISTRATION,
+    FORGE_SETTINGS,
+    PREVIEW_ENV,
+    WRITE_ONLY_VALUE,
+    SHARED_VARIABLE,
+    SCHEDULE_SETTINGS,
+    RUN_COMMAND,
+    RUN_REQUEST,
+    RUN_OUTPUT,
+    BACKUP_VARIABLES,
+    DRILL_KEY,
+    COMPOSE_SETTINGS,
+    COMPOSE_STATE,
+    COMPOSE_TARGET,
+    COMPOSE_REQUEST,
+];
