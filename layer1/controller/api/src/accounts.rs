@@ -71,6 +71,12 @@ pub struct User {
     /// The number of unused ones, if `totp` is true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_codes: Option<u32>,
+    /// Whether the account has a password. One that single sign-on created has none. Visible like `totp`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_password: Option<bool>,
+    /// Whether an identity for single sign-on is linked. Visible like `totp`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sso: Option<bool>,
     /// The user's grants that the caller may see.
     pub grants: Vec<Grant>,
     pub created_at: Timestamp,

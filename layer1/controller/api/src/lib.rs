@@ -33,6 +33,7 @@ mod deployment;
 mod doctor;
 mod domain;
 mod drain;
+mod encryption;
 pub mod env_file;
 mod event;
 mod exec;
@@ -68,15 +69,20 @@ mod route_check;
 mod run_settings;
 mod schedule;
 mod service;
+mod shared_variable;
 mod shared_volume;
 mod ssh;
+mod sso;
 mod transfer;
+mod trust;
 pub mod tunnel;
 mod variable_name;
 mod variables;
 mod volume;
 mod volume_name;
+mod wildcard;
 mod wire;
+pub mod write_only;
 
 pub use accounts::{
     AppAccess, AppMove, CallerKind, Grant, GrantUpdate, Invitation, InvitationAcceptance,
@@ -147,6 +153,7 @@ pub use deployment::{
 pub use doctor::{ClusterHost, Diagnosis, Finding, HostState, PlainHttpClient, Remedy, Severity};
 pub use domain::{ClusterCertificate, DomainMigration, DomainMigrationEvent, DomainStatus};
 pub use drain::{DRAIN_FORMATS, Drain, EgressNetwork, NewDrain, Sink};
+pub use encryption::{EncryptionState, EncryptionStatus, READS_ENCRYPTED_SECRETS};
 pub use event::{Event, EventFilter, EventType};
 pub use exec::{CopyDirection, NewCopy, NewExec};
 pub use failure::{
@@ -212,14 +219,24 @@ pub use schedule::{
     Concurrency, META_CRON, NewRun, NewSchedule, Run, RunState, Schedule, short_id,
 };
 pub use service::{free_service_name, service_name, taken_service};
+pub use shared_variable::{SharedEnvChange, SharedVariable, SharedVariableUse};
 pub use shared_volume::{
     ClaimedVolumes, MAX_SHARED_VOLUMES, SharedVolume, VolumeClaim, check_volume_name,
 };
 pub use ssh::{NewSshKey, SSH_PORT, SSH_SERVICE, SshKey, SshLogin, SshSecret, SshServer};
+pub use sso::{
+    GroupMapping, LOGIN_APPROVAL_PATH, LoginMethods, LoginProgress, LoginRedemption, LoginRequest,
+    REASON_SSO_REQUIRED, SSO_CALLBACK_PATH, SsoCallback, SsoIdentity, SsoLink, SsoLogin,
+    SsoRedirect, SsoSettings, SsoStatus, login_request_code,
+};
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
+pub use trust::{NewTrustRule, TokenExchange, TrustRule};
 pub use variable_name::check_variable_name;
 pub use variables::Variable;
 pub use volume::{OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
+pub use wildcard::{
+    DNS_CLOUDFLARE, DNS_HOOK, DNS_RFC2136, DnsProviderSettings, WildcardCertificate, WildcardStatus,
+};
 pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 
 pub use access::Role;

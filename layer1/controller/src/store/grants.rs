@@ -97,7 +97,7 @@ pub(crate) async fn set(
 ) -> Result<Grant> {
     let query = "INSERT INTO grants (user_id, team, app_id, role) \
          VALUES ($1::text::uuid, $2, $3::text::uuid, $4) \
-         ON CONFLICT (user_id, team, app_id) DO UPDATE SET role = $4";
+         ON CONFLICT (user_id, team, app_id) DO UPDATE SET role = $4, mapped_role = NULL";
     let (team, app) = columns(scope);
     execute(change.tx(), query, params! { user, team, app, role.as_str() }).await?;
     let query = format!("{SELECT} AND {OF_USER_AND_SCOPE}");

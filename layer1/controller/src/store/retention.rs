@@ -29,6 +29,7 @@ pub(crate) enum Age {
 /// go before those.
 pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
     ("audit entries", Age::Audit, super::audit::DELETE_OLD),
+    ("write-only values", Age::EventWait, super::variables::DELETE_UNUSED),
     (
         "expired tokens",
         Age::History,
@@ -100,6 +101,20 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
         "DELETE FROM login_attempts WHERE key IN ( \
            SELECT key FROM login_attempts WHERE expires_at < now() - make_interval(secs => $1) \
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "finished single sign-on logins",
+        Age::EventWait,
+        "DELETE FROM sso_logins WHERE digest IN ( \
+           SELECT digest FROM sso_logins WHERE expires_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
+        "trust rules of deleted apps",
+        Age::EventWait,
+        "DELETE FROM trust_rules WHERE id IN ( \
+           SELECT r.id FROM apps JOIN trust_rules r ON app_id = apps.id \
+           WHERE deleted_at < now() - make_interval(secs => $1) LIMIT $2 FOR UPDATE OF r SKIP LOCKED)",
     ),
     (
         "grants of deleted apps",
@@ -176,7 +191,8 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
         Age::History,
         "DELETE FROM managed_certificates WHERE domain IN ( \
            SELECT domain FROM managed_certificates AS managed \
-           WHERE updated_at < now() - make_interval(secs => $1) AND NOT EXISTS ( \
+           WHERE updated_at < now() - make_interval(secs => $1) AND NOT is_shared \
+           AND (budgeted_at > now() - interval '7 days') IS NOT TRUE AND NOT EXISTS ( \
              SELECT 1 FROM routes WHERE routes.domain = managed.domain AND deleted_at IS NULL) \
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),

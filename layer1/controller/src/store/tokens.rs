@@ -25,6 +25,17 @@ pub(crate) struct NewToken<'a> {
     pub(crate) expires_at: DateTime<Utc>,
     /// The ID of the token that it is revoked with.
     pub(crate) creator: Option<&'a str>,
+    pub(crate) source: Source<'a>,
+}
+
+/// Where a token comes from, if not from a password or from another credential's request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Source<'a> {
+    pub(crate) is_sso: bool,
+    /// The time of the login, for a session that another one has approved.
+    pub(crate) created_at: Option<DateTime<Utc>>,
+    /// The ID of the trust rule that it is revoked with.
+    pub(crate) trust_rule: Option<&'a str>,
 }
 
 /// The tokens that the filter selects, and the one with the ID `own`. With `only`, at most the one with that ID.
@@ -63,21 +74,23 @@ pub(crate) async fn insert(
     digest: &[u8],
 ) -> Result<Token> {
     let query = "INSERT INTO tokens (digest, name, user_id, is_session, team, app_id, role, \
-           expires_at, creator_id) \
-         VALUES ($1, $2, $3::text::uuid, $4, $5, $6::text::uuid, $7, $8, $9::text::uuid) \
+           expires_at, creator_id, is_sso, created_at, trust_rule_id) \
+         VALUES ($1, $2, $3::text::uuid, $4, $5, $6::text::uuid, $7, $8, $9::text::uuid, $10, coalesce($11, now()), \
+           $12::text::uuid) \
          RETURNING id::text";
     let ((team, app), role) = (columns(new.scope), new.role.map(Role::as_str));
     let values = params! {
-        digest, new.name, new.user, new.is_session, team, app, role, new.expires_at, new.creator
+        digest, new.name, new.user, new.is_session, team, app, role, new.expires_at, new.creator,
+        new.source.is_sso, new.source.created_at, new.source.trust_rule
     };
     let id: String = scalar(change.tx(), query, values).await?;
     one(change.tx(), &format!("{SELECT} AND tokens.id = $1::text::uuid"), &[&id], from_row).await
 }
 
-/// Counts an owner's tokens, including expired ones but not sessions.
+/// Counts an owner's tokens, including expired ones but not sessions or those of trust rules.
 pub(crate) async fn count(db: &impl Db, user: Option<&str>) -> Result<i64> {
     let query = "SELECT count(*) FROM tokens WHERE user_id IS NOT DISTINCT FROM $1::text::uuid AND NOT is_session \
-         AND principal IS NULL";
+         AND principal IS NULL AND trust_rule_id IS NULL";
     scalar(db, query, &[&user]).await
 }
 
@@ -110,6 +123,15 @@ pub(crate) async fn delete_other_sessions(
     let query =
         "DELETE FROM tokens WHERE user_id = $1::text::uuid AND is_session AND id <> $2::text::uuid";
     execute(change.tx(), query, &[&user, &own]).await
+}
+
+pub(crate) async fn delete_password_sessions(change: &Change<'_>) -> Result<()> {
+    execute(change.tx(), "DELETE FROM tokens WHERE is_session AND NOT is_sso", &[]).await
+}
+
+pub(crate) async fn delete_sso_sessions(change: &Change<'_>, user: &str) -> Result<()> {
+    let query = "DELETE FROM tokens WHERE user_id = $1::text::uuid AND is_sso";
+    execute(change.tx(), query, &[&user]).await
 }
 
 /// Keeps only the user's most recently used sessions.

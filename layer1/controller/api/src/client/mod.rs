@@ -19,6 +19,7 @@ mod deployments;
 mod doctor;
 mod domain;
 mod drains;
+mod encryption;
 mod exec;
 mod failures;
 mod forges;
@@ -38,8 +39,10 @@ mod resources;
 mod routes;
 mod scaling;
 mod schedules;
+mod sso;
 mod streams;
 mod transfer;
+mod variables;
 mod volumes;
 
 use std::time::Duration;

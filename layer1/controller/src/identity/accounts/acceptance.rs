@@ -1,8 +1,10 @@
 //! Accepts invitations and password resets. The code in the body is the caller's only credential.
 
-use access::{AppRef, Rights, Role, Scope};
+use access::{AppRef, Profile, Rights, Role, Scope};
 use axum::response::{IntoResponse as _, Response};
-use controller_api::{InvitationAcceptance, InvitationCode, InvitationDetails, IssuedToken};
+use controller_api::{
+    Invitation, InvitationAcceptance, InvitationCode, InvitationDetails, IssuedToken,
+};
 use http::StatusCode;
 use http::header::LOCATION;
 use kit_http::{ApiError, Json};
@@ -11,8 +13,9 @@ use kit_pg::GenericClient;
 use super::attempts::{ClientAddress, Counters};
 use super::password::Hasher;
 use super::verification::{Attempt, require_unchanged};
-use super::{begin, input, invitations, sessions};
+use super::{begin, input, invitations, own_account, sessions, sso, sso_settings};
 use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
 use crate::identity::{audit, auth};
 use crate::request::JsonBody;
 use crate::state::Controller;
@@ -56,6 +59,7 @@ pub(crate) async fn accept(
     let InvitationAcceptance { code, password, totp, name } = body;
     let name = sessions::name(name.as_deref())?;
     let before = Valid::find(&controller.client().await?, &code).await?;
+    before.require_passwords_allowed(&controller.client().await?).await?;
     if before.pending.invitation.role.is_none() {
         audit::set_action("Use a reset link");
     }
@@ -75,9 +79,10 @@ pub(crate) async fn accept(
 
     let mut client = controller.client().await?;
     let change = begin(&mut client, None).await?;
-    let Valid { pending, origin, sets_password } = Valid::find(change.tx(), &code).await?;
-    let Pending { invitation, scope, .. } = &pending;
-    store::invitations::delete(&change, &invitation.id).await?;
+    let valid = Valid::find(change.tx(), &code).await?;
+    valid.require_passwords_allowed(change.tx()).await?;
+    let Valid { pending, origin, sets_password } = valid;
+    store::invitations::delete(&change, &pending.invitation.id).await?;
     let account = match proof {
         Proof::Verified(account) => {
             require_unchanged(&change, &account).await?;
@@ -89,14 +94,45 @@ pub(crate) async fn accept(
         }
         Proof::NewPassword(hash) => set_password(&change, email, &hash, &origin, &address).await?,
     };
-    if let Some(role) = invitation.role
-        && store::grants::role(change.tx(), &account.id, scope).await? < Some(role)
-    {
-        store::grants::set(&change, &account.id, scope, role).await?;
-    }
-    invitations::note(&change, invitation).await?;
-    audit::note("invited_by", &invitation.invited_by);
+    grant(&change, &pending, &account.id).await?;
     sessions::start(change, &account, name, &address).await
+}
+
+/// `POST /invite/claim`: for accounts without a password, and for clusters that refuse passwords.
+pub(crate) async fn claim(
+    controller: Controller,
+    caller: Caller,
+    JsonBody(InvitationCode { code }): JsonBody<InvitationCode>,
+) -> Result<Json<Invitation>> {
+    let user = own_account(&caller, "accept invitations")?;
+    let mut client = controller.client().await?;
+    let change = begin(&mut client, Some(&caller)).await?;
+    let pending = Valid::find(change.tx(), &code).await?.pending;
+    let Invitation { id, email, role, .. } = &pending.invitation;
+    if role.is_none() {
+        return Err(Error::invalid("this is a reset link: open it to set a password"));
+    }
+    if *email != user.email {
+        let text =
+            format!("the invitation is for {email}, but you are logged in as {}", user.email);
+        return Err(ApiError::forbidden(text).into());
+    }
+    store::invitations::delete(&change, id).await?;
+    grant(&change, &pending, &user.id).await?;
+    change.commit().await?;
+    Ok(Json(pending.invitation))
+}
+
+/// Gives the user the invitation's role, unless they have a stronger one.
+async fn grant(change: &Change<'_>, pending: &Pending, user: &str) -> Result<()> {
+    let Pending { invitation, scope, .. } = pending;
+    if let Some(role) = invitation.role
+        && store::grants::role(change.tx(), user, scope).await? <= Some(role)
+    {
+        store::grants::set(change, user, scope, role).await?;
+    }
+    audit::note("invited_by", &invitation.invited_by);
+    invitations::note(change, invitation).await
 }
 
 /// The result of hashing the request's password, which happens before the lock is taken.
@@ -126,6 +162,9 @@ async fn set_password(
     store::tokens::delete_of_user(change, &account.id).await?;
     store::ssh_keys::delete_of_user(change, &account.id).await?;
     store::invitations::delete_issued_by(change, &account.id).await?;
+    store::trust_rules::delete_of_user(change, &account.id).await?;
+    store::sso::unlink_user(change, &account.id).await?;
+    sso_settings::revoke_roles(change, &account.id, &Profile::default(), &[]).await?;
     Counters::new(email, address, true).clear(change.tx()).await?;
     Ok(account)
 }
@@ -139,6 +178,15 @@ struct Valid {
 }
 
 impl Valid {
+    /// Resets, and a key's invitations of cluster admins, are exempt: they restore access when the provider fails.
+    async fn require_passwords_allowed(&self, db: &impl GenericClient) -> Result<()> {
+        let Pending { invitation, scope, inviter_id } = &self.pending;
+        if invitation.role.is_none() || (*scope == Scope::Cluster && inviter_id.is_none()) {
+            return Ok(());
+        }
+        sso::require_passwords_allowed(db).await
+    }
+
     async fn find(db: &impl GenericClient, code: &str) -> Result<Self> {
         let Some(pending) = store::invitations::with_digest(db, &auth::digest(code)).await? else {
             let text =
@@ -166,7 +214,11 @@ impl Valid {
     }
 }
 
-async fn administers(db: &impl GenericClient, rights: &Rights, scope: &Scope) -> Result<bool> {
+pub(super) async fn administers(
+    db: &impl GenericClient,
+    rights: &Rights,
+    scope: &Scope,
+) -> Result<bool> {
     let role = match scope {
         Scope::Cluster => return Ok(rights.is_cluster_admin()),
         Scope::Team(team) => rights.role_on_team(team),

@@ -17,11 +17,14 @@ use kit_pg::GenericClient;
 
 use crate::error::{Error, Result};
 use crate::identity::auth;
+use crate::state::Controller;
 use crate::store::login_attempts::{self, Attempts};
 
 const WINDOW: Duration = Duration::from_secs(15 * 60);
 const MAX_PER_ACCOUNT: i32 = 10;
 const MAX_PER_ADDRESS: i32 = 30;
+/// For [`limit_failures`]. The runners of a CI service share addresses.
+const MAX_FAILURES: i32 = 60;
 
 /// The client's IPv4 address or IPv6 /64 network.
 #[derive(Debug)]
@@ -101,6 +104,30 @@ impl Counters {
         }
         Ok(())
     }
+}
+
+/// Runs an anonymous caller's `attempt`, unless too many of this `kind` have failed from the address.
+pub(crate) async fn limit_failures<T>(
+    controller: &Controller,
+    kind: &str,
+    ClientAddress(address): &ClientAddress,
+    attempt: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let key = auth::digest(&format!("{kind} from {address}"));
+    let client = controller.client().await?;
+    let Attempts { count, minutes } = login_attempts::get(&client, &key).await?;
+    if count >= MAX_FAILURES
+        || login_attempts::add(&client, &key, WINDOW).await?.count > MAX_FAILURES
+    {
+        let text = format!("too many failed attempts at {kind}: try again in {minutes} min");
+        return Err(ApiError::rate_limited(text).with_retry(false).into());
+    }
+    drop(client);
+    let value = attempt.await.inspect_err(|error| {
+        tracing::info!(%address, kind, error = error.message(), "failed attempt");
+    })?;
+    login_attempts::subtract(&controller.client().await?, &key).await?;
+    Ok(value)
 }
 
 fn too_many(Attempts { minutes, .. }: Attempts) -> Error {

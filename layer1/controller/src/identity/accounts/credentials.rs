@@ -138,6 +138,11 @@ async fn verify(
     PasswordProof { password, totp }: &PasswordProof,
     address: &ClientAddress,
 ) -> Result<Account> {
+    let account = store::users::with_email(&controller.client().await?, email).await?;
+    if account.is_some_and(|account| account.has_sso && account.password_hash.is_none()) {
+        let text = "your account has no password: manage your credentials at the identity provider";
+        return Err(ApiError::conflict(text).into());
+    }
     let attempt = Attempt { email, password, totp: totp.as_deref(), address };
     attempt.verify(controller, ApiError::forbidden("wrong password")).await
 }

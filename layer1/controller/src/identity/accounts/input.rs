@@ -7,11 +7,12 @@ use crate::error::{Error, Result};
 
 const MAX_EMAIL: usize = 254;
 const MAX_PASSWORD_LENGTH: usize = 256;
+const MAX_LINE: usize = 500;
 const MAX_NAME: usize = 100;
 const MAX_TEAM_NAME: usize = 63;
 
 /// The start of a name, in quotes, for an error message.
-pub(super) fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     format!("{:?}", name.chars().take(MAX_NAME).collect::<String>())
 }
 
@@ -58,6 +59,44 @@ pub(super) fn team_name(name: &str) -> Result<()> {
         "must have 1 to {MAX_TEAM_NAME} lowercase letters and digits, with single dashes between them"
     );
     Err(Error::field("name", what))
+}
+
+/// A setting that is one line of text.
+pub(super) fn line(field: &str, text: &str) -> Result<()> {
+    if text.is_empty() || text.len() > MAX_LINE || text.contains(char::is_control) {
+        let what = format!("must have 1 to {MAX_LINE} bytes and no control characters");
+        return Err(Error::field(field, what));
+    }
+    Ok(())
+}
+
+pub(super) fn at_most(field: &str, count: usize, limit: usize) -> Result<()> {
+    if count > limit {
+        return Err(Error::field(field, format!("must have at most {limit} entries")));
+    }
+    Ok(())
+}
+
+/// An OpenID Connect issuer and its private CA.
+pub(super) fn issuer(url: &str, ca: Option<&str>) -> Result<()> {
+    line("issuer", url)?;
+    if !is_secure_url(url) || url.contains('?') || url.contains("/.well-known/") {
+        let what =
+            "must be an HTTPS URL without a query or /.well-known/, such as https://id.example.com";
+        return Err(Error::field("issuer", what));
+    }
+    if let Some(Err(error)) = ca.map(|ca| kit_egress::Tls::new(Some(ca))) {
+        return Err(Error::field("ca", format!("is invalid: {error}")));
+    }
+    Ok(())
+}
+
+/// Whether the URL uses HTTPS and has no credentials. Loopback needs no TLS, and only tests can allow it as egress.
+pub(crate) fn is_secure_url(url: &str) -> bool {
+    url.parse::<kit_egress::Url>().is_ok_and(|url| {
+        let is_loopback = url.scheme() == "http" && url.host() == "127.0.0.1";
+        url.credentials().is_none() && (url.scheme() == "https" || is_loopback)
+    })
 }
 
 /// The end of a lifetime in seconds that begins now.

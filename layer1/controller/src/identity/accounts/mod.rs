@@ -7,10 +7,11 @@
 //! All changes take one lock, `store::grants::lock`. They are rare, and it makes every check hold until the commit.
 
 pub(crate) mod acceptance;
+pub(crate) mod approvals;
 mod attempts;
 pub(crate) mod credentials;
 pub(crate) mod grants;
-mod input;
+pub(crate) mod input;
 pub(crate) mod invitations;
 pub(crate) mod other_credentials;
 mod password;
@@ -18,9 +19,12 @@ mod recovery_codes;
 pub(crate) mod scope;
 pub(crate) mod sessions;
 pub(crate) mod setup;
+pub(crate) mod sso;
+pub(crate) mod sso_settings;
 pub(crate) mod teams;
 pub(crate) mod tokens;
 mod totp;
+pub(crate) mod trust_rules;
 pub(crate) mod users;
 mod verification;
 
@@ -28,7 +32,7 @@ use kit_http::{ApiError, Json};
 use kit_pg::Client;
 use serde_json::Value;
 
-pub(crate) use self::attempts::forwarded_for;
+pub(crate) use self::attempts::{ClientAddress, forwarded_for, limit_failures};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::store;

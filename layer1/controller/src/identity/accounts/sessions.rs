@@ -1,14 +1,14 @@
 //! Logs users in and out, and tells callers who they are. A session is a token with all of its owner's rights.
 
 use access::Scope;
-use chrono::{TimeDelta, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
 use controller_api::{CallerKind, IssuedToken, Login, Whoami};
 use kit_http::{ApiError, Json};
 use serde_json::Value;
 
 use super::attempts::ClientAddress;
 use super::verification::{Attempt, require_unchanged};
-use super::{begin, done, input, tokens, users};
+use super::{begin, done, input, sso, tokens, users};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::{Caller, Identity};
@@ -16,10 +16,10 @@ use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
-use crate::store::tokens::NewToken;
+use crate::store::tokens::{NewToken, Source};
 use crate::store::users::Account;
 
-const LIFETIME: TimeDelta = TimeDelta::days(30);
+pub(super) const LIFETIME: TimeDelta = TimeDelta::days(30);
 const MAX_PER_USER: i64 = 50;
 
 /// `POST /login`
@@ -32,10 +32,12 @@ pub(crate) async fn login(
     let (password, totp) = (&login.password, login.totp.as_deref());
     let wrong_password = ApiError::unauthorized("wrong email address or password");
     let attempt = Attempt { email, password, totp, address: &address };
+    sso::require_passwords_allowed(&controller.client().await?).await?;
     let account = attempt.verify(&controller, wrong_password).await?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, None).await?;
     require_unchanged(&change, &account).await?;
+    sso::require_passwords_allowed(change.tx()).await?;
     start(change, &account, name, &address).await
 }
 
@@ -49,7 +51,19 @@ pub(super) async fn start(
     change: Change<'_>,
     account: &Account,
     name: &str,
+    address: &ClientAddress,
+) -> Result<Json<IssuedToken>> {
+    start_from(change, account, name, address, Source::default(), Utc::now() + LIFETIME).await
+}
+
+/// Like [`start`], for a session that does not begin with a password.
+pub(super) async fn start_from(
+    change: Change<'_>,
+    account: &Account,
+    name: &str,
     ClientAddress(address): &ClientAddress,
+    source: Source<'_>,
+    expires_at: DateTime<Utc>,
 ) -> Result<Json<IssuedToken>> {
     audit::set_actor(&account.email);
     store::users::add_login_address(&change, &account.id, address).await?;
@@ -60,8 +74,9 @@ pub(super) async fn start(
         is_session: true,
         scope: &Scope::Cluster,
         role: None,
-        expires_at: Utc::now() + LIFETIME,
+        expires_at,
         creator: None,
+        source,
     };
     tokens::issue(change, &session).await
 }

@@ -79,6 +79,7 @@ pub(crate) async fn create(
         role,
         expires_at,
         creator,
+        source: store::tokens::Source::default(),
     };
     issue(change, &token).await
 }

@@ -86,6 +86,8 @@ fn to_wire(caller: &Caller, account: Account, grants: Vec<Grant>) -> User {
     User {
         totp,
         recovery_codes: (totp == Some(true)).then_some(account.recovery_codes),
+        has_password: sees_credentials.then_some(account.password_hash.is_some()),
+        sso: sees_credentials.then_some(account.has_sso),
         id: account.id,
         email: account.email,
         verified: account.origin.is_verified,

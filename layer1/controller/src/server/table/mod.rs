@@ -18,6 +18,7 @@ mod compose;
 mod databases;
 mod domain;
 mod drains;
+mod encryption;
 mod forges;
 mod groups;
 mod hosts;
@@ -30,9 +31,11 @@ mod resources;
 mod routes;
 mod scaling;
 mod schedules;
+mod sso;
 mod teams;
 mod transfer;
 mod users;
+mod variables;
 mod volumes;
 
 use self::row::Row;
@@ -49,6 +52,7 @@ pub(super) fn topics() -> Vec<Topic> {
         ("Apps", apps::rows()),
         ("Groups", groups::rows()),
         ("Releases", releases::rows()),
+        ("Shared and write-only variables", variables::rows()),
         ("Builds and SSH keys", builds::rows()),
         ("Forges and previews", forges::rows()),
         ("Compose and templates", compose::rows()),
@@ -65,12 +69,14 @@ pub(super) fn topics() -> Vec<Topic> {
         ("Consoles, exports and imports", transfer::rows()),
         ("Alerts", alerts::rows()),
         ("Logins and tokens", accounts::rows()),
+        ("Single sign-on and CI", sso::rows()),
         ("Users and invitations", users::rows()),
         ("Teams and roles", teams::rows()),
         ("Quotas", quotas::rows()),
         ("Git and registry access", authorize::rows()),
         ("Audit log", audit::rows()),
         ("Cluster key", cluster_key::rows()),
+        ("Encryption of secrets", encryption::rows()),
         ("Backup schedule", backup_schedule::rows()),
         ("Blob storage", blob_storage::rows()),
         ("Cluster domain", domain::rows()),

@@ -21,19 +21,21 @@ async fn routed(http: &Client, scheme: &str, line: &str, body: &str) -> Answer {
 
 /// Whether an operation of the OpenAPI document takes or returns a password, a code or a link.
 fn has_account_secret(document: &Value, operation: &Value) -> bool {
-    let is_about_accounts = ["Logins and tokens", "Users and invitations"]
-        .iter()
-        .any(|topic| operation["tags"][0] == *topic);
+    let fields: &[&str] = match operation["tags"][0].as_str() {
+        Some("Logins and tokens" | "Users and invitations") => {
+            &["password", "totp", "code", "recovery_codes"]
+        }
+        Some("Single sign-on and CI") => &["code", "secret", "client_secret", "token"],
+        _ => &[],
+    };
     let has_secret = |body: &Value| {
         let reference = body["content"]["application/json"]["schema"]["$ref"].as_str();
         let schema = reference.and_then(|reference| document.pointer(&reference[1..]));
-        let fields = ["password", "totp", "code", "recovery_codes"];
         schema.is_some_and(|schema| {
             fields.iter().any(|field| schema["properties"][field].to_string().contains("string"))
         })
     };
-    is_about_accounts
-        && [&operation["requestBody"], &operation["responses"]["200"]].into_iter().any(has_secret)
+    [&operation["requestBody"], &operation["responses"]["200"]].into_iter().any(has_secret)
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ const JSON: &str = "application/json";
 pub(super) fn all() -> Vec<Case> {
     let topics = [
         apps, releases, builds, forges, processes, routes, resources, volumes, drains, alerts,
-        accounts, teams, cluster,
+        accounts, sso, teams, cluster,
     ];
     topics.into_iter().flat_map(|topic: fn() -> Vec<Case>| topic()).collect()
 }
@@ -404,6 +404,40 @@ fn accounts() -> Vec<Case> {
     ]
 }
 
+/// The cluster has no identity provider and no dashboard.
+fn sso() -> Vec<Case> {
+    let login = r#"{"email": "person@example.com", "password": "SECRET-password"}"#;
+    vec![
+        case("GET /login/methods", Nothing),
+        case("GET /sso", ClusterAdmin),
+        case("PUT /sso", ClusterAdmin)
+            .body(r#"{"issuer": "none", "client_id": "flynn", "client_secret": "SECRET-new"}"#)
+            .status(400)
+            .unlimited(),
+        case("DELETE /sso", ClusterAdmin).status(404).unlimited(),
+        case("DELETE /sso/identities/new@example.com", ClusterAdmin).status(404).unlimited(),
+        case("POST /sso/start", Nothing).status(409),
+        case("POST /sso/finish", Nothing)
+            .body(r#"{"secret": "SECRET-new", "state": "a", "code": "b"}"#)
+            .status(403),
+        case("POST /sso/link", Nothing)
+            .body(&format!(r#"{{"secret": "SECRET-new", "login": {login}}}"#))
+            .status(403),
+        case("POST /invite/claim", Password).body(r#"{"code": "unknown"}"#).status(404),
+        case("POST /login/requests", Nothing).status(409),
+        case(&format!("PUT /login/approvals/{}", "a".repeat(64)), Password),
+        case("POST /login/redeem", Nothing).body(r#"{"secret": "SECRET-new"}"#),
+        case("GET /apps/$app/trust-rules", Admin),
+        case("POST /apps/$app/trust-rules", Admin)
+            .body(r#"{"name": "new", "issuer": "https://ci.invalid", "audience": "a", "subject": "b"}"#)
+            .unlimited(),
+        case("DELETE /apps/$app/trust-rules/ci", Admin),
+        case("POST /login/exchange", Nothing)
+            .body(r#"{"app": "unknown", "token": "SECRET-new"}"#)
+            .status(403),
+    ]
+}
+
 fn teams() -> Vec<Case> {
     let role = r#"{"role": "deployer"}"#;
     vec![
@@ -413,6 +447,10 @@ fn teams() -> Vec<Case> {
         case("DELETE /teams/empty", ClusterAdmin),
         case("PUT /teams/$team/members/$member", TeamAdmin).body(role).unlimited(),
         case("DELETE /teams/$team/members/$member", TeamAdmin),
+        case("GET /teams/$team/env", TeamViewer),
+        case("PATCH /teams/$team/env", TeamDeployer).body(r#"{"write_only": {"A": "SECRET-new"}}"#),
+        case("GET /apps/$app/shared-env", Viewer),
+        case("GET /apps/$app/write-only-values?ids=", ClusterAdmin).status(403),
         case("GET /teams/$team/quota", TeamViewer),
         case("PUT /teams/$team/quota", ClusterAdmin).body(r#"{"apps": 5}"#),
         case("GET /apps/$app/access", Admin),
@@ -480,6 +518,11 @@ fn cluster() -> Vec<Case> {
         case("GET /.well-known/status", Anybody),
         case("GET /openapi.json", Anybody),
         case("GET /domain", Anybody),
+        case("GET /domain/wildcard", ClusterAdmin),
+        case("PUT /domain/wildcard", ClusterAdmin)
+            .body(r#"{"provider": "none", "credentials": "SECRET"}"#)
+            .status(400),
+        case("DELETE /domain/wildcard", ClusterAdmin).status(404),
         case("PUT /domain", ClusterAdmin)
             .body(r#"{"old_domain": "other.test", "domain": "new.test"}"#)
             .status(400),
@@ -500,5 +543,9 @@ fn cluster() -> Vec<Case> {
         case("POST /cluster-key/disable", ClusterAdmin),
         // The key is not disabled.
         case("POST /cluster-key/enable", ClusterAdmin).status(409),
+        case("GET /encryption", ClusterAdmin),
+        case("POST /encryption/enable", ClusterAdmin),
+        case("POST /encryption/rotate", ClusterAdmin),
+        case("POST /encryption/disable", ClusterAdmin),
     ]
 }

@@ -359,6 +359,8 @@ async fn create_forge(server: &Server, objects: &Objects) {
             VALUES ('$link', '$app_id', '{settings}', '{{"kind": "key", "name": "cluster key"}}', 'infinity');
         INSERT INTO deploy_hooks (app_id, digest, requester)
             VALUES ('$app_id', '$app_id', '{{"kind": "key", "name": "cluster key"}}');
+        INSERT INTO trust_rules (app_id, name, issuer, audience, subject, claims)
+            VALUES ('$app_id', 'ci', 'https://ci.invalid', 'flynn', 'job', '{{}}');
         INSERT INTO previews (link_id, number, request) VALUES ('$link', 1, '{request}');
         INSERT INTO preview_variables VALUES ('$app_id', '{{"KEY": "SECRET-$app"}}');
         INSERT INTO github_apps (id, team, server, registration) SELECT '$github', '$team', '{url}', '{app}'

@@ -28,7 +28,7 @@ const DATABASE: Effect =
     Safe("the database servers refuse it unless it loses nothing, or the loss is accepted");
 
 /// The beginnings of paths that concern only people and their credentials.
-const ACCOUNTS: [&str; 10] = [
+const ACCOUNTS: [&str; 11] = [
     "account/",
     "authorize",
     "cluster-admins/",
@@ -36,6 +36,7 @@ const ACCOUNTS: [&str; 10] = [
     "login",
     "logout",
     "setup/",
+    "sso",
     "teams",
     "tokens",
     "users/",
@@ -193,7 +194,12 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/cluster-key/rotate", Safe("components have their own key")),
     ("POST", "/cluster-key/disable", Safe("components have their own key")),
     ("POST", "/cluster-key/enable", Safe("components have their own key")),
+    ("POST", "/encryption/enable", Safe("the hosts store the key before it is used")),
+    ("POST", "/encryption/disable", Safe("it only decrypts the secrets")),
+    ("POST", "/encryption/rotate", Safe("the hosts store the key before it is used")),
     ("PUT", "/domain", Safe("the former domain keeps its routes and its certificate")),
+    ("PUT", "/domain/wildcard", Safe("the platform's routes keep the cluster's certificate")),
+    ("DELETE", "/domain/wildcard", Safe("the platform's routes keep the cluster's certificate")),
     ("PUT", "/blob-storage", Safe("a file is moved only after its copy is verified")),
     ("PUT", "/backup/schedule", EXPORT),
     ("DELETE", "/backup/schedule", EXPORT),
@@ -261,6 +267,8 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps/{app}/deploy-hook/key", NO_BUILDS),
     ("DELETE", "/apps/{app}/deploy-hook", NO_BUILDS),
     ("POST", "/deploy-hook", NO_BUILDS),
+    ("POST", "/apps/{app}/trust-rules", Safe("system apps have no trust rules")),
+    ("DELETE", "/apps/{app}/trust-rules/{name}", Safe("system apps have no trust rules")),
     ("POST", "/apps/{app}/previews/{number}/approval", NO_BUILDS),
     ("DELETE", "/apps/{app}/previews/{number}", NO_BUILDS),
     ("POST", "/apps/{app}/preview-env", NO_BUILDS),

@@ -1,0 +1,7 @@
+//! The OpenID Connect protocol, for logins and for CI jobs. `identity::accounts` decides what a verified token gives.
+
+pub(crate) mod exchange;
+pub(crate) mod login;
+mod profile;
+mod provider;
+mod token;
