@@ -2,7 +2,8 @@
 //!
 //! [`run`] takes arguments, environment and streams, and returns the exit status. Each file in
 //! `commands` is one command. The only persistent state is the config file. Apart from the
-//! controller, only `image` and `git` contact anything: registries, docker and git.
+//! controller, only `image` and `git` contact anything: registries, docker and git. A CI job's
+//! `login` also requests its token from GitHub Actions.
 #![forbid(unsafe_code)]
 
 mod arguments;

@@ -6,7 +6,8 @@ use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// In these commands, a surplus word is often a part of a key, a password or a header.
-const COMMANDS_WITH_SECRETS: [&str; 6] = ["alert", "cluster", "drain", "forge", "login", "metrics"];
+const COMMANDS_WITH_SECRETS: [&str; 7] =
+    ["alert", "cluster", "drain", "forge", "login", "metrics", "sso"];
 
 /// Why the arguments of `command` are invalid.
 pub(super) fn describe(error: &Error, command: &str) -> String {

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Settings", "env file process limit check stop-timeout"),
     ("Routing", "route host-alias maintenance"),
     ("Data", "resource provider pg mysql mongodb redis volume"),
-    ("Accounts", "login logout whoami user team access token key quota audit"),
+    ("Accounts", "login logout whoami user team access token trust sso key quota audit"),
 ];
 
 /// Usage, options and all listed commands.

@@ -1,9 +1,11 @@
-//! `flynn login`: gets a session with a password or an invitation, and stores it as the cluster's key in the config
-//! file. Older clients and git's credential helper therefore use it too.
+//! `flynn login`: gets a session or a CI job's deploy token, and stores it as the cluster's key in the config file.
+//! Older clients and git's credential helper therefore use it too.
 
+mod browser;
+mod ci;
 mod entry;
 
-use controller_api::{InvitationAcceptance, Login};
+use controller_api::{InvitationAcceptance, Login, REASON_SSO_REQUIRED};
 
 use self::entry::Entry;
 use super::account::credentials::Credentials;
@@ -20,12 +22,15 @@ const REMOTE: &str = "flynn";
 
 /// Log in to a cluster, or accept an invitation
 ///
-/// Adds the cluster to ~/.flynnrc and configures git for it.
+/// Adds the cluster to ~/.flynnrc and configures git for it. If the cluster requires single sign-on, you approve the
+/// login in a browser.
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn login [--email <email>] [--password-stdin] [--totp <code>] \
 [-p <tlspin>] [<domain>]\n\
     flynn login [--password-stdin] [--totp <code>] <link>\n\
-    flynn login --token-stdin [-p <tlspin>] [<domain>]")]
+    flynn login --browser [-p <tlspin>] [<domain>|<link>]\n\
+    flynn login --token-stdin [-p <tlspin>] [<domain>]\n\
+    flynn login --oidc-app <app> [--oidc-token-file <file>] [-p <tlspin>] [<domain>]")]
 pub(crate) struct Args {
     /// Your email address, instead of prompting
     #[arg(long, value_name = "email")]
@@ -35,6 +40,11 @@ pub(crate) struct Args {
     /// Read a token of flynn token create from stdin, and use it instead of a password
     #[arg(long, conflicts_with_all = ["email", "password_stdin", "totp"])]
     token_stdin: bool,
+    /// Approve the login in the dashboard, for example with single sign-on
+    #[arg(long, conflicts_with_all = ["email", "password_stdin", "totp", "token_stdin"])]
+    browser: bool,
+    #[command(flatten)]
+    ci: ci::Options,
     #[command(flatten)]
     options: entry::Options,
     /// Cluster domain or invitation link (default: the selected cluster)
@@ -47,6 +57,8 @@ enum Method {
     Password { email: String },
     Invitation(Link),
     Token,
+    Browser,
+    CiJob { app: String },
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -56,18 +68,21 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             "an invitation link cannot be combined with --email or --token-stdin",
         ));
     }
+    if link.is_some() && args.ci.oidc_app.is_some() {
+        return Err(Error::msg("an invitation link cannot be combined with --oidc-app"));
+    }
     let place = link.as_ref().map(|link| link.controller_url.as_str()).or(args.place.as_deref());
     let mut entry = Entry::find(place, &args.options, context)?;
     let method = match link {
         Some(link) => Method::Invitation(link),
-        None => choose_method(&args, &entry.cluster, context)?,
+        None => choose_method(&args, &entry, context).await?,
     };
     if let Method::Invitation(Link { pin: Some(pin), .. }) = &method {
         entry.offer_pin(pin);
     }
     entry.default_pin(context.environment);
     let anonymous = Cluster { key: String::new(), ..entry.cluster.clone() };
-    let key = authenticate(&method, &args.credentials, &anonymous, context).await;
+    let key = authenticate(&method, &args, &anonymous, context).await;
     let (key, name) = key.map_err(|error| explain(error, &method, &anonymous))?;
 
     // The invitation is used up, so the session is stored before anything else can fail.
@@ -88,16 +103,24 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let configured = configure_git(&cluster, context).await;
     configured.map_err(|error| error.hint("git is not configured: run `flynn login` again"))?;
-    if matches!(method, Method::Invitation(_)) {
+    if matches!(method, Method::Invitation(_) | Method::CiJob { .. }) {
         add_remote(&cluster, context).await?;
     }
     Ok(())
 }
 
-fn choose_method(args: &Args, cluster: &Cluster, context: &mut Context<'_>) -> Result<Method> {
+async fn choose_method(args: &Args, entry: &Entry, context: &mut Context<'_>) -> Result<Method> {
     if args.token_stdin {
         return Ok(Method::Token);
     }
+    if let Some(app) = &args.ci.oidc_app {
+        return Ok(Method::CiJob { app: app.clone() });
+    }
+    let would_prompt = args.email.is_none() && context.environment.reads_from_terminal;
+    if args.browser || (would_prompt && requires_sso(entry.clone(), context).await?) {
+        return Ok(Method::Browser);
+    }
+    let cluster = &entry.cluster;
     let email = match &args.email {
         Some(email) => email.clone(),
         None => context.prompt("email address or invitation link", "--email")?,
@@ -113,15 +136,47 @@ fn choose_method(args: &Args, cluster: &Cluster, context: &mut Context<'_>) -> R
     }
 }
 
+/// Takes a copy of the entry, because the pin of a link that is entered later comes before the default pin.
+async fn requires_sso(mut entry: Entry, context: &Context<'_>) -> Result<bool> {
+    entry.default_pin(context.environment);
+    Ok(browser::is_required(&connect(&Cluster { key: String::new(), ..entry.cluster })?).await)
+}
+
+/// Whether an invitation is accepted with a session instead of a password. A reset link never is.
+async fn is_claimed(link: &Link, args: &Args, controller: &Controller) -> Result<bool> {
+    if !args.browser && !browser::is_required(controller).await {
+        return Ok(false);
+    }
+    let is_reset = controller.inspect_invitation(&link.code).await?.invitation.role.is_none();
+    if is_reset && args.browser {
+        return Err(Error::msg("a reset link cannot be combined with --browser"));
+    }
+    Ok(!is_reset)
+}
+
 /// Returns the key to store, and the name of its holder.
 async fn authenticate(
     method: &Method,
-    credentials: &Credentials,
+    args: &Args,
     cluster: &Cluster,
     context: &mut Context<'_>,
 ) -> Result<(String, String)> {
-    let controller = connect(cluster)?;
+    let (controller, credentials) = (connect(cluster)?, &args.credentials);
     let issued = match method {
+        Method::Browser => browser::log_in(&controller, context).await?,
+        Method::CiJob { app } => {
+            let issued = ci::log_in(app, &args.ci, cluster, context).await?;
+            return Ok((issued.secret, super::token::rights(&issued.token)));
+        }
+        Method::Invitation(link) if is_claimed(link, args, &controller).await? => {
+            let issued = browser::log_in(&controller, context).await?;
+            let session = connect(&Cluster { key: issued.secret.clone(), ..cluster.clone() })?;
+            if let Err(error) = session.claim_invitation(&link.code).await {
+                drop(session.logout().await);
+                return Err(error.into());
+            }
+            issued
+        }
         Method::Token => {
             let key = context.read_line("token")?.trim().to_owned();
             let cluster = Cluster { key, ..cluster.clone() };
@@ -193,13 +248,16 @@ fn explain(error: Error, method: &Method, cluster: &Cluster) -> Error {
         return Error::msg("this cluster's version does not support accounts")
             .hint("update it with `flynn-host update`, or use `flynn cluster add` with its key");
     }
+    if cause.api().and_then(|it| it.reason()) == Some(REASON_SSO_REQUIRED) {
+        return error.plain().hint("run `flynn login --browser`");
+    }
     if cause.is_connect() && cluster.tls_pin.is_empty() {
         return error.hint(match method {
             Method::Invitation(Link { pin: None, .. }) => {
                 "if the cluster has a self-signed certificate, the link is incomplete: it ends with &pin=PIN, so copy all of it, in quotes"
             }
             Method::Invitation(_) => "the link's pin is not used for a cluster that is already configured: add --tls-pin",
-            Method::Password { .. } | Method::Token => {
+            Method::Password { .. } | Method::Token | Method::Browser | Method::CiJob { .. } => {
                 "for a cluster with a self-signed certificate, use an invitation link or --tls-pin"
             }
         });

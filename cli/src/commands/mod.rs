@@ -66,11 +66,13 @@ mod restart;
 mod route;
 mod run;
 mod scale;
+mod sso;
 mod stop_timeout;
 mod team;
 mod template;
 mod token;
 mod top;
+mod trust;
 mod user;
 mod version;
 mod volume;
@@ -146,6 +148,8 @@ commands! {
     Team team "team" "manage teams" true;
     Access access "access" "manage who has access to an app" true;
     Token token "token" "manage tokens" true;
+    Trust trust "trust" "let CI jobs deploy without a stored token" true;
+    Sso sso "sso" "manage single sign-on" true;
     Key key "key" "manage your SSH keys" true;
     Create create "create" "create an app" true;
     Delete delete "delete" "delete an app" true;
@@ -226,7 +230,7 @@ impl Command {
 
     /// Whether it acts on the app that `-a` selects.
     pub(crate) fn takes_app(self) -> bool {
-        let others = "apps cluster completion compose create git-credentials help import install login logout promote provider template version whoami";
+        let others = "apps cluster completion compose create git-credentials help import install login logout promote provider sso template version whoami";
         others.split(' ').all(|name| name != self.name())
     }
 }

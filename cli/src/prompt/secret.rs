@@ -24,6 +24,20 @@ impl Context<'_> {
         }
     }
 
+    /// Reads the secret in the file that `option` names. Errors omit the name, which may be the secret by mistake.
+    pub(crate) fn read_secret_file(&mut self, file: &str, option: &str) -> Result<String> {
+        match self.read_text(file) {
+            Ok(text) if text.trim().is_empty() => {
+                Err(Error::msg(format!("the file of {option} is empty")))
+            }
+            Ok(text) => Ok(text.trim().to_owned()),
+            Err(Error::Io { source, .. }) => {
+                Err(Error::io(format!("could not read the file of {option}"))(source))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Prompts for a line. Without a terminal, fails and names the `option` that replaces the prompt.
     pub(crate) fn prompt(&mut self, what: &str, option: &str) -> Result<String> {
         self.show_prompt(what, option)?;

@@ -21,6 +21,7 @@ pub(super) struct Options {
     force: bool,
 }
 
+#[derive(Clone)]
 pub(super) struct Entry {
     /// With the key that it had so far.
     pub(super) cluster: Cluster,

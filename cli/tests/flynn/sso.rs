@@ -1,0 +1,139 @@
+//! `flynn sso`, `flynn trust`, and logins through a browser or with a CI job's token.
+
+use std::collections::BTreeMap;
+
+use axum::extract::Query;
+use axum::http::HeaderMap;
+use axum::routing::get;
+use axum::{Json, Router};
+use fixture::oidc::{CLIENT_SECRET, Provider};
+use fixture::{eventually, serve};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use crate::accounts::check_error;
+use crate::demo::{Demo, text};
+use crate::invocation::{CommandOutput, TestUser};
+
+async fn start() -> (Demo, Provider) {
+    let demo = Demo::start().await;
+    demo.register_dashboard().await;
+    let provider = Provider::start(&demo).await;
+    (demo, provider)
+}
+
+/// Runs a login, which the provider's current user approves.
+async fn approved(demo: &Demo, provider: &Provider, user: &TestUser, words: &str) -> CommandOutput {
+    const REDEEM: &str = "POST /login/redeem";
+    let polls = || demo.proxy.changes().iter().filter(|call| call.starts_with(REDEEM)).count();
+    let earlier = polls();
+    let session = provider.log_in(demo).await.unwrap().session.unwrap();
+    let approve = async {
+        eventually("the command polls", async || polls() > earlier).await;
+        let id = hex::encode(Sha256::digest(text(&demo.proxy.last_body(REDEEM)["secret"])));
+        let browser = fixture::server::client(&demo.running, &session.secret);
+        controller_api::Client::from_http(browser).approve_login_request(&id).await.unwrap();
+    };
+    tokio::join!(user.flynn(words), approve).0
+}
+
+#[tokio::test]
+async fn single_sign_on_is_configured_required_and_used() {
+    let (demo, provider) = start().await;
+    demo.fails("sso map ops=cluster-admin", "is not configured").await;
+    demo.fails("sso map ops=shop", "invalid role").await;
+    let set =
+        format!("sso set --issuer {} --client-id flynn --map ops=cluster-admin", provider.issuer);
+    let mistake = demo.flynn(&format!("{set} --client-secret {CLIENT_SECRET}")).await;
+    assert!(mistake.status == 1 && !mistake.err.contains(CLIENT_SECRET), "{mistake:?}");
+    let (set, secret) = (format!("{set} --client-secret-file -"), format!("{CLIENT_SECRET}\n"));
+    let saved = ["2| Saved the settings. Single sign-on is optional."];
+    TestUser::check(&demo.user.flynn_answering(&set, &secret).await, 0, &saved);
+    demo.succeeds("sso map devs=default:admin qa=default:viewer").await;
+    demo.succeeds("sso set --map devs=default:deployer --domains example.com").await;
+    demo.succeeds("sso unmap qa").await;
+    demo.fails("sso unmap qa", "no such mapping").await;
+    let mut rows = demo.succeeds("sso").await.rows();
+    rows.retain(|row| row.starts_with("Mapping"));
+    rows.sort();
+    assert_eq!(rows, ["Mapping: devs=default:deployer", "Mapping: ops=cluster-admin"]);
+
+    demo.fails("sso require on", "lock you out").await;
+    provider.set_user("root", &["ops"]);
+    provider.log_in(&demo).await.unwrap();
+    demo.succeeds("sso require on").await;
+    let mut user = TestUser::at(&demo.proxy.url, "");
+    let password = "login --email ada@example.com --password-stdin";
+    check_error(&user.flynn_answering(password, "password\n").await, "flynn login --browser");
+    provider.set_user("ada", &[]);
+    user.environment.reads_from_terminal = true;
+    let lines = [
+        "1| https://dashboard.example.com/login/cli?request=…",
+        "2| Open this URL…",
+        "2| Logged in to cluster \"default\" as ada@example.com.",
+    ];
+    TestUser::check(&approved(&demo, &provider, &user, "login").await, 0, &lines);
+
+    let link = demo.succeeds("user invite ada@example.com --team default --role viewer").await.out;
+    let code = link.trim().split_once('#').unwrap().1;
+    let words = format!("login {}/invite#{code}", demo.proxy.url);
+    let output = approved(&demo, &provider, &user, &words).await;
+    assert!(output.status == 0 && user.flynn("apps").await.out.contains("demo"), "{output:?}");
+    demo.succeeds("sso unlink ada@example.com").await;
+    demo.succeeds("sso disable -y").await;
+    assert!(demo.json("sso --json").await.get("settings").is_none());
+}
+
+#[tokio::test]
+async fn a_ci_job_logs_in_with_its_own_token() {
+    const LOGIN: &str = "login --oidc-app demo";
+    let (demo, provider) = start().await;
+    let add = format!(
+        "-a demo trust add main --issuer {} --subject repo:acme/shop:main",
+        provider.issuer
+    );
+    demo.fails(&format!("{add} --claim id=1 --claim id=2"), "given twice").await;
+    demo.succeeds(&format!("{add} --claim id=1")).await;
+    assert!(demo.succeeds("-a demo trust").await.rows()[1].ends_with("- id=1"));
+    let audience = demo.proxy.url.clone();
+    let sign = |subject: &str| provider.sign(&json!({"sub": subject, "aud": audience, "id": "1"}));
+    let (token, of_fork) = (sign("repo:acme/shop:main"), sign("repo:fork/shop:main"));
+
+    let mut job = TestUser::at(&demo.proxy.url, "");
+    check_error(&job.flynn(LOGIN).await, "id-token: write");
+    let from_stdin = format!("{LOGIN} --oidc-token-file -");
+    check_error(&job.flynn_answering(&from_stdin, &of_fork).await, "no trust rule");
+    let done = ["2| Logged in to cluster \"default\" as deployer on app demo."];
+    TestUser::check(&job.flynn_answering(&from_stdin, &token).await, 0, &done);
+    job.environment.variables = [("FLYNN_OIDC_TOKEN".to_owned(), token.clone())].into();
+    TestUser::check(&job.flynn(LOGIN).await, 0, &done);
+
+    let actions = async move |headers: HeaderMap, Query(query): Query<BTreeMap<String, String>>| {
+        assert_eq!(headers["authorization"], "Bearer runner");
+        assert_eq!((query["v"].as_str(), &query["audience"]), ("2", &audience));
+        Json(json!({"value": token}))
+    };
+    let addr = serve(&demo.tasks, Router::new().route("/token", get(actions))).await;
+    job.environment.variables = BTreeMap::from([
+        ("ACTIONS_ID_TOKEN_REQUEST_URL".to_owned(), format!("http://{addr}/token?v=2")),
+        ("ACTIONS_ID_TOKEN_REQUEST_TOKEN".to_owned(), "runner".to_owned()),
+    ]);
+    TestUser::check(&job.flynn(LOGIN).await, 0, &done);
+    let git = job.flynn_answering("git-credentials get", "protocol=https\nhost=git.gold.test\n");
+    assert!(git.await.out.contains("password=flynn_"));
+    let output = job.flynn("-a demo env set BY=ci").await;
+    assert!(output.status == 0 && demo.env("demo").await["BY"] == "ci", "{output:?}");
+    demo.succeeds("-a demo trust remove main").await;
+    assert_eq!(job.flynn("whoami").await.status, 1);
+}
+
+#[tokio::test]
+async fn an_older_cluster_is_named_as_the_cause() {
+    let demo = Demo::start().await;
+    for call in ["GET /login/methods", "GET /sso", "GET /apps/demo/trust-rules"] {
+        demo.proxy.answer_status(call, 404, "");
+    }
+    for words in ["sso", "-a demo trust", "login -f --browser"] {
+        demo.fails(words, "this cluster's version does not support").await;
+    }
+}
