@@ -41,8 +41,9 @@ export class Tester {
     this.browser = browser;
   }
 
-  static async launch() {
-    const args = ["--host-resolver-rules=MAP *.localhost 127.0.0.1, MAP localhost 127.0.0.1, MAP * ~NOTFOUND", "--disable-gpu"];
+  /** @param {string} [hosts] The rules for the hosts that the browser may resolve. */
+  static async launch(hosts = "MAP *.localhost 127.0.0.1, MAP localhost 127.0.0.1") {
+    const args = [`--host-resolver-rules=${hosts}, MAP * ~NOTFOUND`, "--disable-gpu"];
     const executablePath = HOST_PID ? fileURLToPath(new URL("chromium-on-host.sh", import.meta.url)) : "/usr/bin/chromium";
     return new Tester(await chromium.launch({ executablePath, args }));
   }

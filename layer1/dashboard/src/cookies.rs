@@ -7,6 +7,8 @@ use http::{HeaderMap, HeaderValue};
 pub(crate) const SESSION: Cookie = Cookie { name: "__Host-session", seconds: 30 * 24 * 3600 };
 /// The result of an action, for the page that follows its redirect.
 pub(crate) const NOTICE: Cookie = Cookie { name: "__Host-notice", seconds: 60 };
+/// A login that is in progress at the identity provider. `SameSite=Lax` lets the provider's redirect carry it.
+pub(crate) const SSO: Cookie = Cookie { name: "__Host-sso", seconds: 600 };
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cookie {

@@ -134,7 +134,7 @@ async fn post(
     }
 }
 
-fn redirect(done: &Done, page: &str) -> Response {
+pub(crate) fn redirect(done: &Done, page: &str) -> Response {
     let location = security::local_path(done.location.as_deref().unwrap_or(page));
     let mut response = Redirect::to(location).into_response();
     let notice: String = done.notice.chars().take(MAX_NOTICE_LENGTH).collect();

@@ -51,6 +51,7 @@ const GLOBAL: Table = &[
         ("Alerts", "bell", &[("/cluster/alerts", "", ClusterAdmin, "operating/alerts")]),
         ("Log drains", "drain", &[("/cluster/drains", "", ClusterAdmin, "guide/drains")]),
         ("Users", "user", &[("/cluster/users", "", ClusterAdmin, "guide/teams")]),
+        ("Single sign-on", "lock", &[("/cluster/sso", "", ClusterAdmin, "guide/sso")]),
         ("Audit log", "list", &[("/cluster/audit", "", ClusterAdmin, "operating/audit")]),
     ]),
     ("Account", &[

@@ -33,6 +33,10 @@ impl World {
             let (head, body) = request.into_parts();
             let header = |name| head.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("-");
             let (path, credential) = (head.uri.path(), header("authorization"));
+            // This is a controller without single sign-on, which every rendering of the login page queries.
+            if path == "/login/methods" {
+                return StatusCode::NOT_FOUND.into_response();
+            }
             recorded.lock().push(format!("{path} {credential} {}", header("x-forwarded-for")));
             let body = axum::body::to_bytes(body, 4096).await.unwrap_or_default();
             let time = "2026-01-01T00:00:00Z";

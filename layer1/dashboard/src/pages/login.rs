@@ -3,7 +3,8 @@
 use askama::Template;
 use axum::Router;
 use axum::extract::Query;
-use controller_api::{Login, REASON_TOTP_REQUIRED};
+use controller_api::{Client, Login, LoginMethods, REASON_TOTP_REQUIRED};
+use kit_http::ClientError;
 use kit_http::routing::{get, post};
 use serde::Deserialize;
 
@@ -31,20 +32,33 @@ struct Destination {
 struct LoginPage {
     page: PublicPage,
     next: String,
+    methods: LoginMethods,
 }
 
-async fn show(page: PublicPage, Query(Destination { next }): Query<Destination>) -> View {
-    render(&LoginPage { page, next })
+async fn show(
+    page: PublicPage,
+    Anonymous(api): Anonymous,
+    Query(Destination { next }): Query<Destination>,
+) -> View {
+    render(&LoginPage { page, next, methods: login_methods(&api).await })
 }
 
-async fn log_in(Anonymous(api): Anonymous, fields: Fields) -> Result<Done> {
-    let login = Login {
+/// Only passwords if the controller is older or unavailable. A login then reports the cause.
+pub(super) async fn login_methods(api: &Client) -> LoginMethods {
+    api.login_methods().await.unwrap_or_default()
+}
+
+pub(super) fn credentials(fields: &Fields) -> Result<Login> {
+    Ok(Login {
         email: fields.required("email")?.to_owned(),
         password: fields.raw("password").to_owned(),
         totp: fields.optional("totp").map(|code| code.replace(' ', "")),
         name: Some(SESSION_NAME.to_owned()),
-    };
-    let session = api.login(&login).await.map_err(|error| match error.api() {
+    })
+}
+
+pub(super) fn login_error(error: ClientError) -> Error {
+    match error.api() {
         Some(api) if api.reason() == Some(REASON_TOTP_REQUIRED) => Error::field(
             "totp",
             "Enter your password again, with the code from your authenticator app or a recovery code.",
@@ -53,7 +67,11 @@ async fn log_in(Anonymous(api): Anonymous, fields: Fields) -> Result<Done> {
             Error::invalid("The email address, password or one-time code is incorrect.")
         }
         Some(_) | None => error.into(),
-    })?;
+    }
+}
+
+async fn log_in(Anonymous(api): Anonymous, fields: Fields) -> Result<Done> {
+    let session = api.login(&credentials(&fields)?).await.map_err(login_error)?;
     Ok(Done::session(session.secret).go_to(fields.text("next")))
 }
 

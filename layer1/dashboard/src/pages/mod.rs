@@ -3,6 +3,7 @@
 mod access;
 mod account;
 mod apps;
+mod cli_login;
 mod clients;
 mod cluster;
 mod data;
@@ -15,6 +16,7 @@ mod metrics;
 mod projects;
 mod receivers;
 mod schedules;
+mod sso;
 mod switcher;
 mod terminal;
 
@@ -28,6 +30,7 @@ pub(crate) fn routes() -> Routes {
         access::routes(),
         account::routes(),
         apps::routes(),
+        cli_login::routes(),
         clients::routes(),
         cluster::routes(),
         data::routes(),
@@ -40,6 +43,7 @@ pub(crate) fn routes() -> Routes {
         projects::routes(),
         receivers::routes(),
         schedules::routes(),
+        sso::routes(),
         switcher::routes(),
         terminal::routes(),
     ];

@@ -12,13 +12,15 @@ pub(crate) struct Site {
     pub(crate) cluster: TestCluster,
     /// The directory of the command-line clients, at first empty.
     pub(crate) clients: tempfile::TempDir,
-    addr: SocketAddr,
+    pub(crate) addr: SocketAddr,
 }
 
 /// It sends its session cookie, and follows no redirects.
 pub(crate) struct Browser {
     addr: SocketAddr,
     session: String,
+    /// The cookie of a login at the identity provider, as it was set.
+    sso: String,
     form_token: String,
 }
 
@@ -31,12 +33,18 @@ pub(crate) struct Page {
     pub(crate) notice: String,
     pub(crate) body: String,
     session: String,
+    sso: String,
 }
 
 impl Site {
     pub(crate) async fn start() -> Self {
+        Self::start_at(ORIGIN).await
+    }
+
+    /// For a real browser, because [`Browser`] has a fixed origin.
+    pub(crate) async fn start_at(origin: &str) -> Self {
         let cluster = TestCluster::start().await;
-        let url = |name: &str| (name == "DASHBOARD_URL").then(|| ORIGIN.to_owned());
+        let url = |name: &str| (name == "DASHBOARD_URL").then(|| origin.to_owned());
         let mut config = dashboard::Config::from_env(url).unwrap();
         config.listen = "127.0.0.1:0".parse().unwrap();
         config.controller_url = cluster.url();
@@ -49,7 +57,12 @@ impl Site {
 
     /// A visitor who has not logged in.
     pub(crate) fn stranger(&self) -> Browser {
-        Browser { addr: self.addr, session: String::new(), form_token: String::new() }
+        Browser {
+            addr: self.addr,
+            session: String::new(),
+            sso: String::new(),
+            form_token: String::new(),
+        }
     }
 
     /// Creates the user `NAME@example.com` with one grant, who logs in with the form.
@@ -67,6 +80,15 @@ impl Site {
 }
 
 impl Browser {
+    /// Stores the cookies that a response has set, and gets the form token for them.
+    pub(crate) async fn keep_cookies(&mut self, page: &Page) {
+        if !page.session.is_empty() {
+            self.session.clone_from(&page.session);
+        }
+        self.sso.clone_from(&page.sso);
+        self.form_token = self.get("/login").await.field("_token");
+    }
+
     pub(crate) async fn get(&self, path: &str) -> Page {
         self.send("GET", path, "").await
     }
@@ -81,9 +103,10 @@ impl Browser {
     pub(crate) async fn request(&self, method: &str, path: &str, body: &str) -> TcpStream {
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: dashboard.example.test\r\nOrigin: {ORIGIN}\r\n\
-             X-Forwarded-Proto: https\r\nCookie: __Host-session={}\r\n\
+             X-Forwarded-Proto: https\r\nCookie: __Host-session={}; __Host-sso={}\r\n\
              Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
             self.session,
+            self.sso,
             body.len()
         );
         let mut stream = TcpStream::connect(self.addr).await.unwrap();
@@ -109,6 +132,7 @@ impl Browser {
             location: header("location: ").to_owned(),
             notice: cookie("set-cookie: __Host-notice="),
             session: cookie("set-cookie: __Host-session="),
+            sso: header("set-cookie: __Host-sso=").split(';').next().unwrap().to_owned(),
             body: body.to_owned(),
         }
     }

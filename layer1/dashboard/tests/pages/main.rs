@@ -15,4 +15,5 @@ mod redeploy;
 mod rendering;
 mod repository;
 mod shell;
+mod sso;
 mod variables;

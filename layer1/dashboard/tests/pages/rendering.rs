@@ -41,6 +41,7 @@ const FOR_ADMINS: &[&str] = &[
     "/cluster/drains",
     "/cluster/findings",
     "/cluster/hosts",
+    "/cluster/sso",
     "/cluster/users",
     "/teams/default/github",
 ];

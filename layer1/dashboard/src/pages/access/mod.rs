@@ -6,8 +6,10 @@ mod grants;
 mod invitations;
 mod listing;
 mod scope;
+mod sso;
 mod teams;
 mod users;
+mod variables;
 
 use chrono::Utc;
 use controller_api::{Role, Token};
@@ -20,7 +22,11 @@ use crate::ui::{Field, Form};
 
 pub(super) fn routes() -> Routes {
     let pages = app::routes().merge(audit::routes()).merge(teams::routes()).merge(users::routes());
-    pages.merge(grants::routes()).merge(invitations::routes())
+    pages
+        .merge(grants::routes())
+        .merge(invitations::routes())
+        .merge(variables::routes())
+        .merge(sso::routes())
 }
 
 /// What a role allows, to follow "can".

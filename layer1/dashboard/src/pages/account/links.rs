@@ -16,7 +16,7 @@ use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::{PublicPage, View, render};
 use crate::pages::access::{Scope, Scoped as _, describe_role};
-use crate::pages::login::SESSION_NAME;
+use crate::pages::login::{SESSION_NAME, login_methods};
 use crate::visitor::{Anonymous, Api};
 use crate::{Routes, ui};
 
@@ -28,6 +28,7 @@ pub(super) fn routes() -> Routes {
         .route("/invite", get(show).merge(post(open)))
         .route("/setup/accept", post(create_first_admin))
         .route("/invite/accept", post(accept))
+        .route("/invite/claim", post(claim))
 }
 
 enum State {
@@ -35,6 +36,10 @@ enum State {
     NoCode,
     Setup,
     Invitation(Box<InvitationDetails>),
+    /// An invitation that is accepted without a password, by a visitor who has used single sign-on.
+    Claim(Box<InvitationDetails>),
+    /// An invitation for which the visitor must first use single sign-on, with this address.
+    LoginFirst(String),
     AdminExists,
     /// The link is incomplete, expired, revoked or used.
     Invalid,
@@ -52,21 +57,29 @@ struct LinkPage {
 }
 
 /// After a failed attempt, the code is among the posted fields.
-async fn show(page: PublicPage, Anonymous(api): Anonymous) -> View {
+async fn show(page: PublicPage, Anonymous(api): Anonymous, session: Result<Api>) -> View {
     let code = page.failure().map(|failure| failure.fields.text("code").to_owned());
-    render_link(page, &api, code.unwrap_or_default()).await
+    render_link(page, &api, session, code.unwrap_or_default()).await
 }
 
-async fn open(page: PublicPage, Anonymous(api): Anonymous, fields: Fields) -> View {
-    render_link(page, &api, fields.text("code").to_owned()).await
+async fn open(
+    page: PublicPage,
+    Anonymous(api): Anonymous,
+    session: Result<Api>,
+    fields: Fields,
+) -> View {
+    render_link(page, &api, session, fields.text("code").to_owned()).await
 }
 
-async fn render_link(page: PublicPage, api: &Client, code: String) -> View {
+async fn render_link(page: PublicPage, api: &Client, session: Result<Api>, code: String) -> View {
     let is_setup = page.path() == SETUP;
     let inspected = match is_setup {
         _ if code.is_empty() => Ok(State::NoCode),
         true => api.inspect_setup_link(&code).await.map(|()| State::Setup),
-        false => api.inspect_invitation(&code).await.map(|it| State::Invitation(Box::new(it))),
+        false => match api.inspect_invitation(&code).await {
+            Ok(details) => Ok(invitation_state(Box::new(details), api, session).await),
+            Err(error) => Err(error),
+        },
     };
     let state = inspected.unwrap_or_else(|error| match error.api() {
         Some(api) if api.reason() == Some(REASON_ADMIN_EXISTS) => State::AdminExists,
@@ -74,6 +87,33 @@ async fn render_link(page: PublicPage, api: &Client, code: String) -> View {
         Some(_) | None => State::Unchecked(Error::from(error).message()),
     });
     render(&LinkPage { page, is_setup, code, state })
+}
+
+async fn invitation_state(
+    details: Box<InvitationDetails>,
+    api: &Client,
+    session: Result<Api>,
+) -> State {
+    // A reset link always sets a password.
+    if details.invitation.role.is_none() {
+        return State::Invitation(details);
+    }
+    let user = match session {
+        Ok(Api(session)) => session.whoami().await.ok().and_then(|who| who.user),
+        Err(_) => None,
+    };
+    let user = user.filter(|user| user.email == details.invitation.email);
+    let is_required = login_methods(api).await.sso_required;
+    match user {
+        Some(user) if is_required || user.sso == Some(true) => State::Claim(details),
+        None if is_required => State::LoginFirst(details.invitation.email),
+        Some(_) | None => State::Invitation(details),
+    }
+}
+
+async fn claim(Api(api): Api, fields: Fields) -> Result<Done> {
+    let invitation = api.claim_invitation(fields.text("code")).await?;
+    Ok(Done::notice(format!("You now have access to {}.", invitation.scope())).go_to("/"))
 }
 
 async fn create_first_admin(Anonymous(api): Anonymous, fields: Fields) -> Result<Done> {

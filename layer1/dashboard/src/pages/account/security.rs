@@ -14,6 +14,7 @@ use crate::action::{Done, Fields};
 use crate::error::{Error, Result, sentence};
 use crate::page::{Page, View, render};
 use crate::pages::access::{Scoped as _, TokenExt as _};
+use crate::pages::login::login_methods;
 use crate::visitor::Api;
 use crate::{Routes, ui};
 
@@ -32,7 +33,11 @@ pub(super) fn routes() -> Routes {
 #[template(path = "account/security.html")]
 struct SecurityPage {
     page: Page,
+    has_password: bool,
     has_totp: bool,
+    /// The identity provider's host name.
+    provider: Option<String>,
+    is_linked: bool,
     recovery_codes: Option<u32>,
     sessions: Vec<Token>,
     /// Sessions are left out, because they have their own table.
@@ -51,7 +56,19 @@ async fn show(page: Page) -> View {
         others => others?,
     };
     others.tokens.retain(|token| !token.session);
-    render(&SecurityPage { page, has_totp, recovery_codes, sessions, others })
+    let has_password = page.who.user.as_ref().is_none_or(|user| user.has_password != Some(false));
+    let is_linked = page.who.user.as_ref().is_some_and(|user| user.sso == Some(true));
+    let provider = login_methods(&page.api).await.sso;
+    render(&SecurityPage {
+        page,
+        has_password,
+        has_totp,
+        provider,
+        is_linked,
+        recovery_codes,
+        sessions,
+        others,
+    })
 }
 
 fn proof(fields: &Fields) -> PasswordProof {
