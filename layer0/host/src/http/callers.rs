@@ -53,6 +53,20 @@ pub(super) async fn check(
     }
 }
 
+/// Also refuses other hosts without the credential while it is optional. It runs after [`check`].
+pub(super) async fn require_credential(
+    State(host): State<Arc<Host>>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if caller == Caller::Own || has_credential(&host, request.headers()) {
+        return next.run(request).await;
+    }
+    host.callers.refused_member();
+    ApiError::unauthorized("this call needs the host credential").into_response()
+}
+
 async fn caller_at(
     host: &Host,
     ip: IpAddr,
@@ -131,14 +145,12 @@ async fn job_at(host: &Host, ip: IpAddr) -> Option<Job> {
 }
 
 pub(super) fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Result<(), ApiError> {
-    let credential = host.settings.now().credential;
-    let keys = credential.as_ref().map(|credential| credential.accepted().join(","));
-    if has_key(headers, &Keys::parse(&keys.unwrap_or_default())) {
+    if has_credential(host, headers) {
         return Ok(());
     }
     host.callers.note(ip);
     if members::is_member(host, ip) {
-        if !credential.is_some_and(|credential| credential.required) {
+        if !host.settings.now().credential.is_some_and(|credential| credential.required) {
             return Ok(());
         }
         host.callers.refused_member();
@@ -148,7 +160,9 @@ pub(super) fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Resu
     Err(ApiError::unauthorized(text))
 }
 
-fn has_key(headers: &HeaderMap, keys: &Keys) -> bool {
+pub(super) fn has_credential(host: &Host, headers: &HeaderMap) -> bool {
+    let keys = host.settings.now().credential.map(|credential| credential.accepted().join(","));
+    let keys = Keys::parse(&keys.unwrap_or_default());
     let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     header.and_then(Credentials::parse).is_some_and(|credentials| keys.accept(&credentials))
 }

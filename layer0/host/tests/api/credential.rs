@@ -71,6 +71,8 @@ async fn hosts_agree_on_a_credential_and_then_refuse_callers_without_it() {
     assert_eq!(ask(STRANGER, server, path, "").await, 401, "whatever the firewall lets through");
     assert_eq!(ask(SECOND, server, path, "").await, 200, "a host of an older version");
     assert_eq!(ask(SECOND, server, "/host/credential/key", "").await, 401);
+    assert_eq!(ask(SECOND, server, "/host/master-keys", "").await, 401);
+    assert_eq!(ask(SECOND, server, "/host/encryption", "").await, 401);
     let order = |change| CredentialOrder { change, force: false };
     let refused = first.client.change_credential(order(CredentialChange::Require)).await;
     let refused = refused.unwrap_err().to_string();
@@ -82,6 +84,8 @@ async fn hosts_agree_on_a_credential_and_then_refuse_callers_without_it() {
     assert!(agreement([&first.client, &second.client]).await.required);
     assert_eq!(ask(SECOND, server, path, "").await, 401);
     assert_eq!(ask(SECOND, server, path, &key).await, 200);
+    assert_eq!(ask(SECOND, server, "/host/master-keys", &key).await, 200);
+    assert_eq!(ask(SECOND, server, "/host/encryption", &key).await, 200);
     assert_eq!(first.client.status().await.unwrap().id.as_str(), "host1", "the host itself");
 
     for accepted in [200, 401] {
