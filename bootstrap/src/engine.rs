@@ -111,6 +111,12 @@ async fn run_recorded(
         run_step(step, (&hosts, backup), options, record, sink).await?;
     }
     let context = Context { step: CLUSTER_KEY, hosts: &hosts, options, record, backup };
+    if options.steps.is_empty()
+        && context.record.is_done("gitreceive")
+        && let Err(warning) = Box::pin(actions::enable_encryption(&context)).await
+    {
+        emit(sink, "encryption", "warning:", StepState::Info, Some(warning.into()));
+    }
     let is_key_retired = keys::is_cluster_key_retired(&context).await;
     let host_ips = hosts.into_iter().map(|host| host.ip).collect();
     Ok(Outcome { host_ips, cluster_add: cluster_add(record, options), is_key_retired })

@@ -300,7 +300,10 @@ fn controller_app() -> AppSpec {
             ("ACME_EAB_HMAC_KEY", Value::Env("ACME_EAB_HMAC_KEY")),
         ]),
         processes: vec![
-            process("web", ONE_OR_TWO, component("controller", "controller")),
+            ProcessSpec {
+                env: vec![(controller_api::READS_ENCRYPTED_SECRETS, Value::text("true"))],
+                ..process("web", ONE_OR_TWO, component("controller", "controller"))
+            },
             process("worker", ONE_OR_TWO, component("worker", "controller-worker")),
         ],
         resources: database_of_its_own(),

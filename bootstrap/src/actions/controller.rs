@@ -3,6 +3,7 @@
 
 pub(super) mod baseline;
 mod dashboard;
+mod encryption;
 mod engines;
 mod in_place;
 pub(crate) mod keys;
@@ -25,6 +26,7 @@ use super::run_app::{Plan, image, planned};
 use super::{ActionError, Context, call};
 use crate::steps::{AppSpec, RouteSpec};
 
+pub(crate) use self::encryption::enable_encryption;
 pub(crate) use self::engines::name_conflict;
 pub(crate) use self::in_place::{recover, recover_local};
 pub(crate) use self::running::{missing_build_image, read_platform, require_images};

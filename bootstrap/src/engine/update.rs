@@ -34,7 +34,7 @@ pub struct Updated {
     pub changed: Vec<String>,
     /// Components left on their old release, with the reason.
     pub kept: Vec<(String, String)>,
-    /// Why a database engine, a build image or the dashboard was not added.
+    /// Why a database engine, a build image, the dashboard or the encryption of secrets was not added.
     pub skipped: Vec<String>,
     /// Addresses of hosts that did not respond.
     pub offline: Vec<String>,
@@ -233,6 +233,13 @@ async fn update_components(
         if id == "controller" && mode == UpdateMode::Apply {
             keys::use_wanted_key(&mut record).map_err(failed)?;
         }
+    }
+    // A host that is down may return with an older daemon and an older controller.
+    let is_complete = options.min_hosts == Some(hosts.len()) && !options.replace_store;
+    if mode == UpdateMode::Apply && is_complete {
+        let step = "encryption";
+        let context = Context { step, hosts, options, record: &mut record, backup: None };
+        updated.skipped.extend(Box::pin(actions::enable_encryption(&context)).await.err());
     }
     Ok(updated)
 }

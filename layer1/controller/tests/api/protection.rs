@@ -66,6 +66,24 @@ async fn database_servers_are_removed_one_at_a_time_and_updates_can_replace_them
 }
 
 #[tokio::test]
+async fn the_controller_returns_to_a_version_without_encryption_only_when_it_is_off() {
+    let server = Server::start().await;
+    let app = system_app(&server, "controller").await;
+    let old = release(&server, &app, &["web", "worker"]).await;
+    let mut new = server.get(&format!("/releases/{old}")).await.ok();
+    new.as_object_mut().unwrap().remove("id");
+    new["processes"]["web"]["env"] = json!({controller_api::READS_ENCRYPTED_SECRETS: "true"});
+    let new = server.post("/releases", &new.to_string()).await.field("id");
+    server.put("/apps/controller/release", &id_of(&new)).await.ok();
+    let response = server.post("/apps/controller/deploy", &id_of(&old)).await;
+    assert_refused(&response);
+    assert!(response.body.contains("flynn cluster encryption disable"), "{response:?}");
+    server.turn_encryption_off().await;
+    server.post("/apps/controller/deploy", &id_of(&old)).await.ok();
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn an_operators_own_system_app_can_be_deleted_once_it_is_unmarked() {
     let server = Server::start().await;
     system_app(&server, "cache").await;

@@ -14,6 +14,8 @@ use crate::update::update;
 /// The start of the job network's addresses: up to 0d0a3d3, and later.
 const OLD_JOB_NETWORK: &str = "100.100.";
 const JOB_NETWORK: &str = "10.57.";
+/// The variable `GREETING` of the app `shop`.
+const SECRET: &str = "it's kept";
 
 /// A file of `tests/data`.
 fn data(name: &str) -> PathBuf {
@@ -34,7 +36,12 @@ fn a_platform_of_0d0a3d3_starts_and_is_updated() {
 fn a_platform_of_65511c8a_is_updated_and_recovers_its_locked_database() {
     on_released_platform(&data("65511c8a/platform.tar.xz"), async |platform| {
         until_controller(&platform).await?;
+        let dump = || platform.sql("controller", "\\! pg_dump --data-only");
+        ensure!(dump()?.contains(SECRET), "the old version has stored the secret as clear text");
         update(&platform, &["--restart-database"])?;
+        until_encrypted(&platform).await?;
+        let dump = dump()?;
+        ensure!(dump.contains("COPY public.releases") && !dump.contains(SECRET));
         check_fixture_apps(&platform, JOB_NETWORK).await?;
         check_stored_data(&platform, "store-data").await?;
         let count = ["-a", "locked", "mysql", "console", "--", "-NBe", "SELECT count(*) FROM team"];
@@ -131,6 +138,12 @@ async fn until_page(platform: &Platform, name: &str, text: &str) -> anyhow::Resu
     let page = || platform.fetch(&format!("http://{name}.{DOMAIN}/"));
     let shown = until(name, async || page().is_ok_and(|page| page.contains(text))).await;
     shown.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))
+}
+
+pub(crate) async fn until_encrypted(platform: &Platform) -> anyhow::Result<()> {
+    let status = || platform.flynn(&["cluster", "encryption"]);
+    let is_on = async || status().is_ok_and(|status| status.contains("Encryption: on\n"));
+    until("the secrets are encrypted", is_on).await.with_context(|| format!("{:?}", status()))
 }
 
 async fn until_controller(platform: &Platform) -> anyhow::Result<()> {

@@ -27,12 +27,29 @@ fn logs_run_and_psql_survive_restarts() {
         let logs = platform.node.data_dir().join("logs");
         let sync = ["find", &logs.to_string_lossy(), "-exec", "sync", "{}", "+"];
         platform.node.host.run(&sync)?;
+        let (variables, former_key) = (variables_of(&platform)?, master_key(&platform)?);
+        platform.flynn(&["cluster", "encryption", "rotate", "--detach"])?;
         platform.node.power_cut().await?;
         let is_complete =
             || log(&platform, &["-j", &job, "-r"]).is_ok_and(|log| log == counted(3000));
         let back = until("the log is complete after a power cut", async || is_complete()).await;
-        back.with_context(|| platform.node.log())
+        back.with_context(|| platform.node.log())?;
+        crate::released_state::until_encrypted(&platform).await?;
+        ensure!(master_key(&platform)? != former_key, "the rotation was lost");
+        ensure!(variables_of(&platform)? == variables, "the variables have changed");
+        Ok(())
     });
+}
+
+fn variables_of(platform: &Platform) -> anyhow::Result<Vec<String>> {
+    let apps = [APP, "controller", "postgres", "router"];
+    apps.iter().map(|app| platform.flynn(&["-a", app, "env"])).collect()
+}
+
+fn master_key(platform: &Platform) -> anyhow::Result<String> {
+    let status = platform.flynn(&["cluster", "encryption"])?;
+    let key = status.lines().find_map(|line| line.strip_prefix("Master key: "));
+    key.map(str::to_owned).with_context(|| format!("no master key: {status}"))
 }
 
 #[test]

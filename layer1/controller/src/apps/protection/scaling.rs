@@ -110,6 +110,7 @@ pub(crate) async fn check_release(
         }
     }
     super::keys::check_release(db, app, (&current, next)).await?;
+    crate::apps::encryption::check_release(db, app, (&current, next)).await?;
     let differs = |key: &&str| current.env.get(*key) != next.env.get(*key);
     match super::data::DATABASE_VARIABLES.into_iter().find(differs) {
         Some(key) if name == "controller" => refuse(format!("needs its database: keep {key}")),
