@@ -15,8 +15,8 @@ use kit_backup::Backup;
 use kit_http::ClientError;
 
 pub(crate) use self::controller::{
-    Change, keys, missing_build_image, name_conflict, read_platform, recover, recover_local,
-    refresh, require_images,
+    Change, enable_encryption, keys, missing_build_image, name_conflict, read_platform, recover,
+    recover_local, refresh, require_images,
 };
 pub(crate) use self::run_app::layer0;
 use crate::cluster::Host;
@@ -116,6 +116,10 @@ pub enum ActionError {
     Backup(#[from] kit_backup::BackupError),
     #[error("the backup does not name the database of app {0}")]
     NoDatabase(&'static str),
+    #[error(
+        "the backup's secrets need master key {0}, which is missing or damaged: run `flynn-host master-keys import FILE` with an export of the keys, and repeat the restore"
+    )]
+    NoMasterKey(String),
     #[error("cannot read the backup")]
     Input(#[source] std::io::Error),
     #[error("cannot attach to the restore job")]

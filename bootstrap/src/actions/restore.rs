@@ -2,6 +2,7 @@
 //! records to the new hosts.
 
 mod databases;
+mod master_keys;
 pub(super) mod resources;
 pub(super) mod settings;
 mod volumes;
@@ -45,6 +46,7 @@ pub(super) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let records = records(&images(context.hosts).await?, context.options.hold);
     let contents = backup.stream("blobs.pgcopy")?;
     let mut problems = databases::load(&plan, backup, (&controller, &blobs), context).await?;
+    master_keys::install(&plan, backup, &controller, context).await?;
     let script = [databases::QUERY, "tags", &controller];
     let tags = psql(&plan, &script, Cursor::new(settings::TAGS), context).await?;
     let tags = serde_json::from_slice(&tags).map_err(|error| ActionError::Input(error.into()))?;

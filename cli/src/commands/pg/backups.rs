@@ -212,6 +212,7 @@ async fn enable(
     if is_encrypted {
         context.stderr("New backups are encrypted. Keep the key file outside the cluster: after the loss of the cluster, they cannot be restored without it.")?;
     }
+    context.stderr("These backups lack the master keys of the controller's database. To recover that database from them, you also need a cluster backup, or the file from `flynn-host master-keys export`.")?;
     context.stderr(format!(
         "All databases are backed up to {to}. Run `flynn pg backups` to list the backups."
     ))

@@ -182,6 +182,15 @@ async fn an_unreadable_volume_is_reported_as_missing_and_the_rest_is_saved() {
 }
 
 #[tokio::test]
+async fn a_backup_has_the_master_keys_of_its_database() {
+    let platform = Platform::start(&[], &[], DEADLINE).await;
+    let (backup, _) = platform.back_up("/backup").await;
+    let keys = host_api::MasterKeys::parse(&backup.read("master-keys.json").unwrap()).unwrap();
+    assert!(keys.keys.contains(&fixture::master_key().to_text()));
+    platform.stop().await;
+}
+
+#[tokio::test]
 async fn a_shared_volume_is_saved_with_the_volumes_that_need_its_host() {
     let platform = Platform::start(&[], &[UNREADABLE, READABLE], DEADLINE).await;
     let change = r#"{"add": {"/bad": 0}, "share": {"/good": {"name": "data"}}}"#;

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use controller_api::{App, META_SYSTEM_APP, ProcessCounts, Release};
-use host_api::AttachError;
+use host_api::{AttachError, MasterKeys};
 use kit_backup::{DATABASES, DatabaseEntry, ROLES, Writer, database_entry, describe_database};
 use kit_http::ApiError;
 use kit_pg::GenericClient;
@@ -39,6 +39,8 @@ pub(super) enum ArchiveError {
     Exited { what: &'static str, status: u32, stderr: String },
     #[error("the job that dumps {0} wrote nothing for {1} s: it is probably waiting for a lock")]
     Stalled(&'static str, u64),
+    #[error("cannot save the master keys: {0}")]
+    MasterKeys(String),
     #[error("cannot write the backup archive")]
     Archive(#[from] io::Error),
 }
@@ -71,6 +73,7 @@ pub(super) struct Archive {
     apps: BTreeMap<String, PlatformApp>,
     /// The names of the apps that use each database.
     database_apps: BTreeMap<String, Vec<String>>,
+    master_key_ids: Vec<String>,
 }
 
 impl Archive {
@@ -79,7 +82,8 @@ impl Archive {
         let snapshot = kit_pg::snapshot(&mut client).await?;
         let apps = platform_apps(&snapshot).await?;
         let database_apps = store::resources::apps_by_database(&snapshot).await?;
-        let archive = Self { controller: controller.clone(), apps, database_apps };
+        let master_key_ids = store::encryption::status(&snapshot).await?.master_key_ids;
+        let archive = Self { controller: controller.clone(), apps, database_apps, master_key_ids };
         // A platform without these has nothing to save yet.
         archive.app(DATABASE)?;
         archive.database("controller")?;
@@ -119,6 +123,9 @@ impl Archive {
         listed.add_current(controller).await?;
         let mut job = self.start("the controller's database", &["database", records]).await?;
         job.copy(&database_entry(records), usize::MAX, &mut writer, outlet).await?;
+        let keys = Box::pin(super::master_keys::collect(controller, &self.master_key_ids)).await;
+        let keys = keys.map_err(|error| ArchiveError::MasterKeys(error.message().to_owned()))?;
+        writer.add(MasterKeys::FILE, &keys.to_json())?;
         listed.add_current(controller).await?;
         let in_bucket = self.add_blobstore(blobs, &mut writer, outlet).await?;
         let missing = super::bucket::write(controller, &in_bucket, &mut writer, outlet).await?;

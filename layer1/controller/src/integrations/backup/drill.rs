@@ -108,6 +108,7 @@ pub async fn run(
     // It serves nothing, and only provides the connections to the database, the hosts and the providers.
     let controller = Controller::new(config, &Tasks::root("drill"), watch::channel(true).1);
     let controller = controller.map_err(DrillError::about("cannot start"))?;
+    crate::state::data_keys::load(controller.pool(), controller.hosts()).await?;
     let name = newest(&controller, &storage, location).await?;
     let mut report = Report { output, failures: Vec::new(), has_skipped: false };
     report.line(format!("Checking {location}/{}", name.file_name()));

@@ -6,6 +6,7 @@ mod bucket;
 pub(crate) mod drill;
 mod dump_job;
 pub(crate) mod job;
+mod master_keys;
 pub(crate) mod outcome;
 mod resources;
 pub(crate) mod schedule;

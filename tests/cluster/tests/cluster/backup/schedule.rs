@@ -28,6 +28,7 @@ pub(super) async fn check(platform: &Platform, s3: &S3Server) -> anyhow::Result<
     let output = back_up_and_drill(platform, s3)?;
     let count = |text| output.matches(text).count();
     ensure!(count("ok: the database of app kept (postgres)") == 3, "{output}");
+    ensure!(count("ok: the master keys") == 1, "{output}");
     ensure!(count("ok: code and images") == 2 && count("ok: volume worker:/data") == 1, "{output}");
     ensure!(count("NOT VALID") == 1, "the stale check is a warning: {output}");
 

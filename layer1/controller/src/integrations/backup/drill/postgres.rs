@@ -7,7 +7,7 @@ use std::io::Read;
 use bytes::Bytes;
 use controller_api::{NewJob, Release};
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
-use host_api::{FrameReader, FrameWriter};
+use host_api::{FrameReader, FrameWriter, MasterKeys};
 use kit_backup::{Backup, ROLES, database_entry, describe_database};
 use kit_ids::JobId;
 use serde::Deserialize;
@@ -59,7 +59,12 @@ pub(super) async fn load(
     let platform = backup.stream(ROLES)?.chain(dump(&records)?).chain(dump(&blobs)?);
     let mut server = Server::start(controller).await?;
     let loaded = server.load(&format!("platform {records} {blobs}"), platform).await?;
+    let is_loaded = loaded.is_ok();
     report.add("the platform's databases", loaded);
+    if is_loaded {
+        let data_keys = server.load(&format!("keys {records}"), std::io::empty()).await?;
+        report.add("the master keys", data_keys.and_then(|lines| check_keys(backup, &lines)));
+    }
     let loaded = server.load(&format!("blobs {blobs}"), backup.stream("blobs.pgcopy")?).await?;
     report.add("code and images", loaded);
     if let Ok(in_bucket) = backup.stream("bucket-blobs.pgcopy") {
@@ -78,6 +83,15 @@ pub(super) async fn load(
     // Without this the job exits too, but later.
     drop(server.input.send(&ClientFrame::Stdin(Bytes::new())).await);
     Ok(())
+}
+
+/// Only the backup's own keys count, because a restore has no others.
+fn check_keys(backup: &Backup, data_keys: &[String]) -> Result<Vec<String>> {
+    let keys = backup.read(MasterKeys::FILE).ok().and_then(|json| MasterKeys::parse(&json));
+    match kit_envelope::missing_master_key(&data_keys.join("\n"), &keys.unwrap_or_default().keys) {
+        Some(id) => Err(DrillError(format!("its secrets need master key {id}, which it lacks"))),
+        None => Ok(Vec::new()),
+    }
 }
 
 /// The job that runs `postgres.sh`.
@@ -100,8 +114,16 @@ impl Server {
             time_limit: Some(schedule::TIME_LIMIT),
             ..NewJob::default()
         };
-        let (spec, mut hosts) =
-            (JobSpec { app, release, artifacts, request }, controller.hosts().candidates().await?);
+        let (spec, mut hosts) = (
+            JobSpec {
+                app,
+                release,
+                artifacts,
+                request,
+                values: controller_api::write_only::Values::new(),
+            },
+            controller.hosts().candidates().await?,
+        );
         job::keep_hosts_with_space(&mut hosts).await;
         let mut refusal = String::new();
         for (host, _) in hosts.values() {

@@ -34,9 +34,17 @@ FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') \ge
 SQL
 }
 
+# Older backups lack the table.
+list_data_keys() {
+  sql --dbname="$1" <<'SQL'
+SELECT 'SELECT master_key_id, wrapped FROM data_keys' WHERE to_regclass('data_keys') IS NOT NULL \gexec
+SQL
+}
+
 load() {
   case $1 in
   platform) /bin/flynn-core postgres-load "$2" "$3" ;;
+  keys) list_data_keys "$2" ;;
   blobs) sql --dbname="$2" -c 'COPY file_chunks (file_id, at, data, written_at) FROM STDIN (FORMAT binary)' ;;
   bucket) sql --dbname="$2" -c 'COPY file_chunks (file_id, at, data) FROM STDIN (FORMAT binary)' ;;
   database) drop_databases && /bin/flynn-core postgres-load ;;
